@@ -37,15 +37,19 @@ use message::messages;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {problem}")]
 pub struct ConvertError {
-    /// Path of the field, with the names of the `.proto` files, such as `spec.task.networks`.
+    /// Path of the field as in the `.proto` files, such as `spec.task`; empty for the value itself.
     pub field: String,
     pub problem: String,
 }
 
 impl ConvertError {
-    /// Creates an error for a field.
     pub fn new(field: impl Into<String>, problem: impl Into<String>) -> Self {
         Self { field: field.into(), problem: problem.into() }
+    }
+
+    /// An error of a value itself. The message that contains it adds the name of the field.
+    fn unnamed(problem: impl std::fmt::Display) -> Self {
+        Self::new("", problem.to_string())
     }
 
     /// The same error, in the field `name` of an outer message.
@@ -58,7 +62,8 @@ impl ConvertError {
     }
 }
 
-// Converts these fields both ways. An absent message decodes as the `default` value.
+// Generates `From` and `TryFrom` between the domain type on the left and the message on the right.
+// With `default`, an unset field of this type decodes as `Meta::default()`.
 messages! {
     default Meta = objects::Meta { version, created_at, updated_at }
 }

@@ -1,4 +1,4 @@
-//! Wire formats: generated messages and services, and their conversions to domain types.
+//! Wire formats: generated messages and services, their conversions, metadata keys and limits.
 //!
 //! Components use the types of the `types` crate and convert at their boundaries. Encoding cannot
 //! fail; decoding errors name the invalid field.
@@ -21,8 +21,8 @@ pub const LEADER_KEY: &str = "swarm-leader";
 /// quorum.
 pub const STALE_KEY: &str = "swarm-stale";
 
-/// Metadata key of responses that no quorum has confirmed, with the milliseconds for which the
-/// manager has had no leader.
+/// Metadata key of responses that no quorum has confirmed, with the age of their data: the
+/// milliseconds for which the manager has had no leader.
 pub const AGE_KEY: &str = "swarm-age";
 
 /// Metadata key that selects the container of a request (see `containers.proto`).
@@ -45,7 +45,8 @@ pub const SHELL_KEY: &str = "swarm-shell";
 /// 126 or 127 if the program cannot be executed.
 pub const EXIT_CODE_KEY: &str = "swarm-exit-code";
 
-/// Metadata key with the ID of the leader's permission, in a request to the node of a container.
+/// Metadata key with the ID of the leader's permission, which a request from another node needs to
+/// reach a container.
 pub const PERMISSION_KEY: &str = "swarm-permission";
 
 /// Maximum time between two attempts of an agent to open a session with a manager. A new leader
@@ -55,20 +56,20 @@ pub const SESSION_RETRY_MAX: std::time::Duration = std::time::Duration::from_sec
 /// Maximum number of input bytes that a client may have in flight to a program in a container.
 pub const EXEC_INPUT_BYTES_MAX: usize = 1 << 20;
 
-/// The share of a log stream's flow control window that a line uses up: the bytes of its text and
-/// of its labels (`details`), plus a fixed overhead.
+/// The amount by which a line counts against the limit for unacknowledged logs, at both ends of a
+/// stream: the bytes of its text and of its labels (`details`), plus a fixed overhead.
 #[must_use]
 pub fn log_line_cost(text: &[u8], details: &types::Labels) -> usize {
     const OVERHEAD_BYTES: usize = 64;
-    let details = details.iter().map(|(name, value)| name.len() + value.len());
-    OVERHEAD_BYTES + text.len() + details.sum::<usize>()
+    let details_bytes: usize = details.iter().map(|(name, value)| name.len() + value.len()).sum();
+    OVERHEAD_BYTES + text.len() + details_bytes
 }
 
 /// Whether bytes are a valid message of a certain type.
 type Validator = fn(Bytes) -> bool;
 
-/// The path of each RPC, with the validator of its request.
-const REQUESTS: &[(&str, Validator)] = include!("generated/decoders.rs");
+/// The path of each RPC, with [`is_valid`] for the type of its request.
+const REQUEST_VALIDATORS: &[(&str, Validator)] = include!("generated/decoders.rs");
 
 fn is_valid<M: prost::Message + Default>(bytes: Bytes) -> bool {
     rpc::decode::<M>(bytes).is_ok()
@@ -76,14 +77,14 @@ fn is_valid<M: prost::Message + Default>(bytes: Bytes) -> bool {
 
 /// The paths of all RPCs, so that tests can check that each has an authorization rule.
 pub fn rpc_paths() -> impl ExactSizeIterator<Item = &'static str> + Clone {
-    REQUESTS.iter().map(|(path, _)| *path)
+    REQUEST_VALIDATORS.iter().map(|(path, _)| *path)
 }
 
 /// Whether `bytes` are a valid request, for fuzzing. `None` if there is no such RPC.
 #[must_use]
 pub fn is_valid_request(path: &str, bytes: &[u8]) -> Option<bool> {
-    let (_, is_valid) = REQUESTS.iter().find(|(known, _)| *known == path)?;
-    Some(is_valid(Bytes::copy_from_slice(bytes)))
+    let (_, validator) = REQUEST_VALIDATORS.iter().find(|(known, _)| *known == path)?;
+    Some(validator(Bytes::copy_from_slice(bytes)))
 }
 
 /// A constant for each RPC, in a module for each service.

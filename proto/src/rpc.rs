@@ -1,8 +1,8 @@
 //! The layer between tonic and the generated clients and servers.
 //!
 //! tonic's code is generic over the messages of an RPC, so its own generator makes the compiler
-//! produce that code again for each of them. Here, tonic sees the same two types in all RPCs: it
-//! sends a `Box<dyn Encode>` and receives `Bytes`. Only encoding and decoding remain generic.
+//! produce that code again for each RPC. Here, tonic sees the same two types in all RPCs: it sends
+//! a `Box<dyn Encode>` and receives `Bytes`. Only encoding and decoding remain generic.
 //!
 //! For each RPC, `proto/codegen` writes a constant in [`crate::rpcs`], a method of a client and a
 //! method of a trait. A call of `Control/GetNode` takes this path:
@@ -15,6 +15,8 @@
 //!         Control::get_node           the implementation responds
 //!   Call<GetNodeResponse>             decodes the response
 //! ```
+//!
+//! For a stream of responses, the client returns an [`Opening`], and the server uses [`streamed`].
 
 mod client;
 mod codec;
@@ -31,7 +33,7 @@ pub use codec::{Encode, Streaming};
 pub use server::{Answer, Incoming, Responses, Server, Service, streamed};
 pub(crate) use server::{many, one};
 
-/// An RPC, with the type of its request.
+/// An RPC, with the type of its request as a marker. It holds no request.
 pub struct Rpc<Request> {
     /// Its path in HTTP/2, such as `/swarm.raft.v1.Raft/Vote`.
     pub path: &'static str,
@@ -44,7 +46,7 @@ impl<Request> Rpc<Request> {
     }
 }
 
-/// The maximum sizes of messages in bytes. The default is that of tonic, which enforces them.
+/// The sizes of messages in bytes that a client or server allows. tonic has the same default.
 #[derive(Clone, Copy, Debug)]
 struct Limits {
     received: usize,

@@ -46,16 +46,16 @@ fn proto_crate() -> PathBuf {
 /// Writes the messages, the services and the tables of all RPCs into `directory`.
 fn generate(directory: &Path) -> Result<()> {
     std::fs::create_dir_all(directory)?;
-    let source = proto_crate().join("proto");
+    let proto_dir = proto_crate().join("proto");
     let mut files: Vec<PathBuf> = Vec::new();
-    for entry in std::fs::read_dir(&source)? {
+    for entry in std::fs::read_dir(&proto_dir)? {
         let path = entry?.path();
         if path.extension().is_some_and(|extension| extension == "proto") {
             files.push(path);
         }
     }
     files.sort();
-    let descriptors = protox::compile(&files, [&source])?;
+    let descriptors = protox::compile(&files, [&proto_dir])?;
     write_tables(&descriptors, directory)?;
     let mut config = prost_build::Config::new();
     for path in BOXED_VARIANTS {
@@ -63,7 +63,7 @@ fn generate(directory: &Path) -> Result<()> {
     }
     config
         .service_generator(Box::new(services::Generator))
-        // Ordered maps, because messages are compared by their bytes.
+        // Ordered maps in all messages (`.`), because messages are compared by their bytes.
         .btree_map(["."])
         .out_dir(directory)
         .include_file("packages.rs")
@@ -71,7 +71,8 @@ fn generate(directory: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Writes a typed constant for each RPC, and a list of all paths with a decoder of their request.
+/// Writes two files that `proto/src/lib.rs` includes: `rpcs.rs` with a typed constant for each RPC,
+/// and `decoders.rs` with each path and the function `is_valid` of `lib.rs` for its request.
 fn write_tables(descriptors: &FileDescriptorSet, directory: &Path) -> Result<()> {
     let mut constants = String::new();
     let mut decoders = String::from("&[\n");
@@ -82,6 +83,7 @@ fn write_tables(descriptors: &FileDescriptorSet, directory: &Path) -> Result<()>
             for method in &service.method {
                 let path = format!("/{}.{}/{}", file.package(), service.name(), method.name());
                 let name = snake_case(method.name()).to_uppercase();
+                // `.swarm.raft.v1.Vote` becomes `swarm::raft::v1::Vote`.
                 let request = method.input_type().trim_start_matches('.').replace('.', "::");
                 writeln!(constants, "    pub const {name}: Rpc<{request}> = Rpc::new({path:?});")?;
                 writeln!(decoders, "    ({path:?}, is_valid::<packages::{request}>),")?;
@@ -96,8 +98,9 @@ fn write_tables(descriptors: &FileDescriptorSet, directory: &Path) -> Result<()>
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::collections::BTreeMap;
+
+    use super::*;
 
     fn contents(directory: &Path) -> BTreeMap<PathBuf, String> {
         let read = |entry: std::io::Result<std::fs::DirEntry>| {

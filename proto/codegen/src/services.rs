@@ -53,21 +53,22 @@ fn client(service: &Service) -> String {
     )
 }
 
-/// The client's method for an RPC. It has no comments: they are copied to the server's trait only.
+/// The client's method for an RPC, such as `fn vote(&self, request: A) -> Call<B>`, which passes
+/// the request to the wrapped `Client`. Comments are only copied to the server's trait.
 fn client_method(service: &Service, method: &Method) -> String {
     let Method { name, input_type, output_type, .. } = method;
-    let (parameter, requests) = if method.client_streaming {
+    let (parameter, argument) = if method.client_streaming {
         let stream = format!("impl Stream<Item = {input_type}> + Send + 'static");
         (format!("requests: {stream}"), "Requests::stream(requests)")
     } else {
         (format!("request: {input_type}"), "Requests::single(Box::new(request))")
     };
-    let (future, function) =
+    let (future_type, client_function) =
         if method.server_streaming { ("Opening", "open") } else { ("Call", "call") };
     let path = rpc_path(service, method);
     format!(
-        "pub fn {name}(&self, {parameter}) -> {future}<{output_type}> {{
-            self.0.{function}({path:?}, {requests})
+        "pub fn {name}(&self, {parameter}) -> {future_type}<{output_type}> {{
+            self.0.{client_function}({path:?}, {argument})
         }}"
     )
 }
@@ -78,7 +79,7 @@ fn server(service: &Service) -> String {
     let comments = documentation(&service.comments);
     let methods: String =
         service.methods.iter().map(|method| trait_method(service, method)).collect();
-    let routes: String = service.methods.iter().map(|method| route(service, method)).collect();
+    let arms: String = service.methods.iter().map(|method| match_arm(service, method)).collect();
     format!(
         "pub mod {module}_server {{
             use std::sync::Arc;
@@ -96,7 +97,7 @@ fn server(service: &Service) -> String {
             impl Service for dyn {name} {{
                 const NAME: &'static str = SERVICE_NAME;
                 fn route(self: Arc<Self>, call: Incoming) -> Answer {{
-                    match call.path() {{ {routes} _ => Incoming::unimplemented() }}
+                    match call.path() {{ {arms} _ => Incoming::unimplemented() }}
                 }}
             }}
         }}"
@@ -125,7 +126,7 @@ fn trait_method(service: &Service, method: &Method) -> String {
 
 /// The `match` arm of `Service::route` that calls the method of an RPC. `function` names the method
 /// of `Incoming` that reads the requests, and `convert` the function that boxes the responses.
-fn route(service: &Service, method: &Method) -> String {
+fn match_arm(service: &Service, method: &Method) -> String {
     let function = if method.client_streaming { "stream" } else { "single" };
     let path = rpc_path(service, method);
     let convert = if SELF_ENCODING.contains(&path.as_str()) {
@@ -142,6 +143,7 @@ fn rpc_path(service: &Service, method: &Method) -> String {
     format!("/{}.{}/{}", service.package, service.proto_name, method.proto_name)
 }
 
+/// The doc comment of an item. It starts with a line break, so that it begins on its own line.
 fn documentation(comments: &Comments) -> String {
     let mut text = String::from("\n");
     comments.append_with_indent(0, &mut text);

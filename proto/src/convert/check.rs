@@ -11,8 +11,9 @@ use super::field::Field;
 use super::message::{messages, plain_messages};
 use crate::{control, dispatcher, objects};
 
-// `Domain = Message { fields }` converts both ways. If the message is absent, `required` fails, and
-// `default` gives the default. After `;`, fields are `domain = wire`.
+// `Domain = Message { fields }` generates the conversions in both directions; see `message.rs`.
+// Decoding fails for an unset field of a `required` type, and uses `Default` for a `default` one.
+// After `;` come the fields whose names differ, as `domain_field = message_field`.
 messages! {
     default NetworkCheck = objects::NetworkCheck {
         networks, differences, unrepaired, passes, repairs, failed_changes;
@@ -47,7 +48,7 @@ plain_messages! {
     Filter = control::Filter { key, value }
 }
 
-/// The address of a manager to probe. Anything but `IP:PORT` decodes as `None`, and is not probed.
+/// For `CheckedNode::manager`, to which the host check connects. Anything but `IP:PORT` is `None`.
 impl Field<String> for Option<SocketAddr> {
     fn encode(&self) -> String {
         self.map(|addr| addr.to_string()).unwrap_or_default()

@@ -10,7 +10,8 @@ use types::{Cluster, ClusterSpec};
 use super::message::messages;
 use crate::objects;
 
-// If absent, a `required` message is an error, and a `default` one decodes as the default.
+// `Domain = Message { fields }` generates the conversions in both directions; see `message.rs`.
+// Decoding fails for an unset field of a `required` type, and uses `Default` for a `default` one.
 messages! {
     required Cluster = objects::Cluster {
         id, meta, spec, root_ca, revoked, gossip_keys, gossip_keys_at, access, lock, content_key,
@@ -20,8 +21,8 @@ messages! {
     required LostVolume = objects::LostVolume { name, node, hostname }
     required ClusterSpec = objects::ClusterSpec {
         labels, task_history_limit, heartbeat_period, disconnect_grace, snapshot_interval,
-        node_cert_expiry, autolock_managers, network, external_cas, trusted_keys, replace_after, routes,
-        verify_local_images,
+        node_cert_expiry, autolock_managers, network, external_cas, trusted_keys, replace_after,
+        routes, verify_local_images,
     }
     default TrustedKey = objects::TrustedKey { scope, public_key }
     default Signature = objects::Signature { message, value }

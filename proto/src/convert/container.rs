@@ -19,9 +19,10 @@ enums! {
     BindRecursive = objects::BindRecursive { Enabled, Disabled, Writable, Readonly }
 }
 
-// `Domain = Message { fields }` converts both ways. If the message is absent, `required` fails, and
-// `default` and `omitted` give the default. `omitted` does not send a default value.
-// `+ field: Type { domain = wire }` flattens a nested struct into the message.
+// `Domain = Message { fields }` generates the conversions in both directions; see `message.rs`.
+// Decoding fails for an unset field of a `required` type. One of a `default` or `omitted` type
+// decodes as `Default`, and `omitted` does not send that value.
+// `+ field: Type { domain_field = message_field }` flattens a nested struct into the message.
 messages! {
     required ContainerSpec = objects::ContainerSpec {
         image, labels, command, args, hostname, env, dir, user, groups, stop_signal,

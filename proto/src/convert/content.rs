@@ -11,13 +11,14 @@ use super::message::messages;
 use crate::objects;
 use crate::objects::content_reference::Target;
 
-// `Domain = Message { fields }` converts both ways. If the message is absent, `required` fails, and
-// `default` gives the default. After `;`, fields are `domain = wire`. `+ driver: Option {}` is a
-// field that is not sent, and decodes as its default.
+// `Domain = Message { fields }` generates the conversions in both directions; see `message.rs`.
+// Decoding fails for an unset field of a `required` type, and uses `Default` for a `default` one.
+// After `;` come the fields whose names differ, as `domain_field = message_field`.
 messages! {
     required Secret = objects::Secret { id, meta, spec, versions }
     required SecretSpec = objects::SecretSpec { name, labels, driver, templated }
     required Config = objects::Config { id, meta, spec, versions }
+    // Configs have no driver, so this field is not sent, and decodes as `None`.
     required ConfigSpec = objects::ConfigSpec { name, labels, templated } + driver: Option {}
     required ContentVersion = objects::ContentVersion { number, created_at, data }
     default Driver = objects::Driver { name, options }
@@ -44,8 +45,7 @@ impl Field<Option<Target>> for ReferenceTarget {
         match target {
             Some(Target::File(file)) => Ok(Self::File(file.try_into()?)),
             Some(Target::Env(name)) => Ok(Self::Env(name)),
-            // The caller adds the name of the field.
-            None => Err(ConvertError::new("", "is missing")),
+            None => Err(ConvertError::unnamed("is missing")),
         }
     }
 }

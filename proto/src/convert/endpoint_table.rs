@@ -8,8 +8,9 @@ use super::field::{Field, decode};
 use super::message::messages;
 use crate::dispatcher;
 
-// If absent, a `required` message is an error, and an `omitted` one decodes as the default
-// (`omitted`: the default is not sent). Renamed fields are written `domain = wire`.
+// `Domain = Message { fields }` generates the conversions in both directions; see `message.rs`.
+// Decoding fails for an unset field of a `required` type. An `omitted` one is not sent if it
+// equals the default, and decodes as that. After `;`, fields are `domain_field = message_field`.
 messages! {
     required TaskEndpoint = dispatcher::TaskEndpoint {
         slot, name, hostname, attachments, serving, weight, is_candidate, other_routes;
@@ -20,7 +21,9 @@ messages! {
         service = service_id
     }
     required Peer = dispatcher::Peer { index, data_path, wireguard_keys, alive; node = node_id }
-    required NetworkSettings = dispatcher::NetworkSettings { index, data_path_port, gossip_keys, proxy }
+    required NetworkSettings = dispatcher::NetworkSettings {
+        index, data_path_port, gossip_keys, proxy,
+    }
     omitted Routing = dispatcher::Routing { routes, shadow_share, matches, counted_since }
 }
 

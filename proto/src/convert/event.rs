@@ -1,4 +1,4 @@
-//! Conversions of events, and of requests to containers.
+//! Conversions of events, of their authors, and of requests to containers.
 
 use prost::Message as _;
 use types::{Author, ContainerRequest, Event, EventIndex, EventKind};
@@ -8,7 +8,9 @@ use super::field::{Field as _, decode};
 use super::message::messages;
 use crate::{dispatcher, events};
 
-// If absent, a `required` message is an error. Renamed fields are written `domain = wire`.
+// `Domain = Message { fields }` generates the conversions in both directions; see `message.rs`.
+// Decoding fails for an unset field of a `required` type.
+// After `;` come the fields whose names differ, as `domain_field = message_field`.
 messages! {
     required ContainerRequest = dispatcher::ContainerRequest {
         method, user, origin, certificate, subject;
@@ -37,11 +39,11 @@ impl TryFrom<events::Event> for Event {
     type Error = ConvertError;
 
     fn try_from(message: events::Event) -> Result<Self, ConvertError> {
-        let kind: Result<EventKind, String> = message.kind.parse();
+        let invalid_kind = |problem: String| ConvertError::new("kind", problem);
         Ok(Self {
             index: EventIndex { entry: message.entry, number: message.number },
             time: decode("time", message.time)?,
-            kind: kind.map_err(|problem| ConvertError::new("kind", problem))?,
+            kind: message.kind.parse::<EventKind>().map_err(invalid_kind)?,
             action: message.action,
             id: message.id,
             attributes: message.attributes,
@@ -59,7 +61,5 @@ pub fn encode_event(event: &Event) -> Vec<u8> {
 
 /// Decodes the result of [`encode_event`].
 pub fn decode_event(bytes: &[u8]) -> Result<Event, ConvertError> {
-    let message =
-        events::Event::decode(bytes).map_err(|error| ConvertError::new("", error.to_string()))?;
-    message.try_into()
+    events::Event::decode(bytes).map_err(ConvertError::unnamed)?.try_into()
 }

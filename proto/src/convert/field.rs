@@ -1,7 +1,6 @@
 //! Conversions of single fields. The macros of [`message`](super::message) combine them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Display;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,11 +34,6 @@ pub(super) fn decode<T: Field<W>, W>(name: &str, wire: W) -> Result<T, ConvertEr
     T::decode(wire).map_err(|error| error.within(name))
 }
 
-/// An error without a field name, which [`decode`] adds.
-fn invalid(problem: impl Display) -> ConvertError {
-    ConvertError::new("", problem.to_string())
-}
-
 /// Types that are their own wire type.
 macro_rules! identical {
     ($($type:ty),+) => {$(
@@ -54,6 +48,7 @@ macro_rules! identical {
         }
     )+};
 }
+// `u8` is here for the elements of `Vec<u8>`, which is the type of `bytes` fields.
 identical!(bool, u8, u32, u64, i32, i64, f32, String);
 
 /// Integers that are sent as `u32`, because protobuf has no smaller type.
@@ -65,7 +60,7 @@ macro_rules! small_integers {
             }
 
             fn decode(wire: u32) -> Result<Self, ConvertError> {
-                let too_large = |_| invalid(format!("{wire} is above {}", Self::MAX));
+                let too_large = |_| ConvertError::unnamed(format!("{wire} is above {}", Self::MAX));
                 Self::try_from(wire).map_err(too_large)
             }
         }
@@ -82,7 +77,7 @@ macro_rules! parsed_texts {
             }
 
             fn decode(wire: String) -> Result<Self, ConvertError> {
-                wire.parse().map_err(invalid)
+                wire.parse().map_err(ConvertError::unnamed)
             }
         }
 
@@ -94,7 +89,7 @@ macro_rules! parsed_texts {
             fn decode(wire: String) -> Result<Self, ConvertError> {
                 match wire.as_str() {
                     "" => Ok(None),
-                    text => text.parse().map(Some).map_err(invalid),
+                    text => text.parse().map(Some).map_err(ConvertError::unnamed),
                 }
             }
         }
@@ -114,7 +109,7 @@ macro_rules! converted_texts {
             }
 
             fn decode(wire: String) -> Result<Self, ConvertError> {
-                Self::try_from(wire).map_err(invalid)
+                Self::try_from(wire).map_err(ConvertError::unnamed)
             }
         }
     )+};
@@ -130,7 +125,8 @@ macro_rules! namespace_modes {
             }
 
             fn decode(wire: String) -> Result<Self, ConvertError> {
-                wire.parse().map_err(|error| invalid(format!("invalid mode {wire:?}: {error}")))
+                let problem = |error| format!("invalid mode {wire:?}: {error}");
+                wire.parse().map_err(problem).map_err(ConvertError::unnamed)
             }
         }
     )+};
@@ -186,7 +182,7 @@ impl Field<u32> for TaskState {
 
     fn decode(wire: u32) -> Result<Self, ConvertError> {
         let state = u16::try_from(wire).ok().and_then(Self::from_number);
-        state.ok_or_else(|| invalid(format!("{wire} is not a task state")))
+        state.ok_or_else(|| ConvertError::unnamed(format!("{wire} is not a task state")))
     }
 }
 
@@ -209,7 +205,7 @@ impl Field<Vec<u8>> for Option<TraceContext> {
     fn decode(wire: Vec<u8>) -> Result<Self, ConvertError> {
         match &wire[..] {
             [] => Ok(None),
-            bytes => TraceContext::from_bytes(bytes).map(Some).map_err(invalid),
+            bytes => TraceContext::from_bytes(bytes).map(Some).map_err(ConvertError::unnamed),
         }
     }
 }
@@ -220,9 +216,9 @@ impl Field<Vec<u8>> for [u8; 32] {
     }
 
     fn decode(wire: Vec<u8>) -> Result<Self, ConvertError> {
-        let wrong_length =
-            |wire: Vec<u8>| invalid(format!("has {} bytes instead of 32", wire.len()));
-        wire.try_into().map_err(wrong_length)
+        let length = wire.len();
+        wire.try_into()
+            .map_err(|_| ConvertError::unnamed(format!("has {length} bytes instead of 32")))
     }
 }
 
@@ -283,11 +279,11 @@ where
     WK: Ord,
 {
     fn encode(&self) -> BTreeMap<WK, WV> {
-        self.iter().map(|(k, v)| (k.encode(), v.encode())).collect()
+        self.iter().map(|(key, value)| (key.encode(), value.encode())).collect()
     }
 
     fn decode(wire: BTreeMap<WK, WV>) -> Result<Self, ConvertError> {
-        wire.into_iter().map(|(k, v)| Ok((K::decode(k)?, V::decode(v)?))).collect()
+        wire.into_iter().map(|(key, value)| Ok((K::decode(key)?, V::decode(value)?))).collect()
     }
 }
 

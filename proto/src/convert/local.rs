@@ -13,10 +13,10 @@ enums! {
     RestartCondition = local::RestartCondition { No, OnFailure, Always, UnlessStopped }
 }
 
-// `Domain = Message { fields }` converts both ways. If the message is absent, `required` fails, and
-// `default` gives the default. `+ requested: Requested {}` is a field that is not sent, and decodes
-// as its default.
+// `Domain = Message { fields }` generates the conversions in both directions; see `message.rs`.
+// Decoding fails for an unset field of a `required` type, and uses `Default` for a `default` one.
 messages! {
+    // `requested`, the client's own form of its request, is not sent: `{}` lists no fields of it.
     required LocalSpec = local::ContainerSpec {
         task, network_mode, networks, ports, publish_all, exposed_ports, restart, auto_remove,
         privileged, pid_mode, ipc_mode, uts_mode, volumes_from, links, port_ranges, userns_mode,

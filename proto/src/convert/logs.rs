@@ -1,5 +1,8 @@
 //! Conversions of container logs.
 
+use std::collections::BTreeSet;
+use std::str::FromStr;
+
 use types::Timestamp;
 use types::logs::{LogBatch, LogLine, LogOptions, LogSelector, LogStreamName, TaskLogLine};
 
@@ -23,9 +26,9 @@ impl From<&LogSelector> for logs::LogSelector {
 }
 
 impl From<logs::LogSelector> for LogSelector {
-    /// Invalid IDs select nothing.
+    /// Invalid IDs are dropped, because no task can have them. An empty selector selects no task.
     fn from(selector: logs::LogSelector) -> Self {
-        fn ids<T: std::str::FromStr + Ord>(texts: &[String]) -> std::collections::BTreeSet<T> {
+        fn ids<T: FromStr + Ord>(texts: &[String]) -> BTreeSet<T> {
             texts.iter().filter_map(|id| id.parse().ok()).collect()
         }
         Self {
@@ -83,18 +86,19 @@ impl From<TaskLogLine> for logs::LogLine {
 impl TryFrom<logs::LogLine> for TaskLogLine {
     type Error = ConvertError;
 
-    fn try_from(line: logs::LogLine) -> Result<Self, ConvertError> {
-        let stream = line.stream().into();
+    fn try_from(message: logs::LogLine) -> Result<Self, ConvertError> {
+        // This borrows the message, so it precedes the moves of its fields.
+        let stream = message.stream().into();
         Ok(Self {
-            service_id: decode("service_id", line.service_id)?,
-            task_id: decode("task_id", line.task_id)?,
-            node_id: decode("node_id", line.node_id)?,
+            service_id: decode("service_id", message.service_id)?,
+            task_id: decode("task_id", message.task_id)?,
+            node_id: decode("node_id", message.node_id)?,
             line: LogLine {
-                timestamp: Timestamp(line.timestamp),
+                timestamp: Timestamp(message.timestamp),
                 stream,
-                text: line.line,
-                is_partial: line.is_partial,
-                details: line.details,
+                text: message.line,
+                is_partial: message.is_partial,
+                details: message.details,
             },
         })
     }
@@ -110,12 +114,9 @@ impl From<LogBatch> for control::ServiceLogsResponse {
 }
 
 impl From<control::ServiceLogsResponse> for LogBatch {
-    /// Lines with invalid IDs are dropped.
+    /// Lines with invalid IDs are dropped, so that the other lines are still shown.
     fn from(response: control::ServiceLogsResponse) -> Self {
-        let lines = response.lines.into_iter();
-        Self {
-            lines: lines.filter_map(|line| line.try_into().ok()).collect(),
-            incomplete: response.incomplete,
-        }
+        let lines = response.lines.into_iter().filter_map(|line| line.try_into().ok()).collect();
+        Self { lines, incomplete: response.incomplete }
     }
 }

@@ -16,17 +16,18 @@
 /// - Fields before the `;` have the same name on both sides. After it, `node = node_id` maps the
 ///   domain field `node` to the message field `node_id`.
 /// - `+ image: ImageOptions { .. }` is a nested domain struct that is flattened in the message.
-///   Fields that are not listed are not sent, and decode as their default.
+///   Its fields can be paths such as `seccomp.mode`. Those of the nested struct that are not listed
+///   are not sent, and decode as their default.
 macro_rules! messages {
-    ($($absent:ident $domain:ident = $wire:ty {
+    ($($if_absent:ident $domain:ident = $wire:ty {
         $($same:ident),* $(,)? $(; $($domain_field:ident = $wire_field:ident),+ $(,)?)?
-    } $(+ $part:ident: $type:ident { $($($inner:ident).+ = $flat:ident),* $(,)? })*)+) => {$(
+    } $(+ $part:ident: $part_type:ident { $($($path:ident).+ = $flat:ident),* $(,)? })*)+) => {$(
         impl From<&$domain> for $wire {
             fn from(value: &$domain) -> Self {
                 Self {
                     $($same: $crate::convert::Field::encode(&value.$same),)*
                     $($($wire_field: $crate::convert::Field::encode(&value.$domain_field),)+)?
-                    $($($flat: $crate::convert::Field::encode(&value.$part.$($inner).+),)*)*
+                    $($($flat: $crate::convert::Field::encode(&value.$part.$($path).+),)*)*
                 }
             }
         }
@@ -41,8 +42,8 @@ macro_rules! messages {
                         $crate::convert::decode(stringify!($wire_field), message.$wire_field)?,)+)?
                     $($part: {
                         #[allow(unused_mut, reason = "the message may have nothing of this part")]
-                        let mut part = $type::default();
-                        $(part.$($inner).+ =
+                        let mut part = $part_type::default();
+                        $(part.$($path).+ =
                             $crate::convert::decode(stringify!($flat), message.$flat)?;)*
                         part
                     },)*
@@ -61,7 +62,7 @@ macro_rules! messages {
         }
 
         impl $crate::convert::Field<Option<$wire>> for $domain {
-            $crate::convert::message::absent!($absent $wire);
+            $crate::convert::message::absent!($if_absent $wire);
         }
     )+};
 }
@@ -74,8 +75,7 @@ macro_rules! absent {
         }
 
         fn decode(message: Option<$wire>) -> Result<Self, $crate::ConvertError> {
-            let missing = || $crate::ConvertError::new("", "is missing");
-            message.ok_or_else(missing)?.try_into()
+            message.ok_or_else(|| $crate::ConvertError::unnamed("is missing"))?.try_into()
         }
     };
     (default $wire:ty) => {
@@ -127,7 +127,7 @@ macro_rules! plain_messages {
 }
 
 /// Implements `From` in both directions between a domain enum and a protobuf enum whose variants
-/// have the same names.
+/// have the same names. It is exported for the codec of the store.
 #[macro_export]
 macro_rules! same_variants {
     ($($domain:ident = $wire:ty { $($variant:ident),+ $(,)? })+) => {$(
@@ -160,7 +160,7 @@ macro_rules! enums {
             }
 
             fn decode(number: i32) -> Result<Self, $crate::ConvertError> {
-                let unknown = |_| $crate::ConvertError::new("", format!("unknown value {number}"));
+                let unknown = |_| $crate::ConvertError::unnamed(format!("unknown value {number}"));
                 <$wire>::try_from(number).map(Into::into).map_err(unknown)
             }
         }

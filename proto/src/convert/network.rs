@@ -17,8 +17,9 @@ enums! {
     PublishMode = objects::PublishMode { Ingress, Host }
 }
 
-// `Domain = Message { fields }` converts both ways. If the message is absent, `required` fails, and
-// `default` gives the default. After `;`, fields are `domain = wire`.
+// `Domain = Message { fields }` generates the conversions in both directions; see `message.rs`.
+// Decoding fails for an unset field of a `required` type, and uses `Default` for a `default` one.
+// After `;` come the fields whose names differ, as `domain_field = message_field`.
 messages! {
     required Network = objects::Network { id, meta, spec, subnets }
     required NetworkSpec = objects::NetworkSpec {

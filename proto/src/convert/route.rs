@@ -8,22 +8,32 @@ use types::route::{
 use super::message::messages;
 use crate::{control, dispatcher, objects};
 
-// If absent, a `required` message is an error, and a `default` or `omitted` one decodes as the
-// default (`omitted`: the default is not sent). Renamed fields are written `domain = wire`.
+// `Domain = Message { fields }` generates the conversions in both directions; see `message.rs`.
+// Decoding fails for an unset field of a `required` type. One of a `default` or `omitted` type
+// decodes as `Default`, and `omitted` does not send that value. After `;` come renamed fields.
 messages! {
     default RouteSettings = objects::RouteSettings {
         proxy, constraints, acme_directory, acme_root, acme_terms,
     }
     default ProxySettings = objects::ProxySettings { http_port, https_port, trusted_proxies }
-    omitted RequestCounts = objects::RequestCounts { stable, stable_errors, candidate, candidate_errors }
-    required RequestReport = dispatcher::RequestReport { counted_since, elapsed, counts; service = service_id }
+    omitted RequestCounts = objects::RequestCounts {
+        stable, stable_errors, candidate, candidate_errors,
+    }
+    required RequestReport = dispatcher::RequestReport {
+        counted_since, elapsed, counts;
+        service = service_id
+    }
     required AcmeAccount = objects::AcmeAccount { key, thumbprint }
     required Certificate = objects::Certificate {
         id, meta, host, directory, addresses, issued, order, failures,
     }
-    required Issued = objects::IssuedCertificate { pem, not_before, not_after, renew_at, ask_at, directory }
+    required Issued = objects::IssuedCertificate {
+        pem, not_before, not_after, renew_at, ask_at, directory,
+    }
     required OpenOrder = objects::OpenOrder { url, key }
-    omitted Failures = objects::OrderFailures { count, first_at, recent, error, next_at, retry_after }
+    omitted Failures = objects::OrderFailures {
+        count, first_at, recent, error, next_at, retry_after,
+    }
     required RouteList = control::ListRoutesResponse { routes, proxies }
     required RouteStatus = control::RouteStatus {
         route, service, running_tasks, desired_tasks, not_before, not_after, next_order_at,

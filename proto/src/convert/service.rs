@@ -28,21 +28,24 @@ enums! {
     }
 }
 
-// If absent, a `required` message is an error, and a `default` or `omitted` one decodes as the
-// default (`omitted`: the default is not sent). Renamed fields are written `domain = wire`.
+// `Domain = Message { fields }` generates the conversions in both directions; see `message.rs`.
+// Decoding fails for an unset field of a `required` type. One of a `default` or `omitted` type
+// decodes as `Default`, and `omitted` does not send that value. After `;` come renamed fields.
 messages! {
     required Service = objects::Service {
         id, meta, spec, spec_version, previous_spec, update_status, endpoint, registry_auth,
         trace, job_status, deployment, trial, scaling, rebalancing, rollout,
     }
     required Trial = objects::Trial {
-        state, passed_steps, share, reached_at, resumed_at, stable_version, withdrawn_version, requests,
-        first_stable_version,
+        state, passed_steps, share, reached_at, resumed_at, stable_version, withdrawn_version,
+        requests, first_stable_version,
     }
     required Scaling = objects::Scaling { since, reason, problem }
     omitted Rebalancing = objects::Rebalancing { is_requested, moves, error, rests_until }
     required TaskMove = objects::TaskMove { slot, started_at; task = task_id, to = node_id }
-    default JobStatus = objects::JobStatus { job_iteration, last_execution, scheduled_at, earlier_runs }
+    default JobStatus = objects::JobStatus {
+        job_iteration, last_execution, scheduled_at, earlier_runs,
+    }
     default JobIteration = objects::JobIteration { index }
     required ServiceSpec = objects::ServiceSpec {
         name, labels, task, mode, update_config, rollback_config, endpoint, depends_on, schedule,
@@ -56,7 +59,7 @@ messages! {
     default UpdateStatus = objects::UpdateStatus { state, started_at, completed_at, message }
 }
 
-/// The JSON in which a client of Docker's API has written the spec. It is passed on unchanged.
+/// The form in which a client of Docker's API wrote the spec, so that it reads back the same.
 impl Field<String> for Spelling {
     fn encode(&self) -> String {
         self.0.clone()
@@ -73,10 +76,8 @@ impl Field<Option<Mode>> for ServiceMode {
             Self::Replicated { replicas } => Mode::Replicated(objects::ReplicatedMode { replicas }),
             Self::Global {} => Mode::Global(objects::GlobalMode {}),
             Self::ReplicatedJob { max_concurrent, total_completions } => {
-                Mode::ReplicatedJob(objects::ReplicatedJobMode {
-                    max_concurrent,
-                    total_completions,
-                })
+                let job = objects::ReplicatedJobMode { max_concurrent, total_completions };
+                Mode::ReplicatedJob(job)
             }
             Self::GlobalJob {} => Mode::GlobalJob(objects::GlobalJobMode {}),
         })
@@ -84,13 +85,14 @@ impl Field<Option<Mode>> for ServiceMode {
 
     fn decode(mode: Option<Mode>) -> Result<Self, ConvertError> {
         Ok(match mode {
-            Some(Mode::Replicated(mode)) => Self::Replicated { replicas: mode.replicas },
+            Some(Mode::Replicated(service)) => Self::Replicated { replicas: service.replicas },
             Some(Mode::Global(_)) => Self::Global {},
             Some(Mode::ReplicatedJob(job)) => Self::ReplicatedJob {
                 max_concurrent: job.max_concurrent,
                 total_completions: job.total_completions,
             },
             Some(Mode::GlobalJob(_)) => Self::GlobalJob {},
+            // As in a request, a spec without a mode has the default one.
             None => Self::default(),
         })
     }

@@ -31,7 +31,8 @@ impl Field<StackSecret> for StackContent {
     }
 }
 
-/// A config of a stack. The message always has data, so `None` decodes as empty data.
+/// A config of a stack, whose spec has the same type as that of a secret. The message always has
+/// data, so `None` is encoded as empty data, and comes back as `Some`.
 impl Field<StackConfig> for StackContent {
     fn encode(&self) -> StackConfig {
         StackConfig {

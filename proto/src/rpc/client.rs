@@ -7,6 +7,7 @@ use prost::Message;
 use prost::bytes::Bytes;
 use tonic::body::Body;
 use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
 use tonic::codegen::tokio_stream::{self, Stream, StreamExt as _};
 use tonic::codegen::{Body as HttpBody, BoxFuture, StdError, http};
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
@@ -15,7 +16,7 @@ use tower::util::BoxCloneSyncService;
 use tower::{Service, ServiceExt as _};
 
 use super::Limits;
-use super::codec::{AnyMessage, Encode, Streaming, decode};
+use super::codec::{AnyCodec, Encode, Streaming, decode};
 
 /// A way to reach a server: a connection of tonic, or any other HTTP service.
 #[derive(Clone, Debug)]
@@ -31,8 +32,8 @@ impl Channel {
         S::Future: Send + 'static,
         B: HttpBody<Data = Bytes, Error: Into<StdError>> + Send + 'static,
     {
-        let service = service.map_response(|response| response.map(Body::new));
-        Self(BoxCloneSyncService::new(service.map_err(Into::into)))
+        let adapted = service.map_response(|response| response.map(Body::new)).map_err(Into::into);
+        Self(BoxCloneSyncService::new(adapted))
     }
 }
 
@@ -42,7 +43,22 @@ impl From<tonic::transport::Channel> for Channel {
     }
 }
 
-/// The request messages of one call. A single request is sent as a stream of one.
+impl Service<http::Request<Body>> for Channel {
+    type Response = http::Response<Body>;
+    type Error = StdError;
+    type Future = BoxFuture<Self::Response, StdError>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), StdError>> {
+        self.0.poll_ready(context)
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        self.0.call(request)
+    }
+}
+
+/// The requests of one call, boxed so that tonic's generic code is compiled only once. A single
+/// request is sent as a stream of one, which is the same on the wire.
 pub(crate) struct Requests(Pin<Box<dyn Stream<Item = Box<dyn Encode>> + Send>>);
 
 impl Requests {
@@ -103,15 +119,14 @@ impl Client {
         path: &'static str,
         requests: Requests,
     ) -> Opening<M> {
-        let decode = |undecoded| Ok(Streaming::new(undecoded));
-        Call { response: self.clone().response_stream(path, requests), decode }
+        let decode_stream = |undecoded| Ok(Streaming::new(undecoded));
+        Call { response: self.clone().response_stream(path, requests), decode: decode_stream }
     }
 
     fn single_response(self, path: &'static str, requests: Requests) -> PendingResponse<Bytes> {
         Box::pin(async move {
             let (mut grpc, request) = self.prepare(requests).await?;
-            grpc.client_streaming(request, http::uri::PathAndQuery::from_static(path), AnyMessage)
-                .await
+            grpc.client_streaming(request, PathAndQuery::from_static(path), AnyCodec).await
         })
     }
 
@@ -122,11 +137,11 @@ impl Client {
     ) -> PendingResponse<tonic::Streaming<Bytes>> {
         Box::pin(async move {
             let (mut grpc, request) = self.prepare(requests).await?;
-            grpc.streaming(request, http::uri::PathAndQuery::from_static(path), AnyMessage).await
+            grpc.streaming(request, PathAndQuery::from_static(path), AnyCodec).await
         })
     }
 
-    /// Waits until the channel accepts a request.
+    /// Applies the limits, waits until the channel is ready, and builds the request.
     async fn prepare(
         self,
         requests: Requests,
@@ -135,23 +150,10 @@ impl Client {
             .max_decoding_message_size(self.limits.received)
             .max_encoding_message_size(self.limits.sent);
         if let Err(error) = grpc.ready().await {
+            // This is the message of tonic's own clients.
             return Err(Status::unknown(format!("Service was not ready: {error}")));
         }
         Ok((grpc, Request::from_parts(self.metadata, Extensions::new(), requests)))
-    }
-}
-
-impl Service<http::Request<Body>> for Channel {
-    type Response = http::Response<Body>;
-    type Error = StdError;
-    type Future = BoxFuture<Self::Response, StdError>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), StdError>> {
-        self.0.poll_ready(context)
-    }
-
-    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        self.0.call(request)
     }
 }
 
@@ -170,7 +172,7 @@ pub struct Call<T, Undecoded = Bytes> {
 pub type Opening<M> = Call<Streaming<M>, tonic::Streaming<Bytes>>;
 
 impl<T, Undecoded> Call<T, Undecoded> {
-    /// Returns the response together with its metadata.
+    /// Unlike awaiting the call itself, returns the response together with its metadata.
     pub async fn response(self) -> Result<Response<T>, Status> {
         let (metadata, undecoded, extensions) = self.response.await?.into_parts();
         Ok(Response::from_parts(metadata, (self.decode)(undecoded)?, extensions))

@@ -1,4 +1,5 @@
-//! The single codec that tonic uses for all RPCs, and the decoding of the bytes that it returns.
+//! The single codec for all RPCs, with which tonic's generic code is compiled only once, and the
+//! decoding of the bytes that it returns.
 
 use std::fmt;
 use std::pin::Pin;
@@ -27,11 +28,11 @@ pub(crate) fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Status> {
     M::decode(bytes).map_err(|error| Status::internal(error.to_string()))
 }
 
-/// Sends any message, and returns received ones undecoded. It copies neither of them.
+/// Encodes any message straight into tonic's buffer, and splits received ones off it undecoded.
 #[derive(Clone, Copy)]
-pub(super) struct AnyMessage;
+pub(super) struct AnyCodec;
 
-impl Codec for AnyMessage {
+impl Codec for AnyCodec {
     type Encode = Box<dyn Encode>;
     type Decode = Bytes;
     type Encoder = Self;
@@ -46,7 +47,7 @@ impl Codec for AnyMessage {
     }
 }
 
-impl Encoder for AnyMessage {
+impl Encoder for AnyCodec {
     type Item = Box<dyn Encode>;
     type Error = Status;
 
@@ -56,7 +57,7 @@ impl Encoder for AnyMessage {
     }
 }
 
-impl Decoder for AnyMessage {
+impl Decoder for AnyCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -91,7 +92,7 @@ impl<M> Stream for Streaming<M> {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let next = std::task::ready!(Pin::new(&mut self.undecoded).poll_next(context));
-        Poll::Ready(next.map(|bytes| bytes.and_then(self.decode)))
+        Poll::Ready(next.map(|received| received.and_then(self.decode)))
     }
 }
 

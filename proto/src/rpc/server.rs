@@ -14,20 +14,20 @@ use tonic::server::{Grpc, NamedService};
 use tonic::{Request, Response, Status};
 
 use super::Limits;
-use super::codec::{AnyMessage, Encode, Streaming, decode};
+use super::codec::{AnyCodec, Encode, Streaming, decode};
 
 /// The responses of one call, whatever their type.
 type BoxedResponses = Responses<Box<dyn Encode>>;
 
-/// The HTTP response to a call.
+/// The future of the HTTP response to a call.
 pub type Answer = BoxFuture<http::Response<Body>, Infallible>;
 
-/// A method of the trait `S` that takes a request `Q` and returns a response `R`.
-type Method<S, Q, R> =
+/// A method of the service trait `S`.
+type Method<S, Req, Resp> =
     for<'a> fn(
         &'a S,
-        Request<Q>,
-    ) -> Pin<Box<dyn Future<Output = Result<Response<R>, Status>> + Send + 'a>>;
+        Request<Req>,
+    ) -> Pin<Box<dyn Future<Output = Result<Response<Resp>, Status>> + Send + 'a>>;
 
 /// Decodes a request and calls its method. `Undecoded` is the bytes of a message, or their stream.
 type Handler<Undecoded> =
@@ -43,7 +43,7 @@ pub fn streamed<M>(
     Response::new(Box::pin(messages))
 }
 
-/// Converts the response of a method that returns one message.
+/// Boxes the response of a method that returns one message. Generated code passes it as `convert`.
 pub(crate) fn one<M: Encode>(message: M) -> BoxedResponses {
     boxed_one(Box::new(message))
 }
@@ -53,7 +53,7 @@ fn boxed_one(message: Box<dyn Encode>) -> BoxedResponses {
     Box::pin(tokio_stream::once(Ok(message)))
 }
 
-/// Converts the response of a method that returns a stream.
+/// Like [`one`], for a method that returns a stream.
 pub(crate) fn many<M: Encode>(messages: Responses<M>) -> BoxedResponses {
     Box::pin(messages.map(|message| Ok(Box::new(message?) as Box<dyn Encode>)))
 }
@@ -129,16 +129,16 @@ impl Incoming {
     }
 
     /// Answers an RPC that has a single request. `convert` boxes the response, see [`one`].
-    pub(crate) fn single<S, Q, R>(
+    pub(crate) fn single<S, Req, Resp>(
         self,
         service: Arc<S>,
-        method: Method<S, Q, R>,
-        convert: fn(R) -> BoxedResponses,
+        method: Method<S, Req, Resp>,
+        convert: fn(Resp) -> BoxedResponses,
     ) -> Answer
     where
         S: Service + ?Sized,
-        Q: Message + Default + 'static,
-        R: 'static,
+        Req: Message + Default + 'static,
+        Resp: 'static,
     {
         self.answer_single(Box::new(move |request| {
             Box::pin(async move {
@@ -150,16 +150,16 @@ impl Incoming {
     }
 
     /// Answers an RPC that has a stream of requests.
-    pub(crate) fn stream<S, Q, R>(
+    pub(crate) fn stream<S, Req, Resp>(
         self,
         service: Arc<S>,
-        method: Method<S, Streaming<Q>, R>,
-        convert: fn(R) -> BoxedResponses,
+        method: Method<S, Streaming<Req>, Resp>,
+        convert: fn(Resp) -> BoxedResponses,
     ) -> Answer
     where
         S: Service + ?Sized,
-        Q: Message + Default + 'static,
-        R: 'static,
+        Req: Message + Default + 'static,
+        Resp: 'static,
     {
         self.answer_stream(Box::new(move |request| {
             Box::pin(async move {
@@ -173,7 +173,8 @@ impl Incoming {
         Box::pin(std::future::ready(Ok(Status::unimplemented("").into_http())))
     }
 
-    /// On the wire, a single response equals a stream of one, so tonic always sends a stream.
+    /// Runs the handler of a single request. Here and in `answer_stream`, tonic always responds
+    /// with a stream: on the wire, one response equals a stream of one.
     fn answer_single(self, handler: Handler<Bytes>) -> Answer {
         let mut grpc = self.grpc();
         Box::pin(
@@ -186,8 +187,8 @@ impl Incoming {
         Box::pin(async move { Ok(grpc.streaming(CallOnce(Some(handler)), self.request).await) })
     }
 
-    fn grpc(&self) -> Grpc<AnyMessage> {
-        Grpc::new(AnyMessage)
+    fn grpc(&self) -> Grpc<AnyCodec> {
+        Grpc::new(AnyCodec)
             .max_decoding_message_size(self.limits.received)
             .max_encoding_message_size(self.limits.sent)
     }

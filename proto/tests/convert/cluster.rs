@@ -1,10 +1,20 @@
-//! Round trips of nodes and the cluster. The values are arbitrary: each only has to arrive.
+//! Round trips of nodes and the cluster. The values are arbitrary, and most are not the defaults.
+
+use types::cluster::{
+    ClusterLock, ExternalCa, ExternalCaProtocol, LostImage, LostVolume, RootCaState, RootRotation,
+};
+use types::node::{
+    Availability, KeyDigest, ManagerStatus, NodeCertificate, NodeDescription, NodeState,
+    NodeStatus, NodeVolume, TlsInfo,
+};
+use types::trust::TrustedKey;
+use types::volume_move::{MovePhase, MoveReport, MoveStep, VolumeMove};
+use types::{Cluster, ClusterId, ClusterSpec, Node, NodeRole, NodeSpec};
 
 use super::*;
 
 #[test]
-#[expect(clippy::too_many_lines, reason = "every field of two objects")]
-fn node_and_cluster_roundtrip() {
+fn node_roundtrips() {
     let node = Node {
         id: NodeId::from_number(8),
         meta: meta(),
@@ -22,9 +32,9 @@ fn node_and_cluster_roundtrip() {
             volume_drivers: vec!["local".into()],
             removed_volumes: vec!["old".into()],
             missing_volumes: vec!["lost".into()],
-            volume_moves: vec![types::volume_move::MoveReport {
+            volume_moves: vec![MoveReport {
                 id: 9,
-                step: types::volume_move::MoveStep::Failed,
+                step: MoveStep::Failed,
                 copied_bytes: 1,
                 total_bytes: 2,
                 error: "full".into(),
@@ -57,14 +67,17 @@ fn node_and_cluster_roundtrip() {
             addr: Some("2001:db8::1".parse().unwrap()),
         },
         manager_status: Some(ManagerStatus { raft_id: u64::MAX, addr: "10.0.0.1:2377".into() }),
-        network_index: 0,
+        network_index: 5,
         certificate: NodeCertificate {
             keys: vec![KeyDigest([1; 32]), KeyDigest([2; 32])],
             renew_now: true,
         },
     };
     assert_eq!(Node::try_from(objects::Node::from(&node)), Ok(node));
+}
 
+#[test]
+fn cluster_roundtrips() {
     let cluster = Cluster {
         id: ClusterId::from_number(1),
         acme_account: None,
@@ -72,7 +85,7 @@ fn node_and_cluster_roundtrip() {
         spec: ClusterSpec {
             labels: labels(),
             task_history_limit: -1,
-            replace_after: Some(std::time::Duration::ZERO),
+            replace_after: Some(Duration::ZERO),
             external_cas: vec![ExternalCa {
                 protocol: ExternalCaProtocol::Cfssl,
                 url: "https://ca.example".into(),
@@ -80,7 +93,7 @@ fn node_and_cluster_roundtrip() {
                 ca_cert_pem: "root".into(),
             }],
             verify_local_images: Some(true),
-            trusted_keys: vec![types::trust::TrustedKey {
+            trusted_keys: vec![TrustedKey {
                 scope: "example.com/team".into(),
                 public_key: "key".into(),
             }],
@@ -100,32 +113,29 @@ fn node_and_cluster_roundtrip() {
             }),
             lineage: vec!["current, signed by former".into()],
         },
-        lock: types::cluster::ClusterLock::default(),
+        lock: ClusterLock::default(),
         revoked: [(NodeId::from_number(8), Timestamp(5))].into(),
-        gossip_keys: vec![types::SecretBytes::new(vec![1; 32])],
+        gossip_keys: vec![SecretBytes::new(vec![1; 32])],
         gossip_keys_at: Timestamp(7),
         timeout_factor: 3,
-        volume_moves: vec![types::volume_move::VolumeMove {
+        volume_moves: vec![VolumeMove {
             id: 9,
             volumes: ["db".into()].into(),
             from: NodeId::from_number(8),
             to: NodeId::from_number(9),
-            phase: types::volume_move::MovePhase::Canceled,
+            phase: MovePhase::Canceled,
             pending: [NodeId::from_number(9)].into(),
-            tasks: [types::TaskId::from_number(1)].into(),
+            tasks: [TaskId::from_number(1)].into(),
             error: "full".into(),
             changed_at: Timestamp(3),
         }],
-        lost_images: vec![types::cluster::LostImage {
-            digest: "sha256:5a".into(),
-            hostname: "n8".into(),
-        }],
-        lost_volumes: vec![types::cluster::LostVolume {
+        lost_images: vec![LostImage { digest: "sha256:5a".into(), hostname: "n8".into() }],
+        lost_volumes: vec![LostVolume {
             name: "db".into(),
             node: NodeId::from_number(8),
             hostname: "n8".into(),
         }],
-        content_key: types::SecretBytes::new(vec![7; 32]),
+        content_key: SecretBytes::new(vec![7; 32]),
         feature_level: types::FEATURE_LEVEL,
         access: access(),
     };

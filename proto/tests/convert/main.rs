@@ -1,5 +1,5 @@
-//! Round trips of complete objects, and errors for invalid fields. The values are arbitrary, and
-//! mostly differ from the defaults, so that a field that is lost fails the comparison.
+//! Round trips of services and tasks, whose specs the submodules share. The values are arbitrary. A
+//! lost field fails the comparison, except for the few fields that are empty or have their default.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod cluster;
@@ -9,18 +9,14 @@ mod messages;
 use std::sync::Arc;
 use std::time::Duration;
 
-use types::cluster::{ExternalCa, ExternalCaProtocol, RootCaState, RootRotation};
 use types::container_spec::{
     AppArmorMode, AppArmorOptions, BindOptions, BindRecursive, Device, DnsConfig, Healthcheck,
     HostAlias, Mount, MountKind, Privileges, Propagation, Relabel, SeccompMode, SeccompOptions,
     SelinuxContext, Ulimit,
 };
 use types::dependency::{Dependency, DependencyCondition};
-use types::network::NetworkAttachmentSpec;
-use types::node::{
-    Availability, KeyDigest, ManagerStatus, NodeCertificate, NodeDescription, NodeState,
-    NodeStatus, NodeVolume, TlsInfo,
-};
+use types::deployment::{Deployment, Outcome, Rollout, Working};
+use types::network::{Endpoint, EndpointSpec, NetworkAttachmentSpec, PublishMode, PublishedPort};
 use types::resources::{
     BlockIo, BlockIoKind, BlockIoLimit, CpuOptions, GenericResources, Limits, ResourceRequirements,
     Resources,
@@ -30,9 +26,8 @@ use types::task::{ContainerStatus, Placement, RestartCondition, RestartPolicy};
 use types::update::{FailureAction, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus};
 use types::volume::{DriverConfig, ImageOptions, VolumeOptions};
 use types::{
-    Cluster, ClusterId, ClusterSpec, ContainerSpec, LogDriver, Meta, Node, NodeId, NodeRole,
-    NodeSpec, Platform, Schedule, Service, ServiceId, ServiceSpec, Task, TaskId, TaskSpec,
-    TaskState, TaskStatus, Timestamp, Version,
+    ContainerSpec, LogDriver, Meta, NodeId, Platform, Schedule, SecretBytes, Service, ServiceId,
+    ServiceSpec, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
 };
 
 use swarm_proto::objects;
@@ -166,8 +161,8 @@ fn task_spec() -> TaskSpec {
         },
         networks: vec![NetworkAttachmentSpec {
             target: "host".into(),
-            aliases: vec![],
-            driver_options: Default::default(),
+            aliases: vec!["www".into()],
+            driver_options: labels(),
         }],
         force_update: 3,
         log_driver: Some(LogDriver { name: "syslog".into(), options: labels() }),
@@ -175,22 +170,21 @@ fn task_spec() -> TaskSpec {
 }
 
 fn service_spec() -> ServiceSpec {
-    let config = UpdateConfig {
-        parallelism: 2,
-        delay: Duration::from_secs(1),
-        failure_action: FailureAction::Rollback,
-        monitor: Duration::from_secs(2),
-        max_failure_ratio: 0.5,
-        order: UpdateOrder::StartFirst,
-    };
     ServiceSpec {
         name: "web".into(),
         labels: labels(),
         task: Arc::new(task_spec()),
         mode: ServiceMode::Replicated { replicas: 5 },
-        update_config: config,
+        update_config: UpdateConfig {
+            parallelism: 2,
+            delay: Duration::from_secs(1),
+            failure_action: FailureAction::Rollback,
+            monitor: Duration::from_secs(2),
+            max_failure_ratio: 0.5,
+            order: UpdateOrder::StartFirst,
+        },
         rollback_config: UpdateConfig::default(),
-        endpoint: Default::default(),
+        endpoint: EndpointSpec::default(),
         depends_on: vec![Dependency {
             service: "db".into(),
             condition: DependencyCondition::Healthy,
@@ -221,7 +215,7 @@ fn service_roundtrips() {
             spec: ServiceSpec { mode, ..service_spec() },
             spec_version: Version { index: 6 },
             previous_spec: Some(service_spec()),
-            registry_auth: Default::default(),
+            registry_auth: SecretBytes::new(vec![8]),
             update_status: Some(UpdateStatus {
                 state: UpdateState::RollbackPaused,
                 started_at: Timestamp(1),
@@ -234,27 +228,27 @@ fn service_roundtrips() {
                 scheduled_at: Timestamp::from_secs(8),
                 earlier_runs: 2,
             }),
-            endpoint: Default::default(),
+            endpoint: Endpoint::default(),
             trace: Some(types::TraceContext { trace_id: [1; 16], span_id: [2; 8] }),
             trial: Some(types::trial::Trial { share: 5, ..Default::default() }),
-            rollout: Some(types::deployment::Rollout {
-                outcome: types::deployment::Outcome::Failed,
-                working: types::deployment::Working::Previous,
+            rollout: Some(Rollout {
+                outcome: Outcome::Failed,
+                working: Working::Previous,
                 previous_number: 3,
                 has_taken_over: true,
                 has_touched_data: true,
             }),
             scaling: Some(Default::default()),
             rebalancing: types::rebalance::Rebalancing::default().requested(),
-            deployment: Some(types::deployment::Deployment {
+            deployment: Some(Deployment {
                 number: 4,
                 created_at: Timestamp(3),
                 user: "client ci".into(),
                 restores: Some(2),
                 is_automatic: true,
                 rejects: true,
-                replaced: types::deployment::Outcome::Failed,
-                changes: types::SecretBytes::new(vec![7]),
+                replaced: Outcome::Failed,
+                changes: SecretBytes::new(vec![7]),
             }),
         };
         assert_eq!(Service::try_from(objects::Service::from(&service)), Ok(service));
@@ -271,7 +265,7 @@ fn task_roundtrips() {
             service_name: "web".into(),
             slot: 4,
             routes: service_spec().routes(),
-            listen_timeout: Some(std::time::Duration::from_secs(7)),
+            listen_timeout: Some(Duration::from_secs(7)),
             node_id,
             spec: Arc::new(task_spec()),
             spec_version: Version { index: 6 },
@@ -286,11 +280,11 @@ fn task_roundtrips() {
                     pid: 2,
                     exit_code: Some(0),
                     oom_killed: true,
-                    ports: vec![types::network::PublishedPort {
+                    ports: vec![PublishedPort {
                         target_port: 80,
                         published_port: 32_768,
-                        mode: types::network::PublishMode::Host,
-                        ..types::network::PublishedPort::default()
+                        mode: PublishMode::Host,
+                        ..PublishedPort::default()
                     }],
                 }),
                 applied_at: Timestamp(3),

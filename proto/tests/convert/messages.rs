@@ -7,8 +7,8 @@ use types::logs::{LogBatch, LogLine, LogOptions, LogSelector, LogStreamName, Tas
 use types::network_check::{NetworkCheck, NetworkDifference, NodeCheck};
 use types::stack::{StackContent, StackSpec};
 use types::{
-    ContainerRequest, Event, EventKind, NetworkId, NetworkSpec, NodeId, SecretBytes, SecretSpec,
-    ServiceId, ServiceSpec, TaskId, Timestamp,
+    ContainerRequest, Event, EventIndex, EventKind, NetworkId, NetworkSpec, NodeId, SecretBytes,
+    SecretSpec, ServiceId, ServiceSpec, TaskId, Timestamp,
 };
 
 #[test]
@@ -28,7 +28,7 @@ fn stack_roundtrips() {
 }
 
 #[test]
-fn requests_and_events_roundtrip() {
+fn container_request_roundtrips() {
     for task in [None, Some(TaskId::from_number(7))] {
         let request = ContainerRequest {
             method: "Exec".to_owned(),
@@ -41,18 +41,22 @@ fn requests_and_events_roundtrip() {
         let message = dispatcher::ContainerRequest::from(&request);
         assert_eq!(ContainerRequest::try_from(message), Ok(request));
     }
-    let local = Event::local(Timestamp(7), EventKind::Container, "attach", "container-id");
+}
+
+#[test]
+fn event_roundtrips() {
+    let base_event = Event::local(Timestamp(7), EventKind::Container, "attach", "container-id");
     let event = Event {
-        index: "9.3".parse().unwrap(),
+        index: EventIndex { entry: 9, number: 3 },
         node: Some(NodeId::from_number(3)),
-        ..local.with("name", "web.1")
+        ..base_event.with("name", "web.1")
     };
     assert_eq!(decode_event(&encode_event(&event)), Ok(event));
 }
 
 #[test]
-fn network_check_roundtrips() {
-    let check = NodeCheck {
+fn node_check_roundtrips() {
+    let node_check = NodeCheck {
         node: NodeId::from_number(1),
         hostname: "n1".into(),
         problem: String::new(),
@@ -88,8 +92,8 @@ fn network_check_roundtrips() {
             firewall: Some(Firewall::Ufw),
         },
     };
-    let message = control::NodeCheck::from(&check);
-    assert_eq!(NodeCheck::try_from(message), Ok(check));
+    let message = control::NodeCheck::from(&node_check);
+    assert_eq!(NodeCheck::try_from(message), Ok(node_check));
 }
 
 #[test]
@@ -107,7 +111,7 @@ fn host_check_order_roundtrips() {
 }
 
 #[test]
-fn logs_roundtrip() {
+fn log_selector_and_options_roundtrip() {
     let selector = LogSelector {
         services: [ServiceId::from_number(1)].into(),
         tasks: [TaskId::from_number(2)].into(),
@@ -124,8 +128,12 @@ fn logs_roundtrip() {
         stderr: true,
     };
     assert_eq!(LogOptions::from(logs::LogOptions::from(options)), options);
-    let default_options = LogOptions::from(logs::LogOptions::default());
-    assert_eq!(default_options, LogOptions::default());
+    // An empty message must mean the default options.
+    assert_eq!(LogOptions::from(logs::LogOptions::default()), LogOptions::default());
+}
+
+#[test]
+fn log_batch_roundtrips() {
     let line = |stream| TaskLogLine {
         service_id: ServiceId::from_number(1),
         task_id: TaskId::from_number(2),

@@ -1,10 +1,10 @@
 //! An attribute that makes async functions return a boxed future. It serves traits, and large
 //! functions that other crates call, whose body is then compiled only once.
 //!
-//! The crate async-trait gives each reference its own lifetime with a bound. Because of these
-//! bounds, the compiler proves for every function again that everything behind `self` can be sent
-//! to other threads, which took a third of the build of some crates. Here, all references of a
-//! function share the lifetime of its future, which needs no bound.
+//! It replaces the crate async-trait, which gives each reference its own lifetime with a bound.
+//! Because of these bounds, the compiler proves for every function again that everything behind
+//! `self` can be sent to other threads, which took a third of the build of some crates. Here, all
+//! references of a function share the lifetime of its future, which needs no bound.
 
 use proc_macro::{Delimiter, Group, Ident, Span, TokenStream, TokenTree};
 
@@ -12,7 +12,7 @@ use proc_macro::{Delimiter, Group, Ident, Span, TokenStream, TokenTree};
 ///
 /// The functions must not have generic parameters.
 #[proc_macro_attribute]
-pub fn future(_: TokenStream, item: TokenStream) -> TokenStream {
+pub fn future(_arguments: TokenStream, item: TokenStream) -> TokenStream {
     let mut tokens: Vec<TokenTree> = item.into_iter().collect();
     // `async` at the top level means a single function. Otherwise the functions are in the braces.
     if tokens.iter().any(|token| is_word(token, "async")) {
@@ -24,44 +24,46 @@ pub fn future(_: TokenStream, item: TokenStream) -> TokenStream {
     tokens.into_iter().collect()
 }
 
-/// Turns each `async fn f(x: &X) -> T` into `fn f<'future>(x: &'future X) -> Pin<Box<dyn Future>>`.
+/// Turns each `async fn f(x: &X) -> T` into
+/// `fn f<'future>(x: &'future X) -> Pin<Box<dyn Future<Output = T> + Send + 'future>>`.
 fn box_functions(items: TokenStream) -> TokenStream {
     let mut items = items.into_iter().peekable();
-    let mut changed = TokenStream::new();
+    let mut rewritten = TokenStream::new();
     while let Some(token) = items.next() {
         if !is_word(&token, "async") || !items.peek().is_some_and(|next| is_word(next, "fn")) {
-            changed.extend([token]);
+            rewritten.extend([token]);
             continue;
         }
         // `async` is dropped. `fn`, the name, the new lifetime and the parameter list follow.
-        changed.extend(items.by_ref().take(2));
-        changed.extend(parse("<'future>"));
-        changed.extend(items.next().map(|list| with_lifetime(list.into())));
-        let mut output = TokenStream::new();
+        rewritten.extend(items.by_ref().take(2));
+        rewritten.extend(parse("<'future>"));
+        rewritten.extend(items.next().map(|parameters| with_lifetime(parameters.into())));
+        let mut arrow_and_type = TokenStream::new();
         let body_or_semicolon = loop {
             match items.next() {
                 Some(TokenTree::Group(body)) if body.delimiter() == Delimiter::Brace => {
                     break boxed_body(&body);
                 }
-                Some(TokenTree::Punct(end)) if end.as_char() == ';' => break end.into(),
-                Some(token) => output.extend([token]),
+                Some(token) if is_punctuation(&token, ';') => break token,
+                Some(token) => arrow_and_type.extend([token]),
                 None => return parse("compile_error!(\"a function without a body or `;`\");"),
             }
         };
-        if output.is_empty() {
-            output = parse("-> ()");
-        }
-        // The arrow consists of two tokens, which are skipped.
-        let output = with_lifetime(output.into_iter().skip(2).collect());
-        changed.extend(parse("-> ::core::pin::Pin<Box<dyn ::core::future::Future<Output ="));
-        changed.extend(output);
-        changed.extend(parse("> + ::core::marker::Send + 'future>>"));
-        changed.extend([body_or_semicolon]);
+        let return_type = if arrow_and_type.is_empty() {
+            parse("()")
+        } else {
+            // The arrow consists of two tokens.
+            with_lifetime(arrow_and_type.into_iter().skip(2).collect())
+        };
+        rewritten.extend(parse("-> ::core::pin::Pin<Box<dyn ::core::future::Future<Output ="));
+        rewritten.extend(return_type);
+        rewritten.extend(parse("> + ::core::marker::Send + 'future>>"));
+        rewritten.extend([body_or_semicolon]);
     }
-    changed
+    rewritten
 }
 
-/// The body of a function that returns the future of `body`.
+/// Turns `{ body }` into `{ Box::pin(async move { body }) }`.
 fn boxed_body(body: &Group) -> TokenTree {
     let mut future = parse("async move");
     future.extend([TokenTree::from(body.clone())]);
@@ -70,45 +72,48 @@ fn boxed_body(body: &Group) -> TokenTree {
     with_content(body, call).into()
 }
 
-/// Gives all references and `'_` the lifetime of the future.
+/// Puts the lifetime of the future on references without a lifetime, and in the place of `'_`.
 fn with_lifetime(types: TokenStream) -> TokenStream {
     let mut types = types.into_iter().peekable();
-    let mut changed = TokenStream::new();
+    let mut rewritten = TokenStream::new();
     while let Some(token) = types.next() {
         match token {
             TokenTree::Group(group) => {
                 let inner = with_lifetime(group.stream());
-                changed.extend([TokenTree::from(with_content(&group, inner))]);
+                rewritten.extend([TokenTree::from(with_content(&group, inner))]);
             }
-            TokenTree::Punct(mark) if mark.as_char() == '&' => {
-                changed.extend([TokenTree::from(mark)]);
-                let has_lifetime =
-                    matches!(types.peek(), Some(TokenTree::Punct(next)) if next.as_char() == '\'');
-                if !has_lifetime {
-                    changed.extend(parse("'future"));
+            token if is_punctuation(&token, '&') => {
+                rewritten.extend([token]);
+                if !types.peek().is_some_and(|next| is_punctuation(next, '\'')) {
+                    rewritten.extend(parse("'future"));
                 }
             }
-            TokenTree::Punct(mark) if mark.as_char() == '\'' => {
-                changed.extend([TokenTree::from(mark)]);
+            token if is_punctuation(&token, '\'') => {
+                rewritten.extend([token]);
                 if types.next_if(|next| is_word(next, "_")).is_some() {
                     let name = Ident::new("future", Span::call_site());
-                    changed.extend([TokenTree::from(name)]);
+                    rewritten.extend([TokenTree::from(name)]);
                 }
             }
-            token => changed.extend([token]),
+            token => rewritten.extend([token]),
         }
     }
-    changed
+    rewritten
 }
 
+/// Replaces the content of a group. It keeps its delimiter, and its span for error messages.
 fn with_content(group: &Group, content: TokenStream) -> Group {
-    let mut changed = Group::new(group.delimiter(), content);
-    changed.set_span(group.span());
-    changed
+    let mut rewritten = Group::new(group.delimiter(), content);
+    rewritten.set_span(group.span());
+    rewritten
 }
 
 fn is_word(token: &TokenTree, word: &str) -> bool {
     matches!(token, TokenTree::Ident(ident) if ident.to_string() == word)
+}
+
+fn is_punctuation(token: &TokenTree, character: char) -> bool {
+    matches!(token, TokenTree::Punct(punctuation) if punctuation.as_char() == character)
 }
 
 fn parse(code: &str) -> TokenStream {

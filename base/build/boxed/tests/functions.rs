@@ -7,9 +7,10 @@ use std::task::{Context, Poll, Waker};
 
 #[swarm_boxed::future]
 trait Greeter: Sync {
-    /// The macro must accept a doc comment before a function.
+    /// This comment is test input: the macro must accept one before a function.
     async fn greet(&self, digits: &str, pair: (u8, u8)) -> Result<String, std::num::ParseIntError>;
 
+    // This default body never runs. It only has to compile, with a `mut` and a `_` parameter.
     async fn count(&mut self, mut number: usize, _: Cow<'_, str>) {
         number += 1;
         assert!(number > 0);
@@ -57,13 +58,14 @@ fn poll_once<T>(future: impl Future<Output = T> + Send) -> T {
 
 #[test]
 fn functions_return_a_boxed_future() {
-    let mut greeter: Box<dyn Greeter + Send> =
-        Box::new(Polite { greeting: "hello".to_owned(), total: 1 });
-    // `count` has no result. These calls show that it accepts a borrowed and an owned text.
+    let mut polite = Polite { greeting: "hello".to_owned(), total: 1 };
+    let greeter: &mut (dyn Greeter + Send) = &mut polite;
+    // `count` adds its number and the length of its text, which can be borrowed or owned.
     poll_once(greeter.count(2, "abc".into()));
     poll_once(greeter.count(2, String::from("abc").into()));
     // `greet` adds the first number of the pair to the number in its text.
     assert_eq!(poll_once(greeter.greet("7", (1, 2))).as_deref(), Ok("hello 8"));
     assert!(poll_once(greeter.greet("x", (1, 2))).is_err());
     assert_eq!(poll_once(greeter.name()), "hello");
+    assert_eq!(polite.total, 11);
 }

@@ -4,48 +4,48 @@
 //! again after each commit. The macro only affects the crate that calls it, which should be a
 //! program's `main`.
 
-use std::fmt::Write as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use proc_macro::TokenStream;
 
-const RELEASE: &str = env!("CARGO_PKG_VERSION");
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+const COMMIT_DIGITS: usize = 8;
 
 /// Expands to the version. A build is a release if `SWARM_RELEASE` is 1, or if the commit has the
 /// tag of the release. Without git, the commit is `unknown`.
 #[proc_macro]
 pub fn version(_: TokenStream) -> TokenStream {
-    let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default();
-    let package = Path::new(&package);
+    let package_dir = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default());
     let version = if std::env::var("SWARM_RELEASE").is_ok_and(|value| value == "1") {
-        RELEASE.to_owned()
+        VERSION.to_owned()
     } else {
-        version_of(package)
+        version_from_git(&package_dir)
     };
     // Cargo compiles the caller again when a variable or a file that it has used changes, so the
     // expansion reads `SWARM_RELEASE` and the files that change with each commit. A new tag changes
     // neither, and causes no rebuild.
     let mut code = r#"const _: Option<&str> = option_env!("SWARM_RELEASE");"#.to_owned();
     for name in ["HEAD", "logs/HEAD"] {
-        let file = git(package, &["rev-parse", "--git-path", name]).map(|path| package.join(path));
+        let path = git(&package_dir, &["rev-parse", "--git-path", name]);
+        let file = path.map(|path| package_dir.join(path));
         if let Some(file) = file.filter(|file| file.is_file()) {
-            let _ = write!(code, "const _: &[u8] = include_bytes!({file:?});");
+            code += &format!("const _: &[u8] = include_bytes!({file:?});");
         }
     }
     format!("{{ {code} {version:?} }}").parse().expect("the code is valid")
 }
 
-fn version_of(package: &Path) -> String {
+fn version_from_git(package_dir: &Path) -> String {
     // A source archive can be unpacked inside an unrelated repository, so `HEAD` only counts if git
     // tracks this package.
-    let head = git(package, &["ls-files", "--error-unmatch", "Cargo.toml"])
-        .and_then(|_| git(package, &["rev-parse", "HEAD"]));
-    let release_commit = git(package, &["rev-parse", &format!("refs/tags/v{RELEASE}^{{commit}}")]);
+    let head = git(package_dir, &["ls-files", "--error-unmatch", "Cargo.toml"])
+        .and_then(|_| git(package_dir, &["rev-parse", "HEAD"]));
+    let tagged = git(package_dir, &["rev-parse", &format!("refs/tags/v{VERSION}^{{commit}}")]);
     match head {
-        None => format!("{RELEASE}+unknown"),
-        Some(_) if head == release_commit => RELEASE.to_owned(),
-        Some(commit) => format!("{RELEASE}+{commit:.8}"),
+        None => format!("{VERSION}+unknown"),
+        Some(_) if head == tagged => VERSION.to_owned(),
+        Some(commit) => format!("{VERSION}+{commit:.COMMIT_DIGITS$}"),
     }
 }
 
@@ -69,16 +69,16 @@ mod tests {
             let line = format!("-c user.name=a -c user.email=a@example.com {line}");
             git(&dir, &line.split(' ').collect::<Vec<_>>()).unwrap()
         };
-        let with_commit = || format!("{RELEASE}+{}", &run("rev-parse HEAD")[..8]);
-        assert_eq!(version_of(&dir), format!("{RELEASE}+unknown"));
+        let with_commit = || format!("{VERSION}+{}", &run("rev-parse HEAD")[..COMMIT_DIGITS]);
+        assert_eq!(version_from_git(&dir), format!("{VERSION}+unknown"));
         run("init");
         run("add Cargo.toml");
         run("commit --no-gpg-sign -m first");
-        assert_eq!(version_of(&dir), with_commit());
-        run(&format!("tag --no-sign -m release v{RELEASE}"));
-        assert_eq!(version_of(&dir), RELEASE);
+        assert_eq!(version_from_git(&dir), with_commit());
+        run(&format!("tag --no-sign -m release v{VERSION}"));
+        assert_eq!(version_from_git(&dir), VERSION);
         run("commit --no-gpg-sign --allow-empty -m second");
-        assert_eq!(version_of(&dir), with_commit());
+        assert_eq!(version_from_git(&dir), with_commit());
         std::fs::remove_dir_all(&dir).unwrap();
     }
 }

@@ -26,48 +26,71 @@ impl fmt::Display for Warning {
 /// Returns the warnings that can be found without the values of variables.
 #[must_use]
 pub fn check(file: &Dockerfile) -> Vec<Warning> {
-    let mut found = Findings { file, warnings: Vec::new() };
-    found.check_stages();
-    found.check_casing();
+    let mut checker = Checker { file, warnings: Vec::new() };
+    checker.check_stages();
+    checker.check_casing();
     for arg in &file.args {
-        found.check_instruction(arg);
+        checker.check_instruction(arg);
     }
     for stage in &file.stages {
-        found.check_repetitions(&stage.instructions);
+        checker.check_repetitions(&stage.instructions);
         for instruction in &stage.instructions {
-            found.check_instruction(instruction);
+            checker.check_instruction(instruction);
         }
     }
-    found.warnings
+    checker.warnings
 }
 
-struct Findings<'a> {
+/// The keyword of an instruction as written, with the position and comments of the instruction.
+struct Keyword<'a> {
+    text: &'a str,
+    lines: Lines,
+    comments: &'a [String],
+}
+
+impl<'a> Keyword<'a> {
+    fn of<T>(located: &'a Located<T>) -> Self {
+        Self { text: &located.keyword, lines: located.lines, comments: &located.comments }
+    }
+}
+
+struct Checker<'a> {
     file: &'a Dockerfile,
     warnings: Vec<Warning>,
 }
 
-impl Findings<'_> {
+impl Checker<'_> {
     /// Adds a warning, unless a comment `# check=skip=...` turns its rule off.
-    fn add<T>(&mut self, rule: Rule, located: &Located<T>, message: String) {
-        if !self.file.check.skips(rule, &located.comments) {
-            self.warnings.push(Warning { rule, message, lines: located.lines });
+    fn add_at(&mut self, rule: Rule, lines: Lines, comments: &[String], message: String) {
+        if !self.file.check.skips(rule, comments) {
+            self.warnings.push(Warning { rule, message, lines });
         }
     }
 
+    fn add<T>(&mut self, rule: Rule, located: &Located<T>, message: String) {
+        self.add_at(rule, located.lines, &located.comments, message);
+    }
+
+    fn check_platform(&mut self, from: &Located<crate::From>) {
+        let platform = &from.value.platform;
+        let is_constant = !platform.is_empty() && !platform.contains('$');
+        if platform == "$TARGETPLATFORM" || platform == "${TARGETPLATFORM}" {
+            let message = "Setting platform to predefined $TARGETPLATFORM in FROM is redundant as \
+                           this is the default behavior";
+            self.add(Rule::RedundantTargetPlatform, from, message.to_owned());
+        } else if is_constant {
+            let message =
+                format!("FROM --platform flag should not use constant value {platform:?}");
+            self.add(Rule::FromPlatformFlagConstDisallowed, from, message);
+        }
+    }
+
+    /// Checks the `FROM` line of each stage: its platform, its `AS` and its name.
     fn check_stages(&mut self) {
         let mut names: Vec<&str> = Vec::new();
         for stage in &self.file.stages {
+            self.check_platform(&stage.from);
             let from = &stage.from.value;
-            if from.platform == "$TARGETPLATFORM" || from.platform == "${TARGETPLATFORM}" {
-                let message = "Setting platform to predefined $TARGETPLATFORM in FROM is redundant as \
-                               this is the default behavior";
-                self.add(Rule::RedundantTargetPlatform, &stage.from, message.to_owned());
-            } else if !from.platform.is_empty() && !from.platform.contains('$') {
-                let platform = &from.platform;
-                let message =
-                    format!("FROM --platform flag should not use constant value {platform:?}");
-                self.add(Rule::FromPlatformFlagConstDisallowed, &stage.from, message);
-            }
             let Some(name) = &from.name else { continue };
             let written = &from.written_name;
             if written != name {
@@ -75,7 +98,7 @@ impl Findings<'_> {
                 self.add(Rule::StageNameCasing, &stage.from, message);
             }
             let is_upper = |text: &str| text.chars().all(char::is_uppercase);
-            let as_keyword = &from.keyword;
+            let as_keyword = &from.as_keyword;
             let from_keyword = &stage.from.keyword;
             if is_upper(as_keyword) != is_upper(from_keyword) {
                 let message =
@@ -99,47 +122,29 @@ impl Findings<'_> {
     /// Warns about instructions whose case differs from that of the majority.
     fn check_casing(&mut self) {
         let file = self.file;
-        let instructions = file.stages.iter().flat_map(|stage| &stage.instructions);
-        let instructions = file.args.iter().chain(instructions);
-        let keywords = instructions
-            .map(|located| (located.keyword.as_str(), located.lines, &located.comments));
-        let froms = file
-            .stages
-            .iter()
-            .map(|stage| &stage.from)
-            .map(|from| (from.keyword.as_str(), from.lines, &from.comments));
-        let all: Vec<_> = keywords.chain(froms).collect();
-        let is_lower = |keyword: &str| keyword.chars().all(char::is_lowercase);
-        let lowercase_count = all.iter().filter(|(keyword, ..)| is_lower(keyword)).count();
-        let (majority, convert): (_, fn(&str) -> String) = if lowercase_count * 2 > all.len() {
-            ("lowercase", |keyword| keyword.to_lowercase())
-        } else {
-            ("uppercase", |keyword| keyword.to_uppercase())
-        };
-        let rule = Rule::ConsistentInstructionCasing;
-        for (keyword, lines, comments) in all {
-            if convert(keyword) != keyword && !file.check.skips(rule, comments) {
-                self.warnings.push(Warning {
-                    rule,
-                    message: format!(
-                        "Command '{keyword}' should match the case of the command majority ({majority})"
-                    ),
-                    lines,
-                });
+        let in_stages = file.stages.iter().flat_map(|stage| &stage.instructions);
+        let froms = file.stages.iter().map(|stage| Keyword::of(&stage.from));
+        let keywords: Vec<_> =
+            file.args.iter().chain(in_stages).map(Keyword::of).chain(froms).collect();
+        let is_lower = |keyword: &&Keyword<'_>| keyword.text.chars().all(char::is_lowercase);
+        let is_mostly_lower = keywords.iter().filter(is_lower).count() * 2 > keywords.len();
+        let majority = if is_mostly_lower { "lowercase" } else { "uppercase" };
+        for Keyword { text, lines, comments } in keywords {
+            let expected = if is_mostly_lower { text.to_lowercase() } else { text.to_uppercase() };
+            if text != expected {
+                let message = format!(
+                    "Command '{text}' should match the case of the command majority ({majority})"
+                );
+                self.add_at(Rule::ConsistentInstructionCasing, lines, comments, message);
             }
         }
     }
 
     fn check_instruction(&mut self, located: &Located<Instruction>) {
-        if located.has_empty_line {
-            let warning = Warning {
-                rule: Rule::NoEmptyContinuation,
-                message: "Empty continuation line".to_owned(),
-                lines: Lines::at(located.lines.last),
-            };
-            if !self.file.check.skips(warning.rule, &located.comments) {
-                self.warnings.push(warning);
-            }
+        if located.has_empty_continuation {
+            let last_line = Lines::at(located.lines.last);
+            let message = "Empty continuation line".to_owned();
+            self.add_at(Rule::NoEmptyContinuation, last_line, &located.comments, message);
         }
         let keyword = located.keyword.to_uppercase();
         match &located.value {
@@ -157,12 +162,12 @@ impl Findings<'_> {
             }
             _ => {}
         }
-        let names: Vec<&String> = match &located.value {
+        let variable_names: Vec<&String> = match &located.value {
             Instruction::Arg(definitions) => definitions.iter().map(|(name, _)| name).collect(),
             Instruction::Env { pairs, .. } => pairs.iter().map(|(name, _)| name).collect(),
             _ => Vec::new(),
         };
-        for name in names.into_iter().filter(|name| is_sensitive(name)) {
+        for name in variable_names.into_iter().filter(|name| is_sensitive(name)) {
             let message = format!(
                 "Do not use ARG or ENV instructions for sensitive data ({keyword} {name:?})"
             );
@@ -172,7 +177,7 @@ impl Findings<'_> {
 
     /// Warns about repeated instructions of which only the last one in a stage has an effect.
     fn check_repetitions(&mut self, instructions: &[Located<Instruction>]) {
-        let mut last: BTreeMap<&str, &Located<Instruction>> = BTreeMap::new();
+        let mut latest_by_keyword: BTreeMap<&str, &Located<Instruction>> = BTreeMap::new();
         for located in instructions {
             let name = match located.value {
                 Instruction::Cmd(_) => "CMD",
@@ -180,7 +185,7 @@ impl Findings<'_> {
                 Instruction::Healthcheck(_) => "HEALTHCHECK",
                 _ => continue,
             };
-            if let Some(earlier) = last.insert(name, located) {
+            if let Some(earlier) = latest_by_keyword.insert(name, located) {
                 let message = format!(
                     "Multiple {name} instructions should not be used in the same stage because only the \
                      last one will be used"
@@ -191,10 +196,10 @@ impl Findings<'_> {
     }
 }
 
-/// Whether a variable probably contains a secret.
+/// Whether a variable probably contains a secret. Those with the word `public` do not.
 #[must_use]
 pub fn is_sensitive(name: &str) -> bool {
-    const WORDS: [&str; 10] = [
+    const SENSITIVE_WORDS: [&str; 10] = [
         "apikey",
         "auth",
         "credential",
@@ -208,7 +213,7 @@ pub fn is_sensitive(name: &str) -> bool {
     ];
     let name = name.to_lowercase();
     let words: Vec<&str> = name.split('_').collect();
-    words.iter().any(|word| WORDS.contains(word)) && !words.contains(&"public")
+    words.iter().any(|word| SENSITIVE_WORDS.contains(word)) && !words.contains(&"public")
 }
 
 #[cfg(test)]
@@ -216,10 +221,11 @@ mod tests {
     use super::*;
 
     /// The warnings for a file, each as `RULE:LINE`.
-    fn rules(text: &str) -> Vec<String> {
+    fn warnings(text: &str) -> Vec<String> {
         let file = crate::parse(text.as_bytes()).unwrap();
-        let found = check(&file).into_iter();
-        found.map(|warning| format!("{}:{}", warning.rule.name(), warning.lines.first)).collect()
+        let describe =
+            |warning: &Warning| format!("{}:{}", warning.rule.name(), warning.lines.first);
+        check(&file).iter().map(describe).collect()
     }
 
     #[test]
@@ -241,14 +247,13 @@ mod tests {
             ("# check=skip=all\nFROM a AS B", &[]),
             ("FROM a\n# check=skip=MaintainerDeprecated\nMAINTAINER me", &[]),
         ] {
-            assert_eq!(rules(text), expected, "{text}");
+            assert_eq!(warnings(text), expected, "{text}");
         }
     }
 
     #[test]
     fn rules_have_pages() {
-        let page = |rule: Rule| rule.url().rsplit('/').nth(1).map(str::to_owned);
-        assert_eq!(page(Rule::JSONArgsRecommended).as_deref(), Some("json-args-recommended"));
-        assert_eq!(page(Rule::UndefinedVar).as_deref(), Some("undefined-var"));
+        assert!(Rule::JSONArgsRecommended.url().ends_with("/json-args-recommended/"));
+        assert!(Rule::UndefinedVar.url().ends_with("/undefined-var/"));
     }
 }

@@ -1,12 +1,13 @@
 //! Parses a Dockerfile into stages with their instructions.
 
-use crate::flags::{Flags, Takes};
+use crate::flags::{FlagKind, Flags};
 use crate::instruction::Problem;
-use crate::scanner::{self, RawInstruction};
+use crate::scanner::{self, DEFAULT_ESCAPE, RawInstruction};
 use crate::{CheckOptions, Error, Instruction, Lines};
 
 /// Maximum number of stages. Comparing their names with each other takes quadratic time.
 const STAGES_MAX: usize = 1000;
+const NO_STAGE: &str = "no build stage in current context";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dockerfile {
@@ -33,7 +34,7 @@ pub struct Located<T> {
     /// The comments right above it.
     pub comments: Vec<String>,
     /// Whether one of its continuation lines is empty, which causes a warning.
-    pub has_empty_line: bool,
+    pub has_empty_continuation: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,10 +52,10 @@ pub struct From {
     pub platform: String,
     /// Name of the stage in lower case.
     pub name: Option<String>,
-    /// Name of the stage as written.
+    /// Name of the stage as written. Empty if the stage has no name.
     pub written_name: String,
     /// The keyword `AS`, as written. Empty if the stage has no name.
-    pub keyword: String,
+    pub as_keyword: String,
 }
 
 /// Parses a file, which can have a byte order mark and CRLF line endings.
@@ -65,55 +66,50 @@ pub fn parse(bytes: &[u8]) -> Result<Dockerfile, Error> {
     let text = scanner::decode(bytes)?;
     let directives = scanner::directives(&text)?;
     let escape = directives.escape;
-    let mut file = Dockerfile {
-        escape,
-        check: directives.check,
-        args: Vec::new(),
-        stages: Vec::new(),
-        text: String::new(),
-    };
+    let mut args = Vec::new();
+    let mut stages: Vec<Stage> = Vec::new();
     let instructions = scanner::instructions(&text, escape)?;
     scanner::check_encoding(bytes, &instructions)?;
     for raw in instructions {
         let fail = |problem| located_error(&raw, problem);
         if raw.name.eq_ignore_ascii_case("FROM") {
             let from = From::parse(&raw.arguments).map_err(|problem| fail(problem.into()))?;
-            if file.stages.len() == STAGES_MAX {
+            if stages.len() == STAGES_MAX {
                 return Err(Error::new(raw.lines, format!("more than {STAGES_MAX} stages")));
             }
-            file.stages.push(Stage { from: Located::new(from, raw), instructions: Vec::new() });
+            stages.push(Stage { from: Located::new(from, raw), instructions: Vec::new() });
             continue;
         }
         let instruction = Instruction::parse(&raw, escape).map_err(fail)?;
-        match file.stages.last_mut() {
+        match stages.last_mut() {
             Some(stage) => stage.instructions.push(Located::new(instruction, raw)),
             None if matches!(instruction, Instruction::Arg(_)) => {
-                file.args.push(Located::new(instruction, raw));
+                args.push(Located::new(instruction, raw));
             }
-            None => return Err(Error::new(raw.lines, "no build stage in current context")),
+            None => return Err(Error::new(raw.lines, NO_STAGE)),
         }
     }
-    if file.stages.is_empty() {
-        return Err(match file.args.last() {
+    if stages.is_empty() {
+        return Err(match args.last() {
             None => Error::new(Lines::at(1), "file with no instructions"),
-            Some(last) => Error::new(last.lines, "no build stage in current context"),
+            Some(last) => Error::new(last.lines, NO_STAGE),
         });
     }
-    file.text = text;
-    Ok(file)
+    Ok(Dockerfile { text, escape, check: directives.check, args, stages })
 }
 
 /// Parses an `ONBUILD` trigger of a base image. The trigger is not in the Dockerfile, so it and its
-/// errors get `lines`, the position of the instruction that uses the image.
+/// errors get `lines`, the position of the instruction that uses the image. The `escape` directive
+/// of the Dockerfile does not apply to it.
 pub fn parse_trigger(text: &str, lines: Lines) -> Result<Located<Instruction>, Error> {
     let in_trigger = |error: Error| {
         let message = format!("ONBUILD {text:?} of the base image: {}", error.message);
         Error::new(lines, message)
     };
-    let raw = scanner::instructions(text, '\\').map_err(in_trigger)?;
-    let [raw] = <[RawInstruction; 1]>::try_from(raw)
+    let instructions = scanner::instructions(text, DEFAULT_ESCAPE).map_err(in_trigger)?;
+    let [raw] = <[RawInstruction; 1]>::try_from(instructions)
         .map_err(|_| in_trigger(Error::new(lines, "it must be one instruction")))?;
-    let parsed = Instruction::parse(&raw, '\\')
+    let parsed = Instruction::parse(&raw, DEFAULT_ESCAPE)
         .map_err(|problem| in_trigger(located_error(&raw, problem)))?;
     Ok(Located { lines, ..Located::new(parsed, raw) })
 }
@@ -133,7 +129,7 @@ impl<T> Located<T> {
             keyword: raw.name,
             text: raw.arguments,
             comments: raw.comments,
-            has_empty_line: raw.has_empty_line,
+            has_empty_continuation: raw.has_empty_continuation,
         }
     }
 
@@ -147,16 +143,16 @@ impl<T> Located<T> {
 impl From {
     fn parse(arguments: &str) -> Result<Self, String> {
         let (flags, rest) = Flags::split(arguments);
-        flags.check(&[("platform", Takes::Value)])?;
+        flags.check(&[("platform", FlagKind::Single)])?;
         let words: Vec<&str> = rest.split_whitespace().collect();
-        let (base, keyword, written_name) = match words[..] {
+        let (base, as_keyword, written_name) = match words[..] {
             [base] => (base, "", ""),
             [base, keyword, name] if keyword.eq_ignore_ascii_case("as") => (base, keyword, name),
             _ => return Err("FROM requires either one or three arguments".to_owned()),
         };
         let name = written_name.to_lowercase();
-        let is_valid = name.starts_with(|c: char| c.is_ascii_lowercase())
-            && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
+        let is_valid = name.starts_with(|first: char| first.is_ascii_lowercase())
+            && name.chars().all(|symbol| symbol.is_ascii_alphanumeric() || "-_.".contains(symbol));
         if !name.is_empty() && !is_valid {
             return Err(format!(
                 "invalid name for build stage: {written_name:?}, name can't start with a number or \
@@ -168,7 +164,7 @@ impl From {
             platform: flags.value("platform"),
             name: Some(name).filter(|name| !name.is_empty()),
             written_name: written_name.to_owned(),
-            keyword: keyword.to_owned(),
+            as_keyword: as_keyword.to_owned(),
         })
     }
 }
@@ -181,12 +177,9 @@ mod tests {
     fn instructions_belong_to_stages() {
         let text = "ARG A=b\nfrom --platform=$P $A as One\nRUN a\nFROM one\nCMD b";
         let file = parse(text.as_bytes()).unwrap();
-        let names_and_lengths: Vec<_> = file
-            .stages
-            .iter()
-            .map(|stage| (stage.from.value.name.as_deref(), stage.instructions.len()))
-            .collect();
-        assert_eq!(names_and_lengths, [(Some("one"), 1), (None, 1)]);
+        let summary = |stage: &Stage| (stage.from.value.name.clone(), stage.instructions.len());
+        let names_and_lengths: Vec<_> = file.stages.iter().map(summary).collect();
+        assert_eq!(names_and_lengths, [(Some("one".to_owned()), 1), (None, 1)]);
         assert_eq!(file.stages[0].from.value.platform, "$P");
         assert_eq!(file.stages[0].instructions[0].lines, Lines::at(3));
     }

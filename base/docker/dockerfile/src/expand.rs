@@ -8,6 +8,8 @@ pub const VALUE_BYTES_MAX: usize = 128 << 10;
 const DEPTH_MAX: usize = 32;
 /// Maximum number of character comparisons for matching one pattern, as in `${a/pattern/b}`.
 const COMPARISONS_MAX: usize = 50_000_000;
+/// Maximum number of characters of a text that its error message quotes.
+const QUOTED_CHARS_MAX: usize = 200;
 
 /// Returns the value of a variable; `None` if it is not set.
 type Lookup<'a> = dyn Fn(&str) -> Option<String> + 'a;
@@ -32,6 +34,7 @@ pub struct Unset(pub String);
 
 /// Replaces variables, in the forms of BuildKit.
 pub struct Expander<'a> {
+    /// The escape character of the Dockerfile: a backslash or a backtick.
     escape: char,
     lookup: &'a Lookup<'a>,
     /// Unset variables, in the order of their use.
@@ -63,22 +66,22 @@ impl<'a> Expander<'a> {
         let mut expansion = Expansion { rest: text, depth: 0, kind, expander: self };
         let expanded = expansion.expand_until(None, Escapes::Removed);
         expanded.map_err(|problem| {
-            let start: String = text.chars().take(200).collect();
+            let start: String = text.chars().take(QUOTED_CHARS_MAX).collect();
             format!("failed to process \"{start}\": {problem}")
         })
     }
 }
 
 /// The state while one text is expanded. `rest` is the part that has not been read.
-struct Expansion<'a, 'b, 'c> {
+struct Expansion<'a, 'lookup> {
     rest: &'a str,
     /// Number of open `${`.
     depth: usize,
     kind: TextKind,
-    expander: &'b mut Expander<'c>,
+    expander: &'a mut Expander<'lookup>,
 }
 
-impl Expansion<'_, '_, '_> {
+impl Expansion<'_, '_> {
     fn peek(&self) -> Option<char> {
         self.rest.chars().next()
     }
@@ -94,35 +97,34 @@ impl Expansion<'_, '_, '_> {
     fn expand_until(&mut self, end: Option<char>, escapes: Escapes) -> Result<String, String> {
         let mut result = String::new();
         loop {
-            let Some(char) = self.next() else {
+            let Some(character) = self.next() else {
                 return match end {
                     None => Ok(result),
                     Some(end) => Err(format!("syntax error: missing '{end}'")),
                 };
             };
-            if Some(char) == end {
+            if Some(character) == end {
                 return Ok(result);
             }
-            match char {
+            match character {
                 '\'' if self.kind == TextKind::Word => self.single_quoted(&mut result)?,
                 '"' if self.kind == TextKind::Word => self.double_quoted(&mut result)?,
                 '$' => result.push_str(&self.variable()?),
-                char if char == self.expander.escape => {
+                character if character == self.expander.escape => {
                     if escapes == Escapes::Kept {
+                        // `Glob` only knows the backslash as its escape character.
                         result.push('\\');
                     }
                     result.extend(self.next());
                 }
-                char => result.push(char),
+                character => result.push(character),
             }
             check_size(&result)?;
         }
     }
 
     fn single_quoted(&mut self, result: &mut String) -> Result<(), String> {
-        let (text, rest) = self.rest.split_once('\'').ok_or_else(|| {
-            "unexpected end of statement while looking for matching single-quote".to_owned()
-        })?;
+        let (text, rest) = self.rest.split_once('\'').ok_or_else(|| unclosed_quote("single"))?;
         result.push_str(text);
         self.rest = rest;
         Ok(())
@@ -135,17 +137,13 @@ impl Expansion<'_, '_, '_> {
                 Some('$') => result.push_str(&self.variable()?),
                 // Only `"`, `$` and the escape character can be escaped here. Before any other
                 // character, the escape character stays in the result.
-                Some(char) if char == self.expander.escape => match self.peek() {
-                    Some(next) if ['"', '$', char].contains(&next) => result.extend(self.next()),
-                    Some(_) => result.push(char),
+                Some(escape) if escape == self.expander.escape => match self.peek() {
+                    Some(next) if ['"', '$', escape].contains(&next) => result.extend(self.next()),
+                    Some(_) => result.push(escape),
                     None => {}
                 },
-                Some(char) => result.push(char),
-                None => {
-                    let problem =
-                        "unexpected end of statement while looking for matching double-quote";
-                    return Err(problem.to_owned());
-                }
+                Some(character) => result.push(character),
+                None => return Err(unclosed_quote("double")),
             }
             check_size(result)?;
         }
@@ -176,11 +174,11 @@ impl Expansion<'_, '_, '_> {
 
     /// Takes the name of a variable. A name that begins with a digit ends at the first non-digit.
     fn take_name(&mut self) -> String {
-        let is_number = self.peek().is_some_and(|c| c.is_ascii_digit());
-        let is_part = |c: char| {
-            if is_number { c.is_ascii_digit() } else { c.is_alphanumeric() || c == '_' }
+        let is_number = self.peek().is_some_and(|first| first.is_ascii_digit());
+        let is_part = |next: char| {
+            if is_number { next.is_ascii_digit() } else { next.is_alphanumeric() || next == '_' }
         };
-        let end = self.rest.find(|c| !is_part(c)).unwrap_or(self.rest.len());
+        let end = self.rest.find(|next| !is_part(next)).unwrap_or(self.rest.len());
         let (name, rest) = self.rest.split_at(end);
         self.rest = rest;
         name.to_owned()
@@ -205,30 +203,31 @@ impl Expansion<'_, '_, '_> {
             modifier = self.next().ok_or_else(unclosed)?;
         }
         match modifier {
-            '}' if !empty_counts_as_unset => return Ok(self.look_up(name).unwrap_or_default()),
-            '-' | '+' | '?' => {}
-            '#' | '%' | '/' if !empty_counts_as_unset => {
+            '}' if !empty_counts_as_unset => Ok(self.look_up(name).unwrap_or_default()),
+            '-' | '+' | '?' => {
+                let word = self.expand_until(Some('}'), Escapes::Removed)?;
+                let counts_as_set = |value: &String| !(empty_counts_as_unset && value.is_empty());
+                // `-` gives a default, `+` replaces a value that is set, and `?` requires a value.
+                match (modifier, self.look_up(name).filter(counts_as_set)) {
+                    ('+', None) => Ok(String::new()),
+                    ('+', Some(_)) | ('-', None) => Ok(word),
+                    (_, Some(value)) => Ok(value),
+                    (_, None) if word.is_empty() => {
+                        Err(format!("{name}: is not allowed to be unset"))
+                    }
+                    (_, None) => Err(format!("{name}: {word}")),
+                }
+            }
+            '#' | '%' if !empty_counts_as_unset => {
                 let value = self.look_up(name).unwrap_or_default();
-                return match modifier {
-                    '/' => self.replace_matches(&value),
-                    modifier => self.strip_match(&value, modifier),
-                };
+                self.strip_match(&value, modifier)
             }
-            other if empty_counts_as_unset => return unsupported(&format!(":{other}")),
-            other => return unsupported(&other.to_string()),
-        }
-        let word = self.expand_until(Some('}'), Escapes::Removed)?;
-        let value = self.look_up(name).filter(|value| !(empty_counts_as_unset && value.is_empty()));
-        // `-` gives a default, `+` replaces a value that is set, and `?` requires a value.
-        match (modifier, value) {
-            ('-', value) => Ok(value.unwrap_or(word)),
-            ('+', Some(_)) => Ok(word),
-            ('+', None) => Ok(String::new()),
-            (_required, Some(value)) => Ok(value),
-            (_required, None) if word.is_empty() => {
-                Err(format!("{name}: is not allowed to be unset"))
+            '/' if !empty_counts_as_unset => {
+                let value = self.look_up(name).unwrap_or_default();
+                self.replace_matches(&value)
             }
-            (_required, None) => Err(format!("{name}: {word}")),
+            other if empty_counts_as_unset => unsupported(&format!(":{other}")),
+            other => unsupported(&other.to_string()),
         }
     }
 
@@ -247,7 +246,7 @@ impl Expansion<'_, '_, '_> {
             chars.reverse();
         }
         check_work(chars.len(), &pattern)?;
-        let mut lengths = pattern.prefixes(&chars);
+        let mut lengths = pattern.prefix_lengths(&chars);
         let removed = if is_longest { lengths.last() } else { lengths.next() };
         let mut kept = chars[removed.unwrap_or(0)..].to_vec();
         if modifier == '%' {
@@ -266,12 +265,13 @@ impl Expansion<'_, '_, '_> {
         let replacement = self.expand_until(Some('}'), Escapes::Removed)?;
         let chars: Vec<char> = value.chars().collect();
         // A match is tried at each position, and with `*` it can read the whole rest of the value.
-        let steps_each = if pattern.has_star() { chars.len() } else { 1 };
-        check_work(chars.len().saturating_mul(steps_each), &pattern)?;
+        let chars_per_position = if pattern.has_star() { chars.len() } else { 1 };
+        check_work(chars.len().saturating_mul(chars_per_position), &pattern)?;
         let mut result = String::new();
         let mut at = 0;
         while at < chars.len() {
-            let matched = pattern.prefixes(&chars[at..]).last();
+            let matched = pattern.prefix_lengths(&chars[at..]).last();
+            // An empty match would not advance, so it counts as none.
             match matched.filter(|length| *length > 0) {
                 Some(length) => {
                     result.push_str(&replacement);
@@ -292,6 +292,10 @@ impl Expansion<'_, '_, '_> {
     }
 }
 
+fn unclosed_quote(kind: &str) -> String {
+    format!("unexpected end of statement while looking for matching {kind}-quote")
+}
+
 fn check_size(result: &str) -> Result<(), String> {
     if result.len() > VALUE_BYTES_MAX {
         Err(format!("the result has more than {VALUE_BYTES_MAX} bytes"))
@@ -300,9 +304,9 @@ fn check_size(result: &str) -> Result<(), String> {
     }
 }
 
-/// Rejects a pattern that would take too long. Each step compares a character with all its parts.
-fn check_work(steps: usize, pattern: &Glob) -> Result<(), String> {
-    if steps.saturating_mul(pattern.len()) > COMPARISONS_MAX {
+/// Rejects a match that would take too long: each character is compared with the whole pattern.
+fn check_work(chars_read: usize, pattern: &Glob) -> Result<(), String> {
+    if chars_read.saturating_mul(pattern.part_count()) > COMPARISONS_MAX {
         Err("the value is too long for this pattern".to_owned())
     } else {
         Ok(())

@@ -4,18 +4,25 @@ use types::similar::proposal;
 
 /// The kind of value that a flag accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Takes {
+pub(crate) enum FlagKind {
     /// Nothing, `true` or `false`.
     Switch,
     /// Exactly one value.
-    Value,
+    Single,
     /// The flag can be repeated, each time with a value.
-    Values,
+    Repeated,
 }
 
-/// The flags of an instruction: each name without `--`, and its value if it has a `=`.
+#[derive(Debug)]
+struct Flag {
+    /// The name without `--`.
+    name: String,
+    /// The text after `=`, if there is one.
+    value: Option<String>,
+}
+
 #[derive(Debug, Default)]
-pub(crate) struct Flags(Vec<(String, Option<String>)>);
+pub(crate) struct Flags(Vec<Flag>);
 
 impl Flags {
     /// Splits the arguments into the flags at their start and the rest.
@@ -25,40 +32,37 @@ impl Flags {
         while rest.starts_with("--") {
             let (word, remainder) = first_word(rest);
             rest = remainder.trim_start();
-            if word == "--" {
+            let text = &word["--".len()..];
+            if text.is_empty() {
                 break;
             }
-            let flag = match word[2..].split_once('=') {
-                Some((name, value)) => (name.to_owned(), Some(value.to_owned())),
-                None => (word[2..].to_owned(), None),
-            };
-            flags.push(flag);
+            let (name, value) = text.split_once('=').unzip();
+            flags
+                .push(Flag { name: name.unwrap_or(text).to_owned(), value: value.map(Into::into) });
         }
         (Self(flags), rest)
     }
 
     /// Rejects flags that are not in `known`, are repeated, or have the wrong kind of value.
-    pub(crate) fn check(&self, known: &[(&str, Takes)]) -> Result<(), String> {
-        for (at, (name, value)) in self.0.iter().enumerate() {
-            let found = known.iter().find(|(known, _)| known == name);
-            let Some((_, takes)) = found else {
-                let names = known.iter().map(|(known, _)| *known);
+    pub(crate) fn check(&self, known: &[(&str, FlagKind)]) -> Result<(), String> {
+        for (index, Flag { name, value }) in self.0.iter().enumerate() {
+            let Some((_, kind)) = known.iter().find(|(known_name, _)| known_name == name) else {
+                let names = known.iter().map(|(known_name, _)| *known_name);
                 return Err(format!("unknown flag: --{name}{}", proposal(name, names)));
             };
-            let is_repeated = self.0[..at].iter().any(|(other, _)| other == name);
-            if is_repeated && *takes != Takes::Values {
+            let is_repeated = self.0[..index].iter().any(|earlier| earlier.name == *name);
+            if is_repeated && *kind != FlagKind::Repeated {
                 return Err(format!("Duplicate flag specified: {name}"));
             }
-            match (takes, value.as_deref()) {
-                (Takes::Switch, None | Some("" | "true" | "false")) => {}
-                (Takes::Switch, Some(value)) => {
-                    let problem = "Expecting boolean value for flag";
-                    return Err(format!("{problem} {name}, not: {value}"));
+            match (kind, value.as_deref()) {
+                (FlagKind::Switch, None | Some("" | "true" | "false")) => {}
+                (FlagKind::Switch, Some(value)) => {
+                    return Err(format!("Expecting boolean value for flag {name}, not: {value}"));
                 }
-                (Takes::Value | Takes::Values, None) => {
+                (FlagKind::Single | FlagKind::Repeated, None) => {
                     return Err(format!("Missing a value on flag: {name}"));
                 }
-                (Takes::Value | Takes::Values, Some(_)) => {}
+                (FlagKind::Single | FlagKind::Repeated, Some(_)) => {}
             }
         }
         Ok(())
@@ -69,19 +73,23 @@ impl Flags {
         self.values(name).pop().unwrap_or_default()
     }
 
+    /// The values of a repeated flag, in their order.
     pub(crate) fn values(&self, name: &str) -> Vec<String> {
-        let values = self.0.iter().filter(|(flag, _)| flag == name);
-        values.filter_map(|(_, value)| value.clone()).collect()
+        self.named(name).filter_map(|flag| flag.value.clone()).collect()
     }
 
     /// Whether a switch is on: it is present, and its value is not `false`.
     pub(crate) fn is_set(&self, name: &str) -> bool {
-        let value = self.0.iter().find(|(flag, _)| flag == name);
-        value.is_some_and(|(_, value)| value.as_deref() != Some("false"))
+        self.named(name).next().is_some_and(|flag| flag.value.as_deref() != Some("false"))
     }
 
+    /// Whether a flag is present, even as `--name=false`.
     pub(crate) fn has(&self, name: &str) -> bool {
-        self.0.iter().any(|(flag, _)| flag == name)
+        self.named(name).next().is_some()
+    }
+
+    fn named(&self, name: &str) -> impl Iterator<Item = &Flag> {
+        self.0.iter().filter(move |flag| flag.name == name)
     }
 }
 
@@ -90,13 +98,13 @@ fn first_word(text: &str) -> (String, &str) {
     let mut word = String::new();
     let mut quote = None;
     let mut chars = text.char_indices();
-    while let Some((at, char)) = chars.next() {
-        match char {
+    while let Some((offset, character)) = chars.next() {
+        match character {
             '\\' => word.extend(chars.next().map(|(_, next)| next)),
-            _ if quote == Some(char) => quote = None,
-            '"' | '\'' if quote.is_none() => quote = Some(char),
-            _ if quote.is_none() && char.is_whitespace() => return (word, &text[at..]),
-            _ => word.push(char),
+            _ if quote == Some(character) => quote = None,
+            '"' | '\'' if quote.is_none() => quote = Some(character),
+            _ if quote.is_none() && character.is_whitespace() => return (word, &text[offset..]),
+            _ => word.push(character),
         }
     }
     (word, "")
@@ -114,12 +122,13 @@ mod tests {
         assert!(flags.is_set("link") && !flags.is_set("parents"));
         let (_, rest) = Flags::split("-- --x");
         assert_eq!(rest, "--x", "`--` ends the flags");
-        assert!(!Flags::split("--link=false a").0.is_set("link"));
+        let (flags, _) = Flags::split("--link=false a");
+        assert!(!flags.is_set("link"));
     }
 
     #[test]
     fn invalid_flags_are_named() {
-        let known = [("from", Takes::Value), ("link", Takes::Switch)];
+        let known = [("from", FlagKind::Single), ("link", FlagKind::Switch)];
         for (text, problem) in [
             ("--frm=x", "unknown flag: --frm (did you mean from?)"),
             ("--link=no", "Expecting boolean value for flag link, not: no"),

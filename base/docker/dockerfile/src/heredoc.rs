@@ -1,6 +1,8 @@
 //! Here-documents (`<<EOF`), whose lines follow their instruction.
 
-use crate::words::words;
+use crate::words::split_words;
+
+const QUOTES: [char; 2] = ['"', '\''];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heredoc {
@@ -12,7 +14,7 @@ pub struct Heredoc {
     pub expands: bool,
     /// Whether leading tabs are removed from the lines (`<<-`).
     pub strips_tabs: bool,
-    /// As written, with the last line break.
+    /// The lines of the document as written, with tabs and with the last line break.
     pub text: String,
 }
 
@@ -27,46 +29,42 @@ impl Heredoc {
         lines.map(|line| line.trim_start_matches('\t')).collect()
     }
 
-    /// Whether a line ends the document.
     pub(crate) fn is_ended_by(&self, line: &str) -> bool {
-        if self.strips_tabs {
-            line.trim_start_matches('\t') == self.name
-        } else {
-            line == self.name
-        }
+        let unindented = if self.strips_tabs { line.trim_start_matches('\t') } else { line };
+        unindented == self.name
     }
 }
 
 /// The here-documents that the arguments of an instruction open. Their texts are still empty.
+/// `escape` is the escape character of the Dockerfile.
 pub(crate) fn opened_heredocs(arguments: &str, escape: char) -> Vec<Heredoc> {
     let mut found = Vec::new();
-    let mut words = words(arguments, escape).into_iter().peekable();
-    while let Some(word) = words.next() {
+    let mut remaining_words = split_words(arguments, escape).into_iter();
+    while let Some(word) = remaining_words.next() {
         // A file descriptor can precede the operator: `3<<EOF`.
-        let operator = word.trim_start_matches(|c: char| c.is_ascii_digit());
-        let Some(rest) = operator.strip_prefix("<<") else { continue };
-        let (strips_tabs, mut name) = match rest.strip_prefix('-') {
-            Some(rest) => (true, rest),
-            None => (false, rest),
-        };
+        let without_descriptor = word.trim_start_matches(|digit: char| digit.is_ascii_digit());
+        let Some(rest) = without_descriptor.strip_prefix("<<") else { continue };
+        let strips_tabs = rest.starts_with('-');
+        let mut operand = rest.strip_prefix('-').unwrap_or(rest);
         let mut redirection = word.to_owned();
         // In `<< EOF`, the delimiter is the next word.
-        if name.is_empty()
-            && let Some(next) = words.next()
+        if operand.is_empty()
+            && let Some(next) = remaining_words.next()
         {
-            name = next;
-            redirection = format!("{word}{next}");
+            operand = next;
+            redirection.push_str(next);
         }
         // `<<<` is the shell's here-string, which has no further lines.
-        if name.starts_with('<') {
+        if operand.starts_with('<') {
             continue;
         }
-        let end = name.find([';', '|', '&', '(', ')', '<', '>']);
-        let name = &name[..end.unwrap_or(name.len())];
-        let unquoted = name.replace(['"', '\''], "");
+        // An operator of the shell ends the delimiter, as in `<<EOF;`.
+        let end = operand.find([';', '|', '&', '(', ')', '<', '>']);
+        let delimiter = &operand[..end.unwrap_or(operand.len())];
+        let unquoted = delimiter.replace(QUOTES, "");
         if !unquoted.is_empty() {
             found.push(Heredoc {
-                expands: unquoted.len() == name.len(),
+                expands: !delimiter.contains(QUOTES),
                 name: unquoted,
                 word: redirection,
                 strips_tabs,
@@ -95,8 +93,8 @@ mod tests {
             ("echo '<<EOF'", &[]),
             ("echo $((1<<2))", &[]),
         ] {
-            let found = opened_heredocs(arguments, '\\');
-            let found: Vec<_> = found
+            let heredocs = opened_heredocs(arguments, '\\');
+            let found: Vec<_> = heredocs
                 .iter()
                 .map(|heredoc| (heredoc.name.as_str(), heredoc.expands, heredoc.strips_tabs))
                 .collect();

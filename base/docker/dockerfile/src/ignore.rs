@@ -4,6 +4,7 @@ use crate::pattern::PathPattern;
 
 /// Maximum number of patterns, each of which is compared with every file.
 const PATTERNS_MAX: usize = 10_000;
+const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// The patterns of a `.dockerignore` file. The last one that matches a file counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -13,20 +14,22 @@ pub struct Ignore {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct IgnoreRule {
-    line: usize,
+    line_number: usize,
     pattern: PathPattern,
     /// Whether the line starts with `!`, which includes matching files again.
     is_exception: bool,
 }
 
 impl Ignore {
+    /// Parses the text of a file.
+    ///
     /// # Errors
-    /// If a pattern is malformed.
+    /// If a pattern is malformed, or there are too many.
     pub fn parse(text: &str) -> Result<Self, String> {
         Self::of_lines(lines(text), |line| format!("line {}", line.number))
     }
 
-    /// Parses the values of `COPY --exclude`, which have no comments.
+    /// Parses the values of `COPY --exclude`, which have no comments. Each counts as one line.
     ///
     /// # Errors
     /// If a pattern is malformed.
@@ -43,12 +46,12 @@ impl Ignore {
     ) -> Result<Self, String> {
         let mut rules = Vec::new();
         for line in lines {
-            let parsed =
-                if line.pattern.is_empty() { None } else { PathPattern::new(line.pattern) };
+            // A lone `!` has no pattern, which is an error.
+            let pattern = PathPattern::new(line.pattern).filter(|_| !line.pattern.is_empty());
             let invalid = || format!("{}: invalid pattern {:?}", describe_line(&line), line.text);
             rules.push(IgnoreRule {
-                line: line.number,
-                pattern: parsed.ok_or_else(invalid)?,
+                line_number: line.number,
+                pattern: pattern.ok_or_else(invalid)?,
                 is_exception: line.is_exception,
             });
             if rules.len() > PATTERNS_MAX {
@@ -64,6 +67,7 @@ impl Ignore {
     pub fn client_patterns(text: &str) -> Vec<String> {
         lines(text)
             .map(|line| match line.pattern.trim_start_matches('/') {
+                // A line such as `/` or `!` has no path, and is passed on as written.
                 "" => line.text.to_owned(),
                 path if line.is_exception => format!("!{path}"),
                 path => path.to_owned(),
@@ -75,7 +79,7 @@ impl Ignore {
     #[must_use]
     pub fn line(&self, path: &str) -> Option<usize> {
         let deciding_rule = self.rules.iter().rev().find(|rule| rule.pattern.covers(path));
-        deciding_rule.filter(|rule| !rule.is_exception).map(|rule| rule.line)
+        deciding_rule.filter(|rule| !rule.is_exception).map(|rule| rule.line_number)
     }
 
     /// Whether an ignored directory can be skipped, because no exception can match inside it.
@@ -83,7 +87,7 @@ impl Ignore {
     pub fn skips_below(&self, directory: &str) -> bool {
         let mut exceptions = self.rules.iter().filter(|rule| rule.is_exception);
         !exceptions.any(|rule| {
-            // `covers` means that the directory or one of its parents matches.
+            // An exception for the directory or for a parent also applies to the files in it.
             let comparison = rule.pattern.compare(directory);
             comparison.may_match_below || comparison.covers
         })
@@ -107,12 +111,11 @@ impl<'a> Line<'a> {
 }
 
 fn lines(text: &str) -> impl Iterator<Item = Line<'_>> {
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    text.lines()
-        .map(str::trim)
+    let trimmed = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text).lines().map(str::trim);
+    trimmed
         .zip(1..)
-        .filter(|(text, _)| !text.is_empty() && !text.starts_with('#'))
-        .map(|(text, number)| Line::new(text, number))
+        .filter(|(line, _)| !line.is_empty() && !line.starts_with('#'))
+        .map(|(line, number)| Line::new(line, number))
 }
 
 #[cfg(test)]
@@ -121,8 +124,9 @@ mod tests {
 
     #[test]
     fn the_last_matching_pattern_counts() {
-        let text = "\u{feff}# comment\n*.log\n!keep.log\n/only-root\r\n**/deep.txt\ndir/*\n!dir/kept\n  spaced  \n";
-        let ignore = Ignore::parse(text).unwrap();
+        let lines_1_to_4 = "\u{feff}# comment\n*.log\n!keep.log\n/only-root\r\n";
+        let lines_5_to_8 = "**/deep.txt\ndir/*\n!dir/kept\n  spaced  \n";
+        let ignore = Ignore::parse(&format!("{lines_1_to_4}{lines_5_to_8}")).unwrap();
         for (path, excluding_line) in [
             ("a.log", Some(2)),
             ("keep.log", None),
@@ -138,6 +142,7 @@ mod tests {
         ] {
             assert_eq!(ignore.line(path), excluding_line, "{path}");
         }
+        // The exception in line 7 prevents that `dir` is skipped as a whole.
         assert!(!ignore.skips_below("dir"));
         assert!(ignore.skips_below("other"));
     }

@@ -4,16 +4,17 @@ mod copy;
 mod healthcheck;
 mod run;
 
+use types::container_spec::Healthcheck;
 use types::similar::proposal;
 
-use crate::flags::{Flags, Takes};
+use crate::Heredoc;
+use crate::flags::{FlagKind, Flags};
 use crate::scanner::RawInstruction;
-use crate::words::{Pairs, pairs};
+use crate::words::{Pairs, pairs, split_words};
+
 pub use copy::Copy;
 pub use run::{Mount, MountKind, MountOptions, Network, Run, Sharing};
-use types::container_spec::Healthcheck;
 
-/// Names of all instructions.
 pub(crate) const NAMES: [&str; 18] = [
     "ADD",
     "ARG",
@@ -34,6 +35,8 @@ pub(crate) const NAMES: [&str; 18] = [
     "VOLUME",
     "WORKDIR",
 ];
+/// The instructions that parse their flags themselves. The others accept none.
+const NAMES_WITH_FLAGS: [&str; 5] = ["ADD", "COPY", "RUN", "HEALTHCHECK", "ONBUILD"];
 
 /// An instruction of a stage. Texts contain variables and quotes as written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,12 +76,12 @@ pub enum Command {
     Shell(String),
 }
 
-/// The reason why an instruction is invalid.
+/// The reason why an instruction is invalid. `into` converts a text to `Arguments`.
 #[derive(Debug)]
 pub(crate) enum Problem {
     /// Reported with the prefix `dockerfile parse error on line N`, as in Docker.
     Arguments(String),
-    /// Reported without a prefix.
+    /// Malformed pairs or mount options, which are reported without a prefix.
     Syntax(String),
 }
 
@@ -88,67 +91,48 @@ impl From<String> for Problem {
     }
 }
 
+impl From<&str> for Problem {
+    fn from(text: &str) -> Self {
+        Self::Arguments(text.to_owned())
+    }
+}
+
 impl Instruction {
-    /// Interprets the arguments of any instruction except `FROM`.
+    /// Interprets any instruction except `FROM`. `escape` is the escape character of the file.
     pub(crate) fn parse(raw: &RawInstruction, escape: char) -> Result<Self, Problem> {
         let name = raw.name.to_uppercase();
-        let text = raw.arguments.as_str();
-        // These instructions handle their flags themselves. The others accept none.
-        let with_flags = ["ADD", "COPY", "RUN", "HEALTHCHECK", "ONBUILD"];
-        let (flags, rest) = if with_flags.contains(&name.as_str()) {
-            (Flags::default(), text)
+        let rest = if NAMES_WITH_FLAGS.contains(&name.as_str()) {
+            raw.arguments.as_str()
         } else {
-            Flags::split(text)
+            reject_flags(&raw.arguments)?
         };
-        flags.check(&[])?;
-        let command = || Command::parse(rest);
         Ok(match name.as_str() {
             "ADD" => Self::Add(Box::new(Copy::parse(&name, raw, escape)?)),
             "COPY" => Self::Copy(Box::new(Copy::parse(&name, raw, escape)?)),
             "RUN" => Self::Run(Box::new(Run::parse(raw)?)),
-            "HEALTHCHECK" => Self::Healthcheck(Box::new(healthcheck::parse(text)?)),
+            "HEALTHCHECK" => Self::Healthcheck(Box::new(healthcheck::parse(rest)?)),
             "ONBUILD" => Self::OnBuild(trigger(raw)?),
             "ARG" => Self::Arg(arg_definitions(required("ARG", rest)?, escape)?),
-            "CMD" => Self::Cmd(command()),
-            "ENTRYPOINT" => Self::Entrypoint(command()),
-            "ENV" | "LABEL" => {
-                let found = pairs(&name, rest, escape).map_err(Problem::Syntax)?;
-                required(&name, rest)?;
-                if found.pairs.iter().any(|(key, _)| key.is_empty()) {
-                    return Err(format!("{name} names can not be blank").into());
-                }
-                let Pairs { pairs, is_legacy } = found;
-                match name.as_str() {
-                    "ENV" => Self::Env { pairs, is_legacy },
-                    _label => Self::Label { pairs, is_legacy },
-                }
+            "CMD" => Self::Cmd(Command::parse(rest)),
+            "ENTRYPOINT" => Self::Entrypoint(Command::parse(rest)),
+            "ENV" => {
+                let Pairs { pairs, is_legacy } = required_pairs("ENV", rest, escape)?;
+                Self::Env { pairs, is_legacy }
+            }
+            "LABEL" => {
+                let Pairs { pairs, is_legacy } = required_pairs("LABEL", rest, escape)?;
+                Self::Label { pairs, is_legacy }
             }
             "EXPOSE" => Self::Expose(split_at_spaces(required("EXPOSE", rest)?)),
-            "VOLUME" => {
-                let text = required("VOLUME", rest)?;
-                let paths = json_list(text).unwrap_or_else(|| split_at_spaces(text));
-                if paths.iter().any(|path| path.trim().is_empty()) {
-                    return Err("VOLUME specified can not be an empty string".to_owned().into());
-                }
-                Self::Volume(paths)
-            }
+            "VOLUME" => Self::Volume(volume_paths(required("VOLUME", rest)?)?),
             "MAINTAINER" => Self::Maintainer(single_argument("MAINTAINER", rest)?),
             "STOPSIGNAL" => Self::StopSignal(single_argument("STOPSIGNAL", rest)?),
             "USER" => Self::User(single_argument("USER", rest)?),
             "WORKDIR" => Self::WorkDir(single_argument("WORKDIR", rest)?),
-            "SHELL" => match command() {
-                Command::Exec(shell) if !shell.is_empty() => Self::Shell(shell),
-                Command::Exec(_) => {
-                    return Err("SHELL requires at least one argument".to_owned().into());
-                }
-                Command::Shell(_) => {
-                    let problem = "SHELL requires the arguments to be in JSON form";
-                    return Err(problem.to_owned().into());
-                }
-            },
-            _unknown => {
-                let suggestion = proposal(&name, NAMES);
-                return Err(format!("unknown instruction: {}{suggestion}", raw.name).into());
+            "SHELL" => Self::Shell(shell_words(rest)?),
+            _ => {
+                let did_you_mean = proposal(&name, NAMES);
+                return Err(format!("unknown instruction: {}{did_you_mean}", raw.name).into());
             }
         })
     }
@@ -167,6 +151,7 @@ impl Command {
     pub fn with_shell(&self, shell: &[String]) -> Vec<String> {
         match self {
             Self::Exec(words) => words.clone(),
+            // `CMD` or `ENTRYPOINT` without a text sets no command, not a shell without a script.
             Self::Shell(text) if text.is_empty() => Vec::new(),
             Self::Shell(text) => [shell, std::slice::from_ref(text)].concat(),
         }
@@ -182,6 +167,12 @@ fn split_at_spaces(text: &str) -> Vec<String> {
     text.split_whitespace().map(str::to_owned).collect()
 }
 
+/// Returns the arguments of an instruction that accepts no flags, without a leading `--`.
+fn reject_flags(arguments: &str) -> Result<&str, String> {
+    let (flags, rest) = Flags::split(arguments);
+    flags.check(&[]).map(|()| rest)
+}
+
 /// Rejects missing arguments.
 fn required<'a>(name: &str, text: &'a str) -> Result<&'a str, Problem> {
     match text {
@@ -190,6 +181,7 @@ fn required<'a>(name: &str, text: &'a str) -> Result<&'a str, Problem> {
     }
 }
 
+/// The whole text is the argument, even if it has spaces.
 fn single_argument(name: &str, text: &str) -> Result<String, Problem> {
     match text {
         "" => Err(format!("{name} requires exactly one argument").into()),
@@ -197,11 +189,35 @@ fn single_argument(name: &str, text: &str) -> Result<String, Problem> {
     }
 }
 
+fn required_pairs(name: &str, text: &str, escape: char) -> Result<Pairs, Problem> {
+    let parsed = pairs(name, required(name, text)?, escape).map_err(Problem::Syntax)?;
+    if parsed.pairs.iter().any(|(key, _)| key.is_empty()) {
+        return Err(format!("{name} names can not be blank").into());
+    }
+    Ok(parsed)
+}
+
+fn volume_paths(text: &str) -> Result<Vec<String>, Problem> {
+    let paths = json_list(text).unwrap_or_else(|| split_at_spaces(text));
+    if paths.iter().any(|path| path.trim().is_empty()) {
+        return Err("VOLUME specified can not be an empty string".into());
+    }
+    Ok(paths)
+}
+
+fn shell_words(text: &str) -> Result<Vec<String>, Problem> {
+    match json_list(text) {
+        Some(words) if words.is_empty() => Err("SHELL requires at least one argument".into()),
+        Some(words) => Ok(words),
+        None => Err("SHELL requires the arguments to be in JSON form".into()),
+    }
+}
+
 /// Parses `NAME` and `NAME=default`.
 fn arg_definitions(text: &str, escape: char) -> Result<Vec<(String, Option<String>)>, Problem> {
-    let words = crate::words::words(text, escape).into_iter();
+    let words = split_words(text, escape).into_iter();
     let definitions = words.map(|word| match word.split_once('=') {
-        Some(("", _)) => Err("ARG names can not be blank".to_owned().into()),
+        Some(("", _)) => Err("ARG names can not be blank".into()),
         Some((name, value)) => Ok((name.to_owned(), Some(value.to_owned()))),
         None => Ok((word.to_owned(), None)),
     });
@@ -213,33 +229,22 @@ fn trigger(raw: &RawInstruction) -> Result<String, Problem> {
     let text = required("ONBUILD", &raw.arguments)?;
     let name = text.split_whitespace().next().unwrap_or_default();
     match name.to_uppercase().as_str() {
-        "ONBUILD" => {
-            let problem = "Chaining ONBUILD via `ONBUILD ONBUILD` isn't allowed";
-            return Err(problem.to_owned().into());
-        }
+        "ONBUILD" => return Err("Chaining ONBUILD via `ONBUILD ONBUILD` isn't allowed".into()),
         name @ ("FROM" | "MAINTAINER") => {
             return Err(format!("{name} isn't allowed as an ONBUILD trigger").into());
         }
         _ => {}
     }
-    let mut trigger = text.to_owned();
-    for heredoc in &raw.heredocs {
-        trigger.push_str(&format!("\n{}{}", heredoc.text, heredoc.name));
-    }
-    Ok(trigger)
+    Ok(with_heredocs(text, &raw.heredocs))
 }
 
-/// The flag `--from`, which names the source of files.
-const FROM_FLAG: (&str, Takes) = ("from", Takes::Value);
-
-/// Rejects variables, which `--from` cannot have.
-fn check_from(from: &str) -> Result<(), Problem> {
-    if from.contains('$') {
-        let problem = "variable expansion is not supported for --from, define a new stage with FROM \
-                       using ARG from global scope as a workaround";
-        return Err(problem.to_owned().into());
+/// Appends each here-document to the text of its instruction: its lines, and then its delimiter.
+fn with_heredocs(text: &str, heredocs: &[Heredoc]) -> String {
+    let mut joined = text.to_owned();
+    for heredoc in heredocs {
+        joined.push_str(&format!("\n{}{}", heredoc.text, heredoc.name));
     }
-    Ok(())
+    joined
 }
 
 #[cfg(test)]

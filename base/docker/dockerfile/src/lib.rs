@@ -1,8 +1,9 @@
 //! The language of Dockerfiles and `.dockerignore` files, as BuildKit reads them. No I/O.
 //!
-//! [`parse`] converts a file to stages and instructions with their lines. Variables remain, because
-//! their values depend on base images: [`Expander`] replaces them. [`Ignore`] selects the files of
-//! a context, and [`excerpt`] shows the lines of an error.
+//! [`parse`] converts a file to stages and instructions with their line numbers, and [`check()`]
+//! finds likely mistakes. Variables stay unexpanded, because their values depend on base images:
+//! [`Expander`] replaces them. [`Ignore`] selects the files of a build context, and [`excerpt`]
+//! shows the lines of an error.
 
 mod check;
 mod document;

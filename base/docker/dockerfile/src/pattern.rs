@@ -4,7 +4,9 @@ use crate::glob::Glob;
 
 /// A pattern for paths below a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PathPattern(Vec<Part>);
+pub struct PathPattern {
+    parts: Vec<Part>,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Part {
@@ -39,28 +41,30 @@ impl PathPattern {
         for name in text.split('/') {
             match name {
                 "" | "." => {}
-                ".." => drop(names.pop()),
+                ".." => {
+                    names.pop();
+                }
                 name => names.push(name),
             }
         }
         let mut parts = Vec::new();
-        for (at, name) in names.iter().enumerate() {
-            match name.split_once("**") {
-                Some(("", "")) if at + 1 == names.len() => {
+        for (index, name) in names.iter().enumerate() {
+            match name.strip_prefix("**") {
+                Some("") if index + 1 == names.len() => {
                     // At the end of a pattern, `**` does not match the directory itself.
                     parts.extend([Part::Directories, Part::Name(Glob::of_path("*")?)]);
                 }
-                Some(("", "")) => parts.push(Part::Directories),
+                Some("") => parts.push(Part::Directories),
                 // `**.txt` means `**/*.txt`.
-                Some(("", rest)) => {
-                    let rest = rest.trim_start_matches('*');
-                    let name = Glob::of_path(&format!("*{rest}"))?;
-                    parts.extend([Part::Directories, Part::Name(name)]);
+                Some(rest) => {
+                    let glob = Glob::of_path(&format!("*{}", rest.trim_start_matches('*')))?;
+                    parts.extend([Part::Directories, Part::Name(glob)]);
                 }
-                Some(_) | None => parts.push(Part::Name(Glob::of_path(name)?)),
+                // Later in a name, `**` acts like `*`.
+                None => parts.push(Part::Name(Glob::of_path(name)?)),
             }
         }
-        Some(Self(parts))
+        Some(Self { parts })
     }
 
     /// Whether the whole path matches.
@@ -77,17 +81,18 @@ impl PathPattern {
 
     pub(crate) fn compare(&self, path: &str) -> Comparison {
         // `reached[i]` is true if the first `i` parts match the names read so far.
-        let mut reached = vec![false; self.0.len() + 1];
+        let mut reached = vec![false; self.parts.len() + 1];
         reached[0] = true;
         self.skip_directories(&mut reached);
+        // Only the empty pattern matches the root, which has no names.
+        let mut matches = self.parts.is_empty();
         let mut covers = false;
-        let mut matches = self.0.is_empty();
         for name in path.split('/').filter(|name| !name.is_empty()) {
             let mut next = vec![false; reached.len()];
-            for (at, part) in self.0.iter().enumerate().filter(|(at, _)| reached[*at]) {
-                match part {
-                    Part::Directories => next[at] = true,
-                    Part::Name(glob) => next[at + 1] |= glob.matches(name),
+            for index in (0..self.parts.len()).filter(|index| reached[*index]) {
+                match &self.parts[index] {
+                    Part::Directories => next[index] = true,
+                    Part::Name(glob) => next[index + 1] |= glob.matches(name),
                 }
             }
             self.skip_directories(&mut next);
@@ -95,18 +100,16 @@ impl PathPattern {
             matches = reached.last() == Some(&true);
             covers |= matches;
         }
-        Comparison {
-            matches,
-            covers: covers || matches,
-            may_match_below: reached[..self.0.len()].contains(&true),
-        }
+        let has_parts_left = reached[..self.parts.len()].contains(&true);
+        // `matches` adds the case of the root, for which the loop does not run.
+        Comparison { matches, covers: covers || matches, may_match_below: has_parts_left }
     }
 
     /// Also marks the position after each reached `**`, because `**` matches zero directories.
     fn skip_directories(&self, reached: &mut [bool]) {
-        for (at, part) in self.0.iter().enumerate() {
-            if reached[at] && *part == Part::Directories {
-                reached[at + 1] = true;
+        for (index, part) in self.parts.iter().enumerate() {
+            if reached[index] && *part == Part::Directories {
+                reached[index + 1] = true;
             }
         }
     }
@@ -117,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stars_stay_in_a_directory() {
+    fn paths_match_normalized_patterns() {
         for (pattern, path, expected) in [
             ("*.md", "a.md", true),
             ("*.md", "x/a.md", false),

@@ -1,15 +1,7 @@
-//! Names of the warnings, and the settings that skip them.
+//! The rules whose violation causes a warning, which BuildKit calls build checks, and the settings
+//! that skip them.
 
-/// The settings of a Dockerfile's directive `# check=skip=A,B;error=true`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct CheckOptions {
-    /// Names of rules in lower case, or `all`.
-    skipped: Vec<String>,
-    /// Whether a warning fails the build.
-    pub is_error: bool,
-}
-
-/// A build check of BuildKit. [`Rule::url`] leads to its documentation.
+/// A rule, spelled as in BuildKit, because `Debug` provides its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rule {
     ConsistentInstructionCasing,
@@ -48,14 +40,23 @@ impl Rule {
         // The page is the name in kebab case, in which `JSON` is one word.
         let name = self.name().replace("JSON", "Json");
         let mut page = String::new();
-        for char in name.chars() {
-            if char.is_uppercase() && !page.is_empty() {
+        for letter in name.chars() {
+            if letter.is_uppercase() && !page.is_empty() {
                 page.push('-');
             }
-            page.push(char.to_ascii_lowercase());
+            page.push(letter.to_ascii_lowercase());
         }
         format!("https://docs.docker.com/go/dockerfile/rule/{page}/")
     }
+}
+
+/// The settings of a Dockerfile's directive `# check=skip=A,B;error=true`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CheckOptions {
+    /// Names of rules in lower case, or `all`.
+    skipped: Vec<String>,
+    /// Whether a warning fails the build.
+    pub is_error: bool,
 }
 
 impl CheckOptions {
@@ -63,30 +64,24 @@ impl CheckOptions {
     pub(crate) fn parse(text: &str) -> Self {
         let mut options = Self::default();
         for setting in text.split(';') {
-            match setting.split_once('=') {
-                Some((name, value)) if name.trim() == "skip" => {
-                    let names = value.split(',').map(|name| name.trim().to_lowercase());
-                    options.skipped.extend(names);
+            match setting.split_once('=').map(|(key, value)| (key.trim(), value.trim())) {
+                Some(("skip", names)) => {
+                    options.skipped.extend(names.split(',').map(|name| name.trim().to_lowercase()));
                 }
-                Some((name, value)) if name.trim() == "error" => {
-                    options.is_error = value.trim().eq_ignore_ascii_case("true");
-                }
+                Some(("error", value)) => options.is_error = value.eq_ignore_ascii_case("true"),
                 _ => {}
             }
         }
         options
     }
 
-    /// Whether a rule is skipped, by the file or by a comment above the instruction.
+    /// Whether the file skips a rule, or one of the `comments` above an instruction (without `#`).
     #[must_use]
     pub fn skips(&self, rule: Rule, comments: &[String]) -> bool {
         let name = rule.name().to_lowercase();
-        let skipped_by_comments = comments
-            .iter()
-            .filter_map(|text| text.strip_prefix("check="))
-            .map(Self::parse)
-            .flat_map(|options| options.skipped);
+        let directives = comments.iter().filter_map(|text| text.strip_prefix("check="));
+        let skipped_by_comments = directives.flat_map(|text| Self::parse(text).skipped);
         let mut skipped = self.skipped.iter().cloned().chain(skipped_by_comments);
-        skipped.any(|skipped| skipped == "all" || skipped == name)
+        skipped.any(|skipped_name| skipped_name == "all" || skipped_name == name)
     }
 }

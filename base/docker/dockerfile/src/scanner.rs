@@ -12,6 +12,13 @@ const FILE_BYTES_MAX: usize = 4 << 20;
 const INSTRUCTIONS_MAX: usize = 10_000;
 /// Instructions that can have here-documents.
 const WITH_HEREDOCS: [&str; 4] = ["ADD", "COPY", "RUN", "ONBUILD"];
+/// The escape character of a file without the directive `escape`.
+pub(crate) const DEFAULT_ESCAPE: char = '\\';
+
+// Byte order marks.
+const UTF16_LE_MARK: &[u8] = b"\xff\xfe";
+const UTF16_BE_MARK: &[u8] = b"\xfe\xff";
+const UTF8_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Settings in comments at the start of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,7 +40,7 @@ pub(crate) struct RawInstruction {
     /// The comments right above it, without `#`.
     pub(crate) comments: Vec<String>,
     /// Whether one of its continuation lines is empty.
-    pub(crate) has_empty_line: bool,
+    pub(crate) has_empty_continuation: bool,
 }
 
 /// Converts a file to text with LF line endings. A byte order mark selects UTF-16 or UTF-8. Invalid
@@ -42,22 +49,23 @@ pub(crate) struct RawInstruction {
 /// # Errors
 /// If the file is too large, or is not text.
 pub fn decode(bytes: &[u8]) -> Result<String, Error> {
-    let refuse = |message: String| Error { message, lines: None };
     if bytes.len() > FILE_BYTES_MAX {
-        return Err(refuse(format!(
-            "the Dockerfile has {} bytes: at most {FILE_BYTES_MAX} are supported",
-            bytes.len()
-        )));
+        let size = bytes.len();
+        let message =
+            format!("the Dockerfile has {size} bytes: at most {FILE_BYTES_MAX} are supported");
+        return Err(Error { message, lines: None });
     }
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] => Some(String::from_utf8_lossy(rest).into_owned()),
-        bytes => Some(String::from_utf8_lossy(bytes).into_owned()),
+    let decoded = if let Some(rest) = bytes.strip_prefix(UTF16_LE_MARK) {
+        decode_utf16(rest, u16::from_le_bytes)
+    } else if let Some(rest) = bytes.strip_prefix(UTF16_BE_MARK) {
+        decode_utf16(rest, u16::from_be_bytes)
+    } else {
+        Some(String::from_utf8_lossy(bytes.strip_prefix(UTF8_MARK).unwrap_or(bytes)).into_owned())
     };
-    let text = text.ok_or_else(|| not_utf8(1))?;
+    // Invalid UTF-16 has no lines, so its error points at the first one.
+    let text = decoded.ok_or_else(|| not_utf8(1))?;
     match text.lines().position(|line| line.contains('\0')) {
-        Some(at) => Err(not_utf8(at + 1)),
+        Some(index) => Err(not_utf8(index + 1)),
         None => Ok(text.replace("\r\n", "\n")),
     }
 }
@@ -65,18 +73,17 @@ pub fn decode(bytes: &[u8]) -> Result<String, Error> {
 /// Rejects instructions in which [`decode`] has replaced bytes of the file.
 pub(crate) fn check_encoding(bytes: &[u8], instructions: &[RawInstruction]) -> Result<(), Error> {
     // After a byte order mark of UTF-16, `decode` replaces nothing.
-    if matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
+    if bytes.starts_with(UTF16_LE_MARK) || bytes.starts_with(UTF16_BE_MARK) {
         return Ok(());
     }
-    let lines = bytes.split(|byte| *byte == b'\n').zip(1_usize..);
-    let invalid: BTreeSet<usize> = lines
-        .filter(|(line, _)| std::str::from_utf8(line).is_err())
-        .map(|(_, number)| number)
-        .collect();
+    let lines = (1_usize..).zip(bytes.split(|byte| *byte == b'\n'));
+    let invalid = lines.filter(|(_, line)| std::str::from_utf8(line).is_err());
+    let invalid_lines: BTreeSet<usize> = invalid.map(|(number, _)| number).collect();
     for raw in instructions {
-        let documents = raw.heredocs.iter().map(|heredoc| &heredoc.text);
-        let mut texts = documents.chain([&raw.name, &raw.arguments]);
-        if let Some(line) = invalid.range(raw.lines.first..=raw.lines.last).next()
+        let heredoc_texts = raw.heredocs.iter().map(|heredoc| &heredoc.text);
+        let mut texts = heredoc_texts.chain([&raw.name, &raw.arguments]);
+        // An invalid line can be a comment between continued lines, which is in none of the texts.
+        if let Some(line) = invalid_lines.range(raw.lines.first..=raw.lines.last).next()
             && texts.any(|text| text.contains(char::REPLACEMENT_CHARACTER))
         {
             return Err(not_utf8(*line));
@@ -96,14 +103,14 @@ fn decode_utf16(bytes: &[u8], to_unit: fn([u8; 2]) -> u16) -> Option<String> {
 
 /// Reads the directives, which end at the first line that is not a directive.
 pub(crate) fn directives(text: &str) -> Result<Directives, Error> {
-    let mut found = Directives { escape: '\\', check: CheckOptions::default() };
+    let mut directives = Directives { escape: DEFAULT_ESCAPE, check: CheckOptions::default() };
     let mut seen: Vec<String> = Vec::new();
-    for (at, line) in text.lines().enumerate() {
-        let directive = line.trim().strip_prefix('#');
-        let Some((name, value)) = directive.and_then(|text| text.split_once('=')) else { break };
+    for (index, line) in text.lines().enumerate() {
+        let Some(comment) = line.trim().strip_prefix('#') else { break };
+        let Some((name, value)) = comment.split_once('=') else { break };
         let name = name.trim().to_lowercase();
         let value = value.trim();
-        let fail = |message: String| Err(Error::new(Lines::at(at + 1), message));
+        let fail = |message: String| Err(Error::new(Lines::at(index + 1), message));
         if !["escape", "syntax", "check"].contains(&name.as_str()) || value.is_empty() {
             break;
         }
@@ -111,12 +118,13 @@ pub(crate) fn directives(text: &str) -> Result<Directives, Error> {
             return fail(format!("only one {name} parser directive can be used"));
         }
         match (name.as_str(), value) {
-            ("escape", "\\" | "`") => found.escape = value.chars().next().unwrap_or('\\'),
+            ("escape", "\\") => directives.escape = '\\',
+            ("escape", "`") => directives.escape = '`',
             ("escape", _) => {
                 return fail(format!("invalid escape character {value:?}: use \\ or `"));
             }
-            ("check", _) => found.check = CheckOptions::parse(value),
-            (_syntax, image) if !is_standard_syntax(image) => {
+            ("check", _) => directives.check = CheckOptions::parse(value),
+            ("syntax", image) if !is_standard_syntax(image) => {
                 return fail(format!(
                     "the syntax {image} is another language than that of Dockerfiles: only \
                      docker/dockerfile is supported"
@@ -126,21 +134,19 @@ pub(crate) fn directives(text: &str) -> Result<Directives, Error> {
         }
         seen.push(name);
     }
-    Ok(found)
+    Ok(directives)
 }
 
-/// Whether the image in a `syntax` directive is the standard front end, whose language this parser
-/// reads.
+/// Whether the image of a `syntax` directive is the standard front end, whose language this reads.
 fn is_standard_syntax(image: &str) -> bool {
     let image = image.strip_prefix("docker.io/").unwrap_or(image);
     let name = image.split([':', '@']).next().unwrap_or_default();
     ["docker/dockerfile", "docker/dockerfile-upstream"].contains(&name)
 }
 
-/// Splits a file into its instructions.
 pub(crate) fn instructions(text: &str, escape: char) -> Result<Vec<RawInstruction>, Error> {
     let mut scanner = Scanner { lines: text.lines().collect(), next: 0, escape };
-    let mut found = Vec::new();
+    let mut instructions = Vec::new();
     let mut comments = Vec::new();
     while let Some(line) = scanner.next_line() {
         let line = line.trim_start();
@@ -148,16 +154,15 @@ pub(crate) fn instructions(text: &str, escape: char) -> Result<Vec<RawInstructio
             comments.push(comment.trim().to_owned());
             continue;
         }
-        let comments = std::mem::take(&mut comments);
-        if let Some(instruction) = scanner.instruction(line, comments)? {
-            found.push(instruction);
+        if let Some(instruction) = scanner.instruction(line, std::mem::take(&mut comments))? {
+            instructions.push(instruction);
         }
-        if found.len() > INSTRUCTIONS_MAX {
+        if instructions.len() > INSTRUCTIONS_MAX {
             let problem = format!("more than {INSTRUCTIONS_MAX} instructions");
             return Err(Error::new(Lines::at(scanner.next), problem));
         }
     }
-    Ok(found)
+    Ok(instructions)
 }
 
 struct Scanner<'a> {
@@ -180,18 +185,19 @@ impl<'a> Scanner<'a> {
         line: &str,
         comments: Vec<String>,
     ) -> Result<Option<RawInstruction>, Error> {
-        let first = self.next;
-        let mut has_empty_line = false;
-        let (start, mut continues) = self.without_escape(line);
-        let mut joined = start.to_owned();
-        while continues && let Some(line) = self.next_line() {
+        let first_line = self.next;
+        let mut has_empty_continuation = false;
+        let mut continued = self.continued_part(line);
+        let mut joined = continued.unwrap_or(line).to_owned();
+        while continued.is_some()
+            && let Some(line) = self.next_line()
+        {
             let text = line.trim_start();
             if text.is_empty() {
-                has_empty_line = true;
+                has_empty_continuation = true;
             } else if !text.starts_with('#') {
-                let (part, is_continued) = self.without_escape(line);
-                joined.push_str(part);
-                continues = is_continued;
+                continued = self.continued_part(line);
+                joined.push_str(continued.unwrap_or(line));
             }
         }
         let joined = joined.trim();
@@ -200,26 +206,24 @@ impl<'a> Scanner<'a> {
         }
         let (name, arguments) = joined.split_once(char::is_whitespace).unwrap_or((joined, ""));
         let arguments = arguments.trim_start();
-        let mut heredocs = Vec::new();
-        if arguments.contains("<<") && WITH_HEREDOCS.contains(&name.to_uppercase().as_str()) {
-            heredocs = opened_heredocs(arguments, self.escape);
-        }
+        let allows_heredocs = WITH_HEREDOCS.contains(&name.to_uppercase().as_str());
+        let mut heredocs =
+            if allows_heredocs { opened_heredocs(arguments, self.escape) } else { Vec::new() };
         for heredoc in &mut heredocs {
-            self.read_heredoc(heredoc, first)?;
+            self.read_heredoc(heredoc, first_line)?;
         }
-        let last = self.next;
         Ok(Some(RawInstruction {
             name: name.to_owned(),
             arguments: arguments.to_owned(),
-            lines: Lines { first, last },
+            lines: Lines { first: first_line, last: self.next },
             heredocs,
             comments,
-            has_empty_line,
+            has_empty_continuation,
         }))
     }
 
-    /// Reads the text of a here-document. `first` is the first line of its instruction.
-    fn read_heredoc(&mut self, heredoc: &mut Heredoc, first: usize) -> Result<(), Error> {
+    /// Reads the text of a here-document, whose instruction starts at the number `first_line`.
+    fn read_heredoc(&mut self, heredoc: &mut Heredoc, first_line: usize) -> Result<(), Error> {
         while let Some(line) = self.next_line() {
             if heredoc.is_ended_by(line) {
                 return Ok(());
@@ -227,17 +231,14 @@ impl<'a> Scanner<'a> {
             heredoc.text.push_str(line);
             heredoc.text.push('\n');
         }
-        let last = self.next;
-        Err(Error::new(Lines { first, last }, "unterminated heredoc"))
+        Err(Error::new(Lines { first: first_line, last: self.next }, "unterminated heredoc"))
     }
 
-    /// Removes the escape character that continues a line. Also returns whether there was one.
-    fn without_escape<'b>(&self, line: &'b str) -> (&'b str, bool) {
-        let start = line.trim_end_matches([' ', '\t']).strip_suffix(self.escape);
-        match start {
-            Some(start) if !start.ends_with(self.escape) => (start, true),
-            Some(_) | None => (line, false),
-        }
+    /// The line without the escape character at its end, if that continues it. A doubled escape
+    /// character does not.
+    fn continued_part<'b>(&self, line: &'b str) -> Option<&'b str> {
+        let start = line.trim_end_matches([' ', '\t']).strip_suffix(self.escape)?;
+        (!start.ends_with(self.escape)).then_some(start)
     }
 }
 
@@ -253,10 +254,11 @@ mod tests {
 
     #[test]
     fn continued_lines_are_joined() {
-        let text = "\n  RUN a \\  \n# no\n  b \\\n\n c # yes\n\\\nENV x\\\\\nCMD y \\";
+        let lines =
+            ["", r"  RUN a \  ", "# no", r"  b \", "", " c # yes", r"\", r"ENV x\\", r"CMD y \"];
         let expected = [("RUN", "a   b  c # yes", 2, 6), ("ENV", r"x\\", 7, 8), ("CMD", "y", 9, 9)]
             .map(|(name, text, first, last)| (name.to_owned(), text.to_owned(), first, last));
-        assert_eq!(scan(text), expected);
+        assert_eq!(scan(&lines.join("\n")), expected);
     }
 
     #[test]
@@ -273,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn files_of_other_systems_are_the_same() {
+    fn byte_order_marks_utf16_and_crlf_are_decoded() {
         let text = "FROM a\nRUN é";
         let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for bytes in [
@@ -284,6 +286,10 @@ mod tests {
         ] {
             assert_eq!(decode(&bytes).as_deref(), Ok(text));
         }
+    }
+
+    #[test]
+    fn binary_and_large_files_are_rejected() {
         // UTF-16 with an odd length, a NUL byte, and a file that is too large.
         for bytes in [&b"\xff\xfea"[..], b"a\0", &[b'a'; FILE_BYTES_MAX + 1]] {
             assert!(decode(bytes).is_err());
@@ -296,8 +302,12 @@ mod tests {
         assert_eq!(escape("# syntax = docker/dockerfile:1\n#ESCAPE=`\n"), Ok('`'));
         assert_eq!(escape("# comment\n# escape=`\n"), Ok('\\'));
         assert_eq!(escape("# a=b\n# escape=`\n"), Ok('\\'));
+    }
+
+    #[test]
+    fn invalid_directives_are_rejected() {
         for wrong in ["# escape=x", "# escape=`\n# escape=`", "# syntax=example.com/other"] {
-            assert!(escape(wrong).is_err(), "{wrong}");
+            assert!(directives(wrong).is_err(), "{wrong}");
         }
     }
 }

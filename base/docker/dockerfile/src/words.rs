@@ -1,35 +1,36 @@
-//! Splits arguments into words.
+//! Splits arguments into words, and parses pairs of names and values.
 
 /// Splits at white space outside of quotes. The words keep their quotes and escape characters.
-pub(crate) fn words(text: &str, escape: char) -> Vec<&str> {
+pub(crate) fn split_words(text: &str, escape: char) -> Vec<&str> {
     let mut words = Vec::new();
-    let mut start = None;
+    let mut word_start = None;
     let mut open_quote = None;
     let mut chars = text.char_indices();
-    while let Some((at, char)) = chars.next() {
-        if open_quote.is_none() && char.is_whitespace() {
-            words.extend(start.take().map(|start| &text[start..at]));
+    while let Some((offset, character)) = chars.next() {
+        if open_quote.is_none() && character.is_whitespace() {
+            words.extend(word_start.take().map(|start| &text[start..offset]));
             continue;
         }
-        start.get_or_insert(at);
-        if char == escape && open_quote != Some('\'') {
-            // An escape character at the end has no effect.
+        let start = *word_start.get_or_insert(offset);
+        if character == escape && open_quote != Some('\'') {
+            // This skips the escaped character. If there is none, the escape character is dropped.
             if chars.next().is_none() {
-                let word = &text[start.unwrap_or(at)..at];
-                words.extend(Some(word).filter(|word| !word.is_empty()));
+                if start < offset {
+                    words.push(&text[start..offset]);
+                }
                 return words;
             }
-        } else if open_quote == Some(char) {
+        } else if open_quote == Some(character) {
             open_quote = None;
-        } else if open_quote.is_none() && matches!(char, '"' | '\'') {
-            open_quote = Some(char);
+        } else if open_quote.is_none() && matches!(character, '"' | '\'') {
+            open_quote = Some(character);
         }
     }
-    words.extend(start.map(|start| &text[start..]));
+    words.extend(word_start.map(|start| &text[start..]));
     words
 }
 
-/// Names with values, such as those of `ENV`. Quotes and variables remain.
+/// Names with values, such as those of `ENV`. Quotes are not removed, nor variables expanded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Pairs {
     pub(crate) pairs: Vec<(String, String)>,
@@ -39,7 +40,7 @@ pub(crate) struct Pairs {
 
 /// Parses `A=b C="d e"`, or the old form `A all the rest`. `instruction` is the name for errors.
 pub(crate) fn pairs(instruction: &str, text: &str, escape: char) -> Result<Pairs, String> {
-    let words = words(text, escape);
+    let words = split_words(text, escape);
     let Some(first) = words.first() else { return Ok(Pairs::default()) };
     if !first.contains('=') {
         let (name, value) = text
@@ -75,9 +76,9 @@ mod tests {
             ("\\", &[]),
             ("\"open end", &["\"open end"]),
         ] {
-            assert_eq!(words(text, '\\'), expected, "{text}");
+            assert_eq!(split_words(text, '\\'), expected, "{text}");
         }
-        assert_eq!(words(r"c:\ d` e", '`'), [r"c:\", "d` e"]);
+        assert_eq!(split_words(r"c:\ d` e", '`'), [r"c:\", "d` e"]);
     }
 
     #[test]
@@ -85,7 +86,8 @@ mod tests {
         let found = pairs("ENV", "A=b C=\"d=e\"", '\\').unwrap();
         assert_eq!(found.pairs[1], ("C".to_owned(), "\"d=e\"".to_owned()));
         let found = pairs("ENV", "A  b  c=d", '\\').unwrap();
-        assert!(found.is_legacy && found.pairs == [("A".to_owned(), "b  c=d".to_owned())]);
+        assert!(found.is_legacy);
+        assert_eq!(found.pairs, [("A".to_owned(), "b  c=d".to_owned())]);
         for wrong in ["A", "A=b C"] {
             assert!(pairs("ENV", wrong, '\\').is_err(), "{wrong}");
         }

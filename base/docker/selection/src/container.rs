@@ -59,8 +59,9 @@ pub struct Container {
     /// The published ports, and the ports that are only exposed, whose published port is 0.
     pub ports: Vec<PublishedPort>,
     pub labels: Labels,
+    /// The networks that a list shows. Filters also compare `network_keys`.
     pub networks: Vec<String>,
-    /// Volumes and paths on the host.
+    /// The sources of its mounts: names of volumes, and paths on the host.
     pub mounts: Vec<String>,
     /// Whether it runs a task of a service, and is not a local container.
     pub is_task: bool,
@@ -80,8 +81,8 @@ pub struct Container {
 impl Container {
     /// The state with its duration, as in Docker.
     pub fn status(&self, now: Timestamp) -> String {
-        let since = |at| syntax::duration::rounded(now.since(at));
-        let up = format!("Up {}", since(self.started));
+        let age = |time| syntax::duration::rounded(now.since(time));
+        let up = format!("Up {}", age(self.started));
         let code = self.exit_code;
         match self.state {
             State::Created => "Created".to_owned(),
@@ -91,8 +92,8 @@ impl Container {
                 health => format!("{up} ({health})"),
             },
             State::Paused => format!("{up} (Paused)"),
-            State::Restarting => format!("Restarting ({code}) {} ago", since(self.finished)),
-            State::Exited => format!("Exited ({code}) {} ago", since(self.finished)),
+            State::Restarting => format!("Restarting ({code}) {} ago", age(self.finished)),
+            State::Exited => format!("Exited ({code}) {} ago", age(self.finished)),
             State::Removing => "Removal In Progress".to_owned(),
             State::Dead => "Dead".to_owned(),
         }

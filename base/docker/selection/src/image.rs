@@ -1,7 +1,6 @@
 //! Filters of images, and patterns for their names.
 
 use dockerfile::PathPattern;
-use types::filter::Filters;
 use types::image::Reference;
 use types::{Labels, Timestamp};
 
@@ -22,8 +21,8 @@ pub struct Candidate {
     pub labels: Labels,
 }
 
-/// Keeps the images that match all filters except `reference`. `selection` has the parsed filters,
-/// and itself applies `label`, `label!` and `until`. A dangling image is one without a name.
+/// Keeps the images that match all filters except `reference`. Lists share `prune::Selection` for
+/// the filters `label`, `label!` and `until`. A dangling image is one without a name.
 pub fn retain<T>(
     images: &mut Vec<T>,
     selection: &prune::Selection<'_>,
@@ -31,41 +30,39 @@ pub fn retain<T>(
 ) -> Result<(), Error> {
     let filters = selection.filters();
     let all: Vec<Candidate> = images.iter().map(candidate).collect();
-    let before = times(&all, filters, "before")?;
-    let since = times(&all, filters, "since")?;
-    let mut is_kept = all.iter().map(|image| {
+    let creation_times = |key: &str| -> Result<Vec<Timestamp>, Error> {
+        filters.values(key).map(|value| find(&all, value).map(|image| image.created)).collect()
+    };
+    let before = creation_times("before")?;
+    let since = creation_times("since")?;
+    let passes = |image: &Candidate| {
         filters.flag("dangling", image.names.is_empty())
-            && before.iter().all(|before| image.created < *before)
-            && since.iter().all(|since| image.created > *since)
+            && before.iter().all(|time| image.created < *time)
+            && since.iter().all(|time| image.created > *time)
             && selection.matches(&image.labels, image.created)
-    });
-    images.retain(|_| is_kept.next() == Some(true));
+    };
+    // `retain` visits the images in order, and so in the order of their candidates.
+    let mut candidates = all.iter();
+    images.retain(|_| candidates.next().is_some_and(passes));
     Ok(())
-}
-
-/// Creation times of the images that the values of the filter `key` (`before`, `since`) name.
-fn times(images: &[Candidate], filters: &Filters<'_>, key: &str) -> Result<Vec<Timestamp>, Error> {
-    filters.values(key).map(|value| find(images, value).map(|image| image.created)).collect()
 }
 
 /// Finds an image by a name, a digest, or the start of its ID.
 fn find<'a>(images: &'a [Candidate], key: &str) -> Result<&'a Candidate, Error> {
     let name = key.parse().map(Reference::with_default_tag).ok();
-    let has_name = |image: &&Candidate| match name.as_ref().map(|name| (name, name.digest())) {
-        Some((_, Some(digest))) => image.digests.iter().any(|known| known == digest),
-        Some((name, None)) => image.names.contains(name),
-        None => false,
+    let has_reference = |image: &&Candidate| {
+        name.as_ref().is_some_and(|name| match name.digest() {
+            Some(digest) => image.digests.iter().any(|known| known == digest),
+            None => image.names.contains(name),
+        })
     };
     let digits = key.trim_start_matches("sha256:");
     let has_id = |image: &&Candidate| {
         !digits.is_empty() && image.id.trim_start_matches("sha256:").starts_with(digits)
     };
-    let shown = || name.as_ref().map_or_else(|| key.to_owned(), Reference::to_string);
-    images
-        .iter()
-        .find(has_name)
-        .or_else(|| images.iter().find(has_id))
-        .ok_or_else(|| Error::NoImage(shown()))
+    let found = images.iter().find(has_reference).or_else(|| images.iter().find(has_id));
+    found
+        .ok_or_else(|| Error::NoImage(name.map_or_else(|| key.to_owned(), |name| name.to_string())))
 }
 
 /// Patterns for `repository[:tag]`, in which `*` and `?` match any characters except `/`.
@@ -76,12 +73,13 @@ impl Patterns {
     pub fn new<'a>(texts: impl IntoIterator<Item = &'a str>) -> Result<Self, Error> {
         let mut patterns = vec![];
         for text in texts {
-            // Names are compared in their short form: `web` for `docker.io/library/web`.
-            let short = text.parse::<Reference>().map(|name| name.to_string());
+            // Names are compared in their short form: `web` for `docker.io/library/web`. A text
+            // with wildcards is not a valid name, and stays as it is.
+            let short =
+                text.parse::<Reference>().map_or_else(|_| text.to_owned(), |name| name.to_string());
             let malformed =
                 || invalid("reference", text, "it must be a pattern such as team/*:1.?");
-            patterns
-                .push(PathPattern::new(short.as_deref().unwrap_or(text)).ok_or_else(malformed)?);
+            patterns.push(PathPattern::new(&short).ok_or_else(malformed)?);
         }
         Ok(Self(patterns))
     }
@@ -105,6 +103,8 @@ impl Patterns {
 
 #[cfg(test)]
 mod tests {
+    use types::filter::Filters;
+
     use super::*;
 
     /// An image whose ID repeats `letter`, with the label `team`.
@@ -128,7 +128,7 @@ mod tests {
         let by_digest = format!("since=web@{}", all[0].digests[0]);
         // `Ok` has the first letter of the ID of each selected image; `Err` a part of the message.
         // The current time is 450 seconds, so `until=3m` means 270.
-        for (texts, expected) in [
+        for (query, expected) in [
             ("dangling=true", Ok("c")),
             ("dangling=false", Ok("ab")),
             ("before=ccc", Ok("ab")),
@@ -144,17 +144,17 @@ mod tests {
             ("label!=team=y", Ok("a")),
             ("label!=team", Ok("")),
         ] {
-            let parsed = crate::parse_filters(texts);
+            let parsed = crate::parse_filters(query);
             let filters = Filters::new(&parsed, KEYS).unwrap();
             let mut images = all.to_vec();
             let selected = prune::Selection::new(filters, Timestamp::from_secs(450))
                 .and_then(|selection| retain(&mut images, &selection, Candidate::clone));
-            let ids: String =
-                images.iter().map(|image| &image.id["sha256:".len()..][..1]).collect();
+            let first_letter = |image: &Candidate| image.id.chars().nth("sha256:".len());
+            let ids: String = images.iter().filter_map(first_letter).collect();
             match (selected, expected) {
-                (Ok(()), Ok(expected)) => assert_eq!(ids, expected, "{texts}"),
+                (Ok(()), Ok(expected)) => assert_eq!(ids, expected, "{query}"),
                 (Err(error), Err(words)) => assert!(error.to_string().contains(words), "{error}"),
-                (selected, _) => panic!("{texts}: {selected:?}"),
+                (selected, _) => panic!("{query}: {selected:?}"),
             }
         }
     }

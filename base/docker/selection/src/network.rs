@@ -18,16 +18,18 @@ pub struct Candidate<'a> {
 }
 
 impl Candidate<'_> {
-    /// Compares it with filters that have the keys [`types::filter::NETWORK`].
+    /// Whether the network passes the filters, whose keys are those of [`types::filter::NETWORK`].
+    /// The values of `id` and `name` are regular expressions.
     pub fn matches(&self, filters: &Filters<'_>) -> bool {
-        let id = id(self.network, self.is_predefined);
+        let visible_id = id(self.network, self.is_predefined);
         let spec = &self.network.spec;
+        // As in Docker, the ingress network counts as builtin.
         let is_builtin = self.is_predefined || spec.ingress;
         let kind = if is_builtin { "builtin" } else { "custom" };
         let scope = if self.is_local { "local" } else { "swarm" };
         // Docker calls the driver of the network `none` "null".
         let is_null = |value: &str| spec.driver == NetworkDriver::None && value == "null";
-        filters.any("id", |value| is_match(value, id.as_str()))
+        filters.any("id", |value| is_match(value, visible_id.as_str()))
             && filters.any("name", |value| is_match(value, &spec.name))
             && filters.any("driver", |value| spec.driver.to_string() == value || is_null(value))
             && filters.any("scope", |value| value.eq_ignore_ascii_case(scope))
@@ -48,15 +50,14 @@ pub fn id(network: &Network, is_predefined: bool) -> NetworkId {
 /// The ways to name a network.
 #[derive(Clone, Copy, Debug)]
 pub struct Keys<'a> {
-    /// Empty for a predefined network.
+    /// Empty for a predefined network, which [`select`] finds by its name or its fixed ID.
     pub id: &'a str,
     pub name: &'a str,
     /// Whether it belongs to one node, and not to the cluster.
     pub is_local: bool,
 }
 
-/// The networks that a key names by ID, name or the start of an ID. Several mean that it is
-/// ambiguous.
+/// The networks that a key names by ID, name or ID prefix; several if the key is ambiguous.
 pub fn select<T>(
     networks: impl IntoIterator<Item = T>,
     key: &str,
@@ -64,18 +65,16 @@ pub fn select<T>(
 ) -> Vec<T> {
     // The ID of a predefined network becomes its name.
     let key = predefined::canonical_key(key);
-    let named = networks.into_iter().map(|network| {
+    let with_compared_name = networks.into_iter().map(|network| {
         let Keys { name, is_local, .. } = keys(&network);
         // Names of the cluster's networks ignore case. `syntax::key::select` compares exactly, so
         // such a name is replaced with the key that it matches.
-        let matches_ignoring_case = !is_local && name.eq_ignore_ascii_case(key);
-        let name = if matches_ignoring_case { key } else { name };
-        (name.to_owned(), network)
+        let compared_name = if !is_local && name.eq_ignore_ascii_case(key) { key } else { name };
+        (compared_name.to_owned(), network)
     });
-    syntax::key::select(named, key, |(name, network)| (keys(network).id, name))
-        .into_iter()
-        .map(|(_, network)| network)
-        .collect()
+    let selected =
+        syntax::key::select(with_compared_name, key, |(name, network)| (keys(network).id, name));
+    selected.into_iter().map(|(_, network)| network).collect()
 }
 
 #[cfg(test)]
@@ -94,9 +93,12 @@ mod tests {
     }
 
     #[test]
-    fn networks_are_selected_as_in_docker() {
+    fn networks_are_filtered_as_in_docker() {
         let tools = network("tools", NetworkDriver::Bridge);
         let none = network("none", NetworkDriver::None);
+        let custom =
+            Candidate { network: &tools, is_predefined: false, is_local: true, is_used: false };
+        let builtin = Candidate { network: &none, is_predefined: true, ..custom };
         // Each result is for `[tools, none]`. The ID of `tools` starts with zeros, and the fixed ID
         // of `none` consists of the digit 2.
         for (text, expected) in [
@@ -119,11 +121,7 @@ mod tests {
         ] {
             let parsed = crate::parse_filters(text);
             let filters = Filters::new(&parsed, types::filter::NETWORK).unwrap();
-            let found = [(&tools, false), (&none, true)].map(|(network, is_predefined)| {
-                let candidate =
-                    Candidate { network, is_predefined, is_local: true, is_used: false };
-                candidate.matches(&filters)
-            });
+            let found = [custom, builtin].map(|candidate| candidate.matches(&filters));
             assert_eq!(found, expected, "{text}");
         }
     }

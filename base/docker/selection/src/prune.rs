@@ -1,7 +1,7 @@
 //! The filters that select objects by their labels and their age.
 
 use types::filter::Filters;
-use types::{Labels, Timestamp};
+use types::{Labels, Timestamp, timestamp};
 
 use crate::{Error, invalid};
 
@@ -25,22 +25,23 @@ impl<'a> Selection<'a> {
         &self.filters
     }
 
+    /// Whether an object has all labels of `label`, none of `label!`, and is older than `until`.
     pub fn matches(&self, labels: &Labels, created: Timestamp) -> bool {
         self.filters.labels("label", labels)
             && self.filters.no_labels("label!", labels)
-            && self.until.is_none_or(|until| created < until)
+            && self.until.is_none_or(|limit| created < limit)
     }
 }
 
-/// The earliest time among the values of the filter `until`.
+/// The earliest of the values of the filter `until`: dates, Unix times or durations before `now`.
 pub fn until<'a>(
     values: impl IntoIterator<Item = &'a str>,
     now: Timestamp,
 ) -> Result<Option<Timestamp>, Error> {
     let mut times = vec![];
     for text in values {
-        let time = types::timestamp::point(text, now);
-        times.push(time.map_err(|problem| invalid("until", text, &problem))?);
+        times
+            .push(timestamp::point(text, now).map_err(|problem| invalid("until", text, &problem))?);
     }
     Ok(times.into_iter().min())
 }
@@ -52,7 +53,7 @@ mod tests {
     #[test]
     fn all_labels_and_times_must_match() {
         let labels = Labels::from([("team".to_owned(), "shop".to_owned())]);
-        // The object was created at 100 seconds, and the current time is 200 seconds.
+        // The object was created at the Unix time 100, and now is 200. `101` is such a time too.
         for (texts, expected) in [
             ("label=team", true),
             ("label=team=blog", false),

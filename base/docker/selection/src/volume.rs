@@ -8,7 +8,7 @@ use crate::is_match;
 
 /// Keys of the filters of a list.
 pub const KEYS: &[&str] = &["dangling", "driver", "label", "name"];
-/// Keys of the filters for pruning. `label!` selects the volumes without a label.
+/// Keys of the filters for pruning. `label!` selects the volumes that do not have the given label.
 pub const PRUNE_KEYS: &[&str] = &["label", "label!"];
 
 /// The properties of a volume that filters compare.

@@ -3,9 +3,9 @@
 use std::io::{self, Read};
 
 use serde_json::{Map, Value};
-use types::text_file::decode;
+use types::text_file;
 
-const BYTES_MAX: u64 = 1 << 20;
+const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Settings and the options of `swarmd` that take the same values.
 const OPTIONS: [(&str, &str); 13] = [
@@ -24,13 +24,13 @@ const OPTIONS: [(&str, &str); 13] = [
     ("selinux-enabled", "--selinux-enabled"),
 ];
 
-/// Settings whose option of `swarmd` takes other values, with the text to show after that option.
-const ADAPTED: [(&str, (&str, &str)); 5] = [
-    ("data-root", ("--state-dir", "needs its own directory: images and volumes are not shared")),
-    ("debug", ("--log", "debug")),
-    ("default-network-opts", ("--default-network-opt", "bridge=KEY=VALUE")),
-    ("hosts", ("--docker-socket", "PATH, and --docker-listen IP:PORT with TLS only")),
-    ("userns-remap", ("--userns-remap", "takes `default` or START:COUNT")),
+/// Settings whose option of `swarmd` takes other values: the setting, the option, and a hint.
+const ADAPTED: [(&str, &str, &str); 5] = [
+    ("data-root", "--state-dir", "needs its own directory: images and volumes are not shared"),
+    ("debug", "--log", "debug"),
+    ("default-network-opts", "--default-network-opt", "bridge=KEY=VALUE"),
+    ("hosts", "--docker-socket", "PATH, and --docker-listen IP:PORT with TLS only"),
+    ("userns-remap", "--userns-remap", "takes `default` or START:COUNT"),
 ];
 
 /// Settings that `swarmd` does not need, with the reason.
@@ -46,21 +46,21 @@ const TLS_ADVICE: &str =
     "swarmd --docker-listen uses the CA of the swarm: run `swarmctl client create --docker-certs`";
 const POOLS_ADVICE: &str =
     "networks of the swarm use `swarmctl init --default-addr-pool`; give local ones a --subnet";
-const PER_SERVICE: &str = "set it for each service or container";
+const PER_SERVICE_ADVICE: &str = "set it for each service or container";
 
 /// Settings whose effect is achieved in another way, with advice. A final `*` marks a prefix.
 const DIFFERENT: [(&str, &str); 14] = [
     ("bip", POOLS_ADVICE),
     ("default-address-pools", POOLS_ADVICE),
-    ("default-shm-size", PER_SERVICE),
-    ("default-ulimits", PER_SERVICE),
+    ("default-shm-size", PER_SERVICE_ADVICE),
+    ("default-ulimits", PER_SERVICE_ADVICE),
     ("dns*", "containers use /etc/resolv.conf of the machine, or --dns of their service"),
     ("exec-opts", "the daemon manages the cgroups of containers itself"),
     ("icc", "set com.docker.network.bridge.enable_icc for each network"),
-    ("init", PER_SERVICE),
-    ("no-new-privileges", PER_SERVICE),
+    ("init", PER_SERVICE_ADVICE),
+    ("no-new-privileges", PER_SERVICE_ADVICE),
     ("proxies", "set HTTP_PROXY, HTTPS_PROXY and NO_PROXY for swarmd"),
-    ("seccomp-profile", PER_SERVICE),
+    ("seccomp-profile", PER_SERVICE_ADVICE),
     ("storage-driver", "layers always use overlayfs"),
     ("swarm-default-advertise-addr", "swarmctl init or join --advertise-addr"),
     ("tls*", TLS_ADVICE),
@@ -86,7 +86,7 @@ const REFUSED: [(&str, &str); 4] = [
 pub enum Meaning {
     /// This option of `swarmd` takes the same values.
     Option(&'static str),
-    /// An option of `swarmd` that takes other values, and a text to show after its name.
+    /// An option of `swarmd` that takes other values, and a hint to show after its name.
     Adapted(&'static str, &'static str),
     /// The setting is not needed, for this reason. Empty if its value is what `swarmd` always does.
     Unnecessary(&'static str),
@@ -101,16 +101,17 @@ pub enum Meaning {
 /// Reads the settings. An empty file has none.
 pub fn read(file: impl Read) -> io::Result<Map<String, Value>> {
     let mut bytes = vec![];
-    if file.take(BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > BYTES_MAX {
-        return Err(io::Error::other(format!("it exceeds {BYTES_MAX} bytes")));
+    // One more byte than the limit reveals a file that is too large.
+    let length = file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    if length as u64 > FILE_BYTES_MAX {
+        return Err(io::Error::other(format!("it exceeds {FILE_BYTES_MAX} bytes")));
     }
-    match decode(&bytes).map_err(io::Error::other)?.trim_end() {
+    match text_file::decode(&bytes).map_err(io::Error::other)?.trim_end() {
         "" => Ok(Map::new()),
         text => Ok(serde_json::from_str(text)?),
     }
 }
 
-/// Looks a setting up in the tables above.
 #[must_use]
 pub fn meaning(name: &str, value: &Value) -> Meaning {
     // `swarmd` behaves as if these settings were true, so only other values need advice.
@@ -119,10 +120,11 @@ pub fn meaning(name: &str, value: &Value) -> Meaning {
     {
         return Meaning::Unnecessary("");
     }
-    let is_named =
-        |key: &str| key.strip_suffix('*').map_or(key == name, |rest| name.starts_with(rest));
-    let found = known_settings().find(|(key, _)| is_named(key));
-    found.map_or(Meaning::Unknown, |(_, meaning)| meaning)
+    let is_named = |key: &str| match key.strip_suffix('*') {
+        Some(prefix) => name.starts_with(prefix),
+        None => key == name,
+    };
+    known_settings().find(|(key, _)| is_named(key)).map_or(Meaning::Unknown, |(_, meaning)| meaning)
 }
 
 /// Suggests a setting for an unknown `name`: the one whose `swarmd` option is `--name`, or else one
@@ -141,13 +143,13 @@ pub fn similar(name: &str) -> Option<&'static str> {
 }
 
 fn known_settings() -> impl Iterator<Item = (&'static str, Meaning)> {
-    let options = OPTIONS.map(|(name, option)| (name, Meaning::Option(option)));
-    options
+    OPTIONS
         .into_iter()
-        .chain(ADAPTED.map(|(name, (option, text))| (name, Meaning::Adapted(option, text))))
+        .map(|(name, option)| (name, Meaning::Option(option)))
+        .chain(ADAPTED.map(|(name, option, hint)| (name, Meaning::Adapted(option, hint))))
         .chain(UNNECESSARY.map(|(name, reason)| (name, Meaning::Unnecessary(reason))))
-        .chain(DIFFERENT.map(|(name, reason)| (name, Meaning::Different(reason))))
-        .chain(REFUSED.map(|(name, reason)| (name, Meaning::Refused(reason))))
+        .chain(DIFFERENT.map(|(name, advice)| (name, Meaning::Different(advice))))
+        .chain(REFUSED.map(|(name, advice)| (name, Meaning::Refused(advice))))
 }
 
 /// Converts a setting's value to arguments, one for each repetition of its option. `None` is a

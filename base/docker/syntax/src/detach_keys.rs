@@ -15,44 +15,36 @@ impl FromStr for DetachKeys {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let keys = text.split(',').map(|key| {
-            let found = match (key.strip_prefix("ctrl-"), key.as_bytes()) {
-                (Some(control), _) => control_key(control),
-                (None, [key]) => Some(*key),
-                (None, _) => None,
-            };
-            found.ok_or_else(|| {
-                format!(
-                    "{key:?} must be a character, or ctrl- and one of a-z, @, [, \\, ], ^ and _"
-                )
-            })
-        });
-        Ok(Self { keys: keys.collect::<Result<_, _>>()?, matched: 0 })
+        Ok(Self { keys: text.split(',').map(parse_key).collect::<Result<_, _>>()?, matched: 0 })
     }
 }
 
-/// The byte that a terminal sends for a key together with Ctrl.
-fn control_key(key: &str) -> Option<u8> {
-    match key.as_bytes() {
-        [key @ (b'a'..=b'z' | b'@' | b'['..=b'_')] => Some(key & 0x1f),
-        _ => None,
+/// The byte that a terminal sends for a key, such as `a` or `ctrl-p`.
+fn parse_key(key: &str) -> Result<u8, String> {
+    match (key.as_bytes(), key.strip_prefix("ctrl-").map(str::as_bytes)) {
+        ([byte], _) => Ok(*byte),
+        // Ctrl clears the upper three bits.
+        (_, Some([byte @ (b'a'..=b'z' | b'@' | b'['..=b'_')])) => Ok(byte & 0x1f),
+        _ => Err(format!(
+            "{key:?} must be a character, or ctrl- and one of a-z, @, [, \\, ], ^ and _"
+        )),
     }
 }
 
 impl DetachKeys {
     /// Returns the input before the key sequence, and whether it contains the sequence. The start
-    /// of a possible sequence is held back until the next key.
+    /// of a possible sequence is held back until the next key. No call may follow a match.
     pub fn filter(&mut self, input: &[u8]) -> (Vec<u8>, bool) {
         let mut passed = Vec::with_capacity(input.len());
         for key in input {
             if *key != self.keys[self.matched] {
                 passed.extend_from_slice(&self.keys[..self.matched]);
                 self.matched = 0;
-            }
-            // After a mismatch, the key can still start a new sequence.
-            if *key != self.keys[self.matched] {
-                passed.push(*key);
-                continue;
+                // The key can still start a new sequence.
+                if *key != self.keys[0] {
+                    passed.push(*key);
+                    continue;
+                }
             }
             self.matched += 1;
             if self.matched == self.keys.len() {
@@ -96,10 +88,10 @@ mod tests {
             (&["\x11\x10"], "\x11", false),
         ] {
             let mut keys: DetachKeys = "ctrl-p,ctrl-q".parse().unwrap();
-            let parts: Vec<_> = input.iter().map(|part| keys.filter(part.as_bytes())).collect();
-            let text: Vec<u8> = parts.iter().flat_map(|(text, _)| text.clone()).collect();
-            assert_eq!(text, passed.as_bytes(), "{input:?}");
-            let (_, has_detached) = parts.last().unwrap();
+            let results: Vec<_> = input.iter().map(|part| keys.filter(part.as_bytes())).collect();
+            let output: Vec<u8> = results.iter().flat_map(|(bytes, _)| bytes.clone()).collect();
+            assert_eq!(output, passed.as_bytes(), "{input:?}");
+            let (_, has_detached) = results.last().unwrap();
             assert_eq!(*has_detached, is_detached, "{input:?}");
         }
     }

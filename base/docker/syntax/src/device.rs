@@ -6,22 +6,23 @@ use super::{amount, count, csv};
 
 /// The kind of the GPUs that `--gpus` requests, in the Container Device Interface (CDI).
 const GPU_KIND: &str = "nvidia.com/gpu";
+/// Maximum number in `--gpus NUMBER`, which creates one device for each GPU.
+const GPUS_MAX: u64 = 64;
 
-/// Parses `PATH[:PATH_IN_CONTAINER][:PERMISSIONS]`, or the name of a CDI device, which is stored in
-/// `path_on_host`. Omitted parts are empty.
+/// Parses `PATH[:PATH_IN_CONTAINER][:PERMISSIONS]`, whose omitted parts are empty. A text without a
+/// leading slash is the name of a CDI device, `KIND=NAME`, which is stored in `path_on_host`.
 pub fn device(text: &str) -> Result<Device, String> {
     if !text.starts_with('/') {
         if !text.contains('=') {
-            return Err(
-                "it must be an absolute path or a CDI device like nvidia.com/gpu=0".to_owned()
-            );
+            let problem = "it must be an absolute path or a CDI device like nvidia.com/gpu=0";
+            return Err(problem.to_owned());
         }
         return Ok(Device { path_on_host: text.to_owned(), ..Device::default() });
     }
     let parts: Vec<&str> = text.split(':').collect();
     let (path, container_path, permissions) = match parts[..] {
         [path] => (path, "", ""),
-        [path, second] if second.starts_with('/') => (path, second, ""),
+        [path, container_path] if container_path.starts_with('/') => (path, container_path, ""),
         [path, permissions] => (path, "", permissions),
         [path, container_path, permissions] => (path, container_path, permissions),
         _ => return Err("it must be PATH[:PATH_IN_CONTAINER][:PERMISSIONS]".to_owned()),
@@ -33,7 +34,7 @@ pub fn device(text: &str) -> Result<Device, String> {
     })
 }
 
-/// Parses `all`, a number of GPUs, or `device=ID,...`.
+/// Parses `all`, a number of GPUs, or `device=ID,...`, which Docker's users write in double quotes.
 pub fn gpus(text: &str) -> Result<Vec<Device>, String> {
     let gpu = |id: &str| Device { path_on_host: format!("{GPU_KIND}={id}"), ..Device::default() };
     let text = text.trim_matches('"');
@@ -44,8 +45,8 @@ pub fn gpus(text: &str) -> Result<Vec<Device>, String> {
         return Ok(csv::fields(ids)?.iter().map(|id| gpu(id)).collect());
     }
     match count(text) {
-        Ok(number @ 1..=64) => Ok((0..number).map(|id| gpu(&id.to_string())).collect()),
-        _ => Err("it must be all, a number from 1 to 64, or device=0,1".to_owned()),
+        Ok(number @ 1..=GPUS_MAX) => Ok((0..number).map(|id| gpu(&id.to_string())).collect()),
+        _ => Err(format!("it must be all, a number from 1 to {GPUS_MAX}, or device=0,1")),
     }
 }
 
@@ -60,24 +61,26 @@ pub fn generic_resource(text: &str) -> Result<(String, u64), String> {
 
 /// Parses `PATH:BYTES` of a block device.
 pub fn byte_rate(text: &str) -> Result<(String, u64), String> {
-    pair(text, amount::bytes)
+    path_and_value(text, amount::bytes)
 }
 
 /// Parses `PATH:OPERATIONS` of a block device.
 pub fn operation_rate(text: &str) -> Result<(String, u64), String> {
-    pair(text, count)
+    path_and_value(text, count)
 }
 
-/// Parses `PATH:WEIGHT` of a block device. The weight is from 10 to 1000, or 0.
+/// Parses `PATH:WEIGHT` of a block device. A weight of 0 means that none is set.
 pub fn device_weight(text: &str) -> Result<(String, u64), String> {
-    pair(text, |weight| match count(weight)? {
+    path_and_value(text, |weight| match count(weight)? {
         weight @ (0 | 10..=1000) => Ok(weight),
         _ => Err("the weight must be from 10 to 1000, or 0".to_owned()),
     })
 }
 
+type Parser = fn(&str) -> Result<u64, String>;
+
 /// Parses `PATH:VALUE`, with `parse` for the value.
-fn pair(text: &str, parse: impl Fn(&str) -> Result<u64, String>) -> Result<(String, u64), String> {
+fn path_and_value(text: &str, parse: Parser) -> Result<(String, u64), String> {
     let parts = text.rsplit_once(':').filter(|(path, _)| path.starts_with('/'));
     let (path, value) = parts.ok_or("it must be PATH:RATE, such as /dev/sda:10m")?;
     Ok((path.to_owned(), parse(value)?))

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+const NANOS_PER_SECOND: u128 = 1_000_000_000;
+// Lengths in seconds.
 const MINUTE: u64 = 60;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 
-/// The longest grace period. It stands for `-1`, which means that the container is never killed.
+/// The longest grace period. It represents `-1`, which means that the container is never killed.
 pub const GRACE_PERIOD_MAX: Duration = Duration::from_hours(24 * 365 * 10);
 
 /// Parses the seconds between the stop signal and SIGKILL.
@@ -21,14 +23,14 @@ pub fn grace_period(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// A duration in its largest unit.
+/// Describes a duration approximately, in its largest unit: `About an hour`, `3 days`.
 pub fn rounded(duration: Duration) -> String {
     let secs = duration.as_secs();
     // The thresholds are Docker's.
     match secs {
         0 => "Less than a second".to_owned(),
         1 => "1 second".to_owned(),
-        2..MINUTE => format!("{secs} seconds"),
+        _ if secs < MINUTE => format!("{secs} seconds"),
         _ if secs < 2 * MINUTE => "About a minute".to_owned(),
         _ if secs < HOUR => format!("{} minutes", secs / MINUTE),
         _ if secs < 90 * MINUTE => "About an hour".to_owned(),
@@ -46,26 +48,25 @@ pub fn go_duration(duration: Duration) -> String {
     if nanos == 0 {
         return "0s".to_owned();
     }
-    // Formats `nanos / unit` as a decimal number without trailing zeros.
-    let fraction = |nanos: u128, unit: u128| {
+    // Formats `value / unit` as a decimal number without trailing zeros.
+    let decimal = |value: u128, unit: u128| {
         let digits = unit.ilog10() as usize;
-        let text = format!("{}.{:0digits$}", nanos / unit, nanos % unit);
+        let text = format!("{}.{:0digits$}", value / unit, value % unit);
         text.trim_end_matches('0').trim_end_matches('.').to_owned()
     };
     match nanos {
         0..1_000 => format!("{nanos}ns"),
-        1_000..1_000_000 => format!("{}µs", fraction(nanos, 1_000)),
-        1_000_000..1_000_000_000 => format!("{}ms", fraction(nanos, 1_000_000)),
+        1_000..1_000_000 => format!("{}µs", decimal(nanos, 1_000)),
+        1_000_000..NANOS_PER_SECOND => format!("{}ms", decimal(nanos, 1_000_000)),
         _ => {
-            let secs = duration.as_secs();
-            let rest = nanos % (60 * 1_000_000_000);
-            let seconds = format!("{}s", fraction(rest, 1_000_000_000));
-            let hours = secs / HOUR;
-            let minutes = secs % HOUR / MINUTE;
+            let nanos_in_minute = nanos % (u128::from(MINUTE) * NANOS_PER_SECOND);
+            let seconds = decimal(nanos_in_minute, NANOS_PER_SECOND);
+            let hours = duration.as_secs() / HOUR;
+            let minutes = duration.as_secs() % HOUR / MINUTE;
             match (hours, minutes) {
-                (0, 0) => seconds,
-                (0, _) => format!("{minutes}m{seconds}"),
-                _ => format!("{hours}h{minutes}m{seconds}"),
+                (0, 0) => format!("{seconds}s"),
+                (0, _) => format!("{minutes}m{seconds}s"),
+                _ => format!("{hours}h{minutes}m{seconds}s"),
             }
         }
     }

@@ -1,9 +1,9 @@
-//! Human-friendly durations and sizes, in Docker's format.
+//! Human-friendly durations (`3 days`, or `1m30s` as in Go), counts and sizes, in Docker's format.
 
 pub use crate::duration::{go_duration, rounded as duration};
 use types::Timestamp;
 
-/// Time since `then`. Empty if `then` is not set.
+/// The time since `then`, for a cell of a table. The cell is empty if `then` is not set.
 pub fn ago(now: Timestamp, then: Timestamp) -> String {
     if then.is_set() { format!("{} ago", duration(now.since(then))) } else { String::new() }
 }
@@ -35,17 +35,17 @@ fn scaled(bytes: u64, base: f64, digits: usize, units: &[&str]) -> String {
         value /= base;
         unit += 1;
     }
-    let before_point = match value {
+    let digits_before_point = match value {
         0.0..10.0 => 1,
         10.0..100.0 => 2,
         100.0..1000.0 => 3,
         _ => 4,
     };
-    let decimals = digits.saturating_sub(before_point);
-    let text = format!("{value:.decimals$}");
-    let text =
-        if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { &text };
-    format!("{text}{}", units[unit])
+    let decimals = digits.saturating_sub(digits_before_point);
+    let rounded = format!("{value:.decimals$}");
+    let without_trailing_zeros =
+        if decimals > 0 { rounded.trim_end_matches('0').trim_end_matches('.') } else { &rounded };
+    format!("{without_trailing_zeros}{}", units[unit])
 }
 
 #[cfg(test)]
@@ -59,7 +59,7 @@ mod tests {
     const DAY: u64 = 24 * HOUR;
 
     #[test]
-    fn times() {
+    fn durations_use_their_largest_unit() {
         for (secs, expected) in [
             (0, "Less than a second"),
             (1, "1 second"),
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes() {
+    fn sizes_have_few_significant_digits() {
         for (bytes, expected) in [
             (0, "0B"),
             (999, "999B"),

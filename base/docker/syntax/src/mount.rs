@@ -6,8 +6,7 @@ use super::{amount, csv, volume};
 
 /// Parses a text such as `type=bind,source=/a,target=/b`. The default type is `volume`.
 pub fn mount(text: &str) -> Result<Mount, String> {
-    let mut mount = Mount::default();
-    let mut kind = None;
+    let mut mount = Mount { kind: MountKind::Volume, ..Mount::default() };
     // Keys that only one type of mount accepts. They are checked once the type is known.
     let mut bind_key = None;
     let mut tmpfs_key = None;
@@ -18,30 +17,32 @@ pub fn mount(text: &str) -> Result<Mount, String> {
             None => (field.trim().to_ascii_lowercase(), None),
         };
         if set_bind_option(&mut mount.bind, &key, value)? {
-            bind_key = Some(key);
+            bind_key = Some((MountKind::Bind, key));
             continue;
         }
+        // This handles the keys of volumes and of images, and returns for which of them it is.
         if let Some(required_kind) = volume::set_option(&mut mount, &key, value)? {
             volume_and_image_keys.push((required_kind, key));
             continue;
         }
         match (key.as_str(), value) {
-            ("readonly" | "ro", value) => mount.read_only = boolean(&key, value)?,
-            ("type", Some(value)) => kind = Some(mount_kind(value)?),
+            ("readonly" | "ro", value) => mount.read_only = boolean_option(&key, value)?,
+            ("type", Some(value)) => mount.kind = mount_kind(value)?,
             ("source" | "src", Some(value)) => mount.source = resolved_source(value),
             ("target" | "dst" | "destination", Some(value)) => mount.target = value.into(),
             ("tmpfs-size", Some(value)) => {
-                mount.tmpfs_size_bytes = with_key_in_error(&key, amount::bytes(value))?;
-                tmpfs_key = Some(key);
+                mount.tmpfs_size_bytes = amount::bytes(value)
+                    .map_err(|problem| format!("invalid value for {key}: {problem}"))?;
+                tmpfs_key = Some((MountKind::Tmpfs, key));
             }
             ("tmpfs-mode", Some(value)) => {
                 mount.tmpfs_mode = u32::from_str_radix(value, 8)
                     .map_err(|_| format!("tmpfs-mode {value:?} is not an octal file mode"))?;
-                tmpfs_key = Some(key);
+                tmpfs_key = Some((MountKind::Tmpfs, key));
             }
             ("tmpfs-exec", value) => {
-                mount.tmpfs_exec = boolean(&key, value)?;
-                tmpfs_key = Some(key);
+                mount.tmpfs_exec = boolean_option(&key, value)?;
+                tmpfs_key = Some((MountKind::Tmpfs, key));
             }
             // Docker accepts this key, but it has no effect on Linux.
             ("consistency", Some(_)) => {}
@@ -58,12 +59,9 @@ pub fn mount(text: &str) -> Result<Mount, String> {
             }
         }
     }
-    mount.kind = kind.unwrap_or(MountKind::Volume);
     if mount.target.is_empty() {
         return Err("target is required".to_owned());
     }
-    let bind_key = bind_key.map(|key| (MountKind::Bind, key));
-    let tmpfs_key = tmpfs_key.map(|key| (MountKind::Tmpfs, key));
     let mut keys = bind_key.into_iter().chain(tmpfs_key).chain(volume_and_image_keys);
     match keys.find(|(required_kind, _)| *required_kind != mount.kind) {
         Some((_, key)) => {
@@ -78,7 +76,7 @@ fn set_bind_option(bind: &mut BindOptions, key: &str, value: Option<&str>) -> Re
     match (key, value) {
         ("bind-propagation", Some(value)) => bind.propagation = propagation(value)?,
         ("bind-recursive", Some(value)) => bind.recursive = recursive(value)?,
-        ("bind-create-src", value) => bind.create_mountpoint = boolean(key, value)?,
+        ("bind-create-src", value) => bind.create_mountpoint = boolean_option(key, value)?,
         ("relabel", Some(value)) => {
             bind.relabel = match value {
                 "shared" => Relabel::Shared,
@@ -105,7 +103,8 @@ fn mount_kind(value: &str) -> Result<MountKind, String> {
     }
 }
 
-/// Makes a source absolute if its first component is `.` or `..`. Other sources stay as they are.
+/// Resolves a source that starts with `.` or `..` in the working directory, if that can be
+/// determined. Other sources stay as they are.
 pub(super) fn resolved_source(value: &str) -> String {
     if !matches!(value, "." | "..") && !value.starts_with("./") && !value.starts_with("../") {
         return value.to_owned();
@@ -117,13 +116,14 @@ pub(super) fn resolved_source(value: &str) -> String {
 }
 
 /// Parses the value of a boolean key. A key without a value means true.
-pub(crate) fn boolean(key: &str, value: Option<&str>) -> Result<bool, String> {
+pub(crate) fn boolean_option(key: &str, value: Option<&str>) -> Result<bool, String> {
     let text = value.unwrap_or("true").to_ascii_lowercase();
     crate::boolean(&text)
         .map_err(|_| format!("invalid value for {key}: {text:?} must be true or false"))
 }
 
 fn propagation(value: &str) -> Result<Propagation, String> {
+    let choices = "rprivate, rshared or rslave";
     Ok(match value {
         "rprivate" => Propagation::Rprivate,
         "private" => Propagation::Private,
@@ -131,28 +131,17 @@ fn propagation(value: &str) -> Result<Propagation, String> {
         "shared" => Propagation::Shared,
         "rslave" => Propagation::Rslave,
         "slave" => Propagation::Slave,
-        _ => {
-            return Err(format!(
-                "unknown bind-propagation {value:?}: use rprivate, rshared or rslave"
-            ));
-        }
+        _ => return Err(format!("unknown bind-propagation {value:?}: use {choices}")),
     })
 }
 
 fn recursive(value: &str) -> Result<BindRecursive, String> {
+    let choices = "enabled, disabled, writable or readonly";
     Ok(match value {
         "enabled" => BindRecursive::Enabled,
         "disabled" => BindRecursive::Disabled,
         "writable" => BindRecursive::Writable,
         "readonly" => BindRecursive::Readonly,
-        _ => {
-            return Err(format!(
-                "unknown bind-recursive {value:?}: use enabled, disabled, writable or readonly"
-            ));
-        }
+        _ => return Err(format!("unknown bind-recursive {value:?}: use {choices}")),
     })
-}
-
-fn with_key_in_error<T>(key: &str, result: Result<T, String>) -> Result<T, String> {
-    result.map_err(|problem| format!("invalid value for {key}: {problem}"))
 }

@@ -1,5 +1,5 @@
-//! `--publish`: `[[ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL]` with port ranges, or comma-separated
-//! keys, as in Docker.
+//! Parses `--publish` and `--expose` as Docker does, and shows ports in lists. `--publish` is
+//! `[[ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL]` with port ranges, or comma-separated keys.
 
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -14,19 +14,18 @@ pub fn ports(text: &str) -> Result<Vec<PublishedPort>, String> {
 }
 
 fn parse_short_syntax(text: &str) -> Result<Vec<PublishedPort>, String> {
-    let (numbers, protocol) = match text.split_once('/') {
-        Some((numbers, protocol)) => (numbers, self::protocol(protocol)?),
-        None => (text, Protocol::Tcp),
+    let (mapping, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
+    let (host_part, target) = mapping.rsplit_once(':').unwrap_or(("", mapping));
+    let (address, published) = host_part.rsplit_once(':').unwrap_or(("", host_part));
+    let template = PublishedPort {
+        protocol: parse_protocol(protocol)?,
+        host_ip: parse_address(address)?,
+        ..PublishedPort::default()
     };
-    let (published, target) = numbers.rsplit_once(':').unwrap_or(("", numbers));
-    let (address, published) = published.rsplit_once(':').unwrap_or(("", published));
-    let template =
-        PublishedPort { protocol, host_ip: self::address(address)?, ..PublishedPort::default() };
     expand(published, target, &template)
 }
 
-/// Parses `--expose`: a container port or a range, with an optional protocol. Returns texts like
-/// `80/tcp`.
+/// Parses `--expose`, a port or range with an optional protocol, into texts like `80/tcp`.
 pub fn exposed(text: &str) -> Result<Vec<String>, String> {
     if text.contains(':') {
         return Err("it must be PORT[-PORT][/PROTOCOL]".to_owned());
@@ -35,40 +34,39 @@ pub fn exposed(text: &str) -> Result<Vec<String>, String> {
     Ok(ports.map(|port| format!("{}/{}", port.target_port, port.protocol)).collect())
 }
 
-/// Parses the address of a node. `None` stands for all addresses, `0.0.0.0` and `::` for those of
-/// one family.
-fn address(text: &str) -> Result<Option<IpAddr>, String> {
-    let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']'));
-    match bare.unwrap_or(text) {
+/// Parses a node's address. `None` means all addresses, `0.0.0.0` and `::` those of one family.
+fn parse_address(text: &str) -> Result<Option<IpAddr>, String> {
+    let in_brackets = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    match in_brackets.unwrap_or(text) {
         "" => Ok(None),
-        bare => bare.parse().map(Some).map_err(|_| format!("{text:?} is not a valid IP address")),
+        ip => ip.parse().map(Some).map_err(|_| format!("{text:?} is not a valid IP address")),
     }
 }
 
 fn parse_long_syntax(text: &str) -> Result<Vec<PublishedPort>, String> {
-    let mut port = PublishedPort::default();
+    let mut template = PublishedPort::default();
     let mut published = String::new();
     let mut target = None;
     for field in csv::fields(text)? {
-        let (key, value) = field.split_once('=').unwrap_or((&field, ""));
-        let key = key.trim().to_ascii_lowercase();
-        let value = value.trim();
-        match (key.as_str(), value) {
-            ("prefer-local", "" | "true" | "1") => port.prefer_local = true,
-            ("prefer-local", "false" | "0") => port.prefer_local = false,
+        let (written_key, value) = field.split_once('=').unwrap_or((&field, ""));
+        let key = written_key.trim().to_ascii_lowercase();
+        match (key.as_str(), value.trim()) {
+            ("prefer-local", "" | "true" | "1") => template.prefer_local = true,
+            ("prefer-local", "false" | "0") => template.prefer_local = false,
             ("prefer-local", other) => {
                 return Err(format!("prefer-local {other:?} must be true or false"));
             }
             (_, "") => return Err(format!("invalid field {field:?}: it must be key=value")),
             ("target", value) => target = Some(value.to_owned()),
             ("published", value) => value.clone_into(&mut published),
-            ("protocol", value) => port.protocol = protocol(value)?,
-            ("mode", value) => port.mode = mode(value)?,
+            ("protocol", value) => template.protocol = parse_protocol(value)?,
+            ("mode", value) => template.mode = parse_mode(value)?,
             ("host-ip", value) => {
-                port.host_ip = address(value).map_err(|problem| format!("host-ip {problem}"))?;
+                template.host_ip =
+                    parse_address(value).map_err(|problem| format!("host-ip {problem}"))?;
             }
-            ("interface", value) => value.clone_into(&mut port.interface),
-            ("name", value) => value.clone_into(&mut port.name),
+            ("interface", value) => value.clone_into(&mut template.interface),
+            ("name", value) => value.clone_into(&mut template.name),
             (_, _) => {
                 return Err(format!(
                     "unexpected key {key:?}: valid keys are target, published, protocol, mode, host-ip, \
@@ -78,54 +76,54 @@ fn parse_long_syntax(text: &str) -> Result<Vec<PublishedPort>, String> {
         }
     }
     let target = target.ok_or("target is required: use the container port, such as target=80")?;
-    expand(&published, &target, &port)
+    expand(&published, &target, &template)
 }
 
 /// Returns a port for each number of the ranges, which must have the same length. Several published
-/// ports can lead to a single container port.
+/// ports can lead to a single container port. If `published` is empty, all are assigned later.
 fn expand(
     published: &str,
     target: &str,
     template: &PublishedPort,
 ) -> Result<Vec<PublishedPort>, String> {
-    let targets = range("target", target)?;
+    let targets = parse_range("target", target)?;
     let published = match published {
         "" | "0" => None,
-        text => Some(range("published", text)?),
+        text => Some(parse_range("published", text)?),
     };
     let count = published.as_ref().map_or(targets.len(), ExactSizeIterator::len);
     if targets.len() != 1 && targets.len() != count {
         return Err(format!(
-            "{} published ports for {} container ports: the ranges must have the same length",
-            count,
+            "{count} published ports for {} container ports: the ranges must have the same length",
             targets.len()
         ));
     }
-    // Without a published range, each port gets 0.
-    let numbers = published.into_iter().flatten().chain(std::iter::repeat(0));
-    let ports = targets.cycle().zip(numbers).take(count).map(|(target_port, published_port)| {
-        PublishedPort { target_port, published_port, ..template.clone() }
-    });
-    Ok(ports.collect())
+    // Without a published range, each port gets 0. `cycle` repeats a single target.
+    let published_ports = published.into_iter().flatten().chain(std::iter::repeat(0));
+    let port = |(target_port, published_port)| PublishedPort {
+        target_port,
+        published_port,
+        ..template.clone()
+    };
+    Ok(targets.cycle().zip(published_ports).take(count).map(port).collect())
 }
 
-/// Parses `PORT` or `FIRST-LAST`. `key` names the value in errors.
-fn range(key: &str, text: &str) -> Result<RangeInclusive<u16>, String> {
+/// Parses `PORT` or `FIRST-LAST`. `role` names the value in errors.
+fn parse_range(role: &str, text: &str) -> Result<RangeInclusive<u16>, String> {
     let number = |text: &str| {
         let number = text.trim().parse::<u16>().ok().filter(|number| *number > 0);
-        number.ok_or_else(|| format!("{key} {text:?} is not a valid port: use 1 to 65535"))
+        number.ok_or_else(|| format!("{role} {text:?} is not a valid port: use 1 to 65535"))
     };
-    let (first, last) = match text.split_once('-') {
-        Some((first, last)) => (number(first)?, number(last)?),
-        None => (number(text)?, number(text)?),
-    };
+    let (first_text, last_text) = text.split_once('-').unwrap_or((text, text));
+    let first = number(first_text)?;
+    let last = number(last_text)?;
     if first > last {
-        return Err(format!("{key} {text:?} is not a valid range: the lower port must be first"));
+        return Err(format!("{role} {text:?} is not a valid range: the lower port must be first"));
     }
     Ok(first..=last)
 }
 
-fn protocol(text: &str) -> Result<Protocol, String> {
+fn parse_protocol(text: &str) -> Result<Protocol, String> {
     match text.to_ascii_lowercase().as_str() {
         "tcp" => Ok(Protocol::Tcp),
         "udp" => Ok(Protocol::Udp),
@@ -134,7 +132,7 @@ fn protocol(text: &str) -> Result<Protocol, String> {
     }
 }
 
-fn mode(text: &str) -> Result<PublishMode, String> {
+fn parse_mode(text: &str) -> Result<PublishMode, String> {
     match text.to_ascii_lowercase().as_str() {
         "ingress" => Ok(PublishMode::Ingress),
         "host" => Ok(PublishMode::Host),
@@ -153,7 +151,7 @@ mod tests {
     use super::*;
 
     /// The error, or each port as [`shown`], then `host` for that mode, `local` for `prefer-local`,
-    /// and without a space its interface and name.
+    /// and its interface and name.
     fn outcome(text: &str) -> String {
         let show = |port: &PublishedPort| {
             let mut text = shown(port);
@@ -163,7 +161,7 @@ mod tests {
             if port.prefer_local {
                 text += " local";
             }
-            format!("{text}{}{}", port.interface, port.name)
+            format!("{text} {} {}", port.interface, port.name).trim_end().to_owned()
         };
         match ports(text) {
             Ok(ports) => ports.iter().map(show).collect::<Vec<_>>().join(" "),
@@ -193,7 +191,10 @@ mod tests {
                 "published=1-2,target=3-4,protocol=udp,prefer-local",
                 "*:1->3/udp local *:2->4/udp local",
             ),
-            ("published=1,target=3,host-ip=2001:db8::1,interface=eth0", "2001:db8::1:1->3/tcpeth0"),
+            (
+                "published=1,target=3,host-ip=2001:db8::1,interface=eth0",
+                "2001:db8::1:1->3/tcp eth0",
+            ),
         ] {
             assert_eq!(outcome(text), expected, "{text}");
         }

@@ -3,9 +3,9 @@
 use types::container_spec::{
     AppArmorMode, AppArmorOptions, Privileges, SeccompMode, SeccompOptions, SelinuxContext,
 };
-use types::text_file::without_mark;
+use types::text_file::without_mark as without_byte_order_mark;
 
-use super::mount::boolean;
+use super::mount::boolean_option;
 
 /// The option that leaves no system path masked or read-only. Only local containers accept it.
 pub const UNCONFINED_PATHS: &str = "systempaths=unconfined";
@@ -13,8 +13,8 @@ pub const UNCONFINED_PATHS: &str = "systempaths=unconfined";
 /// One value of `--security-opt`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SecurityOption {
-    /// See [`UNCONFINED_PATHS`]. [`Privileges`] has no field for it, so callers handle it
-    /// themselves: [`security_option`] refuses it, and [`Self::apply`] ignores it.
+    /// [`UNCONFINED_PATHS`], which `swarmctl run` and Compose files parse and apply themselves,
+    /// because [`Privileges`] has no field for it. [`security_option`] refuses it.
     UnconfinedPaths,
     NoNewPrivileges(bool),
     WritableCgroups(bool),
@@ -26,6 +26,7 @@ pub enum SecurityOption {
     LabelPart(LabelPart, String),
 }
 
+/// A part of an SELinux label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LabelPart {
     User,
@@ -35,7 +36,6 @@ pub enum LabelPart {
 }
 
 impl SecurityOption {
-    /// Sets the option in the privileges of a container.
     pub fn apply(self, privileges: &mut Privileges) {
         match self {
             Self::UnconfinedPaths => {}
@@ -46,6 +46,7 @@ impl SecurityOption {
             Self::Label(context) => privileges.selinux = context,
             Self::LabelPart(part, value) => {
                 let label = &mut privileges.selinux;
+                // A later part overrides an earlier `label=disable`.
                 label.disable = false;
                 let field = match part {
                     LabelPart::User => &mut label.user,
@@ -70,8 +71,10 @@ pub fn security_option(
         None => (text, None),
     };
     match (name, value) {
-        ("no-new-privileges", value) => Ok(SecurityOption::NoNewPrivileges(boolean(name, value)?)),
-        ("writable-cgroups", value) => Ok(SecurityOption::WritableCgroups(boolean(name, value)?)),
+        ("no-new-privileges", _) => {
+            boolean_option(name, value).map(SecurityOption::NoNewPrivileges)
+        }
+        ("writable-cgroups", _) => boolean_option(name, value).map(SecurityOption::WritableCgroups),
         ("seccomp", Some(value)) => seccomp(value, read).map(SecurityOption::Seccomp),
         ("apparmor", value) => apparmor(value.unwrap_or_default()).map(SecurityOption::AppArmor),
         ("label", value) => label(value.unwrap_or_default()),
@@ -96,16 +99,14 @@ fn apparmor(value: &str) -> Result<AppArmorOptions, String> {
 }
 
 /// Parses an option for SELinux.
-fn label(value: &str) -> Result<SecurityOption, String> {
-    let (part, value) = match value.split_once(':') {
+fn label(text: &str) -> Result<SecurityOption, String> {
+    let (part, value) = match text.split_once(':') {
         Some(("user", value)) => (LabelPart::User, value),
         Some(("role", value)) => (LabelPart::Role, value),
         Some(("type", value)) => (LabelPart::Type, value),
         Some(("level", value)) => (LabelPart::Level, value),
-        None if value == "default" => {
-            return Ok(SecurityOption::Label(SelinuxContext::default()));
-        }
-        None if value == "disable" => {
+        None if text == "default" => return Ok(SecurityOption::Label(SelinuxContext::default())),
+        None if text == "disable" => {
             let disabled = SelinuxContext { disable: true, ..SelinuxContext::default() };
             return Ok(SecurityOption::Label(disabled));
         }
@@ -119,6 +120,7 @@ fn label(value: &str) -> Result<SecurityOption, String> {
     Ok(SecurityOption::LabelPart(part, value.to_owned()))
 }
 
+/// Parses a keyword, or else the path of a profile, whose text `read` returns.
 fn seccomp(
     value: &str,
     read: impl Fn(&str) -> Result<String, String>,
@@ -130,8 +132,8 @@ fn seccomp(
         _ => {}
     }
     let text = read(value)?;
-    let profile: serde_json::Value =
-        serde_json::from_str(without_mark(&text)).map_err(|error| format!("{value}: {error}"))?;
+    let profile: serde_json::Value = serde_json::from_str(without_byte_order_mark(&text))
+        .map_err(|error| format!("{value}: {error}"))?;
     Ok(SeccompOptions {
         mode: SeccompMode::Custom,
         // Serializing the profile again removes its spaces and line breaks.

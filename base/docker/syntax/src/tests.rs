@@ -14,7 +14,7 @@ use super::words::words;
 use super::{count, csv, key_value};
 
 #[test]
-fn sizes() {
+fn sizes_have_binary_units() {
     for (text, expected) in [
         ("0", 0),
         ("512", 512),
@@ -34,7 +34,7 @@ fn sizes() {
 }
 
 #[test]
-fn cpus() {
+fn cpus_are_decimal_numbers() {
     for (text, expected) in [
         ("1", 1_000_000_000),
         ("0.5", 500_000_000),
@@ -51,7 +51,7 @@ fn cpus() {
 }
 
 #[test]
-fn commands() {
+fn words_are_split_as_by_a_shell() {
     for (text, expected) in [
         ("", vec![]),
         ("  nginx  -g 'daemon off;' ", vec!["nginx", "-g", "daemon off;"]),
@@ -66,13 +66,21 @@ fn commands() {
 }
 
 #[test]
-fn key_values_counts_and_ulimits() {
+fn values_follow_the_first_equals_sign() {
     assert_eq!(key_value("a=b=c"), Ok(("a".into(), "b=c".into())));
     assert_eq!(key_value("a"), Ok(("a".into(), String::new())));
     assert!(key_value("=a").is_err());
+}
+
+#[test]
+fn counts_are_whole_numbers() {
     assert_eq!(count("5"), Ok(5));
     assert_eq!(count("-5").unwrap_err(), "it cannot be negative");
     assert_eq!(count("5.5").unwrap_err(), "it must be a whole number");
+}
+
+#[test]
+fn ulimits_have_one_or_two_limits() {
     let limit = |soft, hard| Ulimit { name: "nofile".into(), soft, hard };
     assert_eq!(ulimit("nofile=5"), Ok(limit(5, 5)));
     assert_eq!(ulimit("nofile=5:-1"), Ok(limit(5, -1)));
@@ -82,7 +90,7 @@ fn key_values_counts_and_ulimits() {
 }
 
 #[test]
-fn comma_separated_values() {
+fn quoted_fields_can_contain_commas() {
     assert_eq!(csv::fields("a,b=c,").unwrap(), ["a", "b=c", ""]);
     assert_eq!(csv::fields("\"a,b\",\"c\"\"d\"").unwrap(), ["a,b", "c\"d"]);
     for text in ["\"a", "a\"b", "\"a\"b"] {
@@ -91,7 +99,7 @@ fn comma_separated_values() {
 }
 
 #[test]
-fn mounts() {
+fn mounts_are_read_as_by_docker() {
     // The default kind of `Mount` is `Bind`.
     let bind = Mount { source: "/a".into(), target: "/b".into(), ..Mount::default() };
     let tmpfs = Mount { kind: MountKind::Tmpfs, target: "/t".into(), ..Mount::default() };
@@ -126,6 +134,7 @@ fn mounts() {
     ] {
         assert_eq!(mount(text), Ok(expected), "{text}");
     }
+    // A relative source starts in the working directory.
     let here = std::env::current_dir().unwrap();
     let relative = mount("type=bind,src=./x,dst=/b").unwrap();
     assert_eq!(relative.source, here.join("x").to_string_lossy());
@@ -200,7 +209,7 @@ fn security_options_are_read_as_by_docker() {
 }
 
 #[test]
-fn invalid_security_options_are_refused() {
+fn invalid_security_options_are_rejected() {
     let read = |path: &str| Err(format!("{path} does not exist"));
     for text in [
         "no-new-privileges=maybe",
@@ -225,29 +234,34 @@ fn devices_are_read_as_by_docker() {
         ("/dev/sda:/dev/xvda:rw", ["/dev/sda", "/dev/xvda", "rw"]),
         ("nvidia.com/gpu=all", ["nvidia.com/gpu=all", "", ""]),
     ] {
-        let found = device(text).unwrap();
-        let found = [found.path_on_host, found.path_in_container, found.cgroup_permissions];
-        assert_eq!(found, expected_fields, "{text}");
+        let parsed = device(text).unwrap();
+        let fields = [parsed.path_on_host, parsed.path_in_container, parsed.cgroup_permissions];
+        assert_eq!(fields, expected_fields, "{text}");
     }
-    assert!(device("fuse").is_err() && device("/a:/b:r:w").is_err());
-    for (text, gpu_ids) in [
-        ("all", Some(&["all"][..])),
-        ("2", Some(&["0", "1"])),
-        ("device=0,GPU-7", Some(&["0", "GPU-7"])),
-        ("0", None),
-        ("some", None),
-    ] {
-        let names = gpu_ids
-            .map(|ids| -> Vec<_> { ids.iter().map(|id| format!("nvidia.com/gpu={id}")).collect() });
-        let found = gpus(text)
-            .ok()
-            .map(|devices| devices.into_iter().map(|gpu| gpu.path_on_host).collect::<Vec<_>>());
-        assert_eq!(found, names, "{text}");
+    assert!(device("fuse").is_err());
+    assert!(device("/a:/b:r:w").is_err());
+}
+
+#[test]
+fn gpus_become_cdi_devices() {
+    for (text, ids) in
+        [("all", &["all"][..]), ("2", &["0", "1"]), ("device=0,GPU-7", &["0", "GPU-7"])]
+    {
+        let expected: Vec<_> = ids.iter().map(|id| format!("nvidia.com/gpu={id}")).collect();
+        let names: Vec<_> = gpus(text).unwrap().into_iter().map(|gpu| gpu.path_on_host).collect();
+        assert_eq!(names, expected, "{text}");
     }
+    assert!(gpus("0").is_err());
+    assert!(gpus("some").is_err());
+}
+
+#[test]
+fn resources_and_rates_have_a_name_and_a_number() {
     assert_eq!(generic_resource("gpu=2"), Ok(("gpu".to_owned(), 2)));
     for text in ["gpu", "gpu=0", "=1", "gpu=x"] {
         assert!(generic_resource(text).is_err(), "{text}");
     }
     assert_eq!(byte_rate("/dev/sda:1m"), Ok(("/dev/sda".to_owned(), 1 << 20)));
-    assert!(byte_rate("sda:1m").is_err() && byte_rate("/dev/sda").is_err());
+    assert!(byte_rate("sda:1m").is_err());
+    assert!(byte_rate("/dev/sda").is_err());
 }

@@ -4,7 +4,7 @@ use types::container_spec::{Mount, MountKind};
 
 use super::amount;
 
-/// Flags of `mount`, each with the default that it replaces.
+/// Pairs `(flag, default)` of `mount`. The flag `dirsync` is missing, because it has no opposite.
 const FLAGS: [(&str, &str); 6] = [
     ("suid", "nosuid"),
     ("dev", "nodev"),
@@ -14,7 +14,7 @@ const FLAGS: [(&str, &str); 6] = [
     ("sync", "async"),
 ];
 
-/// Flags that describe every tmpfs of a container, or that current kernels ignore.
+/// Flags that change nothing for the tmpfs of a container, or that current kernels ignore.
 const WITHOUT_EFFECT: [&str; 7] =
     ["defaults", "relatime", "norelatime", "mand", "nomand", "private", "rprivate"];
 
@@ -27,7 +27,7 @@ pub fn tmpfs(text: &str) -> Result<Mount, String> {
     let mut mount = Mount { kind: MountKind::Tmpfs, target: target.into(), ..Mount::default() };
     for option in options.split(',').filter(|option| !option.is_empty()) {
         match option.split_once('=') {
-            // A size in bytes has its own field. A percentage stays an option, in the last arm.
+            // A size in bytes has its own field. A percentage stays an option, which overrides it.
             Some(("size", size)) if !size.ends_with('%') => {
                 mount.tmpfs_size_bytes = amount::bytes(size)?;
                 mount.tmpfs_options.retain(|earlier| name_of(earlier) != "size");
@@ -52,7 +52,18 @@ pub fn add_option(options: &mut Vec<String>, option: &str) -> Result<(), String>
         options.retain(|earlier| earlier.as_str() != *flag);
         return Ok(());
     }
+    if !WITHOUT_EFFECT.contains(&option) {
+        check_option(option)?;
+        options.retain(|earlier| name_of(earlier) != name_of(option));
+        options.push(option.to_owned());
+    }
+    Ok(())
+}
+
+fn check_option(option: &str) -> Result<(), String> {
+    // Only digits are valid, but `parse` also accepts a leading `+`.
     let is_number = |text: &str| text.parse::<u32>().is_ok() && !text.starts_with('+');
+    let is_flag = FLAGS.iter().any(|(flag, _)| *flag == option);
     let (is_valid, expected) = match option.split_once('=') {
         Some(("uid" | "gid", id)) => (is_number(id), "a number"),
         Some(("size", size)) => (size.strip_suffix('%').is_some_and(is_number), "a percentage"),
@@ -61,22 +72,15 @@ pub fn add_option(options: &mut Vec<String>, option: &str) -> Result<(), String>
             (is_number(digits), "a number, which can end with k, m or g")
         }
         Some(("mpol", policy)) => (!policy.is_empty(), "a memory policy"),
-        None if WITHOUT_EFFECT.contains(&option) => return Ok(()),
-        // A flag has no value that could be invalid. `dirsync` is the only one without an opposite.
-        None if option == "dirsync" || FLAGS.iter().any(|(flag, _)| *flag == option) => (true, ""),
+        None if option == "dirsync" || is_flag => return Ok(()),
         _ => {
             return Err(format!(
-                "unknown option {option:?}: valid options are size, mode, uid, gid, nr_inodes, nr_blocks, \
-                 mpol, and flags of mount such as ro, exec, suid, dev and noatime"
+                "unknown option {option:?}: valid options are size, mode, uid, gid, nr_inodes, \
+                 nr_blocks, mpol, and flags of mount such as ro, exec, suid, dev and noatime"
             ));
         }
     };
-    if !is_valid {
-        return Err(format!("the value of {option:?} must be {expected}"));
-    }
-    options.retain(|earlier| name_of(earlier) != name_of(option));
-    options.push(option.to_owned());
-    Ok(())
+    if is_valid { Ok(()) } else { Err(format!("the value of {option:?} must be {expected}")) }
 }
 
 fn name_of(option: &str) -> &str {
@@ -97,6 +101,10 @@ mod tests {
         assert!(mount.tmpfs_exec && mount.read_only);
         let mount = tmpfs("/run:exec,ro,noexec,rw").unwrap();
         assert!(!mount.tmpfs_exec && !mount.read_only, "the last one applies");
+    }
+
+    #[test]
+    fn invalid_options_are_named() {
         for (text, message_part) in [
             ("run", "absolute path"),
             ("/run:size=x", "it must be a size"),

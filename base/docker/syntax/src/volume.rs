@@ -3,28 +3,25 @@
 use types::Labels;
 use types::container_spec::{Mount, MountKind};
 
-use super::mount::{boolean, mount, resolved_source};
+use super::mount::{boolean_option, resolved_source};
 
-/// Parses `[SOURCE:]TARGET[:OPTIONS]`. A source that is a path is a bind mount.
+/// Parses `[SOURCE:]TARGET[:OPTIONS]`. A source that is a path is a bind mount, and `./x` is made
+/// absolute. Without a source, the volume is anonymous, and its `source` is empty.
 pub fn volume(text: &str) -> Result<Mount, String> {
-    let mut parts = text.split(':');
-    let first = parts.next();
-    let second = parts.next();
-    let third = parts.next();
-    if parts.next().is_some() {
-        return Err("it must be [SOURCE:]TARGET[:OPTIONS]".to_owned());
-    }
-    let (source, target, options) = match (first.unwrap_or_default(), second, third) {
-        (target, None, _) => ("", target, ""),
+    let parts: Vec<&str> = text.split(':').collect();
+    let (source, target, options) = match parts[..] {
+        ["", _] | ["", _, _] => {
+            return Err("the source is empty: use [SOURCE:]TARGET[:OPTIONS]".to_owned());
+        }
+        [target] => ("", target, ""),
         // `/data:ro` has no source, but `/srv:/data` has.
-        (target, Some(options), None) if target.starts_with('/') && !options.starts_with('/') => {
+        [target, options] if target.starts_with('/') && !options.starts_with('/') => {
             ("", target, options)
         }
-        (source, Some(target), options) => (source, target, options.unwrap_or_default()),
+        [source, target] => (source, target, ""),
+        [source, target, options] => (source, target, options),
+        _ => return Err("it must be [SOURCE:]TARGET[:OPTIONS]".to_owned()),
     };
-    if text.starts_with(':') {
-        return Err("the source is empty: use [SOURCE:]TARGET[:OPTIONS]".to_owned());
-    }
     if !target.starts_with('/') {
         return Err(format!("the target {target:?} must be an absolute path"));
     }
@@ -32,20 +29,18 @@ pub fn volume(text: &str) -> Result<Mount, String> {
     let kind = if source.starts_with('/') { MountKind::Bind } else { MountKind::Volume };
     // The options are translated to the keys of `--mount` and parsed by `mount`. The target `/` is
     // a placeholder, because the real paths can contain commas.
-    let mut keys = format!("type={kind},target=/");
+    let mut keys = vec![format!("type={kind},target=/")];
     for option in options.split(',').filter(|option| !option.is_empty()) {
-        let key = match option {
-            "ro" => "readonly",
-            "nocopy" => "volume-nocopy",
-            // `z` and `Z` only relabel bind mounts, because all containers can access a volume. The
-            // other ignored options have no effect on Linux.
-            "z" if kind == MountKind::Bind => "relabel=shared",
-            "Z" if kind == MountKind::Bind => "relabel=private",
-            "rw" | "z" | "Z" | "cached" | "delegated" | "consistent" => continue,
+        match option {
+            "ro" => keys.push("readonly".to_owned()),
+            "nocopy" => keys.push("volume-nocopy".to_owned()),
+            "z" if kind == MountKind::Bind => keys.push("relabel=shared".to_owned()),
+            "Z" if kind == MountKind::Bind => keys.push("relabel=private".to_owned()),
+            // `rw` is the default. A volume needs no relabeling, because all containers can access
+            // it. The other options have no effect on Linux.
+            "rw" | "z" | "Z" | "cached" | "delegated" | "consistent" => {}
             "private" | "rprivate" | "shared" | "rshared" | "slave" | "rslave" => {
-                keys.push_str(",bind-propagation=");
-                keys.push_str(option);
-                continue;
+                keys.push(format!("bind-propagation={option}"));
             }
             _ => {
                 return Err(format!(
@@ -53,11 +48,9 @@ pub fn volume(text: &str) -> Result<Mount, String> {
                      propagations such as rslave"
                 ));
             }
-        };
-        keys.push(',');
-        keys.push_str(key);
+        }
     }
-    Ok(Mount { source, target: target.into(), ..mount(&keys)? })
+    Ok(Mount { source, target: target.into(), ..super::mount::mount(&keys.join(","))? })
 }
 
 /// Applies a key of `--mount` for volumes or images. Returns the type of mount that it belongs to;
@@ -69,7 +62,7 @@ pub(super) fn set_option(
 ) -> Result<Option<MountKind>, String> {
     let volume = &mut mount.volume;
     match (key, value) {
-        ("volume-nocopy", value) => volume.no_copy = boolean(key, value)?,
+        ("volume-nocopy", value) => volume.no_copy = boolean_option(key, value)?,
         ("volume-subpath", Some(value)) => value.clone_into(&mut volume.subpath),
         ("volume-driver", Some(value)) => value.clone_into(&mut volume.driver_config.name),
         ("volume-label", Some(value)) => insert_pair(&mut volume.labels, key, value)?,
@@ -83,12 +76,12 @@ pub(super) fn set_option(
     Ok(Some(MountKind::Volume))
 }
 
-fn insert_pair(labels: &mut Labels, key: &str, pair: &str) -> Result<(), String> {
+fn insert_pair(pairs: &mut Labels, mount_key: &str, pair: &str) -> Result<(), String> {
     let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
     if name.is_empty() {
-        return Err(format!("invalid value for {key}: it must be NAME=VALUE"));
+        return Err(format!("invalid value for {mount_key}: it must be NAME=VALUE"));
     }
-    labels.insert(name.to_owned(), value.to_owned());
+    pairs.insert(name.to_owned(), value.to_owned());
     Ok(())
 }
 
@@ -98,6 +91,7 @@ mod tests {
     use types::volume::{DriverConfig, VolumeOptions};
 
     use super::*;
+    use crate::mount::mount;
 
     fn writable(kind: MountKind, source: &str) -> Mount {
         Mount { kind, source: source.to_owned(), target: "/data".into(), ..Mount::default() }
@@ -110,7 +104,7 @@ mod tests {
     #[test]
     fn volumes_have_docker_syntax() {
         let absolute_x = std::env::current_dir().unwrap().join("x");
-        for (text, mount) in [
+        for (text, expected) in [
             ("/data", writable(MountKind::Volume, "")),
             ("/data:ro", read_only(MountKind::Volume, "")),
             ("db:/data", writable(MountKind::Volume, "db")),
@@ -125,9 +119,13 @@ mod tests {
             ("/srv:/data:rprivate", writable(MountKind::Bind, "/srv")),
             ("./x:/data", writable(MountKind::Bind, absolute_x.to_str().unwrap())),
         ] {
-            assert_eq!(volume(text), Ok(mount), "{text}");
+            assert_eq!(volume(text), Ok(expected), "{text}");
         }
         assert!(volume("db:/data:nocopy").unwrap().volume.no_copy);
+    }
+
+    #[test]
+    fn invalid_volumes_are_rejected() {
         for (text, message_part) in [
             ("", "must be an absolute path"),
             ("data", "must be an absolute path"),
@@ -149,7 +147,7 @@ mod tests {
                     \"volume-opt=o=addr=10.0.0.1,rw\"";
         let pair = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
         let options = [("type", "nfs"), ("device", ":/srv"), ("o", "addr=10.0.0.1,rw")];
-        let volume = VolumeOptions {
+        let expected = VolumeOptions {
             no_copy: true,
             labels: [pair(("team", "x"))].into(),
             driver_config: DriverConfig {
@@ -159,9 +157,13 @@ mod tests {
             subpath: "a/b".to_owned(),
         };
         let parsed = mount(text).unwrap();
-        assert_eq!(parsed, Mount { volume, ..writable(MountKind::Volume, "db") });
+        assert_eq!(parsed, Mount { volume: expected, ..writable(MountKind::Volume, "db") });
         let image = mount("type=image,source=web:1,target=/data,image-subpath=srv").unwrap();
         assert_eq!(image.image.subpath, "srv");
+    }
+
+    #[test]
+    fn invalid_keys_are_rejected() {
         for (text, message_part) in [
             ("target=/a,volume-label==x", "it must be NAME=VALUE"),
             ("target=/a,volume-subpath", "must be a key=value pair"),

@@ -12,7 +12,7 @@ use crate::{Template, TemplateError};
 pub enum Placeholder<'a> {
     /// A field, such as `.Task.Slot`.
     Field(String),
-    /// A function with a quoted text, such as `secret "db"`.
+    /// The name of a function and its quoted argument, such as `secret "db"`.
     Call(&'a str, &'a str),
 }
 
@@ -20,26 +20,27 @@ impl Template {
     /// Replaces each placeholder with its value.
     ///
     /// # Errors
-    /// The template contains more than text, fields and functions with one quoted text, or `value`
-    /// fails.
+    /// The template contains more than text, fields and functions with one quoted text, or
+    /// `value_of` fails.
     pub fn fill<E: From<TemplateError>>(
         &self,
-        mut value: impl FnMut(Placeholder<'_>) -> Result<Zeroizing<String>, E>,
+        mut value_of: impl FnMut(Placeholder<'_>) -> Result<Zeroizing<String>, E>,
     ) -> Result<Zeroizing<String>, E> {
         let mut pieces = Vec::with_capacity(self.nodes.len());
         for node in &self.nodes {
             pieces.push(match node {
                 Node::Text(text) => text.clone(),
                 Node::Output(pipeline) => {
-                    let operands = operands(pipeline)?;
+                    let operands = single_command(pipeline)?;
                     if let [only] = operands
                         && let Some(text) = literal(only)
                     {
                         Zeroizing::new(text.to_owned())
                     } else {
-                        value(placeholder(operands, pipeline.at)?)?
+                        value_of(placeholder(operands, pipeline.at)?)?
                     }
                 }
+                // The error points at the start of the template, because blocks have no position.
                 Node::If { .. } | Node::With { .. } | Node::Range { .. } => {
                     return Err(TemplateError::new(0, "blocks are not supported here").into());
                 }
@@ -61,7 +62,7 @@ fn unsupported(at: usize) -> TemplateError {
 }
 
 /// The operands of a pipeline with a single command.
-fn operands(pipeline: &Pipeline) -> Result<&[Operand], TemplateError> {
+fn single_command(pipeline: &Pipeline) -> Result<&[Operand], TemplateError> {
     match (&pipeline.variables[..], &pipeline.commands[..]) {
         ([], [command]) => Ok(&command.operands),
         _ => Err(unsupported(pipeline.at)),
@@ -70,29 +71,31 @@ fn operands(pipeline: &Pipeline) -> Result<&[Operand], TemplateError> {
 
 /// Interprets the operands between one `{{` and `}}`. `at` is their position, for errors.
 fn placeholder(operands: &[Operand], at: usize) -> Result<Placeholder<'_>, TemplateError> {
-    let field = |operand: &Operand| {
+    let field_path = |operand: &Operand| {
         let is_field = matches!(operand.kind, OperandKind::Dot) && !operand.fields.is_empty();
         is_field.then(|| format!(".{}", operand.fields.join(".")))
     };
     let (function, arguments) = match operands {
-        [only] => return field(only).map(Placeholder::Field).ok_or(unsupported(at)),
+        [only] => return field_path(only).map(Placeholder::Field).ok_or(unsupported(at)),
         [function, arguments @ ..] => (function, arguments),
         [] => return Err(unsupported(at)),
     };
     let OperandKind::Function(name) = &function.kind else { return Err(unsupported(at)) };
-    let text = arguments.last().and_then(literal);
-    match (arguments, text) {
-        ([_], Some(text)) if function.fields.is_empty() => Ok(Placeholder::Call(name, text)),
+    match (arguments, arguments.last().and_then(literal)) {
+        // A field of the result, as in `secret.X "a"`, is not supported.
+        ([_], Some(argument)) if function.fields.is_empty() => {
+            Ok(Placeholder::Call(name, argument))
+        }
         // `index .Labels "a.b"` selects a label whose name contains dots, and counts as a field.
         ([map, _], Some(key)) if name == "index" => {
-            let map = field(map).ok_or(unsupported(at))?;
-            Ok(Placeholder::Field(format!("{map}.{key}")))
+            let map_path = field_path(map).ok_or(unsupported(at))?;
+            Ok(Placeholder::Field(format!("{map_path}.{key}")))
         }
         _ => Err(unsupported(at)),
     }
 }
 
-/// The text of a quoted operand.
+/// The text of a quoted operand; `None` if a field follows it, as in `"a".X`.
 fn literal(operand: &Operand) -> Option<&str> {
     match &operand.kind {
         OperandKind::Literal(Value::String(text)) if operand.fields.is_empty() => Some(text),
@@ -104,17 +107,14 @@ fn literal(operand: &Operand) -> Option<&str> {
 mod tests {
     use super::*;
 
-    /// The text with each placeholder in angle brackets, or `!` followed by the error.
-    fn fill(text: &str) -> String {
-        let filled = Template::parse(text).and_then(|template| {
-            template.fill(|placeholder| {
-                Ok::<_, TemplateError>(Zeroizing::new(match placeholder {
-                    Placeholder::Field(path) => format!("<{path}>"),
-                    Placeholder::Call(name, text) => format!("<{name} {text}>"),
-                }))
-            })
-        });
-        filled.map_or_else(|error| format!("! {error}"), |text| text.to_string())
+    /// The text with each placeholder in angle brackets.
+    fn fill(text: &str) -> Result<Zeroizing<String>, TemplateError> {
+        Template::parse(text)?.fill(|placeholder| {
+            Ok(Zeroizing::new(match placeholder {
+                Placeholder::Field(path) => format!("<{path}>"),
+                Placeholder::Call(function, argument) => format!("<{function} {argument}>"),
+            }))
+        })
     }
 
     #[test]
@@ -128,8 +128,12 @@ mod tests {
             ("{{\"{{\"}}.A}} {{`{{.B}}`}}", "{{.A}} {{.B}}"),
             ("{{index .A.B \"c.d/e\"}}", "<.A.B.c.d/e>"),
         ] {
-            assert_eq!(fill(text), expected, "{text}");
+            assert_eq!(fill(text).unwrap().as_str(), expected, "{text}");
         }
+    }
+
+    #[test]
+    fn other_actions_are_refused() {
         let unsupported = "only fields and functions with one quoted text are supported here";
         for (text, expected) in [
             ("{{.A | upper}}", unsupported),
@@ -138,10 +142,10 @@ mod tests {
             ("{{$x := .A}}", unsupported),
             ("{{secret \"a\" \"b\"}}", unsupported),
             ("{{if .A}}{{end}}", "blocks are not supported here"),
-            ("hunter2 {{.A", "\"{{\" is not closed by \"}}\" (at character 9)"),
+            ("example {{.A", "\"{{\" is not closed by \"}}\" (at character 9)"),
         ] {
-            let error = fill(text);
-            assert!(error.starts_with("! template: "), "{text}: {error}");
+            let error = fill(text).unwrap_err().to_string();
+            assert!(error.starts_with("template: "), "{text}: {error}");
             assert!(error.contains(expected), "{text}: {error}");
         }
     }

@@ -4,24 +4,31 @@ use std::cmp::Ordering;
 
 use serde_json::Value;
 
+/// Maximum number of characters to pad or keep. More exceed all terminals, and only use memory.
+const WIDTH_MAX: usize = 10_000;
+/// The decimals of `%f` without a precision, as in Go.
+const DEFAULT_DECIMALS: usize = 6;
+
 /// Formats a value like Go.
-pub(super) fn text(value: &Value) -> String {
+pub(super) fn to_text(value: &Value) -> String {
     match value {
         Value::Null => "<no value>".to_owned(),
         Value::Bool(value) => value.to_string(),
         Value::Number(value) => value.to_string(),
         Value::String(text) => text.clone(),
-        Value::Array(items) => {
-            let items: Vec<String> = items.iter().map(text).collect();
-            format!("[{}]", items.join(" "))
-        }
+        Value::Array(items) => format!("[{}]", join_texts(items, " ")),
         Value::Object(map) => {
             let mut items: Vec<String> =
-                map.iter().map(|(key, value)| format!("{key}:{}", text(value))).collect();
+                map.iter().map(|(key, value)| format!("{key}:{}", to_text(value))).collect();
+            // Go prints maps sorted by key.
             items.sort();
             format!("map[{}]", items.join(" "))
         }
     }
+}
+
+fn join_texts(values: &[Value], separator: &str) -> String {
+    values.iter().map(to_text).collect::<Vec<_>>().join(separator)
 }
 
 /// Type of a value, for error messages.
@@ -34,6 +41,10 @@ pub(super) fn kind(value: &Value) -> &'static str {
         Value::Array(_) => "a list",
         Value::Object(_) => "an object",
     }
+}
+
+fn kinds(first: &Value, second: &Value) -> String {
+    format!("{} and {}", kind(first), kind(second))
 }
 
 /// Go's truth value: everything except false, zero and empty values is true.
@@ -53,54 +64,51 @@ pub(super) fn is_true(value: &Value) -> bool {
 pub(super) fn label(row: &Value, name: &str) -> String {
     let labels = row["Labels"].as_str().unwrap_or_default();
     let mut parts = labels.split(',');
-    let mut values = parts.by_ref().filter_map(|part| part.split_once('='));
-    let Some((_, value)) = values.find(|(found, _)| *found == name) else { return String::new() };
+    // The search consumes `parts` up to the label, so that its continuations come next.
+    let found = parts.find_map(|part| part.split_once('=').filter(|(key, _)| *key == name));
+    let Some((_, start)) = found else { return String::new() };
     let rest = parts.take_while(|part| !part.contains('='));
-    rest.fold(value.to_owned(), |value, part| format!("{value},{part}"))
+    rest.fold(start.to_owned(), |value, part| format!("{value},{part}"))
 }
 
 type CallResult = Result<Value, String>;
 
-/// Calls one of Go's or Docker's template functions. The number of arguments is checked first.
+/// Calls one of Go's or Docker's template functions.
 pub(super) fn call(name: &str, arguments: &[Value]) -> CallResult {
-    let count = arguments.len();
-    let check_count = |is_valid: bool, wanted: String| {
-        if !is_valid {
-            return Err(format!(
-                "wrong number of arguments for {name}: want {wanted}, got {count}"
-            ));
-        }
-        Ok(())
+    let wrong_count = |wanted: &str| {
+        let count = arguments.len();
+        Err(format!("wrong number of arguments for {name}: want {wanted}, got {count}"))
     };
-    let exactly = |wanted: usize| check_count(count == wanted, wanted.to_string());
-    let at_least = |wanted: usize| check_count(count >= wanted, format!("at least {wanted}"));
-    match name {
-        "json" => exactly(1).map(|()| Value::from(arguments[0].to_string())),
-        "lower" => exactly(1).and_then(|()| map_text(name, &arguments[0], str::to_lowercase)),
-        "upper" => exactly(1).and_then(|()| map_text(name, &arguments[0], str::to_uppercase)),
-        "title" => exactly(1).and_then(|()| map_text(name, &arguments[0], title)),
-        "join" => exactly(2).and_then(|()| join(&arguments[0], &arguments[1])),
-        "split" => exactly(2).and_then(|()| split(&arguments[0], &arguments[1])),
-        "pad" => exactly(3).and_then(|()| pad(arguments)),
-        "truncate" => exactly(2).and_then(|()| truncate(&arguments[0], &arguments[1])),
-        "print" => Ok(Value::from(arguments.iter().map(text).collect::<Vec<_>>().join(""))),
-        "println" => {
-            let words: Vec<String> = arguments.iter().map(text).collect();
-            Ok(Value::from(format!("{}\n", words.join(" "))))
+    match (name, arguments) {
+        ("json", [value]) => Ok(Value::from(value.to_string())),
+        ("lower", [value]) => map_text(name, value, str::to_lowercase),
+        ("upper", [value]) => map_text(name, value, str::to_uppercase),
+        ("title", [value]) => map_text(name, value, title),
+        ("join", [list, separator]) => join(list, separator),
+        ("split", [whole, separator]) => split(whole, separator),
+        ("pad", [value, before, after]) => pad(value, before, after),
+        ("truncate", [value, length]) => truncate(value, length),
+        ("print", _) => Ok(Value::from(join_texts(arguments, ""))),
+        ("println", _) => Ok(Value::from(join_texts(arguments, " ") + "\n")),
+        ("printf", [pattern, values @ ..]) => printf(pattern, values),
+        ("len", [value]) => len(value),
+        ("index", [value, keys @ ..]) => index(value, keys),
+        ("not", [value]) => Ok(Value::from(!is_true(value))),
+        ("and", [_, ..]) => Ok(first_deciding(arguments, |value| !is_true(value))),
+        ("or", [_, ..]) => Ok(first_deciding(arguments, is_true)),
+        ("eq", [first, others @ ..]) if !others.is_empty() => {
+            Ok(Value::from(others.iter().any(|other| equal(first, other))))
         }
-        "printf" => at_least(1).and_then(|()| printf(arguments)),
-        "len" => exactly(1).and_then(|()| len(&arguments[0])),
-        "index" => at_least(1).and_then(|()| index(arguments)),
-        "not" => exactly(1).map(|()| Value::from(!is_true(&arguments[0]))),
-        "and" => at_least(1).map(|()| first_deciding(arguments, |value| !is_true(value))),
-        "or" => at_least(1).map(|()| first_deciding(arguments, is_true)),
-        "eq" => at_least(2)
-            .map(|()| Value::from(arguments[1..].iter().any(|other| equal(&arguments[0], other)))),
-        "ne" => exactly(2).map(|()| Value::from(!equal(&arguments[0], &arguments[1]))),
-        "lt" => exactly(2).and_then(|()| compare(name, arguments, Ordering::is_lt)),
-        "le" => exactly(2).and_then(|()| compare(name, arguments, Ordering::is_le)),
-        "gt" => exactly(2).and_then(|()| compare(name, arguments, Ordering::is_gt)),
-        "ge" => exactly(2).and_then(|()| compare(name, arguments, Ordering::is_ge)),
+        ("ne", [left, right]) => Ok(Value::from(!equal(left, right))),
+        ("lt", [left, right]) => Ok(compare(name, left, right)?.is_lt().into()),
+        ("le", [left, right]) => Ok(compare(name, left, right)?.is_le().into()),
+        ("gt", [left, right]) => Ok(compare(name, left, right)?.is_gt().into()),
+        ("ge", [left, right]) => Ok(compare(name, left, right)?.is_ge().into()),
+        ("json" | "lower" | "upper" | "title" | "len" | "not", _) => wrong_count("1"),
+        ("join" | "split" | "truncate" | "ne" | "lt" | "le" | "gt" | "ge", _) => wrong_count("2"),
+        ("pad", _) => wrong_count("3"),
+        ("printf" | "index" | "and" | "or", _) => wrong_count("at least 1"),
+        ("eq", _) => wrong_count("at least 2"),
         _ => Err(format!(
             "unknown function {name:?}: valid functions are and, eq, ge, gt, index, join, json, le, \
              len, lower, lt, ne, not, or, pad, print, printf, println, split, title, truncate \
@@ -118,9 +126,10 @@ fn map_text(name: &str, value: &Value, change: impl Fn(&str) -> String) -> CallR
 
 fn title(text: &str) -> String {
     let mut starts_word = true;
-    let capitalize = |c: char| {
-        let converted = if starts_word { c.to_uppercase().to_string() } else { c.to_string() };
-        starts_word = !c.is_alphanumeric();
+    let capitalize = |next: char| {
+        let converted =
+            if starts_word { next.to_uppercase().to_string() } else { next.to_string() };
+        starts_word = !next.is_alphanumeric();
         converted
     };
     text.chars().map(capitalize).collect()
@@ -128,15 +137,8 @@ fn title(text: &str) -> String {
 
 fn join(list: &Value, separator: &Value) -> CallResult {
     match (list, separator) {
-        (Value::Array(items), Value::String(separator)) => {
-            let items: Vec<String> = items.iter().map(text).collect();
-            Ok(Value::from(items.join(separator)))
-        }
-        _ => Err(format!(
-            "join takes a list and a string, not {} and {}",
-            kind(list),
-            kind(separator)
-        )),
+        (Value::Array(items), Value::String(separator)) => Ok(join_texts(items, separator).into()),
+        _ => Err(format!("join takes a list and a string, not {}", kinds(list, separator))),
     }
 }
 
@@ -149,20 +151,18 @@ fn split(whole: &Value, separator: &Value) -> CallResult {
     }
 }
 
-fn char_count(value: &Value) -> Result<usize, String> {
-    value
-        .as_u64()
-        .and_then(|amount| usize::try_from(amount).ok())
-        // Larger amounts exceed all terminals and would only use memory.
-        .filter(|amount| *amount <= 10_000)
+fn width_argument(value: &Value) -> Result<usize, String> {
+    let width = value.as_u64().and_then(|number| usize::try_from(number).ok());
+    width
+        .filter(|width| *width <= WIDTH_MAX)
         .ok_or_else(|| format!("{value} is not a number of characters"))
 }
 
-/// `pad TEXT BEFORE AFTER`: adds spaces, unless the text is empty.
-fn pad(arguments: &[Value]) -> CallResult {
-    let before = char_count(&arguments[1])?;
-    let after = char_count(&arguments[2])?;
-    map_text("pad", &arguments[0], |text| {
+/// Adds spaces around a text, unless it is empty.
+fn pad(value: &Value, before: &Value, after: &Value) -> CallResult {
+    let before = width_argument(before)?;
+    let after = width_argument(after)?;
+    map_text("pad", value, |text| {
         if text.is_empty() {
             return String::new();
         }
@@ -171,7 +171,7 @@ fn pad(arguments: &[Value]) -> CallResult {
 }
 
 fn truncate(value: &Value, len: &Value) -> CallResult {
-    let len = char_count(len)?;
+    let len = width_argument(len)?;
     map_text("truncate", value, |text| text.chars().take(len).collect())
 }
 
@@ -185,22 +185,20 @@ fn len(value: &Value) -> CallResult {
     }
 }
 
-fn index(arguments: &[Value]) -> CallResult {
+fn index(collection: &Value, keys: &[Value]) -> CallResult {
     static EMPTY: Value = Value::String(String::new());
-    let mut value = &arguments[0];
-    for key in &arguments[1..] {
+    let mut value = collection;
+    for key in keys {
         value = match (value, key) {
             // Templates use `index` on maps such as labels, whose values are strings. As in Go, a
             // missing key then results in an empty string.
             (Value::Object(map), Value::String(key)) => map.get(key).unwrap_or(&EMPTY),
             (Value::Array(items), Value::Number(number)) => number
                 .as_u64()
-                .and_then(|at| items.get(usize::try_from(at).ok()?))
+                .and_then(|position| items.get(usize::try_from(position).ok()?))
                 .ok_or_else(|| format!("index {number} is outside a list of {}", items.len()))?,
             (Value::Null, _) => &Value::Null,
-            (value, key) => {
-                return Err(format!("{} has no index {}", kind(value), text(key)));
-            }
+            _ => return Err(format!("{} has no index {}", kind(value), to_text(key))),
         };
     }
     Ok(value.clone())
@@ -213,82 +211,73 @@ fn first_deciding(arguments: &[Value], decides: impl Fn(&Value) -> bool) -> Valu
 }
 
 /// Compares numbers by value, so that 1 equals 1.0.
-fn equal(a: &Value, b: &Value) -> bool {
-    match (a.as_f64(), b.as_f64()) {
-        (Some(a), Some(b)) => a == b,
-        _ => a == b,
+fn equal(left: &Value, right: &Value) -> bool {
+    match (left.as_f64(), right.as_f64()) {
+        (Some(left_number), Some(right_number)) => left_number == right_number,
+        _ => left == right,
     }
 }
 
-fn compare(name: &str, arguments: &[Value], wanted: impl Fn(Ordering) -> bool) -> CallResult {
-    let order = match (&arguments[0], &arguments[1]) {
-        (Value::String(a), Value::String(b)) => Some(a.cmp(b)),
-        (Value::Number(a), Value::Number(b)) => {
-            a.as_f64().zip(b.as_f64()).and_then(|(a, b)| a.partial_cmp(&b))
-        }
+fn compare(name: &str, left: &Value, right: &Value) -> Result<Ordering, String> {
+    let order = match (left, right) {
+        (Value::String(left_text), Value::String(right_text)) => Some(left_text.cmp(right_text)),
+        (Value::Number(_), Value::Number(_)) => left.as_f64().partial_cmp(&right.as_f64()),
         _ => None,
     };
-    order.map(|order| Value::from(wanted(order))).ok_or_else(|| {
-        format!(
-            "{name} compares two numbers or two strings, not {} and {}",
-            kind(&arguments[0]),
-            kind(&arguments[1])
-        )
-    })
+    let actual = kinds(left, right);
+    order.ok_or_else(|| format!("{name} compares two numbers or two strings, not {actual}"))
 }
 
 /// Supports the verbs `%s %v %d %q %t %x %f %%` with `-`, width and precision.
-fn printf(arguments: &[Value]) -> CallResult {
-    let Value::String(pattern) = &arguments[0] else {
-        return Err("the first argument of printf must be a string".to_owned());
-    };
-    let mut values = arguments[1..].iter();
-    let mut out = String::new();
+fn printf(pattern: &Value, arguments: &[Value]) -> CallResult {
+    let pattern = pattern.as_str().ok_or("the first argument of printf must be a string")?;
+    let mut values = arguments.iter();
+    let mut output = String::new();
     let mut chars = pattern.chars().peekable();
-    while let Some(c) = chars.next() {
-        if c != '%' {
-            out.push(c);
+    while let Some(character) = chars.next() {
+        if character != '%' {
+            output.push(character);
             continue;
         }
-        let mut spec = String::new();
-        while let Some(c) = chars.next_if(|c| c.is_ascii_digit() || matches!(c, '-' | '.')) {
-            spec.push(c);
-        }
+        let is_in_spec = |next: &char| next.is_ascii_digit() || matches!(next, '-' | '.');
+        let spec: String = std::iter::from_fn(|| chars.next_if(is_in_spec)).collect();
         let verb = chars.next().ok_or("printf: no verb follows the last %")?;
         if verb == '%' {
-            out.push('%');
+            output.push('%');
             continue;
         }
         let value = values.next().ok_or_else(|| format!("printf: missing argument for %{verb}"))?;
-        out.push_str(&format_verb(&spec, verb, value)?);
+        output.push_str(&format_verb(&spec, verb, value)?);
     }
-    Ok(Value::from(out))
+    Ok(Value::from(output))
 }
 
 /// Formats a value for one verb of `printf`. `spec` is the text between `%` and the verb: `-5.2`.
 fn format_verb(spec: &str, verb: char, value: &Value) -> Result<String, String> {
-    let (is_left_aligned, spec) = spec.strip_prefix('-').map_or((false, spec), |spec| (true, spec));
-    let (width, precision) =
-        spec.split_once('.').map_or((spec, None), |(width, precision)| (width, Some(precision)));
-    let number = |text: &str| -> Result<usize, String> {
-        if text.is_empty() { Ok(0) } else { char_count(&Value::from(text.parse::<u64>().ok())) }
+    let is_left_aligned = spec.starts_with('-');
+    let numbers = spec.strip_prefix('-').unwrap_or(spec);
+    let (width_text, precision) = match numbers.split_once('.') {
+        Some((width_text, precision_text)) => (width_text, Some(parse_width(precision_text)?)),
+        None => (numbers, None),
     };
-    let precision = precision.map(number).transpose()?;
-    let shown = match (verb, value) {
-        ('s' | 'v', _) => {
-            let text = text(value);
-            precision.map_or(text.clone(), |len| text.chars().take(len).collect())
-        }
-        ('q', _) => format!("{:?}", text(value)),
+    let shown: String = match (verb, value) {
+        ('s' | 'v', _) => to_text(value).chars().take(precision.unwrap_or(usize::MAX)).collect(),
+        ('q', _) => format!("{:?}", to_text(value)),
         ('d', Value::Number(number)) => number.to_string(),
         ('t', Value::Bool(value)) => value.to_string(),
+        // A number with a fraction is shown as 0.
         ('x', Value::Number(number)) => format!("{:x}", number.as_i64().unwrap_or_default()),
         ('f', Value::Number(number)) => {
-            let number = number.as_f64().unwrap_or_default();
-            format!("{number:.*}", precision.unwrap_or(6))
+            let decimals = precision.unwrap_or(DEFAULT_DECIMALS);
+            format!("{:.decimals$}", number.as_f64().unwrap_or_default())
         }
         _ => return Err(format!("printf: %{verb} cannot show {}", kind(value))),
     };
-    let width = number(width)?;
+    let width = parse_width(width_text)?;
     Ok(if is_left_aligned { format!("{shown:<width$}") } else { format!("{shown:>width$}") })
+}
+
+/// Parses a width or precision of `printf`. An invalid one is reported as the argument `null`.
+fn parse_width(text: &str) -> Result<usize, String> {
+    if text.is_empty() { Ok(0) } else { width_argument(&Value::from(text.parse::<u64>().ok())) }
 }

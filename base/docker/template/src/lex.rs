@@ -64,24 +64,17 @@ impl Lexer {
                 self.at += 1;
             }
             let is_last_text = self.at == self.chars.len();
-            let trim_end = !is_last_text
-                && self.looking_at("{{-")
-                && self.peek(3).is_some_and(char::is_whitespace);
+            let trim_end =
+                self.looking_at("{{-") && self.peek("{{-".len()).is_some_and(char::is_whitespace);
             let mut chars = &self.chars[start..self.at];
-            while trim_start
-                && let [c, rest @ ..] = chars
-                && c.is_whitespace()
-            {
-                chars = rest;
+            while trim_start && chars.first().is_some_and(|first| first.is_whitespace()) {
+                chars = &chars[1..];
             }
-            while trim_end
-                && let [rest @ .., c] = chars
-                && c.is_whitespace()
-            {
-                chars = rest;
+            while trim_end && chars.last().is_some_and(|last| last.is_whitespace()) {
+                chars = &chars[..chars.len() - 1];
             }
             if !chars.is_empty() {
-                let length = chars.iter().map(|c| c.len_utf8()).sum();
+                let length = chars.iter().copied().map(char::len_utf8).sum();
                 let mut text = Zeroizing::new(String::with_capacity(length));
                 text.extend(chars);
                 self.tokens.push(Token { kind: Kind::Text(text), at: start, follows_space: false });
@@ -111,13 +104,11 @@ impl Lexer {
             if self.at >= self.chars.len() {
                 return Err(TemplateError::new(opened_at, "\"{{\" is not closed by \"}}\""));
             }
-            if self.looking_at("}}") {
-                self.at += 2;
+            if self.skip("}}") {
                 self.push(Kind::Close, at, follows_space);
                 return Ok(false);
             }
-            if follows_space && self.looking_at("-}}") {
-                self.at += 3;
+            if follows_space && self.skip("-}}") {
                 self.push(Kind::Close, at, follows_space);
                 return Ok(true);
             }
@@ -127,26 +118,20 @@ impl Lexer {
     }
 
     fn rest_starts_comment(&self) -> bool {
-        let mut at = self.at;
-        while self.chars.get(at).is_some_and(|c| c.is_whitespace()) {
-            at += 1;
-        }
-        self.chars.get(at) == Some(&'/') && self.chars.get(at + 1) == Some(&'*')
+        let rest = self.chars[self.at..].iter().skip_while(|next| next.is_whitespace());
+        rest.take(2).eq(&['/', '*'])
     }
 
     /// Skips a comment and the end of its action. Returns true if the spaces after it are trimmed.
     fn comment(&mut self, opened_at: usize) -> Result<bool, TemplateError> {
-        while self.at < self.chars.len() && !self.looking_at("*/") {
+        while self.at < self.chars.len() && !self.skip("*/") {
             self.at += 1;
         }
-        self.at = (self.at + 2).min(self.chars.len());
         self.skip_blanks();
-        if self.looking_at("-}}") {
-            self.at += 3;
+        if self.skip("-}}") {
             return Ok(true);
         }
-        if self.looking_at("}}") {
-            self.at += 2;
+        if self.skip("}}") {
             return Ok(false);
         }
         Err(TemplateError::new(opened_at, "the comment is not closed by \"*/}}\""))
@@ -154,42 +139,28 @@ impl Lexer {
 
     fn token(&mut self) -> Result<Kind, TemplateError> {
         let at = self.at;
-        let Some(c) = self.peek(0) else {
+        let Some(next) = self.peek(0) else {
             return Err(TemplateError::new(at, "the template ends inside an action"));
         };
-        let single = match c {
-            '|' => Some(Kind::Pipe),
-            ',' => Some(Kind::Comma),
-            '(' => Some(Kind::LeftParen),
-            ')' => Some(Kind::RightParen),
-            '=' => Some(Kind::Assign),
-            _ => None,
-        };
-        if let Some(kind) = single {
-            self.at += 1;
-            return Ok(kind);
-        }
-        match c {
-            ':' if self.peek(1) == Some('=') => {
-                self.at += 2;
-                Ok(Kind::Declare)
-            }
-            '.' => {
-                self.at += 1;
+        match next {
+            _ if self.skip("|") => Ok(Kind::Pipe),
+            _ if self.skip(",") => Ok(Kind::Comma),
+            _ if self.skip("(") => Ok(Kind::LeftParen),
+            _ if self.skip(")") => Ok(Kind::RightParen),
+            _ if self.skip("=") => Ok(Kind::Assign),
+            _ if self.skip(":=") => Ok(Kind::Declare),
+            _ if self.skip(".") => {
                 let name = self.name();
                 Ok(if name.is_empty() { Kind::Dot } else { Kind::Field(name) })
             }
-            '$' => {
-                self.at += 1;
-                Ok(Kind::Variable(self.name()))
-            }
+            _ if self.skip("$") => Ok(Kind::Variable(self.name())),
             '"' => self.quoted_string(),
             '`' => self.raw_string(),
             '-' | '+' | '0'..='9' => self.number(),
             _ => {
                 let name = self.name();
                 if name.is_empty() {
-                    return Err(TemplateError::new(at, format!("unexpected character {c:?}")));
+                    return Err(TemplateError::new(at, format!("unexpected character {next:?}")));
                 }
                 Ok(Kind::Word(name))
             }
@@ -198,7 +169,7 @@ impl Lexer {
 
     fn name(&mut self) -> String {
         let start = self.at;
-        while self.peek(0).is_some_and(|c| c.is_alphanumeric() || c == '_') {
+        while self.peek(0).is_some_and(|next| next.is_alphanumeric() || next == '_') {
             self.at += 1;
         }
         self.chars[start..self.at].iter().collect()
@@ -207,7 +178,7 @@ impl Lexer {
     fn number(&mut self) -> Result<Kind, TemplateError> {
         let start = self.at;
         self.at += 1;
-        while self.peek(0).is_some_and(|c| c.is_ascii_alphanumeric() || c == '.') {
+        while self.peek(0).is_some_and(|next| next.is_ascii_alphanumeric() || next == '.') {
             self.at += 1;
         }
         let text: String = self.chars[start..self.at].iter().collect();
@@ -221,27 +192,27 @@ impl Lexer {
         let start = self.at;
         self.at += 1;
         let mut text = String::new();
-        while let Some(c) = self.peek(0) {
+        while let Some(next) = self.peek(0) {
             self.at += 1;
-            match c {
+            match next {
                 '"' => return Ok(Kind::String(text)),
                 '\\' => {
+                    let backslash_at = self.at - 1;
                     let escaped = self.peek(0);
                     self.at += 1;
                     text.push(match escaped {
                         Some('n') => '\n',
                         Some('t') => '\t',
                         Some('r') => '\r',
-                        Some(c @ ('"' | '\\' | '\'')) => c,
+                        Some(next @ ('"' | '\\' | '\'')) => next,
                         Some(_) | None => {
-                            return Err(TemplateError::new(
-                                self.at - 2,
-                                "unknown escape: valid escapes are \\n, \\t, \\r, \\\" and \\\\",
-                            ));
+                            let problem =
+                                "unknown escape: valid escapes are \\n, \\t, \\r, \\\" and \\\\";
+                            return Err(TemplateError::new(backslash_at, problem));
                         }
                     });
                 }
-                c => text.push(c),
+                next => text.push(next),
             }
         }
         Err(TemplateError::new(start, "the string is not closed by '\"'"))
@@ -250,9 +221,9 @@ impl Lexer {
     fn raw_string(&mut self) -> Result<Kind, TemplateError> {
         let start = self.at;
         self.at += 1;
-        while let Some(c) = self.peek(0) {
+        while let Some(next) = self.peek(0) {
             self.at += 1;
-            if c == '`' {
+            if next == '`' {
                 return Ok(Kind::String(self.chars[start + 1..self.at - 1].iter().collect()));
             }
         }
@@ -270,7 +241,16 @@ impl Lexer {
     }
 
     fn looking_at(&self, text: &str) -> bool {
-        text.chars().enumerate().all(|(ahead, c)| self.peek(ahead) == Some(c))
+        text.chars().enumerate().all(|(ahead, next)| self.peek(ahead) == Some(next))
+    }
+
+    /// Consumes `text`, which is ASCII, if it comes next. Returns whether it did.
+    fn skip(&mut self, text: &str) -> bool {
+        let is_next = self.looking_at(text);
+        if is_next {
+            self.at += text.len();
+        }
+        is_next
     }
 
     fn push(&mut self, kind: Kind, at: usize, follows_space: bool) {

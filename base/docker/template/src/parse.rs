@@ -9,6 +9,7 @@ use zeroize::Zeroizing;
 use super::TemplateError;
 use super::lex::{Kind, Token};
 
+/// A part of a template. Each of the `branches` of `if` and `else if` is a condition with its body.
 #[derive(Clone, Debug)]
 pub(super) enum Node {
     Text(Zeroizing<String>),
@@ -57,13 +58,14 @@ pub(super) enum OperandKind {
 /// Maximum number of nested blocks and parentheses.
 const DEPTH_MAX: usize = 100;
 
+/// Parses the tokens of a whole template.
 pub(super) fn template(tokens: Vec<Token>) -> Result<Vec<Node>, TemplateError> {
     let last_at = tokens.last().map_or(0, |token| token.at);
     let mut parser = Parser { tokens: tokens.into(), last_at, depth: 0 };
     let (nodes, closing) = parser.nodes()?;
     match closing {
         None => Ok(nodes),
-        Some((word, at)) => {
+        Some(Keyword { word, at }) => {
             Err(TemplateError::new(at, format!("{{{{{word}}}}} does not belong to any block")))
         }
     }
@@ -77,101 +79,100 @@ struct Parser {
     depth: usize,
 }
 
-/// The keyword `else` or `end` that has ended a list of nodes, with its position; `None` at the end
-/// of the template.
-type Closing = Option<(String, usize)>;
+struct Keyword {
+    word: &'static str,
+    at: usize,
+}
+
+/// The `else` or `end` that has ended a list of nodes; `None` at the end of the template.
+type Closing = Option<Keyword>;
+
+type Parsed<T> = Result<T, TemplateError>;
 
 impl Parser {
     fn next_if(&mut self, wanted: impl Fn(&Token) -> bool) -> Option<Token> {
         self.tokens.pop_front_if(|token| wanted(token))
     }
 
-    /// Limits the recursion, because untrusted templates must not exhaust the stack.
-    fn enter_nesting(&mut self) -> Result<(), TemplateError> {
-        self.depth += 1;
-        if self.depth > DEPTH_MAX {
+    /// Runs `parse` one level deeper. The depth has a limit, because untrusted templates must not
+    /// exhaust the stack.
+    fn nested<T>(&mut self, parse: fn(&mut Self) -> Parsed<T>) -> Parsed<T> {
+        if self.depth == DEPTH_MAX {
             let problem = format!("more than {DEPTH_MAX} nested blocks and parentheses");
             return Err(TemplateError::new(self.position(), problem));
         }
-        Ok(())
+        self.depth += 1;
+        let parsed = parse(self);
+        self.depth -= 1;
+        parsed
     }
 
     /// Parses nodes up to the end of the template or an `else` or `end`, and returns this keyword.
     /// After `else`, the caller parses the rest of the action.
-    fn nodes(&mut self) -> Result<(Vec<Node>, Closing), TemplateError> {
+    fn nodes(&mut self) -> Parsed<(Vec<Node>, Closing)> {
         let mut nodes = vec![];
         while let Some(token) = self.tokens.pop_front() {
             match token.kind {
                 Kind::Text(text) => nodes.push(Node::Text(text)),
                 Kind::Open => match self.keyword() {
-                    Some((word, at)) => match word.as_str() {
-                        "end" => {
+                    Some(keyword @ Keyword { word: "end" | "else", .. }) => {
+                        if keyword.word == "end" {
                             self.expect_close()?;
-                            return Ok((nodes, Some((word, at))));
                         }
-                        "else" => return Ok((nodes, Some((word, at)))),
-                        "if" => nodes.push(self.if_block(at)?),
-                        "with" => nodes.push(self.block(at, |pipeline, body, otherwise| {
-                            Node::With { pipeline, body, otherwise }
-                        })?),
-                        "range" => nodes.push(self.block(at, |pipeline, body, otherwise| {
-                            Node::Range { pipeline, body, otherwise }
-                        })?),
-                        _ => {
-                            let problem = format!("{{{{{word}}}}} is not supported");
-                            return Err(TemplateError::new(at, problem));
-                        }
-                    },
+                        return Ok((nodes, Some(keyword)));
+                    }
+                    Some(keyword) => nodes.push(self.opened_block(&keyword)?),
                     None => {
                         let pipeline = self.pipeline()?;
                         self.expect_close()?;
                         nodes.push(Node::Output(pipeline));
                     }
                 },
-                _ => {
-                    return Err(TemplateError::new(token.at, "expected text or an action"));
-                }
+                _ => return Err(TemplateError::new(token.at, "expected text or an action")),
             }
         }
         Ok((nodes, None))
     }
 
-    fn block_nodes(&mut self) -> Result<(Vec<Node>, Closing), TemplateError> {
-        self.enter_nesting()?;
-        let nodes = self.nodes()?;
-        self.depth -= 1;
-        Ok(nodes)
+    /// Parses the block that a keyword opens.
+    fn opened_block(&mut self, keyword: &Keyword) -> Parsed<Node> {
+        let at = keyword.at;
+        let with = |pipeline, body, otherwise| Node::With { pipeline, body, otherwise };
+        let range = |pipeline, body, otherwise| Node::Range { pipeline, body, otherwise };
+        match keyword.word {
+            "if" => self.if_block(at),
+            "with" => self.block(at, with),
+            "range" => self.block(at, range),
+            word => Err(TemplateError::new(at, format!("{{{{{word}}}}} is not supported"))),
+        }
     }
 
-    /// Consumes the next token if it is one of Go's keywords, and returns it with its position.
-    fn keyword(&mut self) -> Option<(String, usize)> {
+    /// Consumes the next token if it is one of Go's keywords.
+    fn keyword(&mut self) -> Option<Keyword> {
         const KEYWORDS: [&str; 10] = [
             "if", "else", "end", "range", "with", "define", "template", "block", "break",
             "continue",
         ];
-        let token = self.next_if(
-            |token| matches!(&token.kind, Kind::Word(word) if KEYWORDS.contains(&word.as_str())),
-        )?;
-        match token.kind {
-            Kind::Word(word) => Some((word, token.at)),
-            _ => None,
-        }
+        let Kind::Word(next) = &self.tokens.front()?.kind else { return None };
+        let word = KEYWORDS.into_iter().find(|keyword| *keyword == next.as_str())?;
+        self.tokens.pop_front().map(|token| Keyword { word, at: token.at })
     }
 
-    fn if_block(&mut self, at: usize) -> Result<Node, TemplateError> {
+    fn if_block(&mut self, at: usize) -> Parsed<Node> {
         let mut branches = vec![];
         loop {
             let pipeline = self.pipeline()?;
             self.expect_close()?;
-            let (body, closing) = self.block_nodes()?;
+            let (body, closing) = self.nested(Self::nodes)?;
             branches.push((pipeline, body));
             match closing {
                 None => return Err(unclosed(at, "if")),
-                Some((word, _)) if word == "end" => {
+                Some(Keyword { word: "end", .. }) => {
                     return Ok(Node::If { branches, otherwise: vec![] });
                 }
-                Some(_else) => {
-                    if matches!(self.keyword(), Some((word, _)) if word == "if") {
+                Some(_) => {
+                    // `else if` starts another branch. Any other keyword after `else` is skipped.
+                    if matches!(self.keyword(), Some(Keyword { word: "if", .. })) {
                         continue;
                     }
                     self.expect_close()?;
@@ -187,14 +188,14 @@ impl Parser {
         &mut self,
         at: usize,
         make: impl Fn(Pipeline, Vec<Node>, Vec<Node>) -> Node,
-    ) -> Result<Node, TemplateError> {
+    ) -> Parsed<Node> {
         let pipeline = self.pipeline()?;
         self.expect_close()?;
-        let (body, closing) = self.block_nodes()?;
+        let (body, closing) = self.nested(Self::nodes)?;
         match closing {
             None => Err(unclosed(at, "range or with")),
-            Some((word, _)) if word == "end" => Ok(make(pipeline, body, vec![])),
-            Some(_else) => {
+            Some(Keyword { word: "end", .. }) => Ok(make(pipeline, body, vec![])),
+            Some(_) => {
                 self.expect_close()?;
                 let otherwise = self.else_branch(at, "range or with")?;
                 Ok(make(pipeline, body, otherwise))
@@ -203,16 +204,16 @@ impl Parser {
     }
 
     /// Parses the nodes between `{{else}}` and `{{end}}`.
-    fn else_branch(&mut self, at: usize, block: &str) -> Result<Vec<Node>, TemplateError> {
-        let (nodes, closing) = self.block_nodes()?;
+    fn else_branch(&mut self, at: usize, block: &str) -> Parsed<Vec<Node>> {
+        let (nodes, closing) = self.nested(Self::nodes)?;
         match closing {
-            Some((word, _)) if word == "end" => Ok(nodes),
-            Some((_, at)) => Err(TemplateError::new(at, "a second {{else}}")),
+            Some(Keyword { word: "end", .. }) => Ok(nodes),
+            Some(keyword) => Err(TemplateError::new(keyword.at, "a second {{else}}")),
             None => Err(unclosed(at, block)),
         }
     }
 
-    fn pipeline(&mut self) -> Result<Pipeline, TemplateError> {
+    fn pipeline(&mut self) -> Parsed<Pipeline> {
         let at = self.position();
         let (variables, is_assignment) = self.variables()?;
         let mut commands = vec![self.command()?];
@@ -224,38 +225,33 @@ impl Parser {
 
     /// Parses `$x :=`, `$x =` or `$i, $x :=` at the start of a pipeline. Returns the names, and
     /// whether the operator is `=`.
-    fn variables(&mut self) -> Result<(Vec<String>, bool), TemplateError> {
+    fn variables(&mut self) -> Parsed<(Vec<String>, bool)> {
         use Kind::{Assign, Comma, Declare, Variable};
         let mut kinds = self.tokens.iter().map(|token| &token.kind);
-        let ahead = [kinds.next(), kinds.next(), kinds.next(), kinds.next()];
-        let (count, operator) = match ahead {
+        let next_kinds = [kinds.next(), kinds.next(), kinds.next(), kinds.next()];
+        let (count, operator) = match next_kinds {
             [Some(Variable(_)), Some(operator @ (Declare | Assign)), ..] => (1, operator),
             [
                 Some(Variable(_)),
                 Some(Comma),
                 Some(Variable(_)),
-                Some(last @ (Declare | Assign)),
-            ] => (2, last),
+                Some(operator @ (Declare | Assign)),
+            ] => (2, operator),
             _ => return Ok((vec![], false)),
         };
         let is_assignment = *operator == Assign;
         let at = self.position();
         // Each variable is followed by a comma or an operator.
-        let names: Vec<String> = self
-            .tokens
-            .drain(..2 * count)
-            .filter_map(|token| match token.kind {
-                Variable(name) => Some(name),
-                _ => None,
-            })
-            .collect();
+        let name_of =
+            |token: Token| if let Variable(name) = token.kind { Some(name) } else { None };
+        let names: Vec<String> = self.tokens.drain(..2 * count).filter_map(name_of).collect();
         if names.iter().any(String::is_empty) {
             return Err(TemplateError::new(at, "$ alone cannot be set"));
         }
         Ok((names, is_assignment))
     }
 
-    fn command(&mut self) -> Result<Command, TemplateError> {
+    fn command(&mut self) -> Parsed<Command> {
         let mut operands = vec![];
         while let Some(operand) = self.operand()? {
             operands.push(operand);
@@ -266,12 +262,10 @@ impl Parser {
         Ok(Command { operands })
     }
 
-    fn operand(&mut self) -> Result<Option<Operand>, TemplateError> {
+    fn operand(&mut self) -> Parsed<Option<Operand>> {
         let starts_operand = |token: &Token| {
-            !matches!(
-                token.kind,
-                Kind::Text(_) | Kind::Open | Kind::Close | Kind::Pipe | Kind::RightParen
-            )
+            use Kind::{Close, Open, Pipe, RightParen, Text};
+            !matches!(token.kind, Text(_) | Open | Close | Pipe | RightParen)
         };
         let Some(Token { kind, at, .. }) = self.next_if(starts_operand) else { return Ok(None) };
         let mut fields = vec![];
@@ -291,29 +285,25 @@ impl Parser {
                 _ => OperandKind::Function(word),
             },
             Kind::LeftParen => {
-                self.enter_nesting()?;
-                let group = self.pipeline()?;
-                self.depth -= 1;
+                let group = self.nested(Self::pipeline)?;
                 if self.next_if(|token| token.kind == Kind::RightParen).is_none() {
                     return Err(TemplateError::new(at, "\"(\" is not closed by \")\""));
                 }
                 OperandKind::Group(group)
             }
-            Kind::Comma | Kind::Declare | Kind::Assign => {
-                return Err(TemplateError::new(at, "unexpected operator"));
-            }
-            Kind::Text(_) | Kind::Open | Kind::Close | Kind::Pipe | Kind::RightParen => {
-                return Ok(None);
-            }
+            // Only `,`, `:=` and `=` remain.
+            _ => return Err(TemplateError::new(at, "unexpected operator")),
         };
-        let chained = |token: &Token| !token.follows_space && matches!(token.kind, Kind::Field(_));
-        while let Some(Token { kind: Kind::Field(name), .. }) = self.next_if(chained) {
+        // In `.A.B`, the field `B` belongs to this operand. In `.A .B`, it starts the next one.
+        let is_attached_field =
+            |token: &Token| !token.follows_space && matches!(token.kind, Kind::Field(_));
+        while let Some(Token { kind: Kind::Field(name), .. }) = self.next_if(is_attached_field) {
             fields.push(name);
         }
         Ok(Some(Operand { at, kind, fields }))
     }
 
-    fn expect_close(&mut self) -> Result<(), TemplateError> {
+    fn expect_close(&mut self) -> Parsed<()> {
         match self.tokens.pop_front() {
             Some(Token { kind: Kind::Close, .. }) => Ok(()),
             Some(token) => Err(TemplateError::new(token.at, "expected \"}}\"")),
@@ -321,7 +311,8 @@ impl Parser {
         }
     }
 
-    fn position(&mut self) -> usize {
+    /// The position of the next token, or else of the last one.
+    fn position(&self) -> usize {
         self.tokens.front().map_or(self.last_at, |token| token.at)
     }
 }

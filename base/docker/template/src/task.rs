@@ -14,7 +14,7 @@ use crate::{Placeholder, Template, TemplateError};
 pub const HOSTNAME_LEN_MAX: usize = 64;
 
 /// Prefix of the placeholders for labels of the service.
-const LABELS: &str = ".Service.Labels.";
+const LABEL_PREFIX: &str = ".Service.Labels.";
 
 /// Why a text with placeholders cannot be expanded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -24,7 +24,7 @@ pub enum Error {
     #[error("unknown placeholder {{{{{0}}}}}")]
     Unknown(String),
     #[error("the service has no label {0:?}: set it with --label")]
-    Label(String),
+    MissingLabel(String),
 }
 
 /// Why a container cannot have the host name of its spec.
@@ -50,14 +50,13 @@ pub struct TaskNode<'a> {
 /// Returns the host name in the task's container; empty when the spec has none.
 pub fn hostname(task: &Task, task_node: TaskNode<'_>) -> Result<String, HostnameError> {
     let hostname = expand(&task.spec.container.hostname, task, task_node)?;
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_');
-    if hostname.len() > HOSTNAME_LEN_MAX || !hostname.chars().all(is_plain) {
+    let is_allowed = |symbol: char| symbol.is_ascii_alphanumeric() || "-._".contains(symbol);
+    if hostname.len() > HOSTNAME_LEN_MAX || !hostname.chars().all(is_allowed) {
         return Err(HostnameError::Invalid(hostname));
     }
     Ok(hostname)
 }
 
-/// Returns `text` with its placeholders replaced.
 pub fn expand(text: &str, task: &Task, task_node: TaskNode<'_>) -> Result<String, Error> {
     // As in Docker, only services have placeholders.
     if task.is_local() || !text.contains("{{") {
@@ -82,10 +81,10 @@ pub fn value(field: &str, task: &Task, task_node: TaskNode<'_>) -> Result<String
         // A task of a global service has no slot number, and is identified by its node.
         ".Task.Slot" if task.slot == 0 => node_id(),
         ".Task.Slot" => task.slot.to_string(),
-        other => match other.strip_prefix(LABELS) {
+        other => match other.strip_prefix(LABEL_PREFIX) {
             Some(label) => {
                 let value = task.service_labels.get(label);
-                value.cloned().ok_or_else(|| Error::Label(label.to_owned()))?
+                value.cloned().ok_or_else(|| Error::MissingLabel(label.to_owned()))?
             }
             None => return Err(Error::Unknown(other.to_owned())),
         },
@@ -106,10 +105,10 @@ pub fn tag(text: &str, task: &Task, task_node: TaskNode<'_>) -> Result<String, E
     replace(text, tag_value)
 }
 
-/// Replaces each field with its `value`. A call of a function is an error.
-fn replace(text: &str, value: impl Fn(&str) -> Result<String, Error>) -> Result<String, Error> {
+/// Replaces each field, and refuses functions. `fill` needs `Zeroizing`, as it also serves secrets.
+fn replace(text: &str, value_of: impl Fn(&str) -> Result<String, Error>) -> Result<String, Error> {
     let filled = Template::parse(text)?.fill(|placeholder| match placeholder {
-        Placeholder::Field(field) => value(&field).map(Zeroizing::new),
+        Placeholder::Field(field) => value_of(&field).map(Zeroizing::new),
         Placeholder::Call(function, _) => Err(Error::Unknown(function.to_owned())),
     })?;
     Ok(filled.to_string())
@@ -143,26 +142,27 @@ mod tests {
         let platform = Platform::new("linux", "x86_64");
         let replica = task();
         let global = Task { slot: 0, ..replica.clone() };
-        let task = TaskId::from_number(1);
-        let node = NodeId::from_number(3);
-        let service = ServiceId::from_number(2);
+        let task_id = TaskId::from_number(1);
+        let node_id = NodeId::from_number(3);
+        let service_id = ServiceId::from_number(2);
         for (text, expected) in [
             ("plain } { text", "plain } { text".to_owned()),
             ("{{.Service.Name}}-{{ .Task.Slot }}", "web-4".to_owned()),
-            ("{{.Service.ID}}", service.to_string()),
-            ("{{.Node.ID}}@{{.Node.Hostname}}", format!("{node}@m1")),
+            ("{{.Service.ID}}", service_id.to_string()),
+            ("{{.Node.ID}}@{{.Node.Hostname}}", format!("{node_id}@m1")),
             ("{{.Node.Platform.OS}}/{{.Node.Platform.Architecture}}", "linux/x86_64".to_owned()),
-            ("{{.Task.ID}}", task.to_string()),
-            ("<{{.Task.Name}}>", format!("<web.4.{task}>")),
+            ("{{.Task.ID}}", task_id.to_string()),
+            ("<{{.Task.Name}}>", format!("<web.4.{task_id}>")),
             ("{{.Service.Labels.tier}}", "db".to_owned()),
             ("{{index .Service.Labels \"com.example.x\"}}", "y".to_owned()),
             ("{{\"{{\"}}.Task.ID}}", "{{.Task.ID}}".to_owned()),
         ] {
             assert_eq!(expand(text, &replica, task_node(&platform)), Ok(expected), "{text}");
         }
-        for (text, expected) in
-            [("{{.Task.Slot}}", node.to_string()), ("{{.Task.Name}}", format!("web.{node}.{task}"))]
-        {
+        for (text, expected) in [
+            ("{{.Task.Slot}}", node_id.to_string()),
+            ("{{.Task.Name}}", format!("web.{node_id}.{task_id}")),
+        ] {
             assert_eq!(expand(text, &global, task_node(&platform)), Ok(expected), "{text}");
         }
     }
@@ -176,8 +176,8 @@ mod tests {
             ("a{{.Task.ID", "template: \"{{\" is not closed by \"}}\" (at character 2)"),
             ("{{.Service.Labels.zone}}", "the service has no label \"zone\": set it with --label"),
         ] {
-            let error = expand(text, &task(), task_node(&platform));
-            assert_eq!(error.unwrap_err().to_string(), expected, "{text}");
+            let error = expand(text, &task(), task_node(&platform)).unwrap_err();
+            assert_eq!(error.to_string(), expected, "{text}");
         }
     }
 }

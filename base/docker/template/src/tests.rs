@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::Template;
+use super::{Template, TemplateError};
 
 fn service() -> Value {
     json!({
@@ -19,30 +19,28 @@ fn service() -> Value {
     })
 }
 
-/// The output of a template for [`service`], or `!` followed by its error.
-fn execute(template: &str) -> String {
-    Template::parse(template)
-        .and_then(|template| template.execute(&service()))
-        .unwrap_or_else(|error| format!("! {error}"))
+/// The output of a template for [`service`].
+fn execute(template: &str) -> Result<String, TemplateError> {
+    Template::parse(template)?.execute(&service())
 }
 
 #[test]
 fn rows_have_labels_by_name() {
-    // Three labels: `com.x/a` is `1,2`, `b` is empty, and `c` is `x=y`.
+    // In a row of a list command, the labels are one text. Here, `com.x/a` is `1,2`, so that `2` is
+    // not a name; `b` is empty, and `c` is `x=y`.
     let row = json!({ "Labels": "com.x/a=1,2,b=,c=x=y" });
     for (template, expected) in [
-        ("{{.Label \"com.x/a\"}}", "1,2"),
-        ("<{{.Label \"b\"}}>", "<>"),
-        ("{{.Label \"c\" | upper}}", "X=Y"),
-        ("<{{.Label \"2\"}}>", "<>"),
+        (r#"{{.Label "com.x/a"}}"#, "1,2"),
+        (r#"<{{.Label "b"}}>"#, "<>"),
+        (r#"{{.Label "c" | upper}}"#, "X=Y"),
+        (r#"<{{.Label "2"}}>"#, "<>"),
     ] {
-        let template = Template::parse(template).unwrap();
-        assert_eq!(template.execute(&row).unwrap(), expected);
+        assert_eq!(Template::parse(template).unwrap().execute(&row).unwrap(), expected);
     }
 }
 
 #[test]
-fn values_and_blocks() {
+fn values_and_blocks_are_evaluated_as_in_go() {
     for (template, expected) in [
         ("plain", "plain"),
         ("{{.ID}}", "abc"),
@@ -53,16 +51,16 @@ fn values_and_blocks() {
         ("{{.Spec.Labels}}", "map[owner:ops zone:a]"),
         ("{{.Spec.Labels.zone}}", "a"),
         ("{{.Spec.Labels.nope}}", "<no value>"),
-        ("{{index .Spec.Labels \"zone\"}}", "a"),
-        ("<{{index .Spec.Labels \"nope\"}}>", "<>"),
-        ("{{if index .Spec.Labels \"nope\"}}x{{end}}", ""),
+        (r#"{{index .Spec.Labels "zone"}}"#, "a"),
+        (r#"<{{index .Spec.Labels "nope"}}>"#, "<>"),
+        (r#"{{if index .Spec.Labels "nope"}}x{{end}}"#, ""),
         ("{{index .Spec.Env 1}}", "B=2"),
-        ("{{(index .Spec.Labels \"owner\") | upper}}", "OPS"),
+        (r#"{{(index .Spec.Labels "owner") | upper}}"#, "OPS"),
         ("{{with .Spec}}{{.Name}} of {{$.ID}}{{end}}", "web of abc"),
         ("{{if .Leader}}yes{{else}}no{{end}}", "yes"),
         ("{{if .UpdateStatus}}{{.UpdateStatus.State}}{{else}}none{{end}}", "none"),
         ("{{if .Spec.Mode.Global}}all{{else}}{{.Spec.Mode.Replicated.Replicas}}{{end}}", "3"),
-        ("{{if eq .ID \"x\"}}1{{else if eq .ID \"abc\"}}2{{else}}3{{end}}", "2"),
+        (r#"{{if eq .ID "x"}}1{{else if eq .ID "abc"}}2{{else}}3{{end}}"#, "2"),
         ("{{range .Spec.Env}}{{.}};{{end}}", "A=1;B=2;"),
         ("{{range $i, $e := .Spec.Env}}{{$i}}:{{$e}} {{end}}", "0:A=1 1:B=2 "),
         ("{{range $k, $v := .Spec.Labels}}{{$k}}={{$v}},{{end}}", "owner=ops,zone=a,"),
@@ -76,17 +74,17 @@ fn values_and_blocks() {
         ("{{with .UpdateStatus}}x{{else}}{{.ID}}{{end}}", "abc"),
         ("{{\"a\\\"b\"}}{{`c`}}", "a\"bc"),
     ] {
-        assert_eq!(execute(template), expected, "{template}");
+        assert_eq!(execute(template).unwrap(), expected, "{template}");
     }
 }
 
 #[test]
-fn functions() {
+fn functions_are_those_of_go_and_docker() {
     for (template, expected) in [
         ("{{upper .ID}}{{.ID | upper | lower}}", "ABCabc"),
-        ("{{title \"ready now\"}}", "Ready Now"),
-        ("{{join .Spec.Env \", \"}}", "A=1, B=2"),
-        ("{{join (split \"a.b.c\" \".\") \"-\"}}", "a-b-c"),
+        (r#"{{title "ready now"}}"#, "Ready Now"),
+        (r#"{{join .Spec.Env ", "}}"#, "A=1, B=2"),
+        (r#"{{join (split "a.b.c" ".") "-"}}"#, "a-b-c"),
         ("{{pad .ID 1 2}}|", " abc  |"),
         ("{{truncate .ID 2}}", "ab"),
         ("{{println .ID .Leader}}", "abc true\n"),
@@ -95,20 +93,21 @@ fn functions() {
             "{{printf \"%s has %d of %v%%\" .ID 3 .Spec.Mode.Replicated.Replicas}}",
             "abc has 3 of 3%",
         ),
-        ("{{printf \"%-5s|%5s|%.2f|%q\" .ID .ID 1.5 .ID}}", "abc  |  abc|1.50|\"abc\""),
+        (r#"{{printf "%-5s|%5s|%.2f|%q" .ID .ID 1.5 .ID}}"#, "abc  |  abc|1.50|\"abc\""),
         ("{{len .Spec.Env}}{{len .Spec.Labels}}{{len .ID}}", "223"),
         ("{{if and .Leader (gt .Spec.Mode.Replicated.Replicas 2)}}big{{end}}", "big"),
         ("{{or .UpdateStatus .ID}}", "abc"),
         ("{{not .Leader}}", "false"),
-        ("{{ne .ID \"x\"}}{{lt 1 2}}{{le 2 2}}{{ge 1 2}}", "truetruetruefalse"),
-        ("{{eq .ID \"x\" \"abc\"}}", "true"),
+        (r#"{{ne .ID "x"}}{{lt 1 2}}{{le 2 2}}{{ge 1 2}}"#, "truetruetruefalse"),
+        (r#"{{eq .ID "x" "abc"}}"#, "true"),
     ] {
-        assert_eq!(execute(template), expected, "{template}");
+        assert_eq!(execute(template).unwrap(), expected, "{template}");
     }
 }
 
 #[test]
-fn errors_have_reason_and_position() {
+fn errors_have_a_reason() {
+    let parentheses = "(".repeat(9999);
     for (template, message_part) in [
         (
             "{{.Nope}}",
@@ -128,26 +127,26 @@ fn errors_have_reason_and_position() {
         ("{{.ID .ID}}", "this is not a function"),
         ("{{$x}}", "variable $x is not defined"),
         ("{{$x = 1}}", "variable $x is not defined"),
-        ("{{\"a}}", "the string is not closed"),
-        ("{{join .ID \",\"}}", "join takes a list and a string, not a string and a string"),
+        (r#"{{"a}}"#, "the string is not closed"),
+        (r#"{{join .ID ","}}"#, "join takes a list and a string, not a string and a string"),
         ("{{upper .Spec.Env}}", "upper takes a string, not a list"),
         ("{{upper}}", "for upper: want 1, got 0"),
         ("{{index .Spec.Env 9}}", "index 9 is outside a list of 2"),
         ("{{range .ID}}{{end}}", "range cannot iterate over a string"),
-        ("{{template \"x\"}}", "{{template}} is not supported"),
+        (r#"{{template "x"}}"#, "{{template}} is not supported"),
         ("{{(.ID}}", "\"(\" is not closed"),
         ("{{.ID ? 1}}", "unexpected character '?'"),
         ("{{pad .ID 99999999 1}}", "is not a number of characters"),
-        ("{{printf \"%d\" .ID}}", "%d cannot show a string"),
-        ("{{printf \"%s\"}}", "missing argument for %s"),
+        (r#"{{printf "%d" .ID}}"#, "%d cannot show a string"),
+        (r#"{{printf "%s"}}"#, "missing argument for %s"),
         ("{{1x}}", "\"1x\" is not a number"),
-        // The nesting limit is 100. The last two cases are `{{(((…` without and with `}}`.
+        // The nesting limit is 100. The parentheses exceed it by far.
         (&"{{if .ID}}".repeat(101), "more than 100 nested blocks"),
-        (&format!("{{{{{}", "(".repeat(9999)), "is not closed"),
-        (&format!("{{{{{}}}}}", "(".repeat(9999)), "more than 100 nested"),
+        (&["{{", parentheses.as_str()].concat(), "is not closed"),
+        (&["{{", parentheses.as_str(), "}}"].concat(), "more than 100 nested"),
     ] {
-        let outcome = execute(template);
-        assert!(outcome.starts_with("! template: "), "{template}: {outcome}");
-        assert!(outcome.contains(message_part), "{template}: {outcome}");
+        let error = execute(template).unwrap_err().to_string();
+        assert!(error.starts_with("template: "), "{template}: {error}");
+        assert!(error.contains(message_part), "{template}: {error}");
     }
 }

@@ -1,5 +1,5 @@
-//! Converts the body of `POST /containers/create` to a spec. A *description* is the answer of
-//! `docker inspect`, which clients copy into this request when they recreate a container.
+//! Converts the body of `POST /containers/create` to a spec, and that of a commit to instructions.
+//! A *description* is the answer of `docker inspect`, which clients copy to recreate a container.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,10 +12,12 @@ use types::local::{ConsoleSize, HostMode, LocalSpec, NetworkEndpoint, NetworkMod
 use types::{ContainerSpec, Labels, TaskSpec};
 
 use crate::Error;
-use crate::host_config::{HostConfig, parse_each};
+use crate::host_config::{HostConfig, parse_each, parse_namespace_mode};
 use crate::network::EndpointSettings;
 
 mod requested;
+
+const UNSET_CONSOLE_SIZE: [u16; 2] = [0, 0];
 
 /// A command, which clients send as a list or as one text.
 #[derive(Clone, Debug, Deserialize)]
@@ -34,6 +36,7 @@ impl Words {
     }
 }
 
+/// The body of a request to create or commit a container.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NewContainer {
@@ -55,7 +58,7 @@ pub struct NewContainer {
     mac_address: String,
     labels: Labels,
     shell: Vec<String>,
-    // `args_escaped` and `on_build` have no effect except in descriptions, as in Docker on Linux.
+    // As in Docker on Linux, these two have no effect. `requested` records them for descriptions.
     args_escaped: bool,
     on_build: Option<Vec<String>>,
     stop_signal: String,
@@ -72,8 +75,8 @@ struct NetworkingConfig {
 }
 
 impl NewContainer {
-    /// Whether the request has an empty `Entrypoint` and no `Cmd`. Docker then runs the command of
-    /// the image without its entrypoint. A spec cannot express that, so the caller sets `Cmd`.
+    /// Whether the request has an empty `Entrypoint` and no `Cmd`. Docker then runs the image's
+    /// command alone. A spec cannot express that, so the caller copies this command into it.
     pub fn only_clears_entrypoint(&self) -> bool {
         let is_empty = |words: &Words| matches!(words, Words::Many(words) if words.is_empty());
         self.entrypoint.as_ref().is_some_and(is_empty) && self.cmd.as_ref().is_none_or(is_empty)
@@ -86,6 +89,7 @@ impl NewContainer {
         let host = &self.host_config;
         host.check_runtime_and_isolation()?;
         let endpoints = self.networking_config.endpoints_config.values();
+        // Clients put links into the endpoints, into `HostConfig`, or into both.
         let links: BTreeSet<String> = endpoints
             .flat_map(|settings| &settings.links)
             .chain(&host.links)
@@ -93,6 +97,7 @@ impl NewContainer {
             .collect();
         let mut task = TaskSpec { log_driver: host.log_driver()?, ..TaskSpec::default() };
         host.apply_resources(&mut task.resources)?;
+        // `task` and the ports are filled in below, and `requested` by the caller.
         let mut spec = LocalSpec {
             task: Arc::default(),
             network_mode,
@@ -104,11 +109,11 @@ impl NewContainer {
             restart: host.restart()?.unwrap_or_default(),
             auto_remove: host.auto_remove,
             privileged: host.privileged,
-            pid_mode: HostConfig::namespace_mode("PidMode", &host.pid_mode)?,
-            ipc_mode: HostConfig::namespace_mode("IpcMode", &host.ipc_mode)?,
-            uts_mode: HostConfig::namespace_mode("UTSMode", &host.uts_mode)?,
+            pid_mode: parse_namespace_mode("PidMode", &host.pid_mode)?,
+            ipc_mode: parse_namespace_mode("IpcMode", &host.ipc_mode)?,
+            uts_mode: parse_namespace_mode("UTSMode", &host.uts_mode)?,
             volumes_from: host.volumes_from.clone(),
-            userns_mode: HostConfig::namespace_mode("UsernsMode", &host.userns_mode)?,
+            userns_mode: parse_namespace_mode("UsernsMode", &host.userns_mode)?,
             cgroupns_mode: HostMode::of_cgroups(&host.cgroupns_mode).map_err(|error| {
                 let problem = format!("{:?} is not supported: {error}", host.cgroupns_mode);
                 Error::field("HostConfig.CgroupnsMode", problem)
@@ -123,11 +128,12 @@ impl NewContainer {
             shell: self.shell.clone(),
             console_size: host
                 .console_size
-                .filter(|size| *size != [0, 0])
+                .filter(|size| *size != UNSET_CONSOLE_SIZE)
                 .map(|[rows, columns]| ConsoleSize { rows, columns }),
             requested: Requested::new(),
         };
         host.add_ports_to(&mut spec)?;
+        // A spec has no field for the domain name, which the kernel takes as a sysctl.
         if !self.domainname.is_empty() {
             let sysctls = &mut self.host_config.sysctls;
             sysctls.entry(DOMAIN_NAME.to_owned()).or_insert_with(|| self.domainname.clone());
@@ -145,8 +151,8 @@ impl NewContainer {
         let host = self.host_config;
         let privileges = host.privileges()?;
         let devices = host.all_devices()?;
-        let grace =
-            self.stop_timeout.map(|seconds| syntax::duration::grace_period(&seconds.to_string()));
+        let parse_grace = |seconds: i64| syntax::duration::grace_period(&seconds.to_string());
+        let grace = self.stop_timeout.map(parse_grace).transpose();
         let container = ContainerSpec {
             image: self.image.into(),
             labels: self.labels,
@@ -162,9 +168,7 @@ impl NewContainer {
             user: self.user,
             groups: host.group_add,
             stop_signal: self.stop_signal.into(),
-            stop_grace_period: grace
-                .transpose()
-                .map_err(|problem| Error::field("StopTimeout", problem))?,
+            stop_grace_period: grace.map_err(|problem| Error::field("StopTimeout", problem))?,
             mounts,
             read_only: host.readonly_rootfs,
             capability_add: host.cap_add.into_iter().map(Into::into).collect(),
@@ -191,6 +195,7 @@ impl NewContainer {
             secrets: vec![],
             configs: vec![],
         };
+        // The spec keeps the image as a text, so parsing only validates it.
         container.image.value().map_err(|problem| {
             Error::field("Image", format!("invalid reference format: {problem}"))
         })?;
@@ -201,12 +206,9 @@ impl NewContainer {
         let mut mounts = self.host_config.all_mounts()?;
         for target in self.volumes.keys() {
             // `Volumes` lists anonymous volumes, but some clients repeat other mount targets in it.
-            if mounts.iter().all(|mount| clean_path(&mount.target) != clean_path(target)) {
-                let mut mount = Mount {
-                    kind: MountKind::Volume,
-                    target: clean_path(target).into(),
-                    ..Mount::default()
-                };
+            if !mounts.iter().any(|mount| clean_path(&mount.target) == clean_path(target)) {
+                let target = clean_path(target).into();
+                let mut mount = Mount { kind: MountKind::Volume, target, ..Mount::default() };
                 mount.volume.driver_config.name.clone_from(&self.host_config.volume_driver);
                 mounts.push(mount);
             }
@@ -229,20 +231,23 @@ impl NewContainer {
             networks.push(settings.clone().into_endpoint(mode_of(network).to_string()));
         }
         match networks.iter().position(|endpoint| endpoint.network == primary.network) {
+            // This moves the primary endpoint to the front.
             Some(index) => networks[..=index].rotate_right(1),
             None if mode.is_exclusive() || networks.is_empty() => {
-                networks.insert(0, primary.clone())
+                networks.insert(0, primary.clone());
             }
             // The request can copy a container that was disconnected from its primary network. As
             // in Docker, the new container then only gets the listed endpoints.
             None => {}
         }
+        // The MAC address at the top level of the request is that of the primary endpoint.
         if networks[0].mac_address.is_empty() {
             networks[0].mac_address = self.mac_address.to_ascii_lowercase();
         }
         let is_plain_bridge = mode == NetworkMode::Bridge && networks == [primary.clone()];
+        // `host`, `none` and `container:` are exclusive: the worker rejects any other endpoints.
+        // Like the default bridge without settings, they are stored as a mode alone.
         if mode.is_exclusive() || is_plain_bridge {
-            // With `host`, `none` or `container:`, the worker rejects any endpoints that remain.
             networks.retain(|endpoint| *endpoint != primary);
             return (mode, networks);
         }
@@ -261,22 +266,20 @@ impl NewContainer {
         }
         let env = self.env.iter().filter_map(|entry| entry.split_once('='));
         lines.extend(env.map(|(name, value)| format!("ENV {name}={}", quoted(value))));
-        let labels = self.labels.iter();
-        lines.extend(
-            labels.map(|(name, value)| format!("LABEL {}={}", quoted(name), quoted(value))),
-        );
+        for (name, value) in &self.labels {
+            lines.push(format!("LABEL {}={}", quoted(name), quoted(value)));
+        }
         lines.extend(self.exposed_ports.keys().map(|port| format!("EXPOSE {port}")));
         lines.extend(self.volumes.keys().map(|path| format!("VOLUME {}", json!([path]))));
-        let texts =
-            [("USER", self.user), ("WORKDIR", self.working_dir), ("STOPSIGNAL", self.stop_signal)]
-                .into_iter()
-                .filter(|(_, value)| !value.is_empty());
-        lines.extend(texts.map(|(name, value)| format!("{name} {value}")));
+        let settings =
+            [("USER", self.user), ("WORKDIR", self.working_dir), ("STOPSIGNAL", self.stop_signal)];
+        let given = settings.into_iter().filter(|(_, value)| !value.is_empty());
+        lines.extend(given.map(|(name, value)| format!("{name} {value}")));
         lines
     }
 }
 
-/// Converts a link from its form in descriptions, `/CONTAINER:/OWNER/ALIAS`, to `CONTAINER:ALIAS`.
+/// Converts a link from its form in descriptions, such as `/db:/web/alias`, to `db:alias`.
 fn plain_link(link: &str) -> String {
     match link.strip_prefix('/').and_then(|link| link.split_once(':')) {
         Some((container, path)) => {

@@ -12,7 +12,9 @@ use crate::host_config::{DeviceLimit, HostConfig};
 use crate::{Error, is_default};
 
 /// The value of `MemorySwap`, and of `swap_bytes` in a spec, that sets no limit.
-const UNLIMITED_SWAP: i64 = -1;
+pub(crate) const UNLIMITED_SWAP: i64 = -1;
+const SWAPPINESS_UNSET: i64 = -1;
+const NANO_CPUS_PER_CPU: u128 = 1_000_000_000;
 
 fn set_unless_zero<T: Default + PartialEq>(stored: &mut T, new: T) {
     if !is_default(&new) {
@@ -21,18 +23,17 @@ fn set_unless_zero<T: Default + PartialEq>(stored: &mut T, new: T) {
 }
 
 impl HostConfig {
-    /// The restart policy, if the request has one.
     pub fn restart(&self) -> Result<Option<RestartPolicy>, Error> {
-        let text =
-            match (self.restart_policy.name.as_str(), self.restart_policy.maximum_retry_count) {
-                ("", _) => return Ok(None),
-                (name, 0) => name.to_owned(),
-                (name, count) => format!("{name}:{count}"),
-            };
-        let policy = syntax::restart::restart_policy(&text).map(Some);
-        policy.map_err(|problem| {
-            Error::invalid(format!("invalid restart policy '{text}': {problem}"))
-        })
+        // The policy is written like the value of `--restart`, to reuse the parser of that flag.
+        let name = &self.restart_policy.name;
+        let text = match self.restart_policy.maximum_retry_count {
+            _ if name.is_empty() => return Ok(None),
+            0 => name.clone(),
+            count => format!("{name}:{count}"),
+        };
+        let invalid =
+            |problem| Error::invalid(format!("invalid restart policy '{text}': {problem}"));
+        syntax::restart::restart_policy(&text).map(Some).map_err(invalid)
     }
 
     /// Changes the resources that the request sets. The caller validates the result.
@@ -49,7 +50,7 @@ impl HostConfig {
         set_unless_zero(&mut stored.cpu.cpuset_cpus, self.cpuset_cpus.clone());
         set_unless_zero(&mut stored.cpu.cpuset_mems, self.cpuset_mems.clone());
         set_unless_zero(&mut stored.block_io.weight, self.blkio_weight);
-        for (kind, limits) in [
+        for (kind, requested) in [
             (BlockIoKind::Weight, &self.blkio_weight_device),
             (BlockIoKind::ReadBytes, &self.blkio_device_read_bps),
             (BlockIoKind::WriteBytes, &self.blkio_device_write_bps),
@@ -57,15 +58,13 @@ impl HostConfig {
             (BlockIoKind::WriteOperations, &self.blkio_device_write_iops),
         ] {
             // A list that is not empty replaces all stored limits of its kind.
-            let io_limits = &mut stored.block_io.limits;
-            io_limits.retain(|limit| limits.is_empty() || limit.kind != kind);
-            io_limits.extend(limits.iter().cloned().map(|DeviceLimit { path, rate, weight }| {
-                BlockIoLimit {
-                    path,
-                    kind,
-                    rate: if kind == BlockIoKind::Weight { weight.into() } else { rate },
-                }
-            }));
+            if !requested.is_empty() {
+                stored.block_io.limits.retain(|limit| limit.kind != kind);
+            }
+            for DeviceLimit { path, rate, weight } in requested.iter().cloned() {
+                let rate = if kind == BlockIoKind::Weight { weight.into() } else { rate };
+                stored.block_io.limits.push(BlockIoLimit { path, kind, rate });
+            }
         }
         Ok(())
     }
@@ -78,6 +77,7 @@ impl HostConfig {
     /// Fills in the CPU period, CPU quota and unlimited swap of the container where this update
     /// omits them. Returns the fields that descriptions must repeat, because a spec lacks them.
     pub fn continue_from(&mut self, stored: &LocalSpec) -> Requested {
+        // A spec stores the ratio of quota and period, so a change of one needs the other.
         if self.nano_cpus == 0 {
             if self.cpu_period == 0 {
                 self.cpu_period = stored.cpu_period_us.unwrap_or_default();
@@ -90,11 +90,12 @@ impl HostConfig {
         // Unlimited swap without a memory limit is only recorded in `stored.requested`, the fields
         // as the client wrote them. It must take effect if this update adds a memory limit.
         let had_memory_limit = stored.task.resources.limits.memory_bytes > 0;
-        if self.memory_swap == 0 && !had_memory_limit && stored.requested.contains_key("MemorySwap")
-        {
+        let had_unlimited_swap = !had_memory_limit && stored.requested.contains_key("MemorySwap");
+        if self.memory_swap == 0 && had_unlimited_swap {
             self.memory_swap = UNLIMITED_SWAP;
         }
         let mut requested = self.requested_quota();
+        // Descriptions show a removed limit as 0, but one that was never set as `null`.
         if self.pids_limit.is_some_and(|limit| limit <= 0) {
             requested.insert("PidsLimit".to_owned(), 0.into());
         }
@@ -114,20 +115,21 @@ impl HostConfig {
     }
 
     /// Fills the resource fields of a description.
-    pub(crate) fn add_resources(&mut self, resources: &ResourceRequirements) {
+    pub(crate) fn set_resources(&mut self, resources: &ResourceRequirements) {
         let ResourceRequirements {
             limits: Limits { nano_cpus, memory_bytes, pids },
             reservations,
             swap_bytes,
             memory_swappiness,
             cpu: CpuOptions { shares, cpuset_cpus, cpuset_mems },
-            block_io: BlockIo { weight, limits },
+            block_io: BlockIo { weight, limits: io_limits },
         } = resources;
         self.nano_cpus = *nano_cpus;
         self.memory = *memory_bytes;
         self.pids_limit = (*pids > 0).then(|| i64::try_from(*pids).unwrap_or(i64::MAX));
         self.memory_reservation = reservations.memory_bytes;
-        // Without a limit of its own, the swap is as large as the memory.
+        // Docker's `MemorySwap` includes the memory. Without a limit of its own, the swap is as
+        // large as the memory. Unlimited swap is negative, and becomes `None` here.
         let swap = swap_bytes.map_or(Some(*memory_bytes), |swap| u64::try_from(swap).ok());
         let total = swap.and_then(|swap| i64::try_from(memory_bytes.saturating_add(swap)).ok());
         self.memory_swap = total.unwrap_or(UNLIMITED_SWAP);
@@ -136,14 +138,14 @@ impl HostConfig {
         self.cpuset_cpus.clone_from(cpuset_cpus);
         self.cpuset_mems.clone_from(cpuset_mems);
         self.blkio_weight = *weight;
-        for BlockIoLimit { path, kind, rate } in limits.iter().cloned() {
-            let mut limit = DeviceLimit { path, rate, weight: 0 };
+        for BlockIoLimit { path, kind, rate } in io_limits.iter().cloned() {
+            let limit = if kind == BlockIoKind::Weight {
+                DeviceLimit { path, rate: 0, weight: u16::try_from(rate).unwrap_or(u16::MAX) }
+            } else {
+                DeviceLimit { path, rate, weight: 0 }
+            };
             let list = match kind {
-                BlockIoKind::Weight => {
-                    limit.rate = 0;
-                    limit.weight = u16::try_from(rate).unwrap_or(u16::MAX);
-                    &mut self.blkio_weight_device
-                }
+                BlockIoKind::Weight => &mut self.blkio_weight_device,
                 BlockIoKind::ReadBytes => &mut self.blkio_device_read_bps,
                 BlockIoKind::WriteBytes => &mut self.blkio_device_write_bps,
                 BlockIoKind::ReadOperations => &mut self.blkio_device_read_iops,
@@ -160,19 +162,18 @@ impl HostConfig {
             0 => CPU_PERIOD_DEFAULT,
             period if CPU_PERIODS.contains(&period) => period,
             period => {
-                return Err(Error::field(
-                    "CpuPeriod",
-                    format!("{period} is not from 1000 to 1000000"),
-                ));
+                let problem = format!("{period} is not from 1000 to 1000000");
+                return Err(Error::field("CpuPeriod", problem));
             }
         };
-        match (self.nano_cpus, u64::try_from(self.cpu_quota)) {
-            (0, Ok(0)) => Ok(None),
-            (0, Ok(quota)) => {
-                let nanos = u128::from(quota) * 1_000_000_000 / u128::from(period);
+        match (self.nano_cpus, self.cpu_quota) {
+            (0, 0) => Ok(None),
+            (0, quota @ 1..) => {
+                let nanos =
+                    u128::from(quota.unsigned_abs()) * NANO_CPUS_PER_CPU / u128::from(period);
                 Ok(Some(u64::try_from(nanos).unwrap_or(u64::MAX)))
             }
-            (_, Ok(1..)) => Err(Error::invalid(
+            (_, 1..) => Err(Error::invalid(
                 "Conflicting options: Nano CPUs and CPU Quota cannot both be set",
             )),
             (nano_cpus, _) => Ok(Some(nano_cpus)),
@@ -196,7 +197,8 @@ impl HostConfig {
                 return Err(Error::field("MemorySwap", problem));
             }
         }
-        if let Some(swappiness) = self.memory_swappiness.filter(|percent| *percent != -1) {
+        let requested = self.memory_swappiness.filter(|percent| *percent != SWAPPINESS_UNSET);
+        if let Some(swappiness) = requested {
             let invalid =
                 |_| Error::field("MemorySwappiness", format!("{swappiness} is not from 0 to 100"));
             stored.memory_swappiness = Some(u8::try_from(swappiness).map_err(invalid)?);

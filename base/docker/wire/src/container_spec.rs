@@ -16,6 +16,9 @@ use types::{ContainerSpec as StoredSpec, Labels};
 use crate::mount::Mount;
 use crate::{Error, is_default, keep_if_unset, non_default, to_strings};
 
+/// The version in a reference that selects the newest value of a secret or config.
+const NEWEST_VERSION: u64 = 0;
+
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(crate) struct ContainerSpec {
@@ -124,30 +127,29 @@ struct Config {
 }
 
 impl ContainerSpec {
-    /// Replaces the settings in a spec, except for those that Docker does not have.
+    /// Replaces the settings of `spec` that Docker has. After an error, `spec` can be empty.
     pub(crate) fn apply(self, spec: &mut StoredSpec) -> Result<(), Error> {
         if !matches!(self.isolation.as_str(), "" | "default") {
             let problem = format!("{:?} only exists on Windows", self.isolation);
             return Err(Error::field("ContainerSpec.Isolation", problem));
         }
-        let stored = std::mem::take(spec);
-        let secrets = self.secrets.into_iter().map(|secret| secret.resolve(&stored.secrets));
-        let configs = self.configs.into_iter().map(|config| config.resolve(&stored.configs));
-        let mounts = self
-            .mounts
-            .into_iter()
-            .enumerate()
-            .map(|(index, mount)| mount.into_stored(&format!("Mounts[{index}]")));
-        let grace = self.stop_grace_period.map(Duration::from_nanos);
+        let previous = std::mem::take(spec);
+        let secrets = self.secrets.into_iter().map(|secret| secret.into_stored(&previous.secrets));
+        let configs = self.configs.into_iter().map(|config| config.into_stored(&previous.configs));
+        let convert =
+            |(index, mount): (usize, Mount)| mount.into_stored(&format!("Mounts[{index}]"));
+        let mounts = self.mounts.into_iter().enumerate().map(convert);
         // Clients that read a service with the query `insertDefaults` send the default grace period
         // back in their update. Storing it would count as a change, and replace the tasks.
-        let is_inserted_default =
-            |grace: &Duration| stored.stop_grace_period.is_none() && *grace == STOP_GRACE_DEFAULT;
+        let inserted = previous.stop_grace_period.is_none().then_some(STOP_GRACE_DEFAULT);
+        let requested_grace = self.stop_grace_period.map(Duration::from_nanos);
+        let stop_grace_period = requested_grace.filter(|grace| Some(*grace) != inserted);
         let mut privileges = self.privileges.unwrap_or_default().into_stored()?;
-        // Docker's API lacks writable cgroups and named AppArmor profiles, so an update keeps them.
-        privileges.writable_cgroups = stored.privileges.writable_cgroups;
+        // Docker's API lacks writable cgroups and named AppArmor profiles, so an update keeps them,
+        // unless it disables AppArmor.
+        privileges.writable_cgroups = previous.privileges.writable_cgroups;
         if privileges.apparmor == AppArmorOptions::default() {
-            privileges.apparmor.profile = stored.privileges.apparmor.profile;
+            privileges.apparmor.profile = previous.privileges.apparmor.profile;
         }
         *spec = StoredSpec {
             image: self.image.into(),
@@ -160,7 +162,7 @@ impl ContainerSpec {
             user: self.user,
             groups: self.groups,
             stop_signal: self.stop_signal.into(),
-            stop_grace_period: grace.filter(|grace| !is_inserted_default(grace)),
+            stop_grace_period,
             mounts: mounts.collect::<Result<_, _>>()?,
             read_only: self.read_only,
             capability_add: self.capability_add.into_iter().map(Into::into).collect(),
@@ -178,14 +180,14 @@ impl ContainerSpec {
             sysctls: self.sysctls.into_iter().map(|(name, value)| (name.into(), value)).collect(),
             oom_score_adj: self.oom_score_adj,
             // Docker's services lack the remaining fields, so an update keeps them.
-            stop_delay: stored.stop_delay,
-            shm_size_bytes: stored.shm_size_bytes,
-            devices: stored.devices,
-            device_cgroup_rules: stored.device_cgroup_rules,
+            stop_delay: previous.stop_delay,
+            shm_size_bytes: previous.shm_size_bytes,
+            devices: previous.devices,
+            device_cgroup_rules: previous.device_cgroup_rules,
         };
         // Docker's mounts lack the option to relabel for SELinux, so an update keeps it too.
         for mount in &mut spec.mounts {
-            if let Some(old) = stored.mounts.iter().find(|old| old.target == mount.target) {
+            if let Some(old) = previous.mounts.iter().find(|old| old.target == mount.target) {
                 keep_if_unset(&mut mount.bind.relabel, old.bind.relabel);
             }
         }
@@ -193,31 +195,32 @@ impl ContainerSpec {
     }
 }
 
-/// Parses lines of `/etc/hosts` into one entry for each name.
+/// Parses lines of `/etc/hosts` into one entry for each name. A line without names adds none.
 fn parse_hosts(lines: &[String]) -> Result<Vec<HostAlias>, Error> {
-    let entries: Result<_, _> = lines
-        .iter()
-        .flat_map(|line| {
-            let mut words = line.split_whitespace();
-            let address = words.next().unwrap_or_default();
-            words.map(move |name| HostAlias::try_from(format!("{address} {name}")))
-        })
-        .collect();
-    entries.map_err(|problem| Error::field("ContainerSpec.Hosts", problem))
+    let mut aliases = vec![];
+    for line in lines {
+        let mut words = line.split_whitespace();
+        let address = words.next().unwrap_or_default();
+        for name in words {
+            let alias = HostAlias::try_from(format!("{address} {name}"));
+            aliases.push(alias.map_err(|problem| Error::field("ContainerSpec.Hosts", problem))?);
+        }
+    }
+    Ok(aliases)
 }
 
 impl Privileges {
     fn into_stored(self) -> Result<StoredPrivileges, Error> {
         let seccomp = self.seccomp.unwrap_or_default();
         let invalid = |problem| Error::field("ContainerSpec.Privileges.Seccomp.Profile", problem);
-        let profile =
-            STANDARD.decode(seccomp.profile).map_err(|error| invalid(error.to_string()))?;
-        let profile = String::from_utf8(profile).map_err(|error| invalid(error.to_string()))?;
+        let bytes = STANDARD.decode(seccomp.profile).map_err(|error| invalid(error.to_string()))?;
+        let profile = String::from_utf8(bytes).map_err(|error| invalid(error.to_string()))?;
         Ok(StoredPrivileges {
             no_new_privileges: self.no_new_privileges,
             seccomp: SeccompOptions { mode: seccomp.mode, profile },
             apparmor: self.apparmor.unwrap_or_default(),
             selinux: self.selinux.unwrap_or_default(),
+            // The caller sets this field, which Docker lacks.
             writable_cgroups: false,
         })
     }
@@ -239,22 +242,19 @@ impl From<&StoredPrivileges> for Privileges {
 }
 
 /// The target of a secret or config. Docker's API cannot express an environment variable as a
-/// target, so a reference without a file keeps the variable among its `stored` targets.
+/// target, so a reference without a file takes the variable from the `stored` references.
 fn reference_target<'a>(
     file: Option<FileTarget>,
     mut stored: impl Iterator<Item = &'a ReferenceTarget>,
 ) -> Result<ReferenceTarget, Error> {
-    let missing = || {
-        let text = "rpc error: code = InvalidArgument desc = malformed secret reference, no target provided";
-        Error::invalid(text)
-    };
-    match file {
-        Some(file) => Ok(ReferenceTarget::File(file)),
-        None => {
-            let variable = stored.find(|target| matches!(target, ReferenceTarget::Env(_)));
-            variable.cloned().ok_or_else(missing)
-        }
+    if let Some(file) = file {
+        return Ok(ReferenceTarget::File(file));
     }
+    // This is Docker's text, which also serves for configs here.
+    let missing = "rpc error: code = InvalidArgument desc = malformed secret reference, no target \
+                   provided";
+    let variable = stored.find(|target| matches!(target, ReferenceTarget::Env(_)));
+    variable.cloned().ok_or_else(|| Error::invalid(missing))
 }
 
 fn file_target(target: &ReferenceTarget) -> Option<FileTarget> {
@@ -265,34 +265,30 @@ fn file_target(target: &ReferenceTarget) -> Option<FileTarget> {
 }
 
 impl Secret {
-    /// Converts the reference. A secret in `stored` keeps its version; others get 0, the newest.
-    fn resolve(self, stored: &[SecretReference]) -> Result<SecretReference, Error> {
-        let id = self
-            .secret_id
-            .parse()
-            .map_err(|_| Error::NotFound(format!("secret not found: {}", self.secret_name)))?;
+    /// Converts the reference. A secret in `stored` keeps its version; others get the newest.
+    fn into_stored(self, stored: &[SecretReference]) -> Result<SecretReference, Error> {
+        let not_found = || Error::NotFound(format!("secret not found: {}", self.secret_name));
+        let id = self.secret_id.parse().map_err(|_| not_found())?;
         let existing: Vec<_> = stored.iter().filter(|old| old.secret_id == id).collect();
         Ok(SecretReference {
             secret_id: id,
             secret_name: self.secret_name,
-            version: existing.first().map_or(0, |old| old.version),
+            version: existing.first().map_or(NEWEST_VERSION, |old| old.version),
             target: reference_target(self.file, existing.iter().map(|old| &old.target))?,
         })
     }
 }
 
 impl Config {
-    /// Like [`Secret::resolve`].
-    fn resolve(self, stored: &[ConfigReference]) -> Result<ConfigReference, Error> {
-        let id = self
-            .config_id
-            .parse()
-            .map_err(|_| Error::NotFound(format!("config not found: {}", self.config_name)))?;
+    /// Like [`Secret::into_stored`].
+    fn into_stored(self, stored: &[ConfigReference]) -> Result<ConfigReference, Error> {
+        let not_found = || Error::NotFound(format!("config not found: {}", self.config_name));
+        let id = self.config_id.parse().map_err(|_| not_found())?;
         let existing: Vec<_> = stored.iter().filter(|old| old.config_id == id).collect();
         Ok(ConfigReference {
             config_id: id,
             config_name: self.config_name,
-            version: existing.first().map_or(0, |old| old.version),
+            version: existing.first().map_or(NEWEST_VERSION, |old| old.version),
             target: reference_target(self.file, existing.iter().map(|old| &old.target))?,
         })
     }

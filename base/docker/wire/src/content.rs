@@ -8,7 +8,7 @@ use types::{Labels, Meta};
 
 use crate::{Error, is_default};
 
-/// The only supported one: Go templates.
+/// The only supported templating driver: Go templates.
 const TEMPLATING_DRIVER: &str = "golang";
 
 /// A secret or a config in an answer.
@@ -22,6 +22,7 @@ pub struct Object {
     spec: Spec,
 }
 
+/// The settings and data of a secret or config, in requests and answers.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Spec {
@@ -41,6 +42,7 @@ impl Object {
     /// Describes the object. `data` is the newest value of a config, and empty for a secret.
     pub fn new<Id: ToString>(content: &Content<Id>, data: &[u8]) -> Self {
         let spec = &content.spec;
+        let templating = Driver { name: TEMPLATING_DRIVER.to_owned(), ..Driver::default() };
         Self {
             id: content.id.to_string(),
             meta: content.meta,
@@ -49,9 +51,7 @@ impl Object {
                 labels: spec.labels.clone(),
                 data: STANDARD.encode(data),
                 driver: spec.driver.clone(),
-                templating: spec
-                    .templated
-                    .then(|| Driver { name: TEMPLATING_DRIVER.to_owned(), ..Driver::default() }),
+                templating: spec.templated.then_some(templating),
             },
         }
     }
@@ -60,10 +60,12 @@ impl Object {
 impl Spec {
     /// Returns the settings, and the decoded data unless it is empty.
     pub fn into_parts(self) -> Result<(ContentSpec, Option<Vec<u8>>), Error> {
-        let templating = self.templating.unwrap_or_default();
-        if !matches!(templating.name.as_str(), "" | TEMPLATING_DRIVER) {
-            let problem =
-                format!("{:?} is not supported: use {TEMPLATING_DRIVER}", templating.name);
+        // Clients send a driver with an empty name for none.
+        let has_name = |driver: &Driver| !driver.name.is_empty();
+        let templating = self.templating.filter(has_name);
+        if let Some(driver) = templating.as_ref().filter(|driver| driver.name != TEMPLATING_DRIVER)
+        {
+            let problem = format!("{:?} is not supported: use {TEMPLATING_DRIVER}", driver.name);
             return Err(Error::field("Templating.Name", problem));
         }
         let data = STANDARD.decode(&self.data).map_err(|error| {
@@ -72,8 +74,8 @@ impl Spec {
         let spec = ContentSpec {
             name: self.name,
             labels: self.labels,
-            driver: self.driver.filter(|driver| !driver.name.is_empty()),
-            templated: !templating.name.is_empty(),
+            driver: self.driver.filter(has_name),
+            templated: templating.is_some(),
         };
         Ok((spec, (!data.is_empty()).then_some(data)))
     }

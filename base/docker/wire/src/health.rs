@@ -13,6 +13,7 @@ pub struct Health {
     pub status: HealthStatus,
     /// Number of consecutive failures.
     pub failing_streak: u32,
+    /// The latest few results, the oldest first.
     pub log: VecDeque<HealthResult>,
 }
 
@@ -40,8 +41,9 @@ impl fmt::Display for HealthStatus {
 pub struct HealthResult {
     pub start: Timestamp,
     pub end: Timestamp,
-    /// -1 if the check did not end by itself.
+    /// As in Docker, -1 if the check has timed out or could not be started.
     pub exit_code: i32,
+    /// It has a default, because `json::convert` treats an empty text as a missing field.
     #[serde(default)]
     pub output: String,
 }
@@ -51,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn result_of_a_silent_check_can_be_read() {
+    fn result_without_output_can_be_read() {
         let result = HealthResult {
             start: Timestamp::now(),
             end: Timestamp::now(),

@@ -7,16 +7,15 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use types::Labels;
 use types::container_spec::Device;
 
-pub(crate) use request::parse_each;
+pub(crate) use request::{parse_each, parse_namespace_mode};
 
 use crate::mount::{self, Mount};
 use crate::{is_default, null_if_empty};
 
-/// The `HostConfig` of a container. It is also the body of an update, of which only the resources
-/// and the restart policy apply.
+/// The `HostConfig` of a container, or the body of an update, of which only the resources and the
+/// restart policy apply. The fields mean the same as in Docker, where empty and zero are unset.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct HostConfig {
@@ -61,12 +60,12 @@ pub struct HostConfig {
     pub userns_mode: String,
     pub cgroup_parent: String,
     #[serde(skip_serializing_if = "is_default")]
-    pub annotations: Labels,
+    pub annotations: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "is_default")]
-    pub storage_opt: Labels,
+    pub storage_opt: BTreeMap<String, String>,
     pub shm_size: u64,
     #[serde(skip_serializing_if = "is_default")]
-    pub sysctls: Labels,
+    pub sysctls: BTreeMap<String, String>,
     pub cpu_shares: u64,
     pub memory: u64,
     pub nano_cpus: u64,
@@ -97,23 +96,25 @@ pub struct HostConfig {
     pub pids_limit: Option<i64>,
     #[serde(serialize_with = "null_if_empty")]
     pub ulimits: Vec<Ulimit>,
-    /// In answers, only the mounts that `binds` cannot express.
+    /// In answers, only the mounts that `binds` cannot express, with the fields that Docker lacks.
     #[serde(skip_serializing_if = "is_default", serialize_with = "mount::with_stored_fields")]
     pub(crate) mounts: Vec<Mount>,
+    /// Here and below, `None` selects the default paths, and an empty list selects none.
     pub masked_paths: Option<Vec<String>>,
     pub readonly_paths: Option<Vec<String>>,
     #[serde(skip_serializing_if = "is_default")]
     pub init: Option<bool>,
 
     // The following fields are only read from requests. Answers repeat them from a record of the
-    // create request (`ContainerDocument::requested`).
+    // create request, the field `requested` of `inspect::ContainerDocument`.
     #[serde(skip_serializing)]
     pub volume_driver: String,
-    /// Rows and columns.
+    /// Rows and columns of the terminal.
     #[serde(skip_serializing)]
     pub console_size: Option<[u16; 2]>,
+    /// The mount options for each target.
     #[serde(skip_serializing)]
-    pub tmpfs: Labels,
+    pub tmpfs: BTreeMap<String, String>,
     #[serde(skip_serializing)]
     pub runtime: String,
     #[serde(skip_serializing)]
@@ -128,12 +129,17 @@ pub struct LogConfig {
     #[serde(rename = "Type")]
     pub driver: String,
     #[serde(rename = "Config")]
-    pub options: Labels,
+    pub options: BTreeMap<String, String>,
 }
 
-/// Ports of the host for each port of the container, such as `80/tcp`. In the network settings, a
-/// port that is only exposed has `None`.
+/// Ports of the host for each port of the container, such as `80/tcp`. In `NetworkSettings.Ports`
+/// of `docker inspect`, a port that is only exposed has `None`.
 pub type PortMap = BTreeMap<String, Option<Vec<PortBinding>>>;
+
+/// The key of a port in a [`PortMap`].
+pub fn port_key(port: &types::network::PublishedPort) -> String {
+    format!("{}/{}", port.target_port, port.protocol)
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -161,7 +167,7 @@ pub struct DeviceLimit {
     pub weight: u16,
 }
 
-/// A resource limit, with Docker's order of the fields.
+/// A resource limit. Unlike the stored one, it is serialized in Docker's order of the fields.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Ulimit {
@@ -181,10 +187,5 @@ pub struct DeviceRequest {
     ids: Vec<String>,
     // The following fields have no effect, but answers repeat them.
     capabilities: Option<Vec<Vec<String>>>,
-    options: Option<Labels>,
-}
-
-/// The key of a port in a [`PortMap`].
-pub fn port_key(port: &types::network::PublishedPort) -> String {
-    format!("{}/{}", port.target_port, port.protocol)
+    options: Option<BTreeMap<String, String>>,
 }

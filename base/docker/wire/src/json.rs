@@ -1,12 +1,12 @@
 //! Decodes JSON as Docker does: keys in any case, `null` for every empty value, unknown keys
-//! ignored. Errors name the path of the field.
+//! ignored. `null` and `""` select the default of a field. Errors name the path of the field.
 
 use std::fmt;
 
 use serde::de::value::StringDeserializer;
 use serde::de::{
-    DeserializeOwned, DeserializeSeed, EnumAccess, Error as _, IntoDeserializer, MapAccess,
-    SeqAccess, VariantAccess, Visitor,
+    DeserializeOwned, DeserializeSeed, EnumAccess, Error as _, MapAccess, SeqAccess, VariantAccess,
+    Visitor,
 };
 use serde::{Deserializer, forward_to_deserialize_any};
 use serde_json::{Map, Value};
@@ -20,6 +20,7 @@ pub struct Mismatch {
 }
 
 impl Mismatch {
+    /// Adds the enclosing field or list index to the path.
     fn within(mut self, name: String) -> Self {
         self.path.push(name);
         self
@@ -29,11 +30,8 @@ impl Mismatch {
 impl fmt::Display for Mismatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let path: Vec<&str> = self.path.iter().rev().map(String::as_str).collect();
-        if path.is_empty() {
-            f.write_str(&self.problem)
-        } else {
-            write!(f, "{}: {}", path.join("."), self.problem)
-        }
+        let separator = if path.is_empty() { "" } else { ": " };
+        write!(f, "{}{separator}{}", path.join("."), self.problem)
     }
 }
 
@@ -151,14 +149,6 @@ impl<'de> Deserializer<'de> for GoValue {
     }
 }
 
-impl IntoDeserializer<'_, Mismatch> for GoValue {
-    type Deserializer = Self;
-
-    fn into_deserializer(self) -> Self {
-        self
-    }
-}
-
 /// The remaining elements of a list, and the index of the next one.
 struct Elements {
     values: std::vec::IntoIter<Value>,
@@ -185,6 +175,7 @@ struct Entries {
     entries: serde_json::map::IntoIter,
     /// The field names of the struct; empty for a map.
     fields: &'static [&'static str],
+    /// The entry whose key was returned, and whose value is read next.
     pending: Option<(String, Value)>,
 }
 
@@ -211,19 +202,19 @@ impl<'de> MapAccess<'de> for Entries {
         let is_struct = !self.fields.is_empty();
         // A struct field that is `null` or `""` is skipped, so that it gets its default, even if it
         // is an enum.
-        let is_unset = |value: &Value| value.is_null() || value.as_str() == Some("");
-        let next = self.entries.find(|(_, value)| !is_struct || !is_unset(value));
-        let Some((key, value)) = next else { return Ok(None) };
-        let key = self.field_name(key);
-        self.pending = Some((key.clone(), value));
-        let key: StringDeserializer<Mismatch> = key.into_deserializer();
-        seed.deserialize(key).map(Some)
+        let is_skipped =
+            |value: &Value| is_struct && (value.is_null() || value.as_str() == Some(""));
+        let Some((key, value)) = self.entries.find(|(_, value)| !is_skipped(value)) else {
+            return Ok(None);
+        };
+        let field_name = self.field_name(key);
+        self.pending = Some((field_name.clone(), value));
+        seed.deserialize(StringDeserializer::<Mismatch>::new(field_name)).map(Some)
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Mismatch> {
-        let (key, value) = self.pending.take().unwrap_or_default();
-        let value = seed.deserialize(GoValue(value));
-        value.map_err(|error| error.within(key))
+        let (key, value) = self.pending.take().expect("serde reads a key before its value");
+        seed.deserialize(GoValue(value)).map_err(|error| error.within(key))
     }
 }
 
@@ -235,7 +226,7 @@ impl<'de> EnumAccess<'de> for Variant {
     type Variant = Self;
 
     fn variant_seed<V: DeserializeSeed<'de>>(self, seed: V) -> Result<(V::Value, Self), Mismatch> {
-        let name: StringDeserializer<Mismatch> = self.0.clone().into_deserializer();
+        let name = StringDeserializer::<Mismatch>::new(self.0.clone());
         seed.deserialize(name).map(|value| (value, self))
     }
 }

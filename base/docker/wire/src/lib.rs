@@ -36,9 +36,10 @@ const ZERO_TIME: &str = "0001-01-01T00:00:00Z";
 /// A request cannot be converted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
+    /// A field of the request has an invalid or unsupported value.
     #[error("{0}")]
     Invalid(String),
-    /// The request refers to an object or a driver that cannot exist.
+    /// The request names an unknown network driver, or a secret or config by a malformed ID.
     #[error("{0}")]
     NotFound(String),
 }
@@ -58,12 +59,12 @@ impl Error {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Empty {}
 
-/// Serializes a time, and an unset one as Go's zero time.
+/// A serializer for a time, which shows an unset one as Go's zero time.
 pub fn time<S: Serializer>(at: &Timestamp, serializer: S) -> Result<S::Ok, S::Error> {
     if at.is_set() { serializer.collect_str(at) } else { serializer.serialize_str(ZERO_TIME) }
 }
 
-/// The reverse of [`time`].
+/// The deserializer for the format of [`time`].
 fn read_time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Timestamp, D::Error> {
     match String::deserialize(deserializer)?.as_str() {
         ZERO_TIME => Ok(Timestamp::default()),

@@ -20,7 +20,7 @@ pub(crate) struct Mount {
     target: String,
     #[serde(skip_serializing_if = "is_default")]
     read_only: bool,
-    /// It has no effect on Linux.
+    /// It is accepted, but not stored, because it has no effect on Linux.
     #[serde(skip_serializing_if = "is_default")]
     consistency: String,
     #[serde(skip_serializing_if = "is_default")]
@@ -46,7 +46,7 @@ struct BindOptions {
     read_only_non_recursive: bool,
     #[serde(skip_serializing_if = "is_default")]
     read_only_force_recursive: bool,
-    /// Relabeling for SELinux. Docker lacks this field, but clients copy it from our answers.
+    /// Relabeling for SELinux, which Docker lacks. Clients copy it from `with_stored_fields`.
     #[serde(skip_serializing)]
     relabel: Relabel,
 }
@@ -64,7 +64,7 @@ struct TmpfsOptions {
 }
 
 impl Mount {
-    /// Converts the mount. Error messages call it `field`.
+    /// Converts the mount, whose default type is `volume`. Error messages call it `field`.
     pub(crate) fn into_stored(self, field: &str) -> Result<StoredMount, Error> {
         let kind = match self.kind.as_str() {
             "bind" => MountKind::Bind,
@@ -76,16 +76,16 @@ impl Mount {
         let bind = self.bind_options.unwrap_or_default();
         let tmpfs = self.tmpfs_options.unwrap_or_default();
         let mut is_executable = false;
-        let mut tmpfs_options = vec![];
+        let mut other_options = vec![];
+        let invalid =
+            |problem: String| Error::field(&format!("{field}.TmpfsOptions.Options"), problem);
         for option in &tmpfs.options {
-            match option.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-                ["exec"] => is_executable = true,
-                ["noexec"] => is_executable = false,
+            match option.join("=").as_str() {
+                "exec" => is_executable = true,
+                "noexec" => is_executable = false,
                 // This is the default, and only `ReadOnly` changes it.
-                ["rw"] => {}
-                _ => syntax::tmpfs::add_option(&mut tmpfs_options, &option.join("=")).map_err(
-                    |problem| Error::field(&format!("{field}.TmpfsOptions.Options"), problem),
-                )?,
+                "rw" => {}
+                other => syntax::tmpfs::add_option(&mut other_options, other).map_err(invalid)?,
             }
         }
         Ok(StoredMount {
@@ -98,22 +98,26 @@ impl Mount {
             volume: self.volume_options.unwrap_or_default(),
             image: self.image_options.unwrap_or_default(),
             tmpfs_exec: is_executable,
-            tmpfs_options,
+            tmpfs_options: other_options,
             bind: StoredBindOptions {
                 propagation: bind.propagation.unwrap_or_default(),
-                recursive: if bind.non_recursive {
-                    BindRecursive::Disabled
-                } else if bind.read_only_non_recursive {
-                    BindRecursive::Writable
-                } else if bind.read_only_force_recursive {
-                    BindRecursive::Readonly
-                } else {
-                    BindRecursive::Enabled
-                },
+                recursive: bind.recursive(),
                 create_mountpoint: bind.create_mountpoint,
                 relabel: bind.relabel,
             },
         })
+    }
+}
+
+impl BindOptions {
+    /// Converts the three switches. If several are set, the first one here wins.
+    fn recursive(&self) -> BindRecursive {
+        match self {
+            Self { non_recursive: true, .. } => BindRecursive::Disabled,
+            Self { read_only_non_recursive: true, .. } => BindRecursive::Writable,
+            Self { read_only_force_recursive: true, .. } => BindRecursive::Readonly,
+            _ => BindRecursive::Enabled,
+        }
     }
 }
 
@@ -128,14 +132,13 @@ impl From<&StoredMount> for Mount {
             read_only_force_recursive: recursive == BindRecursive::Readonly,
             relabel: mount.bind.relabel,
         };
-        let other_options = mount.tmpfs_options.iter().map(String::as_str);
-        let options = mount.tmpfs_exec.then_some("exec").into_iter().chain(other_options);
+        let exec = mount.tmpfs_exec.then(|| vec!["exec".to_owned()]);
+        let split =
+            |option: &String| -> Vec<String> { option.splitn(2, '=').map(str::to_owned).collect() };
         let tmpfs = TmpfsOptions {
             size_bytes: mount.tmpfs_size_bytes,
             mode: mount.tmpfs_mode,
-            options: options
-                .map(|option| option.splitn(2, '=').map(str::to_owned).collect())
-                .collect(),
+            options: exec.into_iter().chain(mount.tmpfs_options.iter().map(split)).collect(),
         };
         Self {
             kind: mount.kind.to_string(),
@@ -157,23 +160,23 @@ pub(crate) fn with_stored_fields<S: Serializer>(
     mounts: &[Mount],
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
-    let shown = mounts.iter().map(|mount| {
+    serializer.collect_seq(mounts.iter().map(|mount| {
+        // An invalid mount has no stored form, and only gets Docker's fields.
         let stored = mount.clone().into_stored("Mounts");
-        let mut shown = stored.map_or_else(|_| json!({}), |stored| json!(stored));
+        let mut shown = stored.map_or_else(|_| json!({}), |valid| json!(valid));
         merge(&mut shown, json!(mount));
         shown
-    });
-    serializer.collect_seq(shown)
+    }))
 }
 
 /// Merges objects recursively. For other values, `overrides` wins.
 fn merge(value: &mut Value, overrides: Value) {
     match (value, overrides) {
-        (Value::Object(fields), Value::Object(overrides)) => {
-            for (name, overrides) in overrides {
-                merge(fields.entry(name).or_insert(Value::Null), overrides);
+        (Value::Object(fields), Value::Object(new_fields)) => {
+            for (name, new_field) in new_fields {
+                merge(fields.entry(name).or_insert(Value::Null), new_field);
             }
         }
-        (value, overrides) => *value = overrides,
+        (old, new) => *old = new,
     }
 }

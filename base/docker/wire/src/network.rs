@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::str::FromStr;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -17,6 +18,8 @@ pub use endpoint::{EndpointIpam, EndpointSettings};
 
 /// Option that encrypts an overlay network, whatever its value.
 const ENCRYPTED: &str = "encrypted";
+/// The only driver for IP address management (IPAM).
+const IPAM_DRIVER: &str = "default";
 
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -112,6 +115,7 @@ pub struct Peer {
     pub ip: String,
 }
 
+/// A service on a network, in the answer of a verbose inspection.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Service {
@@ -140,6 +144,7 @@ impl Network {
     /// Describes a network of the cluster or, if `is_local`, a network of this machine.
     pub fn new(network: &StoredNetwork, is_local: bool) -> Self {
         let spec = &network.spec;
+        // A network has no subnets until they are allocated.
         let pools = if network.subnets.is_empty() {
             spec.pools.iter().map(Into::into).collect()
         } else {
@@ -162,7 +167,7 @@ impl Network {
             driver: driver_name(spec.driver),
             ipv4: spec.ipv4,
             ipv6: spec.ipv6,
-            ipam: Ipam { driver: "default".to_owned(), options: None, config: non_default(pools) },
+            ipam: Ipam { driver: IPAM_DRIVER.into(), options: None, config: non_default(pools) },
             internal: spec.internal,
             attachable: spec.attachable,
             ingress: spec.ingress,
@@ -191,26 +196,25 @@ pub fn driver_name(driver: NetworkDriver) -> &'static str {
 }
 
 fn allocated_pools(network: &StoredNetwork) -> Vec<Pool> {
-    let subnets = network.subnets.iter().map(|subnet| {
-        let mut pools = network.spec.pools.iter();
-        let requested = pools.find(|pool| pool.subnet == subnet.subnet);
+    let pools = network.subnets.iter().map(|subnet| {
+        let requested = network.spec.pools.iter().find(|pool| pool.subnet == subnet.subnet);
         Pool {
             subnet: subnet.subnet.to_string(),
             gateway: subnet.gateway.to_string(),
             ..requested.map(Pool::from).unwrap_or_default()
         }
     });
-    subnets.collect()
+    pools.collect()
 }
 
 impl From<&AddressPool> for Pool {
     fn from(pool: &AddressPool) -> Self {
-        let aux = pool.aux.iter();
+        let auxiliary = pool.aux.iter().map(|(name, ip)| (name.clone(), ip.to_string()));
         Self {
             subnet: pool.subnet.to_string(),
             range: pool.range.map_or_else(String::new, |range| range.to_string()),
             gateway: pool.gateway.map_or_else(String::new, |gateway| gateway.to_string()),
-            auxiliary_addresses: aux.map(|(name, ip)| (name.clone(), ip.to_string())).collect(),
+            auxiliary_addresses: auxiliary.collect(),
             ..Self::default()
         }
     }
@@ -220,23 +224,22 @@ impl TryFrom<Pool> for AddressPool {
     type Error = Error;
 
     fn try_from(pool: Pool) -> Result<Self, Error> {
-        fn parse<T: std::str::FromStr>(what: &str, text: &str, form: &str) -> Result<T, Error> {
-            text.parse().map_err(|_| {
-                Error::invalid(format!(
-                    "invalid network config:\ninvalid {what} {text}: invalid {form}"
-                ))
-            })
+        fn parse<T: FromStr>(field: &str, text: &str, expected: &str) -> Result<T, Error> {
+            let problem = format!("invalid {field} {text}: invalid {expected}");
+            text.parse().map_err(|_| Error::invalid(format!("invalid network config:\n{problem}")))
         }
-        let subnet = |what, text: &str| parse::<IpNet>(what, text, "CIDR block notation");
-        let address = |what, text: &str| parse::<IpAddr>(what, text, "address");
-        let optional = |text: &str| (!text.is_empty()).then(|| text.to_owned());
-        let aux = pool.auxiliary_addresses.into_iter();
+        let subnet = |field, text: &str| parse::<IpNet>(field, text, "CIDR block notation");
+        let address = |field, text: &str| parse::<IpAddr>(field, text, "address");
+        let auxiliary =
+            |(name, ip): (String, String)| Ok((name, address("auxiliary address", &ip)?));
         Ok(Self {
             subnet: subnet("subnet", &pool.subnet)?,
-            range: optional(&pool.range).map(|text| subnet("ip-range", &text)).transpose()?,
-            gateway: optional(&pool.gateway).map(|text| address("gateway", &text)).transpose()?,
-            aux: aux
-                .map(|(name, ip)| Ok((name, address("auxiliary address", &ip)?)))
+            range: non_default(pool.range).map(|text| subnet("ip-range", &text)).transpose()?,
+            gateway: non_default(pool.gateway).map(|text| address("gateway", &text)).transpose()?,
+            aux: pool
+                .auxiliary_addresses
+                .into_iter()
+                .map(auxiliary)
                 .collect::<Result<_, Error>>()?,
         })
     }
@@ -288,11 +291,9 @@ impl NewNetwork {
             }
         };
         let ipam = self.ipam.unwrap_or_default();
-        if !matches!(ipam.driver.as_str(), "" | "default") {
-            return Err(Error::NotFound(format!(
-                "IPAM.Driver: plugin {:?} not found: use default",
-                ipam.driver
-            )));
+        if !matches!(ipam.driver.as_str(), "" | IPAM_DRIVER) {
+            let problem = format!("IPAM.Driver: plugin {:?} not found: use default", ipam.driver);
+            return Err(Error::NotFound(problem));
         }
         if ipam.options.is_some_and(|options| !options.is_empty()) {
             return Err(Error::field("IPAM.Options", "the driver default has no options"));
@@ -301,9 +302,11 @@ impl NewNetwork {
         let encrypted = options.contains_key(ENCRYPTED);
         // The spec has its own field for encryption, so the option is dropped, unless it has a
         // value. That value has no effect, but clients expect it back in answers.
-        options.retain(|key, value| key != ENCRYPTED || !value.is_empty());
-        let pools =
-            ipam.config.unwrap_or_default().into_iter().filter(|pool| *pool != Pool::default());
+        if options.get(ENCRYPTED).is_some_and(String::is_empty) {
+            options.remove(ENCRYPTED);
+        }
+        // A pool without any field requests nothing.
+        let pools = ipam.config.into_iter().flatten().filter(|pool| !is_default(pool));
         let config_from = self.config_from.map(|from| from.network);
         let spec = NetworkSpec {
             name: self.name,
@@ -374,24 +377,24 @@ struct AttachedIpam {
 impl From<&StoredNetwork> for AttachedNetwork {
     fn from(network: &StoredNetwork) -> Self {
         let is_local = false;
-        let wire = Network::new(network, is_local);
-        let driver = |options| DriverState { name: wire.driver.to_owned(), options };
+        let described = Network::new(network, is_local);
+        let driver = |options| DriverState { name: described.driver.to_owned(), options };
         Self {
             id: network.id.to_string(),
             meta: network.meta,
             spec: AttachedSpec {
-                name: wire.name.clone(),
-                labels: wire.labels.clone(),
+                name: described.name.clone(),
+                labels: described.labels.clone(),
                 driver_configuration: driver(network.spec.options.clone()),
-                ipv6: wire.ipv6,
-                internal: wire.internal,
-                attachable: wire.attachable,
-                ingress: wire.ingress,
-                scope: "swarm",
+                ipv6: described.ipv6,
+                internal: described.internal,
+                attachable: described.attachable,
+                ingress: described.ingress,
+                scope: described.scope,
             },
-            driver_state: driver(wire.options.clone()),
+            driver_state: driver(described.options.clone()),
             ipam: AttachedIpam {
-                driver: DriverState { name: "default".to_owned(), options: Labels::new() },
+                driver: DriverState { name: IPAM_DRIVER.to_owned(), options: Labels::new() },
                 configs: allocated_pools(network),
             },
         }

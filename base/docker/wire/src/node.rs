@@ -82,6 +82,7 @@ struct Status {
     state: NodeState,
     #[serde(skip_serializing_if = "is_default")]
     message: String,
+    /// Empty if the address is unknown.
     addr: String,
 }
 
@@ -97,6 +98,7 @@ struct ManagerStatus {
 impl Node {
     /// Converts a stored node. `is_leader` and `is_reachable` are only shown for a manager.
     pub fn new(node: &types::Node, is_leader: bool, is_reachable: bool, tls: TlsInfo) -> Self {
+        // A node that has never connected has no description.
         let description = node.description.clone().unwrap_or_default();
         let plugins =
             PLUGINS.iter().flat_map(|(kind, names)| names.iter().map(|name| Plugin { kind, name }));
@@ -155,6 +157,7 @@ impl TryFrom<NodeSpec> for StoredSpec {
     }
 }
 
+/// Parses the field `Availability` of a request.
 pub fn availability(text: &str) -> Result<Availability, Error> {
     match text {
         "active" => Ok(Availability::Active),

@@ -1,11 +1,15 @@
 //! Serializers that omit blank fields, like `omitempty` in Docker's Go types. Our domain types
-//! serialize all their fields, but clients take any field that they have not sent for a change.
+//! serialize all their fields, but clients treat a field that they did not send as a change. Inner
+//! objects are processed first, so that those that become empty are omitted too.
 
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 use types::resources::ResourceRequirements;
 use types::update::UpdateConfig;
 use types::volume::VolumeOptions;
+
+/// The JSON pointer to a whole value.
+const ROOT: &str = "";
 
 /// Whether a value is the one that Go gives a field that is not set, or an empty object.
 pub(crate) fn is_blank(value: &Value) -> bool {
@@ -19,7 +23,7 @@ pub(crate) fn is_blank(value: &Value) -> bool {
     }
 }
 
-/// Removes the blank fields of the object at a JSON pointer, which is `""` for `value` itself.
+/// Removes the blank fields of the object at a JSON pointer.
 pub(crate) fn omit_blank(value: &mut Value, pointer: &str) {
     omit_blank_except(value, pointer, &[]);
 }
@@ -39,7 +43,7 @@ pub(crate) fn compact<T: Serialize, S: Serializer>(
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
     let mut shown = json!(object);
-    omit_blank(&mut shown, "");
+    omit_blank(&mut shown, ROOT);
     shown.serialize(serializer)
 }
 
@@ -49,7 +53,7 @@ pub(crate) fn volume_options<S: Serializer>(
 ) -> Result<S::Ok, S::Error> {
     let mut shown = json!(options);
     omit_blank(&mut shown, "/DriverConfig");
-    omit_blank(&mut shown, "");
+    omit_blank(&mut shown, ROOT);
     shown.serialize(serializer)
 }
 
@@ -62,7 +66,7 @@ pub(crate) fn resources<S: Serializer>(
         omit_blank(&mut shown, part);
     }
     // For these two fields, zero is a setting that differs from the default.
-    omit_blank_except(&mut shown, "", &["SwapBytes", "MemorySwappiness"]);
+    omit_blank_except(&mut shown, ROOT, &["SwapBytes", "MemorySwappiness"]);
     shown.serialize(serializer)
 }
 
@@ -72,12 +76,13 @@ pub(crate) fn update_config<S: Serializer>(
 ) -> Result<S::Ok, S::Error> {
     let mut shown = json!(config);
     if let Some(config) = config {
-        // serde_json widens the `f32` to `f64`, which would turn 0.1 into 0.10000000149.
+        // serde_json widens the `f32` to `f64`, which would turn 0.1 into 0.10000000149. Parsing
+        // only fails for NaN and infinity.
         let ratio = config.max_failure_ratio.to_string().parse();
         shown["MaxFailureRatio"] = ratio.map_or_else(|_| json!(0), Value::Number);
     }
     // These stay even if they are zero: an update without them would get the defaults.
-    omit_blank_except(&mut shown, "", &["Parallelism", "Monitor", "MaxFailureRatio"]);
+    omit_blank_except(&mut shown, ROOT, &["Parallelism", "Monitor", "MaxFailureRatio"]);
     shown.serialize(serializer)
 }
 
@@ -101,12 +106,12 @@ pub(crate) fn endpoint<T: Serialize, S: Serializer>(
 /// too, because Docker lacks that field.
 pub(crate) fn compact_endpoint(endpoint: &impl Serialize) -> Value {
     let mut shown = json!(endpoint);
-    for pointer in ["/Spec", ""] {
+    for pointer in ["/Spec", ROOT] {
         if let Some(Value::Object(fields)) = shown.pointer_mut(pointer) {
-            fields.retain(|name, value| name != "Affinity" || *value != "none");
+            fields.retain(|name, value| !(name == "Affinity" && *value == "none"));
             let ports = fields.get_mut("Ports").and_then(Value::as_array_mut);
             for port in ports.into_iter().flatten() {
-                omit_blank(port, "");
+                omit_blank(port, ROOT);
             }
         }
         omit_blank(&mut shown, pointer);

@@ -12,7 +12,9 @@ pub use settings::Settings;
 pub const FILTER_KEYS: &[&str] = &["capability", "enabled"];
 
 const VOLUME_DRIVER: &str = "docker.volumedriver/1.0";
-/// Maximum length of the name of a socket. The path of a Unix socket must fit into 108 bytes.
+/// The only supported protocol, and the default.
+const HTTP_SCHEME: &str = "moby.plugins.http/v1";
+/// Maximum length of the name of a socket. With its directory, it must fit into 108 bytes.
 const SOCKET_BYTES_MAX: usize = 64;
 
 /// An installed plugin.
@@ -23,10 +25,10 @@ pub struct Plugin {
     pub enabled: bool,
     pub id: String,
     pub name: String,
-    /// Its name in the registry.
+    /// The plugin's name in the registry.
     pub plugin_reference: String,
     pub settings: Settings,
-    /// Why an enabled plugin does not run. Docker lacks this field.
+    /// Why an enabled plugin does not run; empty if it does. Docker lacks this field.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub error: String,
 }
@@ -39,7 +41,7 @@ impl Plugin {
     }
 }
 
-/// The `config.json` of a plugin. As in Docker, it runs as root, whatever `User` says.
+/// The `config.json` of a plugin. Its `User` is not read: as in Docker, plugins run as root.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Config {
@@ -65,7 +67,7 @@ pub struct Config {
 pub struct Setting<T: Default> {
     pub description: String,
     pub name: String,
-    /// The fields that users may change.
+    /// The fields that users may change, as also in [`Device`] and [`Mount`].
     pub settable: Vec<String>,
     pub value: T,
 }
@@ -129,8 +131,8 @@ pub struct Privilege {
 impl Privilege {
     /// Whether one of the `granted` privileges has this name and all of these values.
     pub fn is_among(&self, granted: &[Self]) -> bool {
-        let covers = |other: &Self| self.value.iter().all(|value| other.value.contains(value));
-        granted.iter().any(|privilege| privilege.name == self.name && covers(privilege))
+        let has_values = |grant: &Self| self.value.iter().all(|value| grant.value.contains(value));
+        granted.iter().any(|grant| grant.name == self.name && has_values(grant))
     }
 }
 
@@ -144,6 +146,7 @@ impl Config {
             format!("invalid configuration: {}", escape::value(&error.to_string()))
         };
         let value = serde_json::from_slice(json).map_err(|error| invalid(&error))?;
+        // This accepts keys in any case, and `null` for empty values.
         let mut config: Self = crate::json::convert(value).map_err(|error| invalid(&error))?;
         config.check_interface()?;
         config.check_container()?;
@@ -155,23 +158,24 @@ impl Config {
     }
 
     fn check_interface(&self) -> Result<(), String> {
-        let Interface { protocol_scheme, socket, types } = &self.interface;
-        if !types.iter().any(|kind| kind == VOLUME_DRIVER) {
+        let Interface { protocol_scheme, socket, types: kinds } = &self.interface;
+        if !kinds.iter().any(|kind| kind == VOLUME_DRIVER) {
             return Err(format!(
-                "Interface.Types is {types:?}, but only volume plugins ({VOLUME_DRIVER}) are \
+                "Interface.Types is {kinds:?}, but only volume plugins ({VOLUME_DRIVER}) are \
                  supported: networks, logs, metrics, secrets and authorization are built in, and \
                  there are no cluster volumes"
             ));
         }
-        if !["", "moby.plugins.http/v1"].contains(&protocol_scheme.as_str()) {
+        if !protocol_scheme.is_empty() && protocol_scheme != HTTP_SCHEME {
             return Err(format!(
-                "Interface.ProtocolScheme is {protocol_scheme:?}: only moby.plugins.http/v1 is supported"
+                "Interface.ProtocolScheme is {protocol_scheme:?}: only {HTTP_SCHEME} is supported"
             ));
         }
-        if !types::volume::is_valid_volume_name(socket) || socket.len() > SOCKET_BYTES_MAX {
+        let is_plain_file_name = types::volume::is_valid_volume_name(socket);
+        if !is_plain_file_name || socket.len() > SOCKET_BYTES_MAX {
             return Err(format!(
-                "Interface.Socket is {socket:?}: it must be a file name of up to {SOCKET_BYTES_MAX} \
-                 letters, digits, '_', '.' and '-'"
+                "Interface.Socket is {socket:?}: it must be a file name of up to \
+                 {SOCKET_BYTES_MAX} letters, digits, '_', '.' and '-'"
             ));
         }
         Ok(())
@@ -184,13 +188,14 @@ impl Config {
         let dir = &self.propagated_mount;
         if !dir.starts_with('/') || dir.split('/').any(|part| part == "..") {
             return Err(format!(
-                "PropagatedMount is {dir:?}: it must be the absolute path of the directory in which \
-                 the plugin mounts volumes"
+                "PropagatedMount is {dir:?}: it must be the absolute path of the directory in \
+                 which the plugin mounts volumes"
             ));
         }
         // Control characters could hide a privilege in the prompt in which the user grants it.
+        let has_control_characters = |text: &&String| escape::value(text) != **text;
         for Privilege { name, value, .. } in self.privileges() {
-            if let Some(text) = value.iter().find(|text| escape::value(text) != **text) {
+            if let Some(text) = value.iter().find(has_control_characters) {
                 return Err(format!(
                     "the privilege {name} is {text:?}: it must not contain control characters"
                 ));
@@ -202,6 +207,7 @@ impl Config {
     /// The privileges, with Docker's names.
     pub fn privileges(&self) -> Vec<Privilege> {
         let mut privileges = vec![];
+        // A privilege without values is not required.
         let mut add = |name: &str, description: &str, value: Vec<String>| {
             if !value.is_empty() {
                 privileges.push(Privilege {
@@ -211,31 +217,24 @@ impl Config {
                 });
             }
         };
-        // `add` skips a privilege without values.
         let only_if =
             |is_set: bool, value: &str| if is_set { vec![value.to_owned()] } else { vec![] };
-        let network = only_if(self.has_host_network(), "host");
-        add("network", "the network of the node", network);
-        let ipc = only_if(self.ipc_host, "true");
-        add("host ipc namespace", "shared memory of the node", ipc);
-        let pid = only_if(self.pid_host, "true");
-        add("host pid namespace", "the processes of the node", pid);
-        for mount in &self.mounts {
-            let source = Vec::from_iter(mount.source.clone());
-            add("mount", "a path of the node", source);
+        add("network", "the network of the node", only_if(self.has_host_network(), "host"));
+        add("host ipc namespace", "shared memory of the node", only_if(self.ipc_host, "true"));
+        add("host pid namespace", "the processes of the node", only_if(self.pid_host, "true"));
+        for source in self.mounts.iter().filter_map(|mount| mount.source.clone()) {
+            add("mount", "a path of the node", vec![source]);
         }
-        for device in &self.linux.devices {
-            let path = Vec::from_iter(device.path.clone());
-            add("device", "a device of the node", path);
+        for path in self.linux.devices.iter().filter_map(|device| device.path.clone()) {
+            add("device", "a device of the node", vec![path]);
         }
         let devices = only_if(self.linux.allow_all_devices, "true");
         add("allow-all-devices", "all devices of the node", devices);
-        let capabilities = self.linux.capabilities.clone();
-        add("capabilities", "additional capabilities", capabilities);
+        add("capabilities", "additional capabilities", self.linux.capabilities.clone());
         privileges
     }
 
-    /// Whether the plugin uses the network of the node. With any other type than `host`, it only
+    /// Whether the plugin uses the network of the node. With any type other than `host`, it only
     /// has a loopback interface, as in Docker.
     pub fn has_host_network(&self) -> bool {
         self.network.kind == "host"

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use types::network::{EndpointSpec, PublishedPort};
 use types::service::{JobStatus, ServiceMode};
-use types::update::{UpdateConfig, UpdateState, UpdateStatus as StoredUpdate};
+use types::update::{UpdateConfig, UpdateState, UpdateStatus as StoredUpdateStatus};
 use types::{Labels, Meta, ServiceId, ServiceSpec as StoredSpec, Timestamp};
 
 use self::spelling::Defaults;
@@ -13,6 +13,7 @@ use crate::{Empty, Error, is_default, keep_if_unset};
 
 mod spelling;
 
+/// The body of a request to create or update a service. `omitted` serializes without blank fields.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ServiceSpec {
@@ -58,6 +59,7 @@ struct ReplicatedJob {
     total_completions: Option<u64>,
 }
 
+/// A service in answers. The specs and the endpoint are JSON, in the form that the client has sent.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Service {
@@ -106,7 +108,7 @@ impl Service {
         let previous = service.previous_spec.as_ref();
         let spec = spelling::as_written(&service.spec, Defaults::Omitted);
         let mut endpoint = crate::omitted::compact_endpoint(&service.endpoint);
-        // If the client has sent no endpoint spec, its copy in the endpoint is empty too.
+        // As in Docker, the copy in the endpoint is empty if the client has sent no endpoint spec.
         if spec.get("EndpointSpec").is_none() {
             endpoint["Spec"] = json!({});
         }
@@ -131,8 +133,8 @@ impl Service {
     }
 }
 
-impl From<&StoredUpdate> for UpdateStatus {
-    fn from(status: &StoredUpdate) -> Self {
+impl From<&StoredUpdateStatus> for UpdateStatus {
+    fn from(status: &StoredUpdateStatus) -> Self {
         Self {
             state: status.state,
             started_at: status.started_at,
@@ -143,7 +145,7 @@ impl From<&StoredUpdate> for UpdateStatus {
 }
 
 impl ServiceSpec {
-    /// Replaces the settings in a spec, except for those that Docker does not have.
+    /// Replaces the settings of `spec` with these, and keeps those that Docker does not have.
     pub fn apply(mut self, spec: &mut StoredSpec) -> Result<(), Error> {
         if self.task_template.networks.is_empty() {
             self.task_template.networks = self.networks;
@@ -154,15 +156,15 @@ impl ServiceSpec {
         spec.mode = self.mode.try_into()?;
         spec.update_config = self.update_config.unwrap_or_default();
         spec.rollback_config = self.rollback_config.unwrap_or_default();
-        let stored = std::mem::take(&mut spec.endpoint);
+        let old_endpoint = std::mem::take(&mut spec.endpoint);
         spec.endpoint = self.endpoint_spec.unwrap_or_default();
         // Docker's API lacks the affinity and three settings of ports, so an update keeps them.
-        keep_if_unset(&mut spec.endpoint.affinity, stored.affinity);
+        keep_if_unset(&mut spec.endpoint.affinity, old_endpoint.affinity);
         for port in &mut spec.endpoint.ports {
             let is_same = |old: &&PublishedPort| {
                 old.target_port == port.target_port && old.protocol == port.protocol
             };
-            if let Some(old) = stored.ports.iter().find(is_same) {
+            if let Some(old) = old_endpoint.ports.iter().find(is_same) {
                 keep_if_unset(&mut port.host_ip, old.host_ip);
                 keep_if_unset(&mut port.interface, old.interface.clone());
                 keep_if_unset(&mut port.prefer_local, old.prefer_local);
@@ -194,16 +196,15 @@ impl TryFrom<Mode> for ServiceMode {
         let Mode { replicated, global, replicated_job, global_job } = mode;
         Ok(match (replicated, global, replicated_job, global_job) {
             (None, None, None, None) => Self::default(),
-            (Some(mode), None, None, None) => {
-                Self::Replicated { replicas: mode.replicas.unwrap_or(1) }
+            // The counts default to 1, as in Docker.
+            (Some(Replicated { replicas }), None, None, None) => {
+                Self::Replicated { replicas: replicas.unwrap_or(1) }
             }
             (None, Some(_), None, None) => Self::Global {},
-            (None, None, Some(mode), None) => {
-                let max_concurrent = mode.max_concurrent.unwrap_or(1);
-                Self::ReplicatedJob {
-                    max_concurrent,
-                    total_completions: mode.total_completions.unwrap_or(max_concurrent),
-                }
+            (None, None, Some(job), None) => {
+                let max_concurrent = job.max_concurrent.unwrap_or(1);
+                let total_completions = job.total_completions.unwrap_or(max_concurrent);
+                Self::ReplicatedJob { max_concurrent, total_completions }
             }
             (None, None, None, Some(_)) => Self::GlobalJob {},
             _ => return Err(Error::invalid("must specify only one service mode")),
@@ -247,9 +248,9 @@ mod tests {
     #[test]
     fn answers_are_accepted_as_updates() {
         let mut stored = StoredSpec { name: "web".to_owned(), ..StoredSpec::default() };
+        // Docker lacks the affinity, the stop delay and CPU shares, which must survive the update.
         stored.endpoint.affinity = Affinity::SourceIp;
         let task = Arc::make_mut(&mut stored.task);
-        // Docker lacks the affinity, the stop delay and CPU shares, which must survive the update.
         task.container.image = "web:1".into();
         task.container.stop_delay = Some(Duration::from_secs(2));
         task.container.capability_add = ["CAP_NET_ADMIN".into()].into();
@@ -277,12 +278,17 @@ mod tests {
         });
         decode(request).unwrap().apply(&mut stored).unwrap();
         assert_eq!(stored.mode, ServiceMode::Replicated { replicas: 1 });
-        assert_eq!(stored.task.container.hosts.len(), 2);
+        assert_eq!(stored.task.container.hosts.len(), 2, "each name has its own entry");
         assert_eq!(stored.task.restart_policy.max_attempts, 3);
         assert_eq!(stored.task.networks[0].target.to_string(), "front");
         assert_eq!(stored.endpoint.ports[0].published_port, 8080);
+    }
 
-        let two_modes = json!({"Mode": {"Global": {}, "Replicated": {}}, "TaskTemplate": {"ContainerSpec": {}}});
+    #[test]
+    fn invalid_specs_are_refused() {
+        let mut stored = StoredSpec::default();
+        let modes = json!({"Global": {}, "Replicated": {}});
+        let two_modes = json!({"Mode": modes, "TaskTemplate": {"ContainerSpec": {}}});
         for (request, expected) in [
             (two_modes, "must specify only one service mode"),
             (json!({"TaskTemplate": {"Runtime": "plugin"}}), "unsupported runtime"),

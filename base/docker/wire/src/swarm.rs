@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use types::cluster::{ClusterNetworkSpec, ExternalCa, SubnetPool};
 use types::{ClusterId, ClusterSpec, Labels, Meta};
 
-use crate::{Error, is_default};
+use crate::{Error, is_default, non_default};
 
 /// The only name of a swarm.
 const NAME: &str = "default";
@@ -15,7 +15,7 @@ const NAME: &str = "default";
 /// unset and selects this daemon's default.
 const DOCKER_HEARTBEAT_NANOS: u64 = 5_000_000_000;
 // Docker's defaults of the Raft settings that cannot be changed here.
-const CATCH_UP_ENTRIES: u64 = 500;
+const FOLLOWER_ENTRIES: u64 = 500;
 const ELECTION_TICK: u64 = 10;
 const HEARTBEAT_TICK: u64 = 1;
 /// Prefix length of the subnets in a pool, if the request does not set one.
@@ -70,13 +70,15 @@ pub struct CaConfig {
     /// A change of this counter starts a rotation of the root CA.
     #[serde(skip_serializing_if = "is_default")]
     pub force_rotate: u64,
-    /// The certificate and, below, the key of a new root CA. Answers contain neither.
+    /// The certificate of a new root CA, if it is not empty. Answers omit it.
     #[serde(rename = "SigningCACert", skip_serializing)]
     pub signing_ca_cert: String,
+    /// The key of that certificate.
     #[serde(rename = "SigningCAKey", skip_serializing)]
     pub signing_ca_key: String,
 }
 
+/// Docker has a default log driver here, which is not supported.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct TaskDefaults {}
 
@@ -87,7 +89,8 @@ struct Encryption {
 }
 
 impl SwarmSpec {
-    /// Replaces the settings in `spec` that Docker's API has. Zero selects a setting's default.
+    /// Replaces the settings in `spec` that Docker's API has. A duration or interval of zero
+    /// selects the default. The caller handles `force_rotate` and the new root CA.
     pub fn apply(self, spec: &mut ClusterSpec) -> Result<(), Error> {
         let default = ClusterSpec::default();
         if !matches!(self.name.as_str(), "" | NAME) {
@@ -96,7 +99,7 @@ impl SwarmSpec {
         let raft = self.raft;
         for (field, value, supported) in [
             ("KeepOldSnapshots", raft.keep_old_snapshots.unwrap_or(0), 0),
-            ("LogEntriesForSlowFollowers", raft.log_entries_for_slow_followers, CATCH_UP_ENTRIES),
+            ("LogEntriesForSlowFollowers", raft.log_entries_for_slow_followers, FOLLOWER_ENTRIES),
             ("ElectionTick", raft.election_tick, ELECTION_TICK),
             ("HeartbeatTick", raft.heartbeat_tick, HEARTBEAT_TICK),
         ] {
@@ -105,23 +108,18 @@ impl SwarmSpec {
                 return Err(Error::field(&format!("Raft.{field}"), problem));
             }
         }
-        let nanos_or = |value: u64, default: Duration| match value {
-            0 => default,
-            nanos => Duration::from_nanos(nanos),
-        };
-        let heartbeat = match self.dispatcher.heartbeat_period {
-            DOCKER_HEARTBEAT_NANOS => 0,
-            nanos => nanos,
-        };
+        let duration = |nanos: u64| non_default(nanos).map(Duration::from_nanos);
         spec.labels = self.labels;
         let history = self.orchestration.task_history_retention_limit;
         spec.task_history_limit = history.unwrap_or(default.task_history_limit);
-        spec.heartbeat_period = nanos_or(heartbeat, default.heartbeat_period);
-        spec.snapshot_interval = match raft.snapshot_interval {
-            0 => default.snapshot_interval,
-            interval => interval,
+        spec.heartbeat_period = match self.dispatcher.heartbeat_period {
+            0 | DOCKER_HEARTBEAT_NANOS => default.heartbeat_period,
+            nanos => Duration::from_nanos(nanos),
         };
-        spec.node_cert_expiry = nanos_or(self.ca.node_cert_expiry, default.node_cert_expiry);
+        spec.snapshot_interval =
+            non_default(raft.snapshot_interval).unwrap_or(default.snapshot_interval);
+        spec.node_cert_expiry =
+            duration(self.ca.node_cert_expiry).unwrap_or(default.node_cert_expiry);
         spec.external_cas = self.ca.external_cas;
         spec.autolock_managers = self.encryption_config.auto_lock_managers;
         Ok(())
@@ -140,7 +138,7 @@ impl From<&ClusterSpec> for SwarmSpec {
             raft: Raft {
                 snapshot_interval: spec.snapshot_interval,
                 keep_old_snapshots: Some(0),
-                log_entries_for_slow_followers: CATCH_UP_ENTRIES,
+                log_entries_for_slow_followers: FOLLOWER_ENTRIES,
                 election_tick: ELECTION_TICK,
                 heartbeat_tick: HEARTBEAT_TICK,
             },
@@ -171,7 +169,7 @@ pub struct TlsInfo {
 
 impl TlsInfo {
     /// The TLS information of a node. A node only reports the digest of its root CA, so `roots`
-    /// gives the digest and the PEM certificate of each known root.
+    /// has pairs of digest and PEM certificate. For an unknown digest, `trust_root` is empty.
     pub fn of_node<'a>(
         node: &types::Node,
         roots: impl IntoIterator<Item = (&'a String, &'a String)>,
@@ -189,6 +187,7 @@ impl TlsInfo {
     }
 }
 
+/// The answer of `GET /swarm`.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Swarm {
@@ -235,26 +234,21 @@ impl Init {
     pub fn spec(&self) -> Result<ClusterSpec, Error> {
         let mut spec = ClusterSpec::default();
         self.spec.clone().apply(&mut spec)?;
+        // Docker's API has this flag both in the request and in its spec.
         spec.autolock_managers |= self.auto_lock_managers;
-        let size = match self.subnet_size {
-            0 => SUBNET_SIZE_DEFAULT,
-            size => size,
-        };
+        let prefix_length = non_default(self.subnet_size).unwrap_or(SUBNET_SIZE_DEFAULT);
         let pools = self.default_addr_pool.iter().map(|text| match text.parse() {
-            Ok(base) => Ok(SubnetPool { base, size }),
+            Ok(base) => Ok(SubnetPool { base, size: prefix_length }),
             Err(_) => {
                 let problem = format!("invalid subnet {text}: invalid CIDR block notation");
                 Err(Error::field("DefaultAddrPool", problem))
             }
         });
-        let network = ClusterNetworkSpec::default();
+        let defaults = ClusterNetworkSpec::default();
         spec.network = ClusterNetworkSpec {
             pools: pools.collect::<Result<_, _>>()?,
-            data_path_port: match self.data_path_port {
-                0 => network.data_path_port,
-                port => port,
-            },
-            ..network
+            data_path_port: non_default(self.data_path_port).unwrap_or(defaults.data_path_port),
+            ..defaults
         };
         Ok(spec)
     }

@@ -24,6 +24,7 @@ pub struct Task {
     id: TaskId,
     #[serde(flatten)]
     meta: Meta,
+    /// Always empty, because tasks have no labels of their own.
     labels: Labels,
     spec: TaskSpec,
     #[serde(rename = "ServiceID")]
@@ -80,11 +81,13 @@ struct Attachment {
 }
 
 impl Task {
+    /// Describes a task. `container_id` is the ID in Docker's form, shown once the task has a
+    /// container. Attachments to networks that are not in `networks` are omitted.
     pub fn new(task: &StoredTask, container_id: String, networks: &Networks) -> Self {
         let status = &task.status;
         let container = status.container_status.as_ref();
-        let ports = container.map_or(&[][..], |container| &container.ports);
-        let host_ports = ports.iter().filter(|port| port.mode == PublishMode::Host);
+        let ports = container.into_iter().flat_map(|container| &container.ports);
+        let host_ports = ports.filter(|port| port.mode == PublishMode::Host);
         let attachments = task.attachments.iter().filter_map(|attachment| {
             Some(Attachment {
                 network: Arc::clone(networks.get(&attachment.network)?),
@@ -94,14 +97,16 @@ impl Task {
         let mut spec = TaskSpec::from(&*task.spec);
         // Docker shows the runtime in services, but not in their tasks.
         spec.runtime.clear();
+        // Docker numbers the slots of a job from 0, not from 1, and its CLI relies on that.
+        let is_job = task.job_iteration.is_some();
+        let slot = if is_job { task.slot.saturating_sub(1) } else { task.slot };
         Self {
             id: task.id,
             meta: task.meta,
             labels: Labels::new(),
             spec,
             service_id: task.service_id,
-            // Stored slots count from 1. Docker's CLI waits for those of a job, counted from 0.
-            slot: task.slot.saturating_sub(u64::from(task.job_iteration.is_some())),
+            slot,
             node_id: task.node_id,
             status: TaskStatus {
                 timestamp: status.timestamp,
@@ -115,7 +120,7 @@ impl Task {
                 }),
                 port_status: PortStatus { ports: host_ports.cloned().collect() },
             },
-            // Docker gives the task of a job this desired state, unless it is stopped or fails.
+            // In Docker, `Complete` is desired for a job's task, unless it is stopped or fails.
             desired_state: if task.is_meant_to_complete() {
                 TaskState::Complete
             } else {

@@ -31,7 +31,7 @@ pub struct TaskSpec {
     log_driver: Option<LogDriver>,
     /// A counter whose change replaces the tasks.
     force_update: u64,
-    /// Answers have it in services, but not in tasks.
+    /// Empty stands for the default. `Task::new` clears it, because only services show it.
     #[serde(skip_serializing_if = "is_default")]
     pub runtime: String,
 }
@@ -73,21 +73,19 @@ pub struct Network {
 }
 
 impl TaskSpec {
-    /// Replaces the settings in a spec, except for those that Docker does not have.
+    /// Replaces the settings of `spec` with these, and keeps those that Docker does not have.
     pub fn apply(self, spec: &mut Arc<StoredSpec>) -> Result<(), Error> {
         if !matches!(self.runtime.as_str(), "" | RUNTIME) {
             return Err(Error::invalid("unsupported runtime"));
         }
-        let missing = || {
-            let text = "rpc error: code = InvalidArgument desc = TaskSpec: missing runtime";
-            Error::invalid(text)
-        };
-        let spec = Arc::make_mut(spec);
-        let mut container = spec.container.clone();
-        self.container_spec.ok_or_else(missing)?.apply(&mut container)?;
-        *spec = StoredSpec {
+        // This is Docker's text for a missing `ContainerSpec`, which it counts among the runtimes.
+        let missing = "rpc error: code = InvalidArgument desc = TaskSpec: missing runtime";
+        let stored = Arc::make_mut(spec);
+        let mut container = stored.container.clone();
+        self.container_spec.ok_or_else(|| Error::invalid(missing))?.apply(&mut container)?;
+        *stored = StoredSpec {
             container,
-            resources: merged(self.resources.unwrap_or_default(), spec.resources.clone()),
+            resources: merge_resources(self.resources.unwrap_or_default(), &stored.resources),
             restart_policy: self.restart_policy.unwrap_or_default(),
             placement: self.placement.unwrap_or_default().into(),
             networks: self.networks.into_iter().map(Into::into).collect(),
@@ -98,8 +96,12 @@ impl TaskSpec {
     }
 }
 
-/// The requested resources, plus the stored settings that clients of this API version do not know.
-fn merged(mut new: ResourceRequirements, stored: ResourceRequirements) -> ResourceRequirements {
+/// The requested resources, plus the stored settings that Docker's clients do not know.
+fn merge_resources(
+    mut requested: ResourceRequirements,
+    stored: &ResourceRequirements,
+) -> ResourceRequirements {
+    // All fields are named, so that a new one does not compile until it is handled here.
     let ResourceRequirements {
         limits: _,
         reservations: _,
@@ -107,15 +109,15 @@ fn merged(mut new: ResourceRequirements, stored: ResourceRequirements) -> Resour
         memory_swappiness,
         cpu,
         block_io,
-    } = stored;
+    } = stored.clone();
     // An update that removes the memory limit also removes the swap limit, which requires it.
-    if new.limits.memory_bytes > 0 {
-        keep_if_unset(&mut new.swap_bytes, swap_bytes);
+    if requested.limits.memory_bytes > 0 {
+        keep_if_unset(&mut requested.swap_bytes, swap_bytes);
     }
-    keep_if_unset(&mut new.memory_swappiness, memory_swappiness);
-    keep_if_unset(&mut new.cpu, cpu);
-    keep_if_unset(&mut new.block_io, block_io);
-    new
+    keep_if_unset(&mut requested.memory_swappiness, memory_swappiness);
+    keep_if_unset(&mut requested.cpu, cpu);
+    keep_if_unset(&mut requested.block_io, block_io);
+    requested
 }
 
 impl From<&StoredSpec> for TaskSpec {
@@ -135,13 +137,10 @@ impl From<&StoredSpec> for TaskSpec {
 
 impl From<Placement> for StoredPlacement {
     fn from(placement: Placement) -> Self {
-        let preferences = placement
-            .preferences
-            .into_iter()
-            .map(|preference| preference.spread.spread_descriptor.into());
+        let spreads = placement.preferences.into_iter().map(|preference| preference.spread);
         Self {
             constraints: placement.constraints.into_iter().map(Into::into).collect(),
-            preferences: preferences.collect(),
+            preferences: spreads.map(|spread| spread.spread_descriptor.into()).collect(),
             max_replicas: placement.max_replicas,
             platforms: placement.platforms,
         }
@@ -150,10 +149,9 @@ impl From<Placement> for StoredPlacement {
 
 impl From<&StoredPlacement> for Placement {
     fn from(placement: &StoredPlacement) -> Self {
-        let preferences = placement
-            .preferences
-            .iter()
-            .map(|label| Preference { spread: Spread { spread_descriptor: label.to_string() } });
+        let preferences = placement.preferences.iter().map(|preference| Preference {
+            spread: Spread { spread_descriptor: preference.to_string() },
+        });
         Self {
             constraints: placement.constraints.iter().map(ToString::to_string).collect(),
             preferences: preferences.collect(),

@@ -17,7 +17,7 @@ fn expand_word(text: &str) -> Result<String, String> {
 }
 
 #[test]
-fn all_forms_of_variables() {
+fn all_forms_of_variables_are_expanded() {
     for (text, expected) in [
         ("$full", "foobarbaz"),
         ("${full}_x$full_x", "foobarbaz_x"),
@@ -37,7 +37,7 @@ fn all_forms_of_variables() {
 }
 
 #[test]
-fn documents_keep_their_quotes() {
+fn here_documents_keep_their_quotes() {
     let mut expander = Expander::new('\\', &lookup);
     let text = "don't $full \"${nope:-none}\" \\$x \\\n";
     let expanded = expander.document(text);
@@ -46,7 +46,7 @@ fn documents_keep_their_quotes() {
 }
 
 #[test]
-fn other_escape_characters() {
+fn a_backtick_can_be_the_escape_character() {
     let expanded = Expander::new('`', &lookup).word(r#"c:\dir\`"y`$full"#);
     assert_eq!(expanded.as_deref(), Ok(r#"c:\dir\"y$full"#));
 }

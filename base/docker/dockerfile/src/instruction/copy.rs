@@ -1,11 +1,12 @@
 //! Arguments of `COPY` and `ADD`.
 
-use super::{FROM_FLAG, Problem, check_from, split_at_spaces};
+use super::{Problem, split_at_spaces};
 use crate::Heredoc;
-use crate::flags::{Flags, Takes};
+use crate::flags::FlagKind::{Repeated, Single, Switch};
+use crate::flags::Flags;
 use crate::scanner::RawInstruction;
 
-/// Files to copy into the image.
+/// The files that `COPY` or `ADD` puts into the image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Copy {
     /// Stage, image or named context. Empty for the context of the build.
@@ -24,7 +25,7 @@ pub struct Copy {
     pub excluded: Vec<String>,
     /// Whether the directories of the source are created below the destination.
     pub keeps_parents: bool,
-    /// Whether `--link` is set.
+    /// Whether `--link` is set. It is accepted for BuildKit's sake, and has no effect.
     pub is_linked: bool,
     /// The value of `--unpack`. Without it, `ADD` unpacks local archives, but no downloads.
     pub unpacks: Option<bool>,
@@ -35,47 +36,46 @@ pub struct Copy {
 }
 
 impl Copy {
-    /// `name` is `COPY` or `ADD`.
+    /// `name` is `COPY` or `ADD`, and `escape` is the escape character of the Dockerfile.
     pub(super) fn parse(name: &str, raw: &RawInstruction, escape: char) -> Result<Self, Problem> {
         let (flags, rest) = Flags::split(&raw.arguments);
-        let common_flags = [
-            ("chown", Takes::Value),
-            ("chmod", Takes::Value),
-            ("link", Takes::Switch),
-            ("exclude", Takes::Values),
-        ];
-        let specific_flags: &[(&str, Takes)] = match name {
-            "COPY" => &[FROM_FLAG, ("parents", Takes::Switch)],
-            _add => &[
-                ("keep-git-dir", Takes::Switch),
-                ("checksum", Takes::Value),
-                ("unpack", Takes::Switch),
-            ],
-        };
+        let common_flags =
+            [("chown", Single), ("chmod", Single), ("link", Switch), ("exclude", Repeated)];
+        let copy_flags = [("from", Single), ("parents", Switch)];
+        let add_flags = [("keep-git-dir", Switch), ("checksum", Single), ("unpack", Switch)];
+        let is_copy = name == "COPY";
+        let specific_flags: &[_] = if is_copy { &copy_flags } else { &add_flags };
         flags.check(&[&common_flags[..], specific_flags].concat())?;
         let from = flags.value("from");
-        check_from(&from)?;
-        let mut words = match super::json_list(rest) {
+        if from.contains('$') {
+            let problem = "variable expansion is not supported for --from, define a new stage with \
+                           FROM using ARG from global scope as a workaround";
+            return Err(problem.into());
+        }
+        // Without the JSON form, words end at spaces, but `<< EOF` must remain one word.
+        let mut sources = match super::json_list(rest) {
             Some(words) => words,
             None if raw.heredocs.is_empty() => split_at_spaces(rest),
             None => words_with_joined_heredocs(rest, escape),
         };
-        let Some(destination) = words.pop() else {
+        let Some(destination) = sources.pop() else {
             return Err(format!("{name} requires at least two arguments").into());
         };
-        if words.is_empty() {
-            let problem = "but only one was provided. Destination could not be determined";
-            return Err(format!("{name} requires at least two arguments, {problem}").into());
+        if sources.is_empty() {
+            let problem = format!(
+                "{name} requires at least two arguments, but only one was provided. Destination \
+                 could not be determined"
+            );
+            return Err(problem.into());
         }
-        let is_document =
-            |word: &String| raw.heredocs.iter().any(|document| document.word == *word);
-        words.retain(|word| !is_document(word));
-        if name == "COPY" && words.iter().any(|word| is_url(word)) {
-            return Err("source can't be a URL for COPY".to_owned().into());
+        // A word such as `<<EOF` stands for a here-document, and is not a path.
+        sources.retain(|source| !raw.heredocs.iter().any(|heredoc| heredoc.word == *source));
+        if is_copy && sources.iter().any(|source| is_url(source)) {
+            return Err("source can't be a URL for COPY".into());
         }
         Ok(Self {
             from,
-            sources: words,
+            sources,
             documents: raw.heredocs.clone(),
             destination,
             owner: flags.value("chown"),
@@ -97,7 +97,7 @@ fn is_url(text: &str) -> bool {
 /// Splits the arguments into words, and joins `<< EOF` into the single word `<<EOF`.
 fn words_with_joined_heredocs(text: &str, escape: char) -> Vec<String> {
     let mut joined: Vec<String> = Vec::new();
-    for word in crate::words::words(text, escape) {
+    for word in crate::words::split_words(text, escape) {
         match joined.last_mut() {
             Some(last) if ["<<", "<<-"].contains(&last.as_str()) => last.push_str(word),
             _ => joined.push(word.to_owned()),

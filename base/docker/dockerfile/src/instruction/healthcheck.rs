@@ -3,54 +3,50 @@
 use types::container_spec::Healthcheck;
 
 use super::{Command, Problem};
-use crate::flags::{Flags, Takes};
+use crate::flags::{FlagKind, Flags};
 
 /// Parses `NONE`, or `[--interval=10s] CMD command`.
 pub(super) fn parse(text: &str) -> Result<Healthcheck, Problem> {
     let (flags, rest) = Flags::split(text);
-    let duration_flags = ["interval", "timeout", "start-period", "start-interval"];
-    let known: Vec<_> =
-        duration_flags.iter().chain(&["retries"]).map(|name| (*name, Takes::Value)).collect();
-    flags.check(&known)?;
-    let (kind, command) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
-    let command = command.trim_start();
-    // As in Docker's API, the first word of `test` is its kind: `NONE`, `CMD` or `CMD-SHELL`.
-    let test = match (kind.to_uppercase().as_str(), command) {
-        ("", _) => {
-            return Err("HEALTHCHECK requires at least one argument".to_owned().into());
-        }
-        ("NONE", "") => vec!["NONE".to_owned()],
-        ("NONE", _) => return Err("HEALTHCHECK NONE takes no arguments".to_owned().into()),
-        ("CMD", "") => return Err("Missing command after HEALTHCHECK CMD".to_owned().into()),
-        ("CMD", command) => match Command::parse(command) {
-            Command::Exec(words) => [vec!["CMD".to_owned()], words].concat(),
-            Command::Shell(text) => vec!["CMD-SHELL".to_owned(), text],
-        },
-        _unknown => {
-            return Err(format!("Unknown type {kind:?} in HEALTHCHECK (try CMD)").into());
-        }
-    };
+    let known = ["interval", "timeout", "start-period", "start-interval", "retries"];
+    flags.check(&known.map(|name| (name, FlagKind::Single)))?;
+    let test = parse_test(rest)?;
     // For a missing flag, the durations and the retries are zero, which selects the default.
-    let duration = |name: &str| {
-        let value = flags.value(name);
-        if value.is_empty() {
-            return Ok(std::time::Duration::ZERO);
+    let duration = |name: &str| match flags.value(name).as_str() {
+        "" => Ok(std::time::Duration::ZERO),
+        value => {
+            types::duration::parse(value).map_err(|problem| format!("--{name}={value}: {problem}"))
         }
-        let parsed = types::duration::parse(&value);
-        parsed.map_err(|problem| Problem::from(format!("--{name}={value}: {problem}")))
     };
-    let retries = flags.value("retries");
+    let retries = match flags.value("retries").as_str() {
+        "" => Ok(0),
+        value => {
+            value.parse().map_err(|_| format!("--retries={value}: it must be a positive number"))
+        }
+    };
     Ok(Healthcheck {
         test,
         interval: duration("interval")?,
         timeout: duration("timeout")?,
         start_period: duration("start-period")?,
         start_interval: duration("start-interval")?,
-        retries: match retries.as_str() {
-            "" => 0,
-            text => text
-                .parse()
-                .map_err(|_| format!("--retries={text}: it must be a positive number"))?,
-        },
+        retries: retries?,
     })
+}
+
+/// Converts the text after the flags. As in Docker's API, the first word of the result is its kind:
+/// `NONE`, `CMD` or `CMD-SHELL`.
+fn parse_test(text: &str) -> Result<Vec<String>, Problem> {
+    let (kind, command) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
+    match (kind.to_uppercase().as_str(), command.trim_start()) {
+        ("", _) => Err("HEALTHCHECK requires at least one argument".into()),
+        ("NONE", "") => Ok(vec!["NONE".to_owned()]),
+        ("NONE", _) => Err("HEALTHCHECK NONE takes no arguments".into()),
+        ("CMD", "") => Err("Missing command after HEALTHCHECK CMD".into()),
+        ("CMD", command) => Ok(match Command::parse(command) {
+            Command::Exec(words) => [vec!["CMD".to_owned()], words].concat(),
+            Command::Shell(script) => vec!["CMD-SHELL".to_owned(), script],
+        }),
+        _ => Err(format!("Unknown type {kind:?} in HEALTHCHECK (try CMD)").into()),
+    }
 }

@@ -3,10 +3,11 @@
 use std::str::FromStr;
 
 use types::similar::proposal;
+use types::size;
 
 use super::{Command, Problem};
 use crate::Heredoc;
-use crate::flags::{Flags, Takes};
+use crate::flags::{FlagKind, Flags};
 use crate::scanner::RawInstruction;
 
 /// Directory for here-documents that start with `#!` and are executed as scripts.
@@ -16,6 +17,7 @@ const SCRIPTS_DIR: &str = "/dev/pipes";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Run {
     pub command: Command,
+    /// The here-documents of the command.
     pub documents: Vec<Heredoc>,
     pub mounts: Vec<MountOptions>,
     /// The value of `--network`. By default, the program uses the network mode of the build.
@@ -51,9 +53,11 @@ pub struct Mount {
     pub is_read_only: Option<bool>,
     /// Whether a missing secret is an error.
     pub is_required: bool,
-    /// `None` has the effect of [`Sharing::Shared`].
+    /// For a cache. `None` if it is not written, which has the effect of [`Sharing::Shared`].
     pub sharing: Option<Sharing>,
+    /// For a tmpfs.
     pub size_bytes: Option<u64>,
+    /// The permissions of a cache, tmpfs, secret or socket. The owner does not apply to a tmpfs.
     pub mode: Option<u32>,
     pub uid: u32,
     pub gid: u32,
@@ -92,36 +96,30 @@ impl Run {
     pub(super) fn parse(raw: &RawInstruction) -> Result<Self, Problem> {
         let (flags, rest) = Flags::split(&raw.arguments);
         flags.check(&[
-            ("mount", Takes::Values),
-            ("network", Takes::Value),
-            ("security", Takes::Value),
-            ("device", Takes::Values),
+            ("mount", FlagKind::Repeated),
+            ("network", FlagKind::Single),
+            ("security", FlagKind::Single),
+            ("device", FlagKind::Repeated),
         ])?;
         if flags.has("device") {
             let reason = "use a service with generic resources for programs that need a device";
             return Err(format!("--device is not supported: {reason}").into());
         }
-        let rest = super::required("RUN", rest)?;
+        let command = Command::parse(super::required("RUN", rest)?);
         let network = flags.value("network").to_lowercase().parse::<Network>()?;
         let security = flags.value("security").to_lowercase();
         if !["", "sandbox", "insecure"].contains(&security.as_str()) {
-            return Err(
-                format!("security {security:?} is not valid: use sandbox or insecure").into()
-            );
+            let problem = format!("security {security:?} is not valid: use sandbox or insecure");
+            return Err(problem.into());
         }
-        let mounts = flags.values("mount").into_iter();
-        let command = Command::parse(rest);
-        if let Command::Exec(words) = &command
-            && words.is_empty()
-        {
-            return Err("RUN requires at least one argument".to_owned().into());
+        if command == Command::Exec(Vec::new()) {
+            return Err("RUN requires at least one argument".into());
         }
+        let parse_mount = |text: &String| MountOptions::parse(text).map_err(Problem::Syntax);
         Ok(Self {
             command,
             documents: raw.heredocs.clone(),
-            mounts: mounts
-                .map(|text| MountOptions::parse(&text).map_err(Problem::Syntax))
-                .collect::<Result<_, _>>()?,
+            mounts: flags.values("mount").iter().map(parse_mount).collect::<Result<_, _>>()?,
             network,
             is_insecure: security == "insecure",
         })
@@ -135,8 +133,8 @@ impl Run {
             return (self.command.with_shell(shell), None);
         };
         let (text, script) = match self.documents.as_slice() {
-            // The command is only `<<EOF`, so the here-document itself is the script.
-            [only] if only.word == text.split_whitespace().collect::<String>() => {
+            // The command is only `<<EOF` or `<< EOF`, so the here-document itself is the script.
+            [only] if only.word == text.replace(char::is_whitespace, "") => {
                 let content = only.content();
                 if content.starts_with("#!") {
                     let path = format!("{SCRIPTS_DIR}/{}", only.name);
@@ -146,13 +144,7 @@ impl Run {
                 }
             }
             // The shell receives the command with its here-documents, and interprets them itself.
-            documents => {
-                let mut text = text.clone();
-                for document in documents {
-                    text.push_str(&format!("\n{}{}", document.text, document.name));
-                }
-                (text, None)
-            }
+            heredocs => (super::with_heredocs(text, heredocs), None),
         };
         (Command::Shell(text).with_shell(shell), script)
     }
@@ -161,34 +153,25 @@ impl Run {
 impl MountOptions {
     /// Parses `type=cache,target=/root/.cache`, and checks the values without variables.
     fn parse(text: &str) -> Result<Self, String> {
-        let mut is_quoted = false;
-        let fields = text
-            .split(|char: char| {
-                is_quoted ^= char == '"';
-                char == ',' && !is_quoted
-            })
-            .map(|field| {
-                let unquoted = field.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
-                let field = unquoted.unwrap_or(field);
-                match field.split_once('=') {
-                    Some((key, value)) => (key.trim().to_lowercase(), Some(value.to_owned())),
-                    None => (field.trim().to_lowercase(), None),
-                }
-            });
+        let fields = split_outside_quotes(text).map(|field| match field.split_once('=') {
+            Some((key, value)) => (key.trim().to_lowercase(), Some(value.to_owned())),
+            None => (field.trim().to_lowercase(), None),
+        });
         let options = Self { text: text.to_owned(), fields: fields.collect() };
         if options.source_name().contains('$') {
             let problem = "'from' doesn't support variable expansion, define alias stage instead";
             return Err(problem.to_owned());
         }
         for (key, value) in &options.fields {
-            if !value.as_ref().is_some_and(|value| value.contains('$')) {
+            if value.as_ref().is_none_or(|value| !value.contains('$')) {
+                // The mount is discarded, because this only validates the option.
                 Mount::default().set(key, value.as_deref(), text)?;
             }
         }
         Ok(options)
     }
 
-    /// The value of `from`, which has no variables.
+    /// The stage, image or context in `from`, which has no variables. Empty if there is none.
     #[must_use]
     pub fn source_name(&self) -> &str {
         let last = self.fields.iter().rfind(|(key, _)| key == "from");
@@ -217,9 +200,40 @@ impl MountOptions {
     }
 }
 
+/// Splits at the commas outside of double quotes, and removes the quotes around each field.
+fn split_outside_quotes(text: &str) -> impl Iterator<Item = &str> {
+    let mut is_quoted = false;
+    let fields = text.split(move |character: char| {
+        if character == '"' {
+            is_quoted = !is_quoted;
+        }
+        character == ',' && !is_quoted
+    });
+    fields.map(|field| {
+        field.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(field)
+    })
+}
+
 impl Mount {
     /// Applies one option. `text` is the whole value of `--mount`, for error messages.
     fn set(&mut self, key: &str, value: Option<&str>, text: &str) -> Result<(), String> {
+        let boolean = || match value.map(str::to_lowercase).as_deref() {
+            None | Some("true" | "1") => Ok(true),
+            Some("false" | "0") => Ok(false),
+            Some(other) => Err(format!("invalid value for {key}: {other}")),
+        };
+        match (key, value) {
+            ("readonly" | "ro", _) => self.is_read_only = Some(boolean()?),
+            ("readwrite" | "rw", _) => self.is_read_only = Some(!boolean()?),
+            ("required", _) => self.is_required = boolean()?,
+            (_, Some(value)) => self.set_value(key, value, text)?,
+            (_, None) => return Err(format!("invalid field '{key}' must be a key=value pair")),
+        }
+        Ok(())
+    }
+
+    /// Applies an option that is not a boolean.
+    fn set_value(&mut self, key: &str, value: &str, text: &str) -> Result<(), String> {
         // Only for suggestions after a misspelled key.
         const KEYS: [&str; 15] = [
             "type",
@@ -238,43 +252,25 @@ impl Mount {
             "mode",
             "uid",
         ];
-        let switch = || match value.map(str::to_lowercase).as_deref() {
-            None | Some("true" | "1") => Ok(true),
-            Some("false" | "0") => Ok(false),
-            Some(other) => Err(format!("invalid value for {key}: {other}")),
-        };
+        let invalid = || format!("invalid value {value:?} for {key} in the mount {text:?}");
         match key {
-            "readonly" | "ro" => self.is_read_only = Some(switch()?),
-            "readwrite" | "rw" => self.is_read_only = Some(!switch()?),
-            "required" => self.is_required = switch()?,
+            "type" => self.kind = MountKind::parse(&value.to_lowercase())?,
+            "target" | "dst" | "destination" => self.target = value.to_owned(),
+            "source" | "src" => self.source = value.to_owned(),
+            "from" => self.from = value.to_owned(),
+            "id" => self.id = value.to_owned(),
+            "env" => self.env = value.to_owned(),
+            "sharing" => self.sharing = Some(Sharing::parse(value).ok_or_else(invalid)?),
+            "size" => self.size_bytes = Some(size::bytes(value).map_err(|_| invalid())?),
+            "mode" => {
+                let mode = u32::from_str_radix(value, 8).ok().filter(|mode| *mode <= 0o7777);
+                self.mode = Some(mode.ok_or_else(invalid)?);
+            }
+            "uid" => self.uid = value.parse().map_err(|_| invalid())?,
+            "gid" => self.gid = value.parse().map_err(|_| invalid())?,
             _ => {
-                let Some(value) = value else {
-                    return Err(format!("invalid field '{key}' must be a key=value pair"));
-                };
-                let invalid = || format!("invalid value {value:?} for {key} in the mount {text:?}");
-                match key {
-                    "type" => self.kind = MountKind::parse(&value.to_lowercase())?,
-                    "target" | "dst" | "destination" => self.target = value.to_owned(),
-                    "source" | "src" => self.source = value.to_owned(),
-                    "from" => self.from = value.to_owned(),
-                    "id" => self.id = value.to_owned(),
-                    "env" => self.env = value.to_owned(),
-                    "sharing" => self.sharing = Some(Sharing::parse(value).ok_or_else(invalid)?),
-                    "size" => {
-                        self.size_bytes = Some(types::size::bytes(value).map_err(|_| invalid())?)
-                    }
-                    "mode" => {
-                        let mode =
-                            u32::from_str_radix(value, 8).ok().filter(|mode| *mode <= 0o7777);
-                        self.mode = Some(mode.ok_or_else(invalid)?);
-                    }
-                    "uid" => self.uid = value.parse().map_err(|_| invalid())?,
-                    "gid" => self.gid = value.parse().map_err(|_| invalid())?,
-                    _unknown => {
-                        let suggestion = proposal(key, KEYS);
-                        return Err(format!("unexpected key '{key}' in '{text}'{suggestion}"));
-                    }
-                }
+                let suggestion = proposal(key, KEYS);
+                return Err(format!("unexpected key '{key}' in '{text}'{suggestion}"));
             }
         }
         Ok(())
@@ -307,9 +303,8 @@ impl MountKind {
 
 impl Sharing {
     fn parse(name: &str) -> Option<Self> {
-        [Self::Shared, Self::Private, Self::Locked]
-            .into_iter()
-            .find(|sharing| sharing.name().eq_ignore_ascii_case(name))
+        let all = [Self::Shared, Self::Private, Self::Locked];
+        all.into_iter().find(|sharing| sharing.name().eq_ignore_ascii_case(name))
     }
 
     /// Its name in a Dockerfile.
@@ -327,7 +322,8 @@ impl FromStr for Network {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        // `canonical_key` turns the ID of a predefined network into its name.
+        // This also parses the network option of a build, which can be the ID of a predefined
+        // network. `canonical_key` turns that into its name.
         match types::network::predefined::canonical_key(text) {
             "" | "default" => Ok(Self::Default),
             "none" => Ok(Self::None),

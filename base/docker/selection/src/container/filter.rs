@@ -1,9 +1,9 @@
 //! Filters for containers, as in Docker.
 
 use regex_lite::Regex;
-use types::Timestamp;
 use types::filter::{Filter, Filters};
 use types::network::{Protocol, PublishedPort};
+use types::{NetworkId, Timestamp};
 
 use super::Container;
 use crate::{Error, invalid};
@@ -27,13 +27,9 @@ const KEYS: &[&str] = &[
     "volume",
 ];
 
-/// Names of the states.
-const STATES: &[&str] =
-    &["created", "running", "paused", "restarting", "exited", "removing", "dead"];
-
-/// The filters that only have these values.
+/// The filters with a fixed set of values.
 const CHOICES: [(&str, &[&str]); 3] = [
-    ("status", STATES),
+    ("status", &["created", "running", "paused", "restarting", "exited", "removing", "dead"]),
     ("health", &["none", "starting", "healthy", "unhealthy"]),
     ("is-task", &["true", "false", "1", "0", "True", "False"]),
 ];
@@ -42,9 +38,9 @@ const CHOICES: [(&str, &[&str]); 3] = [
 /// `label`, `before` and `since` must match with all values.
 pub struct Selection<'a> {
     filters: Filters<'a>,
-    /// The expressions of `name` and `id`. An invalid one is `None`, and matches nothing.
-    names: Vec<Option<Regex>>,
-    ids: Vec<Option<Regex>>,
+    /// The regular expressions of `name`, and below of `id`. An invalid one is `None`: no match.
+    name_patterns: Vec<Option<Regex>>,
+    id_patterns: Vec<Option<Regex>>,
     /// Whether containers that do not run are listed.
     shows_all: bool,
     count_max: Option<usize>,
@@ -60,22 +56,19 @@ impl<'a> Selection<'a> {
                 return Err(invalid(key, text, &problem));
             }
         }
+        if let Some(text) = filters.values("exited").find(|text| text.parse::<i32>().is_err()) {
+            return Err(invalid("exited", text, "it must be an exit code"));
+        }
+        for key in ["expose", "publish"] {
+            if let Some(text) = filters.values(key).find(|text| PortRange::parse(text).is_none()) {
+                return Err(invalid(key, text, "it must be PORT[-PORT][/PROTOCOL]"));
+            }
+        }
         let patterns = |key| filters.values(key).map(|text| Regex::new(text).ok()).collect();
-        for text in filters.values("exited") {
-            let number = text.parse::<i32>();
-            number.map_err(|_| invalid("exited", text, "it must be an exit code"))?;
-        }
-        for (key, text) in ["expose", "publish"]
-            .into_iter()
-            .flat_map(|key| filters.values(key).map(move |text| (key, text)))
-        {
-            PortRange::parse(text)
-                .ok_or_else(|| invalid(key, text, "it must be PORT[-PORT][/PROTOCOL]"))?;
-        }
         Ok(Self {
-            names: patterns("name"),
-            ids: patterns("id"),
-            shows_all: all || count_max.is_some() || filters.values("status").next().is_some(),
+            name_patterns: patterns("name"),
+            id_patterns: patterns("id"),
+            shows_all: all || count_max.is_some() || has_any(&filters, &["status"]),
             count_max,
             filters,
         })
@@ -83,13 +76,12 @@ impl<'a> Selection<'a> {
 
     /// Whether [`Self::apply`] needs stopped containers: to list them, or for `before` and `since`.
     pub fn needs_all(&self) -> bool {
-        let mut references = self.filters.values("before").chain(self.filters.values("since"));
-        self.shows_all || references.next().is_some()
+        self.shows_all || has_any(&self.filters, &["before", "since"])
     }
 
     /// Whether [`Self::apply`] needs the IDs of networks and the targets of mounts.
     pub fn needs_details(&self) -> bool {
-        ["network", "volume"].iter().any(|key| self.filters.values(key).next().is_some())
+        has_any(&self.filters, &["network", "volume"])
     }
 
     /// Keeps the containers that match all filters, the newest first.
@@ -100,12 +92,13 @@ impl<'a> Selection<'a> {
         let before = creation_times("before")?;
         let since = creation_times("since")?;
         containers.retain(|container| {
-            before.iter().all(|at| container.created < *at)
-                && since.iter().all(|at| container.created > *at)
+            before.iter().all(|time| container.created < *time)
+                && since.iter().all(|time| container.created > *time)
                 && (self.shows_all || container.state.is_running())
                 && self.matches(container)
         });
-        containers.sort_by(|a, b| b.created.cmp(&a.created).then_with(|| a.name.cmp(&b.name)));
+        containers
+            .sort_by(|one, other| other.created.cmp(&one.created).then(one.name.cmp(&other.name)));
         containers.truncate(self.count_max.unwrap_or(usize::MAX));
         Ok(())
     }
@@ -116,14 +109,11 @@ impl<'a> Selection<'a> {
             let is_match = |pattern: &Regex| texts.iter().any(|text| pattern.is_match(text));
             patterns.is_empty() || patterns.iter().flatten().any(is_match)
         };
-        let health = match container.health.as_str() {
-            "" => "none",
-            health => health,
-        };
+        let health = if container.health.is_empty() { "none" } else { container.health.as_str() };
         // Docker's names start with a slash.
-        let name = format!("/{}", container.name);
-        any_pattern_matches(&self.names, &[&container.name, &name])
-            && any_pattern_matches(&self.ids, &[&container.id])
+        let name_with_slash = format!("/{}", container.name);
+        any_pattern_matches(&self.name_patterns, &[&container.name, &name_with_slash])
+            && any_pattern_matches(&self.id_patterns, &[&container.id])
             && filters.any("ancestor", |value| has_ancestor(container, value))
             && filters.any("exited", |value| exit_code(container) == value.parse().ok())
             && filters.any("health", |value| value == health)
@@ -138,6 +128,11 @@ impl<'a> Selection<'a> {
     }
 }
 
+fn has_any(filters: &Filters<'_>, keys: &[&str]) -> bool {
+    keys.iter().any(|key| filters.values(key).next().is_some())
+}
+
+/// `None` for a container that has never ended.
 fn exit_code(container: &Container) -> Option<i32> {
     container.finished.is_set().then_some(container.exit_code)
 }
@@ -148,13 +143,14 @@ fn has_ancestor(container: &Container, value: &str) -> bool {
         let image = image.parse::<types::image::Reference>().ok()?;
         Some(image.with_default_tag().to_string())
     };
-    let digits = |text: &str| text.trim_start_matches("sha256:").to_owned();
+    let without_algorithm = |text: &str| text.trim_start_matches("sha256:").to_owned();
     let has_name =
         |image: &String| normalized(value).is_some_and(|name| normalized(image) == Some(name));
+    // An empty value would be a prefix of every ID.
     let has_id = |image: &String| {
         !value.is_empty()
             && image.starts_with("sha256:")
-            && digits(image).starts_with(&digits(value))
+            && without_algorithm(image).starts_with(&without_algorithm(value))
     };
     let own = [&container.image, &container.image_id].into_iter();
     let mut images = own.chain(&container.ancestors);
@@ -163,13 +159,10 @@ fn has_ancestor(container: &Container, value: &str) -> bool {
 
 /// Whether the container is on the network with this name, ID or start of an ID.
 fn has_network(container: &Container, value: &str) -> bool {
-    let mut names = container.networks.iter().chain(&container.network_keys);
-    let mut ids = container.network_keys.iter().filter(|known| is_id(known));
-    names.any(|name| name == value) || !value.is_empty() && ids.any(|id| id.starts_with(value))
-}
-
-fn is_id(value: &str) -> bool {
-    value.parse::<types::NetworkId>().is_ok()
+    let mut names_and_ids = container.networks.iter().chain(&container.network_keys);
+    let mut ids = container.network_keys.iter().filter(|key| key.parse::<NetworkId>().is_ok());
+    names_and_ids.any(|key| key == value)
+        || (!value.is_empty() && ids.any(|id| id.starts_with(value)))
 }
 
 fn has_mount(container: &Container, value: &str) -> bool {
@@ -177,15 +170,16 @@ fn has_mount(container: &Container, value: &str) -> bool {
     keys.any(|known| known == value)
 }
 
-/// Whether the `number` of one of the container's ports is in the range `value`.
-fn has_port(container: &Container, value: &str, number: fn(&PublishedPort) -> u16) -> bool {
+/// Whether the `port_number` of one of the container's ports is in the range `value`.
+fn has_port(container: &Container, value: &str, port_number: fn(&PublishedPort) -> u16) -> bool {
     let Some(range) = PortRange::parse(value) else { return false };
     container.ports.iter().any(|port| {
         range.protocol == port.protocol
-            && (range.first..=range.last).contains(&u32::from(number(port)))
+            && (range.first..=range.last).contains(&u32::from(port_number(port)))
     })
 }
 
+/// A range in a filter, where numbers above the highest port are valid.
 struct PortRange {
     first: u32,
     last: u32,
@@ -212,16 +206,12 @@ impl PortRange {
 /// Creation time of a container, given by name, ID or ID prefix.
 fn creation_time(containers: &[Container], value: &str) -> Result<Timestamp, Error> {
     let by_name = containers.iter().find(|container| container.name == value);
-    let by_id = || containers.iter().find(|container| container.id.starts_with(value));
-    let found = by_name.or_else(by_id);
-    let missing = || Error::NoContainer(value.to_owned());
-    found.map(|container| container.created).ok_or_else(missing)
+    let found = by_name.or_else(|| containers.iter().find(|other| other.id.starts_with(value)));
+    found.map(|container| container.created).ok_or_else(|| Error::NoContainer(value.to_owned()))
 }
 
 #[cfg(test)]
 mod tests {
-    use types::network::PublishedPort;
-
     use super::*;
     use crate::container::State;
 

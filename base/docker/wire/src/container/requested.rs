@@ -8,6 +8,7 @@ use serde_json::{Map, Value, json};
 use types::local::{NetworkMode, Requested};
 
 use super::NewContainer;
+use crate::container_resources::UNLIMITED_SWAP;
 use crate::inspect::{ATTACH_FIELDS, BLOCK_IO_FIELDS};
 use crate::json::get;
 use crate::{Empty, mount};
@@ -20,11 +21,13 @@ impl NewContainer {
         let no_fields = Map::new();
         let host_json = get(request, "HostConfig").and_then(Value::as_object).unwrap_or(&no_fields);
         let sent_field = |name: &str| get(host_json, name).filter(|value| !value.is_null());
+        // The record starts with `CpuPeriod` and `CpuQuota`.
         let mut requested = host.requested_quota();
         let mut record = |name: &str, value: Value| {
             requested.insert(name.to_owned(), value);
         };
-        for (name, value) in self.fixed_host_fields() {
+        // As in Docker, a field that was not sent is shown as `null`, and not as an empty list.
+        for (name, value) in self.immutable_host_fields() {
             record(name, if sent_field(name).is_some() { value } else { Value::Null });
         }
         for (name, value) in self.ineffective_host_fields() {
@@ -38,24 +41,26 @@ impl NewContainer {
         for name in BLOCK_IO_FIELDS.into_iter().filter(|name| sent_field(name).is_none()) {
             record(name, Value::Null);
         }
+        // A client that copies a description also sends the fields of the stored mounts, such as
+        // the relabeling. The new description must have them too.
         let described = mount::with_stored_fields(&host.mounts, serde_json::value::Serializer);
         if let Some(mounts) = described.ok().filter(|json| sent_field("Mounts") == Some(json)) {
-            // The mounts are copied from a description, so they keep the fields that Docker lacks.
             record("Mounts", mounts);
         }
-        // Docker shows SELinux labels as disabled for a container with such access to its node.
+        // Docker shows SELinux as disabled if a container is privileged or has the host's PID or
+        // IPC namespace.
         let reaches_node = host.privileged || host.pid_mode == "host" || host.ipc_mode == "host";
         if reaches_node && !host.security_opt.iter().any(|option| option.starts_with("label")) {
             let disabled = ["label=disable".to_owned()];
             record("SecurityOpt", json!([&host.security_opt[..], &disabled].concat()));
         }
-        match NetworkMode::new(&host.network_mode) {
-            // Descriptions show the ID of the other container, even if the request has its name.
-            NetworkMode::Container(_) => {}
-            // The request has no mode.
-            NetworkMode::Listed => record("NetworkMode", json!("bridge")),
-            _ if host.network_mode == "default" => record("NetworkMode", json!("bridge")),
-            _ => record("NetworkMode", json!(host.network_mode)),
+        // Descriptions show the ID of another container, even if the request has its name.
+        if !matches!(NetworkMode::new(&host.network_mode), NetworkMode::Container(_)) {
+            let is_default = matches!(host.network_mode.as_str(), "" | "default");
+            record(
+                "NetworkMode",
+                if is_default { json!("bridge") } else { json!(host.network_mode) },
+            );
         }
         for name in ATTACH_FIELDS {
             record(name, json!(get(request, name) == Some(&Value::Bool(true))));
@@ -78,7 +83,7 @@ impl NewContainer {
         if host.log_config.driver == "none" && !host.log_config.options.is_empty() {
             fields.push(("LogConfig", json!(host.log_config)));
         }
-        if host.memory == 0 && host.memory_swap == -1 {
+        if host.memory == 0 && host.memory_swap == UNLIMITED_SWAP {
             fields.push(("MemorySwap", json!(host.memory_swap)));
         }
         if host.privileged {
@@ -90,7 +95,7 @@ impl NewContainer {
 
     /// The fields of `HostConfig` that no update changes. They are encoded again, which drops
     /// unknown keys and gives the other keys Docker's capitalization.
-    fn fixed_host_fields(&self) -> [(&'static str, Value); 25] {
+    fn immutable_host_fields(&self) -> [(&'static str, Value); 25] {
         let host = &self.host_config;
         [
             ("Binds", json!(host.binds)),

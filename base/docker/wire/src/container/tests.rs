@@ -1,7 +1,7 @@
-//! Tests for the specs that requests to create or update a container produce.
+//! Tests of the conversion of requests to create, update or commit a container.
 
 use serde_json::Value;
-use types::resources::ResourceRequirements;
+use types::resources::{Limits, ResourceRequirements};
 
 use super::*;
 use crate::json::convert;
@@ -12,9 +12,10 @@ fn try_spec(mut body: Value) -> Result<LocalSpec, Error> {
 }
 
 #[test]
-fn primary_network_is_the_first() {
+fn mode_selects_the_first_network() {
     // The text form of `NetworkMode::Listed`, with which a container joins `spec.networks`.
     const LISTED: &str = "";
+    // An empty `mode` is one that the client has not sent.
     for (mode, endpoints, expected_mode, expected_networks) in [
         ("", json!(null), "bridge", ""),
         ("default", json!({"default": {}}), "bridge", ""),
@@ -26,52 +27,41 @@ fn primary_network_is_the_first() {
         ("", json!({"a": {}}), LISTED, "a"),
         ("bridge", json!({"a": {}}), LISTED, "a"),
     ] {
-        let body = json!({"HostConfig": {"NetworkMode": mode}, "NetworkingConfig": {"EndpointsConfig": endpoints}});
+        let networking = json!({"EndpointsConfig": endpoints});
+        let body = json!({"HostConfig": {"NetworkMode": mode}, "NetworkingConfig": networking});
         let spec = try_spec(body).unwrap();
         let names: Vec<&str> = spec.networks.iter().map(|network| &*network.network).collect();
-        assert_eq!(
-            (&*spec.network_mode.to_string(), &*names.join(" ")),
-            (expected_mode, expected_networks),
-            "{mode}"
-        );
+        assert_eq!(spec.network_mode.to_string(), expected_mode, "{mode}");
+        assert_eq!(names.join(" "), expected_networks, "{mode}");
     }
 }
 
 #[test]
-fn ports_and_mounts_have_several_forms() {
-    let spec = try_spec(json!({
-        "Volumes": {"/data/": {}, "/own": {}},
-        "HostConfig": {
-            "Binds": ["data:/data:ro", "/srv:/srv"],
-            "Tmpfs": {"/run": ""},
-            "PortBindings": {
-                "53/udp": [{"HostIp": "::1", "HostPort": "0"}],
-                "80/tcp": [{"HostPort": "8000-8010"}],
-                "81": null,
-            },
-        },
-    }))
-    .unwrap();
-    let mounts: Vec<_> = spec
-        .task
-        .container
-        .mounts
-        .iter()
-        .map(|mount| format!("{} {}", mount.kind, mount.target))
-        .collect();
+fn mounts_have_several_forms() {
+    let host = json!({"Binds": ["data:/data:ro", "/srv:/srv"], "Tmpfs": {"/run": ""}});
+    let spec =
+        try_spec(json!({"Volumes": {"/data/": {}, "/own": {}}, "HostConfig": host})).unwrap();
+    let describe = |mount: &Mount| format!("{} {}", mount.kind, mount.target);
+    let mounts: Vec<_> = spec.task.container.mounts.iter().map(describe).collect();
     assert_eq!(mounts, ["volume /data", "bind /srv", "tmpfs /run", "volume /own"]);
-    let ports: Vec<_> = spec
-        .ports
-        .iter()
-        .map(|port| (port.target_port, port.published_port, port.host_ip))
-        .collect();
+}
+
+#[test]
+fn ports_have_several_forms() {
+    let bindings = json!({
+        "53/udp": [{"HostIp": "::1", "HostPort": "0"}],
+        "80/tcp": [{"HostPort": "8000-8010"}],
+        "81": null,
+    });
+    let spec = try_spec(json!({"HostConfig": {"PortBindings": bindings}})).unwrap();
+    let ports: Vec<_> = spec.ports.iter().map(syntax::port::shown).collect();
     // The published port 0 stands for any free one. Port 80 has a range, which is stored apart.
-    assert_eq!(ports, [(53, 0, "::1".parse().ok()), (81, 0, None)]);
+    assert_eq!(ports, ["::1:0->53/udp", "*:0->81/tcp"]);
     assert_eq!(spec.port_ranges[0].last, 8010);
 }
 
 #[test]
-fn values_without_an_equal_are_refused() {
+fn invalid_or_unsupported_values_are_refused() {
     for (field, value) in [
         ("Binds", json!(["./here:/x"])),
         ("CgroupnsMode", json!("other")),
@@ -90,8 +80,9 @@ fn values_without_an_equal_are_refused() {
 }
 
 #[test]
-fn zero_keeps_a_limit() {
+fn zero_in_an_update_keeps_a_limit() {
     let mut stored = ResourceRequirements::default();
+    // The second update must keep the limits of the first. A swappiness of -1 means not set.
     for body in [
         json!({"Memory": 64 << 20, "CpuQuota": 50_000, "PidsLimit": 9, "MemorySwappiness": -1}),
         json!({"Memory": 0, "MemorySwap": 96 << 20, "NanoCpus": 0, "PidsLimit": null}),
@@ -100,14 +91,14 @@ fn zero_keeps_a_limit() {
         update.apply_resources(&mut stored).unwrap();
     }
     // The quota is half of the default period, and `MemorySwap` includes the 64 MiB of memory.
-    let limits = stored.limits;
-    assert_eq!((limits.memory_bytes, limits.nano_cpus, limits.pids), (64 << 20, 500_000_000, 9));
-    assert_eq!((stored.swap_bytes, stored.memory_swappiness), (Some(32 << 20), None));
+    assert_eq!(stored.limits, Limits { memory_bytes: 64 << 20, nano_cpus: 500_000_000, pids: 9 });
+    assert_eq!(stored.swap_bytes, Some(32 << 20));
+    assert_eq!(stored.memory_swappiness, None);
 }
 
 #[test]
 fn settings_of_a_commit_are_instructions() {
     let body = json!({"Cmd": "sh", "Env": ["A=b \"c\""], "User": "7"});
-    let config: NewContainer = convert(body).unwrap();
-    assert_eq!(config.into_instructions(), [r#"CMD ["sh"]"#, r#"ENV A="b \"c\"""#, "USER 7"]);
+    let request: NewContainer = convert(body).unwrap();
+    assert_eq!(request.into_instructions(), [r#"CMD ["sh"]"#, r#"ENV A="b \"c\"""#, "USER 7"]);
 }

@@ -1,5 +1,5 @@
-//! Derives the `HostConfig` of an existing container from its spec, for `docker inspect`. Its
-//! section `Config` has the other settings. Clients copy both when they recreate the container.
+//! Derives the `HostConfig` of an existing container from its spec, for `docker inspect`. The other
+//! settings are in the section `Config`. Clients copy the two sections to recreate the container.
 
 use types::container_spec::{
     AppArmorMode, BindRecursive, DOMAIN_NAME, Mount, MountKind, Privileges, Propagation, Relabel,
@@ -11,10 +11,10 @@ use types::volume::{ANONYMOUS_LABEL, VolumeOptions};
 use types::{ContainerSpec, LogDriver, TaskSpec};
 
 use super::{HostConfig, LogConfig, PortBinding, RestartPolicy, Ulimit, port_key};
-use crate::to_strings;
+use crate::{non_default, to_strings};
 
 impl HostConfig {
-    /// The settings of a task that publishes these ports on its node, without its networks.
+    /// The settings of a task, except for its networks. `ports` are those published on its node.
     pub fn of_task(task: &TaskSpec, ports: &[PublishedPort]) -> Self {
         let mut config = Self {
             log_config: task.log_driver.clone().map(Into::into).unwrap_or_default(),
@@ -23,13 +23,11 @@ impl HostConfig {
             ipc_mode: IpcMode::Private.to_string(),
             ..Self::of_container(&task.container)
         };
-        config.add_resources(&task.resources);
+        config.set_resources(&task.resources);
         for port in ports {
-            let host_port = match port.published_port {
-                0 => String::new(),
-                published => published.to_string(),
-            };
-            config.add_binding(port, host_port);
+            // An empty text is Docker's form of the port 0, which means any free one.
+            let host_port = non_default(port.published_port).map(|number| number.to_string());
+            config.add_binding(port, host_port.unwrap_or_default());
         }
         config
     }
@@ -77,8 +75,8 @@ impl HostConfig {
             secrets: _,
             configs: _,
         } = spec;
-        let hosts = hosts.iter().map(|host| format!("{}:{}", host.name, host.address));
-        let sysctls = sysctls
+        let extra_hosts = hosts.iter().map(|host| format!("{}:{}", host.name, host.address));
+        let shown_sysctls = sysctls
             .iter()
             .map(|(name, value)| (name.to_string(), value.clone()))
             // `Config` shows the domain name instead.
@@ -91,13 +89,13 @@ impl HostConfig {
             dns: dns.nameservers.clone(),
             dns_options: dns.options.clone(),
             dns_search: dns.search.clone(),
-            extra_hosts: hosts.collect(),
+            extra_hosts: extra_hosts.collect(),
             group_add: groups.clone(),
             oom_score_adj: *oom_score_adj,
             readonly_rootfs: *read_only,
             security_opt: security_options(privileges),
             shm_size: *shm_size_bytes,
-            sysctls: sysctls.collect(),
+            sysctls: shown_sysctls.collect(),
             devices: devices.clone(),
             device_cgroup_rules: to_strings(device_cgroup_rules),
             ulimits: ulimits.iter().map(Into::into).collect(),
@@ -106,7 +104,7 @@ impl HostConfig {
         }
     }
 
-    /// Adds the settings that only containers without a service have.
+    /// Adds the settings that only local containers have, and replaces the defaults of `of_task`.
     pub(crate) fn add_local(&mut self, spec: &LocalSpec) {
         let LocalSpec {
             port_ranges,
@@ -147,6 +145,7 @@ impl HostConfig {
         self.restart_policy = (*restart).into();
         self.auto_remove = *auto_remove;
         self.privileged = *privileged;
+        // A privileged container has no masked or read-only paths.
         if *privileged {
             self.masked_paths = None;
             self.readonly_paths = None;
@@ -156,7 +155,8 @@ impl HostConfig {
         }
         if let Some(period) = *cpu_period_us {
             // The limit was requested as a quota, which is shown instead of `NanoCpus`.
-            let quota = cpu_quota_us(std::mem::take(&mut self.nano_cpus), period);
+            let quota = cpu_quota_us(self.nano_cpus, period);
+            self.nano_cpus = 0;
             self.cpu_period = period;
             self.cpu_quota = i64::try_from(quota).unwrap_or(i64::MAX);
         }
@@ -219,11 +219,12 @@ fn as_bind(mount: &Mount) -> Option<String> {
     let volume = &mount.volume;
     let plain_options = VolumeOptions { no_copy: volume.no_copy, ..VolumeOptions::default() };
     let is_expressible = match mount.kind {
+        // In this form, a missing source is always created.
         MountKind::Bind => bind.create_mountpoint && bind.recursive == BindRecursive::Enabled,
         MountKind::Volume => !mount.source.is_empty() && *volume == plain_options,
         MountKind::Tmpfs | MountKind::Image => false,
     };
-    let options = [
+    let flags = [
         (mount.read_only, "ro"),
         (volume.no_copy, "nocopy"),
         (bind.relabel == Relabel::Shared, "z"),
@@ -234,7 +235,7 @@ fn as_bind(mount: &Mount) -> Option<String> {
         (bind.propagation == Propagation::Rslave, "rslave"),
         (bind.propagation == Propagation::Slave, "slave"),
     ];
-    let enabled = options.into_iter().filter(|(is_set, _)| *is_set);
+    let enabled = flags.into_iter().filter(|(is_set, _)| *is_set);
     let options = enabled.map(|(_, name)| name).collect::<Vec<_>>().join(",");
     let separator = if options.is_empty() { "" } else { ":" };
     is_expressible.then(|| format!("{}:{}{separator}{options}", mount.source, mount.target))
@@ -245,18 +246,17 @@ fn security_options(privileges: &Privileges) -> Vec<String> {
     let selinux = &privileges.selinux;
     let apparmor_profile = &privileges.apparmor.profile;
     let options = [
-        (privileges.no_new_privileges, "no-new-privileges", ""),
-        (seccomp.mode == SeccompMode::Unconfined, "seccomp=unconfined", ""),
-        (seccomp.mode == SeccompMode::Custom, "seccomp=", &*seccomp.profile),
-        (privileges.apparmor.mode == AppArmorMode::Disabled, "apparmor=unconfined", ""),
-        (!apparmor_profile.is_empty(), "apparmor=", apparmor_profile),
-        (privileges.writable_cgroups, "writable-cgroups=true", ""),
-        (selinux.disable, "label=disable", ""),
-        (!selinux.user.is_empty(), "label=user:", &selinux.user),
-        (!selinux.role.is_empty(), "label=role:", &selinux.role),
-        (!selinux.kind.is_empty(), "label=type:", &selinux.kind),
-        (!selinux.level.is_empty(), "label=level:", &selinux.level),
+        (privileges.no_new_privileges, "no-new-privileges".to_owned()),
+        (seccomp.mode == SeccompMode::Unconfined, "seccomp=unconfined".to_owned()),
+        (seccomp.mode == SeccompMode::Custom, format!("seccomp={}", seccomp.profile)),
+        (privileges.apparmor.mode == AppArmorMode::Disabled, "apparmor=unconfined".to_owned()),
+        (!apparmor_profile.is_empty(), format!("apparmor={apparmor_profile}")),
+        (privileges.writable_cgroups, "writable-cgroups=true".to_owned()),
+        (selinux.disable, "label=disable".to_owned()),
+        (!selinux.user.is_empty(), format!("label=user:{}", selinux.user)),
+        (!selinux.role.is_empty(), format!("label=role:{}", selinux.role)),
+        (!selinux.kind.is_empty(), format!("label=type:{}", selinux.kind)),
+        (!selinux.level.is_empty(), format!("label=level:{}", selinux.level)),
     ];
-    let enabled = options.into_iter().filter(|(is_set, ..)| *is_set);
-    enabled.map(|(_, name, value)| format!("{name}{value}")).collect()
+    options.into_iter().filter_map(|(is_set, option)| is_set.then_some(option)).collect()
 }

@@ -18,29 +18,27 @@ pub(crate) fn parse_each<T>(
     texts: impl IntoIterator<Item = impl AsRef<str>>,
     parse: impl Fn(&str) -> Result<T, String>,
 ) -> Result<Vec<T>, Error> {
-    let parsed = texts.into_iter().map(|text| {
-        let text = text.as_ref();
-        // A seccomp profile is too long for a message.
-        let shown = types::container_request::shortened(text.to_owned());
-        parse(text).map_err(|problem| Error::field(field, format!("{shown:?}: {problem}")))
-    });
-    parsed.collect()
+    let parse_one = |text: &str| {
+        parse(text).map_err(|problem| {
+            // A security option can contain a whole seccomp profile, too long for a message.
+            let shown = types::container_request::shortened(text.to_owned());
+            Error::field(field, format!("{shown:?}: {problem}"))
+        })
+    };
+    texts.into_iter().map(|text| parse_one(text.as_ref())).collect()
+}
+
+/// Parses a field of `HostConfig` such as `PidMode`.
+pub(crate) fn parse_namespace_mode<T: FromStr<Err = ModeError>>(
+    field: &str,
+    text: &str,
+) -> Result<T, Error> {
+    let path = format!("HostConfig.{field}");
+    text.parse().map_err(|error| Error::field(&path, format!("{text:?} is not supported: {error}")))
 }
 
 impl HostConfig {
-    pub(crate) fn namespace_mode<T: FromStr<Err = ModeError>>(
-        field: &str,
-        text: &str,
-    ) -> Result<T, Error> {
-        text.parse().map_err(|error| {
-            Error::field(
-                &format!("HostConfig.{field}"),
-                format!("{text:?} is not supported: {error}"),
-            )
-        })
-    }
-
-    /// Accepts only the defaults of these two fields, which is why a spec stores neither.
+    /// Accepts only the defaults of `Runtime` and `Isolation`, which is why a spec stores neither.
     pub(crate) fn check_runtime_and_isolation(&self) -> Result<(), Error> {
         for (field, value, allowed) in [
             ("Runtime", &self.runtime, &["runc", "io.containerd.runc.v2"][..]),
@@ -55,7 +53,7 @@ impl HostConfig {
     }
 
     /// The masked and read-only paths, or `None` if they equal the defaults. Clients send the
-    /// defaults explicitly when they copy a container.
+    /// defaults explicitly when they copy a container. For a privileged one, they are empty.
     pub(crate) fn system_paths(&self) -> Option<SystemPaths> {
         let mut defaults = SystemPaths::default();
         if !self.privileged {
@@ -71,10 +69,10 @@ impl HostConfig {
 
     /// Adds the port bindings to `spec`. A port without a binding gets a free port of the host.
     pub(crate) fn add_ports_to(&self, spec: &mut LocalSpec) -> Result<(), Error> {
-        let free_port = [PortBinding::default()];
+        let any_free_port = [PortBinding::default()];
         let texts = self.port_bindings.iter().flat_map(|(target, bindings)| {
-            let bindings = bindings.as_deref().filter(|bindings| !bindings.is_empty());
-            bindings.unwrap_or(&free_port).iter().map(move |binding| binding.as_flag(target))
+            let given = bindings.as_deref().filter(|list| !list.is_empty());
+            given.unwrap_or(&any_free_port).iter().map(move |binding| binding.as_flag(target))
         });
         for ports in parse_each("HostConfig.PortBindings", texts, syntax::port::ports)? {
             spec.publish(ports);
@@ -82,7 +80,7 @@ impl HostConfig {
         Ok(())
     }
 
-    /// The size limit from `StorageOpt`, or 0 for no limit.
+    /// The limit from `StorageOpt`, whose only valid key is `size`, or 0 for no limit.
     pub(crate) fn storage_bytes(&self) -> Result<u64, Error> {
         let options = self.storage_opt.iter().map(|(name, value)| format!("{name}={value}"));
         let sizes = parse_each("HostConfig.StorageOpt", options, syntax::storage_size)?;
@@ -90,23 +88,24 @@ impl HostConfig {
     }
 
     pub(crate) fn log_driver(&self) -> Result<Option<LogDriver>, Error> {
-        let LogConfig { driver, mut options } = self.log_config.clone();
-        if driver == "none" {
+        let LogConfig { driver: mut name, mut options } = self.log_config.clone();
+        if name == "none" {
             // As in Docker, the options of this driver only appear in `docker inspect`.
             options.clear();
+        } else if name.is_empty() && options.is_empty() {
+            return Ok(None);
+        } else if name.is_empty() {
+            name = LogDriver::default().name;
         }
-        let name = match (driver.is_empty(), options.is_empty()) {
-            (true, true) => return Ok(None),
-            (true, false) => LogDriver::default().name,
-            (false, _) => driver,
-        };
         let driver = LogDriver { name, options };
+        // The spec keeps the texts, so parsing only validates them.
         driver.parse().map_err(|error| {
             Error::field("HostConfig.LogConfig", format!("{}: {}", error.field, error.problem))
         })?;
         Ok(Some(driver))
     }
 
+    /// The mounts of `Binds`, `Tmpfs` and `Mounts`.
     pub(crate) fn all_mounts(&self) -> Result<Vec<Mount>, Error> {
         let parse = |text: &str| parse_bind(text, &self.volume_driver);
         let mut mounts = parse_each("HostConfig.Binds", &self.binds, parse)?;
@@ -128,6 +127,7 @@ impl HostConfig {
         Ok(privileges)
     }
 
+    /// The devices of `Devices` and `DeviceRequests`.
     pub(crate) fn all_devices(&self) -> Result<Vec<Device>, Error> {
         let mut devices = self.devices.clone();
         for request in &self.device_requests {
@@ -144,16 +144,17 @@ impl From<Ulimit> for container_spec::Ulimit {
     }
 }
 
-/// Parses `SOURCE:TARGET[:OPTIONS]`.
+/// Parses `SOURCE:TARGET[:OPTIONS]`, a volume or a path. As in Docker, a missing path is created.
 fn parse_bind(text: &str, volume_driver: &str) -> Result<Mount, String> {
     // A relative path would depend on the daemon's working directory, which clients do not know.
     if text.starts_with('.') {
         return Err("the source must be an absolute path or the name of a volume".to_owned());
     }
     let mut mount = syntax::volume::volume(text)?;
-    match mount.kind {
-        MountKind::Bind => mount.bind.create_mountpoint = true,
-        _ => volume_driver.clone_into(&mut mount.volume.driver_config.name),
+    if mount.kind == MountKind::Bind {
+        mount.bind.create_mountpoint = true;
+    } else {
+        volume_driver.clone_into(&mut mount.volume.driver_config.name);
     }
     Ok(mount)
 }
@@ -161,6 +162,7 @@ fn parse_bind(text: &str, volume_driver: &str) -> Result<Mount, String> {
 impl PortBinding {
     /// The binding as a value of `--publish`. `target` is the container's port, such as `80/tcp`.
     fn as_flag(&self, target: &str) -> String {
+        // Both "0" and an empty text mean any free port.
         let port = if self.host_port == "0" { "" } else { &self.host_port };
         match (self.host_ip.as_str(), port) {
             ("", "") => target.to_owned(),
@@ -172,6 +174,7 @@ impl PortBinding {
 }
 
 impl DeviceRequest {
+    /// The requested CDI devices. The default driver is `nvidia`, and a count of -1 means all GPUs.
     fn devices(&self) -> Result<Vec<Device>, String> {
         match (self.driver.as_str(), self.count) {
             ("cdi", _) => self.ids.iter().map(|name| syntax::device::device(name)).collect(),

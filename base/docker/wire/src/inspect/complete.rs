@@ -11,7 +11,7 @@ use crate::omitted::{is_blank, omit_blank};
 pub(crate) const ATTACH_FIELDS: [&str; 4] =
     ["AttachStdin", "AttachStdout", "AttachStderr", "StdinOnce"];
 
-/// The limits of block devices. If a request omits one, answers show `null` instead of `[]`.
+/// The limits of block devices. Those that a request omits are recorded, and shown, as `null`.
 pub(crate) const BLOCK_IO_FIELDS: [&str; 5] = [
     "BlkioWeightDevice",
     "BlkioDeviceReadBps",
@@ -25,27 +25,28 @@ impl ContainerDocument {
     pub fn to_json(&self) -> Value {
         let mut document = json!(self);
         for (name, value) in &self.requested {
-            let (section, is_shown) = match name.as_str() {
+            let section = match name.as_str() {
                 // `Config.Volumes` already has the requested volumes, along with those of the
                 // image. `show_quota` handles the quota, which an update can have replaced.
                 "Volumes" | "CpuPeriod" | "CpuQuota" => continue,
-                "Domainname" | "OnBuild" => ("Config", true),
-                name if ATTACH_FIELDS.contains(&name) => ("Config", true),
-                "NetworkDisabled" | "MacAddress" | "ArgsEscaped" | "Shell" => {
-                    ("Config", !is_blank(value))
+                "Domainname" | "OnBuild" => "Config",
+                // Docker omits these fields if they are blank.
+                "NetworkDisabled" | "MacAddress" | "ArgsEscaped" | "Shell" if !is_blank(value) => {
+                    "Config"
                 }
-                // The requested value is outdated if an update has set a limit since the creation.
-                "MemorySwap" => ("HostConfig", self.host_config.memory == 0),
-                name if name == "PidsLimit" || BLOCK_IO_FIELDS.contains(&name) => {
-                    ("HostConfig", is_blank(&document["HostConfig"][name]))
-                }
-                _ => ("HostConfig", true),
+                "NetworkDisabled" | "MacAddress" | "ArgsEscaped" | "Shell" => continue,
+                name if ATTACH_FIELDS.contains(&name) => "Config",
+                // It is only recorded without a memory limit, so an update has set this one.
+                "MemorySwap" if self.host_config.memory > 0 => continue,
+                _ => "HostConfig",
             };
-            if is_shown {
+            let is_limit = name == "PidsLimit" || BLOCK_IO_FIELDS.contains(&name.as_str());
+            if !is_limit || is_blank(&document[section][name]) {
                 document[section][name] = value.clone();
             }
         }
-        // Containers from `swarmctl` keep zero and empty values, because templates rely on them.
+        // Docker's clients expect its omissions, whereas templates for `swarmctl` rely on zero and
+        // empty values. `AttachStdin` is recorded for every request to Docker's API.
         let is_from_docker_client = self.requested.contains_key("AttachStdin");
         if is_from_docker_client {
             omit_blank(&mut document, "/Config/Healthcheck");
@@ -53,37 +54,42 @@ impl ContainerDocument {
                 document["Config"]["Env"] = Value::Null;
             }
         }
-        let host = &mut document["HostConfig"];
-        self.show_quota(host);
-        if let Value::Object(host) = host {
-            host.retain(|name, value| match name.as_str() {
+        let host_config = &mut document["HostConfig"];
+        self.show_quota(host_config);
+        if let Value::Object(fields) = host_config {
+            // Docker omits these fields if they are unset.
+            fields.retain(|name, value| match name.as_str() {
                 "Init" => !value.is_null(),
                 "Mounts" | "StorageOpt" | "Sysctls" | "Tmpfs" => !is_blank(value),
                 _ => true,
             });
         }
-        add_missing(&mut document, &constant_fields(&self.driver));
+        add_missing(&mut document, &default_fields(&self.driver));
         document
     }
 
     /// Shows the limit of the CPU time as a quota, if it was requested as one and has not changed.
-    fn show_quota(&self, host: &mut Value) {
+    fn show_quota(&self, host_config: &mut Value) {
         let field = |name: &str| self.requested.get(name);
         let quota = HostConfig {
             cpu_period: field("CpuPeriod").and_then(Value::as_u64).unwrap_or(0),
             cpu_quota: field("CpuQuota").and_then(Value::as_i64).unwrap_or(0),
             ..HostConfig::default()
         };
+        // The quota was validated with its request. In a spec, 0 means no limit.
         let requested_nano_cpus = quota.nano_cpus_limit().ok().flatten().unwrap_or(0);
-        if requested_nano_cpus == self.host_config.nano_cpus && self.host_config.cpu_quota == 0 {
-            host["NanoCpus"] = json!(0);
-            host["CpuPeriod"] = json!(quota.cpu_period);
-            host["CpuQuota"] = json!(quota.cpu_quota);
+        let is_unchanged = requested_nano_cpus == self.host_config.nano_cpus;
+        let is_shown_already = self.host_config.cpu_quota != 0;
+        if is_unchanged && !is_shown_already {
+            host_config["NanoCpus"] = json!(0);
+            host_config["CpuPeriod"] = json!(quota.cpu_period);
+            host_config["CpuQuota"] = json!(quota.cpu_quota);
         }
     }
 }
 
-fn constant_fields(storage_driver: &str) -> Value {
+/// The values of the fields that neither the spec nor the request provides.
+fn default_fields(storage_driver: &str) -> Value {
     json!({
         "HostConfig": {
             "ContainerIDFile": "", "VolumeDriver": "", "ConsoleSize": [0, 0], "Cgroup": "",

@@ -10,8 +10,8 @@ use crate::non_default;
 
 const MODE_FIELD: &str = "NetworkMode";
 
-/// Records the network mode of a new container in `spec.requested`, the fields that descriptions
-/// repeat. So they still show this mode after networks are connected or disconnected.
+/// Records the network mode of a new container in `spec.requested`, whose fields descriptions show
+/// as they were at creation. Connecting or disconnecting networks then leaves the mode as it is.
 pub fn keep_network_mode(spec: &mut LocalSpec) {
     // `container:NAME` is not recorded, because descriptions must show the other container's ID.
     if !matches!(spec.network_mode, NetworkMode::Container(_)) {
@@ -20,6 +20,7 @@ pub fn keep_network_mode(spec: &mut LocalSpec) {
     }
 }
 
+/// The mode as Docker names it: for a list of networks, the first one.
 fn current_mode(spec: &LocalSpec) -> String {
     match (&spec.network_mode, spec.networks.first()) {
         (NetworkMode::Listed, Some(first)) => first.network.clone(),
@@ -28,22 +29,27 @@ fn current_mode(spec: &LocalSpec) -> String {
     }
 }
 
+fn is_user_defined(network: &str) -> bool {
+    predefined::id(network).is_none()
+}
+
 impl ContainerDocument {
-    /// Adds the requested settings of each network, and lists the networks of a container that has
-    /// no addresses at the moment.
+    /// Adds the network mode, the MAC address, the links and the settings of each network. Also
+    /// lists the networks of a container that has no addresses at the moment.
     pub(super) fn add_networks(&mut self, spec: &LocalSpec) {
         let initial_mode = spec.requested.get(MODE_FIELD).and_then(Value::as_str);
         self.host_config.network_mode =
             initial_mode.map_or_else(|| current_mode(spec), str::to_owned);
-        // A container that has left its last network has the mode `None`, but lists no network.
+        // After leaving its last network, a container has the mode `None`. Unlike one that was
+        // created with it, it does not list the network `none`.
         let is_disconnected = spec.network_mode == NetworkMode::None
             && initial_mode.is_some_and(|mode| NetworkMode::new(mode) != NetworkMode::None);
         if is_disconnected || matches!(spec.network_mode, NetworkMode::Container(_)) {
             return;
         }
         let networks = &mut self.network_settings.networks;
-        let lists_networks = spec.network_mode == NetworkMode::Listed && !spec.networks.is_empty();
-        if networks.is_empty() && !lists_networks {
+        let has_only_a_mode = spec.network_mode != NetworkMode::Listed || spec.networks.is_empty();
+        if networks.is_empty() && has_only_a_mode {
             networks.entry(current_mode(spec)).or_default();
         }
         for endpoint in &spec.networks {
@@ -56,16 +62,15 @@ impl ContainerDocument {
                 settings.addresses.mac_address.clone_from(&endpoint.mac_address);
             }
         }
-        let mac = spec.networks.first().map(|first| first.mac_address.as_str());
-        if let Some(mac) = mac.filter(|mac| !mac.is_empty()) {
+        if let Some(first) = spec.networks.first().filter(|first| !first.mac_address.is_empty()) {
             // Older clients only know the MAC address of the first network.
-            self.requested.insert("MacAddress".to_owned(), mac.into());
+            self.requested.insert("MacAddress".to_owned(), first.mac_address.as_str().into());
         }
         self.add_links(spec);
     }
 
-    /// On the default bridge, links are a setting of the container. Each user-defined network,
-    /// that is any except `bridge`, `host` and `none`, shows them as its own setting.
+    /// On the default bridge, links are a setting of the container, in which `db:alias` becomes
+    /// `/db:/web/alias`. Each user-defined network shows them as its own setting.
     fn add_links(&mut self, spec: &LocalSpec) {
         let networks = &mut self.network_settings.networks;
         if NetworkMode::new(&self.host_config.network_mode) == NetworkMode::Bridge {
@@ -76,19 +81,20 @@ impl ContainerDocument {
             self.host_config.links = links.collect();
         }
         for (name, settings) in networks {
-            if predefined::id(name).is_none() {
+            if is_user_defined(name) {
                 settings.links = non_default(spec.links.clone());
             }
         }
     }
 
     /// Adds the container's DNS names on user-defined networks. They appear with its first start,
-    /// or at once on the networks in `added`, which were connected while it did not run.
-    pub fn add_dns_names(&mut self, added: &[String]) {
+    /// or at once on the networks that were connected while it did not run.
+    pub fn add_dns_names(&mut self, connected_while_stopped: &[String]) {
         let short_id = self.id.get(..SHORT_ID_LEN).unwrap_or_default();
         for (network, settings) in &mut self.network_settings.networks {
-            let has_names = !settings.network_id.is_empty() || added.contains(network);
-            if !has_names || predefined::id(network).is_some() {
+            let has_started = !settings.network_id.is_empty();
+            let has_names = has_started || connected_while_stopped.contains(network);
+            if !has_names || !is_user_defined(network) {
                 continue;
             }
             let mut names = vec![self.name.trim_start_matches('/').to_owned()];

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use syntax::duration::GRACE_PERIOD_MAX;
-use types::container_spec::{DOMAIN_NAME, clean_path};
+use syntax::env;
+use types::container_spec::{DOMAIN_NAME, Mount, clean_path};
 use types::local::LocalSpec;
 use types::volume::ANONYMOUS_LABEL;
 use types::{ContainerSpec, Text};
@@ -51,14 +52,16 @@ impl ContainerDocument {
         self.add_networks(spec);
     }
 
-    /// Adds the anonymous volumes to `Config.Volumes`, except for those requested in `Mounts`.
+    /// Adds anonymous volumes to `Config.Volumes`: those that a client of Docker's API has sent in
+    /// this field, or else, for containers of `swarmctl`, all of the spec.
     fn add_volumes(&mut self, spec: &ContainerSpec) {
+        let is_anonymous = |mount: &&Mount| mount.volume.labels.contains_key(ANONYMOUS_LABEL);
         let paths: Vec<String> = match self.requested.get("Volumes") {
             Some(Value::Object(volumes)) => volumes.keys().cloned().collect(),
             _ => spec
                 .mounts
                 .iter()
-                .filter(|mount| mount.volume.labels.contains_key(ANONYMOUS_LABEL))
+                .filter(is_anonymous)
                 .map(|mount| mount.target.to_string())
                 .collect(),
         };
@@ -74,28 +77,18 @@ impl ContainerDocument {
         let from_spec = json!(self.host_config);
         // A field of `HostConfig` as the client wrote it, if that was recorded.
         let field = |name: &str| self.requested.get(name).unwrap_or(&from_spec[name]);
-        let tmpfs: Vec<String> = field("Tmpfs")
-            .as_object()
-            .into_iter()
-            .flatten()
-            .map(|(path, _)| clean_path(path))
-            .collect();
+        let tmpfs = field("Tmpfs").as_object().into_iter().flatten();
+        let tmpfs_paths: Vec<String> = tmpfs.map(|(path, _)| clean_path(path)).collect();
+        // The mode of each requested target. Entries of `Mounts` have none, which is an empty text.
         let mut modes = BTreeMap::new();
         for mount in field("Mounts").as_array().into_iter().flatten() {
             modes.insert(clean_path(mount["Target"].as_str().unwrap_or_default()), "");
         }
         for bind in field("Binds").as_array().into_iter().flatten() {
-            let parts: Vec<&str> = bind.as_str().unwrap_or_default().split(':').collect();
-            // The forms are `SOURCE:TARGET:MODE`, `SOURCE:TARGET`, `TARGET:MODE` and `TARGET`.
-            let (target, mode) = match parts[..] {
-                [_, target, mode] => (target, mode),
-                [_, target] if target.starts_with('/') => (target, ""),
-                [target, mode] => (target, mode),
-                _ => (parts[0], ""),
-            };
+            let (target, mode) = target_and_mode(bind.as_str().unwrap_or_default());
             modes.insert(clean_path(target), mode);
         }
-        self.mounts.retain(|mount| !tmpfs.contains(&clean_path(&mount.destination)));
+        self.mounts.retain(|mount| !tmpfs_paths.contains(&clean_path(&mount.destination)));
         for mount in &mut self.mounts {
             mount.mode = match modes.get(&clean_path(&mount.destination)) {
                 // Docker shows `z` (shared) for volumes. Containers of `swarmctl`, for which no
@@ -109,16 +102,25 @@ impl ContainerDocument {
 }
 
 impl Config {
-    /// Moves the requested variables before those of the image.
+    /// Puts the requested variables first, as Docker does, and drops the image's of the same names.
     fn put_env_first(&mut self, requested: &[String]) {
-        let name = |entry: &str| entry.split('=').next().unwrap_or_default().to_owned();
-        let names: BTreeSet<String> = requested.iter().map(|entry| name(entry)).collect();
-        self.env.retain(|entry| !names.contains(&name(entry)));
+        let names: BTreeSet<&str> = requested.iter().map(|entry| env::name(entry)).collect();
+        self.env.retain(|entry| !names.contains(env::name(entry)));
         self.env = [requested, self.env.as_slice()].concat();
+    }
+}
+
+/// Splits `[SOURCE:]TARGET[:MODE]`. An omitted mode is empty.
+fn target_and_mode(bind: &str) -> (&str, &str) {
+    match bind.split(':').collect::<Vec<_>>()[..] {
+        [_, target] if target.starts_with('/') => (target, ""),
+        [_, target, mode] | [target, mode] => (target, mode),
+        [target, ..] => (target, ""),
+        [] => ("", ""),
     }
 }
 
 /// A grace period in seconds, or -1 if the container is never killed.
 fn stop_timeout(grace: Duration) -> i64 {
-    if grace < GRACE_PERIOD_MAX { i64::try_from(grace.as_secs()).unwrap_or(-1) } else { -1 }
+    i64::try_from(grace.as_secs()).ok().filter(|_| grace < GRACE_PERIOD_MAX).unwrap_or(-1)
 }

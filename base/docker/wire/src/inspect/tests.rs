@@ -10,6 +10,7 @@ use crate::container::NewContainer;
 use crate::host_config::HostConfig;
 use crate::json::convert;
 
+/// The spec for a create request. Its `requested` has the fields that descriptions repeat.
 fn create(mut body: Value) -> LocalSpec {
     body["Image"] = json!("web");
     let new: NewContainer = convert(body.clone()).unwrap();
@@ -31,10 +32,10 @@ fn inspect(spec: &LocalSpec) -> Value {
         ..ContainerDocument::default()
     };
     document.add_local(spec);
-    let shown = document.to_json();
+    let described = document.to_json();
     // `swarmctl` must be able to decode every description.
-    convert::<ContainerDocument>(shown.clone()).unwrap();
-    shown
+    convert::<ContainerDocument>(described.clone()).unwrap();
+    described
 }
 
 /// The request with which a client recreates a container from its description.
@@ -66,7 +67,7 @@ fn full_request() -> Value {
 #[test]
 fn description_has_the_requested_fields() {
     let body = full_request();
-    let described = inspect(&create(full_request()));
+    let described = inspect(&create(body.clone()));
     for (name, value) in body.as_object().unwrap() {
         if name != "HostConfig" {
             assert_eq!(&described["Config"][name], value, "{name}");
@@ -93,11 +94,11 @@ fn mounts_have_the_options_of_their_binds() {
 fn copy_has_an_equal_description() {
     let host = json!({"Binds": ["/a:/b:ro,z"], "Tmpfs": {"/run": "size=1m"}});
     // `Env` is set, because an empty one is `[]` for `swarmctl` but `null` for Docker's clients.
-    let of_swarmctl = LocalSpec {
+    let swarmctl_spec = LocalSpec {
         requested: types::local::Requested::new(),
         ..create(json!({"Env": ["PATH=/bin"], "HostConfig": host}))
     };
-    for spec in [create(full_request()), of_swarmctl] {
+    for spec in [create(full_request()), swarmctl_spec] {
         let described = inspect(&spec);
         assert_eq!(inspect(&create(copy_request(&described))), described);
     }
@@ -107,13 +108,14 @@ fn copy_has_an_equal_description() {
 fn updates_replace_the_requested_limits() {
     let mut spec = create(json!({"HostConfig": {"CpuQuota": 5000, "CpuPeriod": 10_000}}));
     let shown_fields = ["CpuQuota", "CpuPeriod", "NanoCpus", "PidsLimit"];
+    // Each update builds on the previous ones. A removed `PidsLimit` is shown as 0.
     for (body, expected) in [
         (json!({"CpuQuota": 2000}), json!([2000, 10_000, 0, null])),
         (json!({"CpuPeriod": 3000}), json!([2000, 3000, 0, null])),
         (json!({"PidsLimit": -1}), json!([2000, 3000, 0, 0])),
         (json!({"NanoCpus": 7, "PidsLimit": 9}), json!([0, 0, 7, 9])),
     ] {
-        // The same steps as in the daemon's handler of `docker update`.
+        // As in the daemon's handler, the update first takes omitted limits from the spec.
         let mut update: HostConfig = convert(body).unwrap();
         let requested = update.continue_from(&spec);
         spec.cpu_period_us = update.cpu_period_us();
@@ -129,6 +131,7 @@ fn updates_replace_the_requested_limits() {
 #[test]
 fn network_mode_stays_when_the_networks_change() {
     let mut spec = LocalSpec::default();
+    // This records the mode, as the daemon does at creation.
     keep_network_mode(&mut spec);
     spec.networks = vec![NetworkEndpoint {
         network: "front".to_owned(),
@@ -144,7 +147,7 @@ fn network_mode_stays_when_the_networks_change() {
 
 #[test]
 fn copy_does_not_request_a_mac_address_that_the_node_has_chosen() {
-    // The node derives the first MAC address from the IP address: `02:42`, then 10.0.0.5 in hex.
+    // The node derives `02:42:0a:00:00:05` from 10.0.0.5. An empty address is not requested.
     for (mac, expected) in [("02:42:0a:00:00:05", ""), ("02:00:00:00:00:01", "02:00:00:00:00:01")] {
         let endpoints = json!({"front": {"IPAddress": "10.0.0.5", "MacAddress": mac}});
         let spec = create(json!({"NetworkingConfig": {"EndpointsConfig": endpoints}}));
@@ -153,7 +156,7 @@ fn copy_does_not_request_a_mac_address_that_the_node_has_chosen() {
 }
 
 #[test]
-fn health_check_has_all_fields_without_a_request_of_docker() {
+fn containers_of_swarmctl_show_zero_retries() {
     let mut spec = create(full_request());
     // As for a container that `swarmctl` has created.
     spec.requested.clear();

@@ -14,6 +14,7 @@ use crate::is_default;
 pub struct EndpointSettings {
     #[serde(rename = "IPAMConfig")]
     ipam: Option<EndpointIpam>,
+    /// A spec stores links for the whole container, so `into_endpoint` leaves them to the caller.
     pub links: Vec<String>,
     aliases: Vec<String>,
     mac_address: String,
@@ -46,23 +47,22 @@ impl From<&NetworkEndpoint> for EndpointIpam {
     }
 }
 
+/// The MAC address that a node derives from an IP address.
+fn default_mac(address: Ipv4Addr) -> String {
+    format!("02:42:{}", address.octets().map(|octet| format!("{octet:02x}")).join(":"))
+}
+
 impl EndpointSettings {
-    /// The requested MAC address. A copy of the default one (`02:42`, then the IP address) gives an
-    /// empty text, because it would collide with that of the next container with this IP address.
-    fn requested_mac(&self) -> String {
-        let mac = self.mac_address.to_ascii_lowercase();
-        let derived = self.assigned_address.parse::<Ipv4Addr>().map(|address| {
-            let octets = address.octets().map(|octet| format!("{octet:02x}"));
-            format!("02:42:{}", octets.join(":"))
-        });
-        if derived.is_ok_and(|derived| derived == mac) {
-            return String::new();
-        }
-        mac
+    /// The requested MAC address. A client that recreates a container also copies the default one.
+    /// That is ignored, because it would collide with the next container with this IP address.
+    fn requested_mac(&self) -> Option<String> {
+        let requested = self.mac_address.to_ascii_lowercase();
+        let default = self.assigned_address.parse().ok().map(default_mac);
+        (default.as_ref() != Some(&requested)).then_some(requested)
     }
 
     pub fn into_endpoint(self, network: String) -> NetworkEndpoint {
-        let mac_address = self.requested_mac();
+        let mac_address = self.requested_mac().unwrap_or_default();
         let ipam = self.ipam.unwrap_or_default();
         NetworkEndpoint {
             network,

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Config, Device, Mount};
+use super::{Config, Device, Mount, Setting};
 
 /// The values with which a plugin runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -35,15 +35,15 @@ impl Target {
 }
 
 impl Settings {
-    /// The defaults of a plugin.
+    /// The defaults of a plugin. Variables without a default are omitted.
     pub fn of(config: &Config) -> Self {
-        let variables = config.env.iter();
-        let env = variables
-            .filter_map(|variable| Some(format!("{}={}", variable.name, variable.value.as_ref()?)));
+        let entry = |variable: &Setting<Option<String>>| {
+            variable.value.as_ref().map(|value| format!("{}={value}", variable.name))
+        };
         Self {
             args: config.args.value.clone(),
             devices: config.linux.devices.clone(),
-            env: env.collect(),
+            env: config.env.iter().filter_map(entry).collect(),
             mounts: config.mounts.clone(),
         }
     }
@@ -51,16 +51,16 @@ impl Settings {
     /// Applies changes of the form `NAME[.FIELD]=VALUE`.
     ///
     /// # Errors
-    /// If a change is invalid. The message only quotes paths: other values can be passwords.
+    /// If a change is invalid. Of the values, only paths are quoted: others can be passwords.
     pub fn with(mut self, config: &Config, changes: &[String]) -> Result<Self, String> {
-        let settable = settable(config);
+        let settable = settable_targets(config);
         for change in changes {
-            let (key, value) = change.split_once('=').unzip();
-            let key = key.unwrap_or(change);
-            let matches_key = |(name, target): &&(&str, Target)| {
-                key == *name || key.rsplit_once('.') == Some((name, target.field()))
+            let key = syntax::env::name(change);
+            let value = change.split_once('=').map(|(_, value)| value);
+            let matches_key = |&(name, target): &(&str, Target)| {
+                key == name || key == format!("{name}.{}", target.field())
             };
-            let Some(&(name, target)) = settable.iter().find(matches_key) else {
+            let Some((name, target)) = settable.iter().copied().find(matches_key) else {
                 let names: Vec<&str> = settable.iter().map(|(name, _)| *name).collect();
                 return Err(format!(
                     "{key:?} is not settable: the plugin has the settings {names:?}"
@@ -81,12 +81,13 @@ impl Settings {
         Ok(self)
     }
 
+    /// Sets a value. Settings made by [`Self::of`] have an entry for each index of a target.
     fn set(&mut self, name: &str, target: Target, value: &str) {
         match target {
             Target::Variable => {
                 let prefix = format!("{name}=");
                 let variable = format!("{prefix}{value}");
-                match self.env.iter_mut().find(|variable| variable.starts_with(&prefix)) {
+                match self.env.iter_mut().find(|existing| existing.starts_with(&prefix)) {
                     Some(existing) => *existing = variable,
                     None => self.env.push(variable),
                 }
@@ -106,24 +107,19 @@ impl Settings {
     }
 }
 
-/// The names that the author of a plugin lets users set.
-fn settable(config: &Config) -> Vec<(&str, Target)> {
-    let variables =
-        config.env.iter().map(|variable| (&variable.name, &variable.settable, Target::Variable));
-    let mounts = config
-        .mounts
-        .iter()
-        .enumerate()
-        .map(|(index, mount)| (&mount.name, &mount.settable, Target::Mount(index)));
-    let devices = config
-        .linux
-        .devices
-        .iter()
-        .enumerate()
-        .map(|(index, device)| (&device.name, &device.settable, Target::Device(index)));
-    let arguments = (&config.args.name, &config.args.settable, Target::Arguments);
-    let all = variables.chain(mounts).chain(devices).chain([arguments]);
-    all.filter(|(_, fields, target)| fields.iter().any(|field| field == target.field()))
-        .map(|(name, _, target)| (name.as_str(), target))
-        .collect()
+/// The names that users may set, because the plugin lists their field as `settable`.
+fn settable_targets(config: &Config) -> Vec<(&str, Target)> {
+    let mut all: Vec<(&String, &Vec<String>, Target)> = vec![];
+    for variable in &config.env {
+        all.push((&variable.name, &variable.settable, Target::Variable));
+    }
+    for (index, mount) in config.mounts.iter().enumerate() {
+        all.push((&mount.name, &mount.settable, Target::Mount(index)));
+    }
+    for (index, device) in config.linux.devices.iter().enumerate() {
+        all.push((&device.name, &device.settable, Target::Device(index)));
+    }
+    all.push((&config.args.name, &config.args.settable, Target::Arguments));
+    all.retain(|(_, fields, target)| fields.iter().any(|field| field == target.field()));
+    all.into_iter().map(|(name, _, target)| (name.as_str(), target)).collect()
 }

@@ -1,4 +1,4 @@
-//! Tests of configurations, privileges and settings.
+//! Tests of the configurations, privileges and settings of installed plugins.
 
 use serde_json::{Value, json};
 
@@ -31,9 +31,9 @@ fn parse_with(field: &str, value: Value) -> Result<Config, String> {
 #[test]
 fn unusable_configurations_are_refused_with_the_reason() {
     let interface = |socket: &str, kind: &str| json!({"socket": socket, "types": [kind]});
-    let network = interface("a.sock", "docker.networkdriver/1.0");
+    let network_driver = interface("a.sock", "docker.networkdriver/1.0");
     for (field, value, expected) in [
-        ("interface", network, "only volume plugins"),
+        ("interface", network_driver, "only volume plugins"),
         ("interface", interface("../a", VOLUME_DRIVER), "file name"),
         ("entrypoint", json!([]), "Entrypoint is empty"),
         ("entrypoint", json!("\x1b"), "invalid configuration"),
@@ -42,9 +42,12 @@ fn unusable_configurations_are_refused_with_the_reason() {
     ] {
         let error = parse_with(field, value).unwrap_err();
         assert!(error.contains(expected), "{error}");
-        assert!(!error.contains(char::is_control), "{error:?}");
+        assert!(!error.contains(char::is_control), "unescaped input in {error:?}");
     }
-    // Control characters in the description are accepted, but escaped.
+}
+
+#[test]
+fn control_characters_in_the_description_are_escaped() {
     let described = parse_with("description", json!("a\x1b[2J\nb")).unwrap();
     assert!(!described.description.contains(char::is_control));
 }
@@ -61,6 +64,7 @@ fn each_access_to_the_node_is_a_privilege() {
         "capabilities CAP_SYS_ADMIN,CAP_MKNOD",
     ];
     assert_eq!(privileges.iter().map(line).collect::<Vec<_>>(), expected);
+    // A user who grants exactly the requested privileges satisfies each of them.
     let mut granted = privileges.clone();
     assert!(privileges.iter().all(|privilege| privilege.is_among(&granted)));
     // A grant that lacks one of the two capabilities is not enough.
@@ -76,6 +80,7 @@ fn only_settable_values_change() {
         let changes: Vec<String> = changes.iter().map(ToString::to_string).collect();
         Settings::of(&config).with(&config, &changes)
     };
+    // A change is `NAME[.FIELD]=VALUE`. The value can be empty, or contain `=`.
     let changes = ["DEBUG=1", "KEY.value=a=b", "state.source=/x", "disk=", "args=-a -b"];
     let settings = set(&changes).unwrap();
     assert_eq!(settings.env, ["DEBUG=1", "FIXED=1", "KEY=a=b"]);

@@ -18,7 +18,7 @@ use crate::{Error, is_default};
 const CONTAINER: &str = "/TaskTemplate/ContainerSpec";
 const RESTART_WINDOW: &str = "/TaskTemplate/RestartPolicy/Window";
 const ENDPOINT: &str = "/EndpointSpec";
-/// The optional fields that Docker inserts no default for.
+/// The optional fields that stay missing even if a client requests `insertDefaults`, as in Docker.
 const WITHOUT_DEFAULT: [&str; 2] = [RESTART_WINDOW, ENDPOINT];
 
 /// Fields that are missing in answers if the request lacks them, outer ones first.
@@ -52,6 +52,7 @@ const AMBIGUOUS: [&str; 8] = [
     "StopGracePeriod",
 ];
 
+/// The JSON of a spec that has only defaults.
 static DEFAULT_SPEC: LazyLock<Value> =
     LazyLock::new(|| json!(ServiceSpec::from(&StoredSpec::default())));
 
@@ -65,8 +66,7 @@ struct Spelling {
 }
 
 impl ServiceSpec {
-    /// Like [`Self::apply`], but the spec also keeps the spelling of `request`, from which this was
-    /// decoded.
+    /// Like [`Self::apply`], and keeps the spelling of `request`, from which `self` was decoded.
     pub fn apply_as_written(
         self,
         request: &Map<String, Value>,
@@ -93,7 +93,7 @@ impl ServiceSpec {
 
 /// Whether a request has a value at a JSON pointer, with keys in any case.
 fn has_value(request: &Map<String, Value>, pointer: &str) -> bool {
-    let mut names = pointer.split('/').skip(1);
+    let mut names = pointer.trim_start_matches('/').split('/');
     let first = names.next().and_then(|name| get(request, name));
     let found = names.fold(first, |value, name| get(value?.as_object()?, name));
     found.is_some_and(|value| !value.is_null())
@@ -108,27 +108,23 @@ pub(super) enum Defaults {
 
 /// The JSON of a spec, in the spelling of the client that has written it.
 pub(super) fn as_written(spec: &StoredSpec, defaults: Defaults) -> Value {
-    let with_defaults = defaults == Defaults::Inserted;
     let mut shown = json!(ServiceSpec::from(spec));
+    // An empty or unreadable spelling selects the standard form.
     let spelling: Spelling = serde_json::from_str(&spec.spelling.0).unwrap_or_default();
     for pointer in OPTIONAL {
+        let is_inserted = defaults == Defaults::Inserted && !WITHOUT_DEFAULT.contains(&pointer);
         // A field that the client omitted stays hidden only while it still has its default.
-        let is_omitted = spelling.omitted.iter().any(|omitted| omitted == pointer)
-            && (!with_defaults || WITHOUT_DEFAULT.contains(&pointer))
+        let is_hidden = !is_inserted
+            && spelling.omitted.iter().any(|omitted| omitted == pointer)
             && shown.pointer(pointer) == DEFAULT_SPEC.pointer(pointer);
-        if is_omitted
-            && let Some((parent, name)) = pointer.rsplit_once('/')
-            && let Some(Value::Object(fields)) = shown.pointer_mut(parent)
-        {
+        if is_hidden && let Some((fields, name)) = parent_and_name(&mut shown, pointer) {
             fields.shift_remove(name);
         }
     }
     for pointer in RESOURCES {
         // The prefix test also covers a request that omitted the parent, `Resources`.
-        if spelling.omitted.iter().all(|omitted| !pointer.starts_with(omitted))
-            && let Some((parent, name)) = pointer.rsplit_once('/')
-            && let Some(Value::Object(fields)) = shown.pointer_mut(parent)
-        {
+        let is_omitted = spelling.omitted.iter().any(|omitted| pointer.starts_with(omitted));
+        if !is_omitted && let Some((fields, name)) = parent_and_name(&mut shown, pointer) {
             fields.entry(name).or_insert(json!({}));
         }
     }
@@ -136,23 +132,33 @@ pub(super) fn as_written(spec: &StoredSpec, defaults: Defaults) -> Value {
     for (name, value) in spelling.container {
         let mut written = container.clone();
         written[name.as_str()] = value;
+        // The spelling is stored as a text, so it could name any other field.
         if AMBIGUOUS.contains(&name.as_str()) && changes_nothing(&written, &spec.task.container) {
             *container = written;
         }
     }
-    if with_defaults && let Value::Object(fields) = container {
-        let grace = json!(STOP_GRACE_DEFAULT.as_secs() * 1_000_000_000);
-        fields.entry("StopGracePeriod").or_insert(grace);
+    if let (Defaults::Inserted, Value::Object(fields)) = (defaults, container) {
+        let grace_nanos = u64::try_from(STOP_GRACE_DEFAULT.as_nanos()).unwrap_or(u64::MAX);
+        fields.entry("StopGracePeriod").or_insert(json!(grace_nanos));
         fields.entry("DNSConfig").or_insert(json!({}));
     }
     shown
 }
 
+/// The object that contains the field at a JSON pointer, and the name of this field.
+fn parent_and_name<'a>(
+    value: &'a mut Value,
+    pointer: &'a str,
+) -> Option<(&'a mut Map<String, Value>, &'a str)> {
+    let (parent, name) = pointer.rsplit_once('/')?;
+    Some((value.pointer_mut(parent)?.as_object_mut()?, name))
+}
+
 /// Whether an update with these settings would change nothing.
 fn changes_nothing(written: &Value, stored: &types::ContainerSpec) -> bool {
     let mut updated = stored.clone();
-    let written = convert::<ContainerSpec>(written.clone());
-    written.is_ok_and(|written| written.apply(&mut updated).is_ok()) && updated == *stored
+    let decoded = convert::<ContainerSpec>(written.clone());
+    decoded.is_ok_and(|update| update.apply(&mut updated).is_ok()) && updated == *stored
 }
 
 #[cfg(test)]
@@ -219,7 +225,7 @@ mod tests {
         assert_eq!(shown["UpdateConfig"]["Parallelism"], 5);
         let container = &shown["TaskTemplate"]["ContainerSpec"];
         assert_eq!(container["CapabilityAdd"], json!(["ALL"]));
-        // The unchanged field keeps its spelling: the spec has one line for each name.
+        // The unchanged field keeps its spelling, although the spec stores it as two entries.
         assert_eq!(container["Hosts"], json!(["10.0.0.1 a b"]));
     }
 }

@@ -1,4 +1,4 @@
-//! Measures proposals per second, failover time and the restart of a single member, over loopback.
+//! Measures rate and latency of proposals, memory, restart and failover time, over loopback.
 //!
 //! Prints `name: value unit` lines. The argument is a directory for the log, by default the
 //! system's temporary directory.
@@ -14,7 +14,8 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tonic::transport::{Channel, Endpoint, Server};
 
-const VALUE_BYTES: usize = 1024;
+const PROPOSAL_BYTES: usize = 1024;
+const FOUNDER_ID: u64 = 1;
 
 /// Counts the applied entries.
 #[derive(Default)]
@@ -58,7 +59,8 @@ async fn start(options: Options) -> Result<Member> {
     let addr = listener.local_addr()?.to_string();
     let raft =
         Raft::start(options, Arc::new(Counter::default()), Arc::new(PlaintextDialer)).await?;
-    let service = raft.grpc_service(None);
+    let admission = None;
+    let service = raft.grpc_service(admission);
     let mut server = JoinSet::new();
     server.spawn(async move {
         let incoming =
@@ -69,9 +71,9 @@ async fn start(options: Options) -> Result<Member> {
     Ok(Member { raft, addr, _server: server })
 }
 
-/// Returns the proposals per second of `clients` concurrent clients, and the p99 latency.
-async fn measure_rate(raft: &Raft, clients: usize, time: Duration) -> Result<(f64, Duration)> {
-    let deadline = Instant::now() + time;
+/// Proposes from `clients` concurrent tasks for `duration`. Returns all latencies, sorted.
+async fn measure(raft: &Raft, clients: usize, duration: Duration) -> Result<Vec<Duration>> {
+    let deadline = Instant::now() + duration;
     let mut tasks = JoinSet::new();
     for _ in 0..clients {
         let raft = raft.clone();
@@ -79,25 +81,27 @@ async fn measure_rate(raft: &Raft, clients: usize, time: Duration) -> Result<(f6
             let mut latencies = Vec::new();
             while Instant::now() < deadline {
                 let started_at = Instant::now();
-                raft.propose(vec![7; VALUE_BYTES]).await?;
+                raft.propose(vec![7; PROPOSAL_BYTES]).await?;
                 latencies.push(started_at.elapsed());
             }
             Ok::<_, swarm_raft::Error>(latencies)
         });
     }
     let mut all_latencies = Vec::new();
-    while let Some(latencies) = tasks.join_next().await {
-        all_latencies.extend(latencies??);
+    while let Some(joined) = tasks.join_next().await {
+        all_latencies.extend(joined??);
     }
     all_latencies.sort_unstable();
-    #[expect(clippy::cast_precision_loss, reason = "a rate for people to read")]
-    let per_second = all_latencies.len() as f64 / time.as_secs_f64();
-    Ok((per_second, all_latencies.get(all_latencies.len() * 99 / 100).copied().unwrap_or_default()))
+    Ok(all_latencies)
 }
 
 async fn print_rates(name: &str, raft: &Raft) -> Result<()> {
+    let duration = Duration::from_secs(3);
     for clients in [1, 8, 64] {
-        let (per_second, p99) = measure_rate(raft, clients, Duration::from_secs(3)).await?;
+        let latencies = measure(raft, clients, duration).await?;
+        #[expect(clippy::cast_precision_loss, reason = "a rate for people to read")]
+        let per_second = latencies.len() as f64 / duration.as_secs_f64();
+        let p99 = latencies.get(latencies.len() * 99 / 100).copied().unwrap_or_default();
         println!("{name}_clients_{clients}: {per_second:.0} proposals/s");
         println!("{name}_clients_{clients}_p99: {:.2} ms", p99.as_secs_f64() * 1e3);
     }
@@ -105,9 +109,9 @@ async fn print_rates(name: &str, raft: &Raft) -> Result<()> {
 }
 
 /// Anonymous resident memory of this process, which excludes mapped files.
-fn resident_kib() -> Result<u64> {
+fn anonymous_kib() -> Result<u64> {
     let status = std::fs::read_to_string("/proc/self/status")?;
-    let line = status.lines().find(|l| l.starts_with("RssAnon:")).context("no RssAnon")?;
+    let line = status.lines().find(|line| line.starts_with("RssAnon:")).context("no RssAnon")?;
     Ok(line.split_whitespace().nth(1).context("no number")?.parse()?)
 }
 
@@ -116,35 +120,35 @@ async fn main() -> Result<()> {
     let temporary = tempfile::tempdir()?;
     let dir = std::env::args().nth(1).map_or_else(|| temporary.path().to_owned(), PathBuf::from);
     let options = |id: u64| Options::new(dir.join(id.to_string()), id, DataKey::new([1; 32]));
-    let initial_kib = resident_kib()?;
-    let founder = start(options(1)).await?;
+    let initial_kib = anonymous_kib()?;
+    let founder = start(options(FOUNDER_ID)).await?;
     founder.raft.bootstrap(&founder.addr).await?;
-    println!("idle_memory: {} KiB", resident_kib()?.saturating_sub(initial_kib));
+    println!("idle_memory: {} KiB", anonymous_kib()?.saturating_sub(initial_kib));
     print_rates("alone", &founder.raft).await?;
-    println!("memory_after_load: {} KiB", resident_kib()?);
+    println!("memory_after_load: {} KiB", anonymous_kib()?);
 
     founder.raft.clone().shutdown().await;
     let started_at = Instant::now();
-    let founder = start(options(1)).await?;
-    founder.raft.propose(vec![1]).await?;
+    let restarted = start(options(FOUNDER_ID)).await?;
+    restarted.raft.propose(vec![1]).await?;
     println!("restart_to_first_commit: {:.1} ms", started_at.elapsed().as_secs_f64() * 1e3);
     // The restarted member listens on another port. Adding it again updates its address.
-    founder.raft.add_member(1, &founder.addr).await?;
+    restarted.raft.add_member(FOUNDER_ID, &restarted.addr).await?;
 
     let mut followers = Vec::new();
     for id in [2, 3] {
         let member = start(options(id)).await?;
-        member.raft.join(&founder.addr, &member.addr).await?;
+        member.raft.join(&restarted.addr, &member.addr).await?;
         followers.push(member);
     }
-    print_rates("three", &founder.raft).await?;
+    print_rates("three", &restarted.raft).await?;
     let follower = &followers[0];
     print_rates("three_by_follower", &follower.raft).await?;
 
     let started_at = Instant::now();
-    founder.raft.clone().shutdown().await;
-    drop(founder); // Stops its server.
-    // A proposal that is forwarded to the stopped leader fails, so it is repeated.
+    restarted.raft.clone().shutdown().await;
+    drop(restarted); // Stops its server.
+    // Proposals fail until the followers have elected a new leader, so they are repeated.
     while follower.raft.propose(vec![1]).await.is_err() {}
     println!("failover_to_first_commit: {} ms", started_at.elapsed().as_millis());
     for member in followers {

@@ -1,4 +1,4 @@
-//! Adapter for openraft, and the only module that refers to it.
+//! Adapter for openraft. Only this module and its submodules refer to that library.
 //!
 //! Its interfaces use only bytes, the messages in `proto::raft` and types of this crate, so
 //! replacing or upgrading openraft only affects this directory.
@@ -105,14 +105,14 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    /// Starts openraft with the state from disk. `app` receives the committed entries.
+    /// Starts openraft with the state from disk. `state_machine` receives the committed entries.
     pub(crate) async fn start(
         options: &Options,
         shared: Arc<SharedState>,
         recovered: Recovered,
         wal: Wal,
         snapshots: SnapshotFile,
-        app: Arc<dyn StateMachine>,
+        state_machine: Arc<dyn StateMachine>,
         peers: Peers,
     ) -> Result<Self, Error> {
         let config = config(options)?;
@@ -122,15 +122,15 @@ impl Core {
             reason,
         };
         let member_id = recovered.member_id;
-        let store = LogStore::new(recovered, wal).map_err(|e| damaged(e.to_string()))?;
-        let machine = StateMachineAdapter::new(
-            app,
+        let store = LogStore::new(recovered, wal).map_err(|error| damaged(error.to_string()))?;
+        let adapter = StateMachineAdapter::new(
+            state_machine,
             snapshots.clone(),
             Arc::clone(&shared),
             options.snapshot_interval,
         );
         let network = PeerFactory::new(peers, snapshots, Arc::clone(&shared));
-        let starting = openraft::Raft::new(member_id, config, network, store, machine);
+        let starting = openraft::Raft::new(member_id, config, network, store, adapter);
         let started = shared.timeouts.clock.scope(Box::pin(starting)).await;
         let raft = started.map_err(|fatal| {
             // openraft only returns a text, so the state machine stores its own error in `shared`.
@@ -141,25 +141,25 @@ impl Core {
 
     /// Whether the member has a log or was contacted by a group.
     pub(crate) async fn is_initialized(&self) -> Result<bool, Error> {
-        self.raft.is_initialized().await.map_err(|e| fatal_error(&e))
+        self.raft.is_initialized().await.map_err(|fatal| fatal_error(&fatal))
     }
 
     /// Whether this member is the only voter.
     pub(crate) async fn votes_alone(&self) -> Result<bool, Error> {
-        let me = self.shared.member_id();
+        let own_id = self.shared.member_id();
         let is_only_voter = move |state: &openraft::RaftState<TypeConfig>| {
-            state.membership_state.effective().voter_ids().eq([me])
+            state.membership_state.effective().voter_ids().eq([own_id])
         };
-        self.raft.with_raft_state(is_only_voter).await.map_err(|e| fatal_error(&e))
+        self.raft.with_raft_state(is_only_voter).await.map_err(|fatal| fatal_error(&fatal))
     }
 
     /// Creates a group with this member.
     pub(crate) async fn initialize(&self, addr: &str) -> Result<(), Error> {
         let members = BTreeMap::from([(self.shared.member_id(), BasicNode::new(addr))]);
-        self.raft.initialize(members).await.map_err(|e| match e {
+        self.raft.initialize(members).await.map_err(|error| match error {
             RaftError::APIError(InitializeError::NotAllowed(_)) => Error::AlreadyInitialized,
-            RaftError::APIError(InitializeError::NotInMembers(e)) => {
-                Error::Failed { reason: e.to_string() }
+            RaftError::APIError(InitializeError::NotInMembers(cause)) => {
+                Error::Failed { reason: cause.to_string() }
             }
             RaftError::Fatal(fatal) => fatal_error(&fatal),
         })
@@ -168,11 +168,11 @@ impl Core {
     /// Starts an election. Only valid for a single voter.
     pub(crate) async fn elect(&self) -> Result<(), Error> {
         let pre_vote = false;
-        self.raft.trigger().elect(pre_vote).await.map_err(|e| fatal_error(&e))
+        self.raft.trigger().elect(pre_vote).await.map_err(|fatal| fatal_error(&fatal))
     }
 
     /// Enables or disables openraft's timer, which starts elections.
-    pub(crate) fn set_timer_enabled(&self, enabled: bool) {
+    pub(crate) fn set_election_timer_enabled(&self, enabled: bool) {
         self.raft.runtime_config().tick(enabled);
     }
 
@@ -190,21 +190,17 @@ impl Core {
     /// Proposes `data` as leader. Returns after it was applied locally.
     pub(crate) async fn write(&self, data: Bytes) -> Result<Committed, CoreError> {
         let started_at = Instant::now();
-        match self.raft.client_write(Command(data)).await {
-            Ok(written) => {
-                self.shared.record_write(started_at.elapsed());
-                Ok(Committed { index: written.log_id.index, response: written.data.into_bytes() })
-            }
-            Err(e) => Err(write_error(e)),
-        }
+        let written = self.raft.client_write(Command(data)).await.map_err(write_error)?;
+        self.shared.record_write(started_at.elapsed());
+        Ok(Committed { index: written.log_id.index, response: written.data.0 })
     }
 
     /// Returns an index that includes all earlier commits, after applying it. Only on the leader.
     pub(crate) async fn read_index(&self) -> Result<u64, CoreError> {
         match self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await {
             Ok(read) => Ok(read.index()),
-            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(f))) => {
-                Err(forward_error(f))
+            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
+                Err(forward_error(forward))
             }
             Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
                 Err(CoreError::NoQuorum)
@@ -227,20 +223,18 @@ impl Core {
             MembershipChange::Complete => ChangeMembers::AddVoterIds(BTreeSet::new()),
         };
         let keep_removed_voters_as_learners = false;
-        match self.raft.change_membership(members, keep_removed_voters_as_learners).await {
-            Ok(_) => Ok(()),
-            Err(e) => Err(write_error(e)),
-        }
+        let changing = self.raft.change_membership(members, keep_removed_voters_as_learners);
+        changing.await.map(drop).map_err(write_error)
     }
 
     /// Requests that member `to` becomes the leader.
     pub(crate) async fn transfer_leader(&self, to: u64) -> Result<(), Error> {
-        self.raft.trigger().transfer_leader(to).await.map_err(|e| fatal_error(&e))
+        self.raft.trigger().transfer_leader(to).await.map_err(|fatal| fatal_error(&fatal))
     }
 
     /// Starts a snapshot unless one is in progress.
     pub(crate) async fn snapshot(&self) -> Result<(), Error> {
-        self.raft.trigger().snapshot().await.map_err(|e| fatal_error(&e))
+        self.raft.trigger().snapshot().await.map_err(|fatal| fatal_error(&fatal))
     }
 
     /// Stops all tasks of openraft.
@@ -262,18 +256,20 @@ fn config(options: &Options) -> Result<Arc<Config>, Error> {
         // A restarted leader must be elected again: only an entry of its new term proves which
         // entries on its disk are committed.
         enable_leader_restore: Some(false),
-        // openraft's interval is fixed at its start, so `SharedState` requests the snapshots.
+        // The cluster's snapshot interval can change while this member runs, but openraft's
+        // cannot. `SharedState` therefore requests the snapshots.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: options.snapshot_keep_entries,
+        // A follower that lacks more entries counts as lagging. openraft wants this to exceed the
+        // snapshot interval, so that a follower no longer lags after receiving a snapshot.
         replication_lag_threshold: options.snapshot_interval * 2,
         // Short initial delays, for a peer that has restarted.
         backoff: "20ms 50ms 100ms ...500ms".to_owned(),
         ..Config::default()
     };
-    let config = config
-        .validate()
-        .map_err(|e| Error::Options { name: "election_min_ms", reason: e.to_string() })?;
-    Ok(Arc::new(config))
+    // Of the values above, openraft only checks how the minimum election timeout relates to others.
+    let invalid = |reason| Error::Options { name: "election_min_ms", reason };
+    config.validate().map(Arc::new).map_err(|error| invalid(error.to_string()))
 }
 
 fn fatal_error(fatal: &Fatal<TypeConfig>) -> Error {
@@ -289,9 +285,11 @@ fn forward_error(forward: ForwardToLeader<TypeConfig>) -> CoreError {
         ForwardReason::LeaseExpired => CoreError::NoQuorum,
         // During a leadership transfer the new leader is not known yet.
         ForwardReason::NotLeader | ForwardReason::LeadershipTransfer => {
-            CoreError::NotLeader(forward.leader_id.zip(forward.leader_node).map(|(id, node)| {
+            // A leader is always a voter. Callers only use its ID and its address.
+            let leader = forward.leader_id.zip(forward.leader_node).map(|(id, node)| {
                 crate::Member { id, addr: node.addr, voter: true, reachable: true }
-            }))
+            });
+            CoreError::NotLeader(leader)
         }
     }
 }
@@ -302,13 +300,13 @@ fn write_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Co
         RaftError::Fatal(fatal) => return CoreError::Failed(fatal.to_string()),
     };
     match error {
-        ClientWriteError::ForwardToLeader(f) => forward_error(f),
+        ClientWriteError::ForwardToLeader(forward) => forward_error(forward),
         ClientWriteError::LogEntryDiscarded(_) => CoreError::Indeterminate,
         ClientWriteError::ChangeMembershipError(
             ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_),
         ) => CoreError::InProgress,
-        ClientWriteError::ChangeMembershipError(e) => CoreError::Invalid(e.to_string()),
-        ClientWriteError::PreconditionFailed(e) => CoreError::Invalid(e.to_string()),
+        ClientWriteError::ChangeMembershipError(cause) => CoreError::Invalid(cause.to_string()),
+        ClientWriteError::PreconditionFailed(cause) => CoreError::Invalid(cause.to_string()),
     }
 }
 

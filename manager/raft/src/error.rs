@@ -7,7 +7,6 @@ use proto::raft as pb;
 /// An error from a `Dialer` or a `StateMachine`, which the user of this crate implements.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Errors of this crate.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// There is no leader, or the leader has no quorum. Nothing was written.
@@ -26,7 +25,6 @@ pub enum Error {
     /// This member, or the one in the request, was removed. Its ID cannot be used again.
     #[error("member {id:x} was removed from the group")]
     MemberRemoved { id: u64 },
-    /// The only voter cannot be removed.
     #[error("member {id:x} is the only voter and cannot be removed")]
     LastMember { id: u64 },
     /// Removing the member would leave fewer reachable voters than a quorum.
@@ -39,7 +37,6 @@ pub enum Error {
         reachable: usize,
         quorum: usize,
     },
-    /// The member does not exist.
     #[error("member {id:x} not found")]
     UnknownMember { id: u64 },
     /// The address of a new member does not respond.
@@ -62,13 +59,13 @@ pub enum Error {
     /// Another process or member uses the directory.
     #[error("{dir} is in use by another process")]
     InUse { dir: PathBuf },
-    /// None of the keys decrypts the log.
+    /// Neither `Options::key` nor `Options::pending_key` decrypts the log.
     #[error("wrong data key for the log in {dir}")]
     WrongKey { dir: PathBuf },
-    /// A record on disk is corrupted. Restore the directory, or join again as a new member.
+    /// A record or file on disk is damaged. Restore the directory, or join again as a new member.
     #[error("record {record} in {dir} is damaged: {reason}")]
     Corrupt { dir: PathBuf, record: String, reason: String },
-    /// A file has the format of a newer daemon. It is intact and must be kept.
+    /// The log or the snapshot (`record`) has the format of a newer daemon. It must be kept.
     #[error(
         "the {record} in {dir} has format {found}, but this version of swarmd supports up to {known}: \
          install a newer version"
@@ -80,10 +77,8 @@ pub enum Error {
         /// The latest known format.
         known: u32,
     },
-    /// A file operation failed.
     #[error(transparent)]
     File(#[from] files::FileError),
-    /// An option is invalid.
     #[error("option {name}: {reason}")]
     Options { name: &'static str, reason: String },
     /// An error, usually of the disk, has stopped the member permanently.
@@ -98,7 +93,8 @@ pub enum Error {
 }
 
 impl Error {
-    /// Converts the error for another member, which receives only its kind and its text.
+    /// Converts the error for another member, which receives only its kind and its text. Refusals
+    /// that name another leader are not errors of this type: the module `propose` creates them.
     pub(crate) fn to_refusal(&self) -> pb::Refusal {
         use pb::refusal::Reason;
         let reason = match self {
@@ -141,6 +137,7 @@ impl Error {
             Reason::Unreachable => {
                 Self::Unreachable { addr: String::new(), reason: refusal.detail }
             }
+            // These lack their details, or describe the other member, so only the text is kept.
             Reason::Unspecified | Reason::TooLarge | Reason::WrongMember | Reason::Stopped => {
                 Self::Refused { reason: refusal.detail }
             }

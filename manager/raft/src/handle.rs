@@ -1,4 +1,4 @@
-//! Handle of a Raft member: start, status, shutdown.
+//! Handle of a Raft member: start, status, snapshots, key rotation, gRPC service and shutdown.
 
 mod membership;
 mod observer;
@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// Time limit for a single voter to become leader after a start. Overloaded machines need seconds.
-const ALONE_TIMEOUT: Duration = Duration::from_secs(60);
+const SINGLE_VOTER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A Raft member. Clones share all state.
 #[derive(Clone)]
@@ -36,8 +36,10 @@ pub struct Raft {
 
 pub(crate) struct Inner {
     pub(crate) options: Options,
+    /// The consensus algorithm.
     pub(crate) core: Core,
     pub(crate) state_machine: Arc<dyn StateMachine>,
+    /// State that this handle shares with the tasks of `core`.
     pub(crate) shared: Arc<SharedState>,
     pub(crate) peers: Peers,
     pub(crate) status: watch::Receiver<Status>,
@@ -46,7 +48,8 @@ pub(crate) struct Inner {
     /// Counts the proposals that wait for their result, so that a shutdown can wait for them.
     pub(crate) proposals: TaskTracker,
     /// Canceled by [`Raft::shutdown`].
-    pub(crate) token: CancellationToken,
+    pub(crate) shutdown: CancellationToken,
+    /// The writer of the log on disk.
     wal: Wal,
     snapshots: SnapshotFile,
     /// Encrypts and decrypts log and snapshot.
@@ -74,13 +77,14 @@ impl Raft {
         // The first key encrypts, and all of them decrypt.
         let keyring = Keyring::new(Sealer::new(&keys[0], &keys[1..]));
 
-        let joined = {
+        let open = {
             let options = options.clone();
             let keyring = keyring.clone();
-            tokio::task::spawn_blocking(move || open_storage(&options, &keyring)).await
+            move || open_storage(&options, &keyring)
         };
-        let opened = joined.map_err(|error| interrupted_open_error(&options, &error))??;
-        let Storage { recovered, wal, snapshots } = opened;
+        let Storage { recovered, wal, snapshots } = tokio::task::spawn_blocking(open)
+            .await
+            .map_err(|error| interrupted_open_error(&options, &error))??;
 
         let shared = Arc::new(SharedState::new(recovered.member_id, &options));
         let peers = Peers::new(dialer);
@@ -96,25 +100,20 @@ impl Raft {
         .await;
         let core = match started {
             Ok(core) => core,
-            Err(error) => {
-                // Releases the directory, so that the caller can try again with other options.
-                wal.run(Command::Close).await.ok();
-                return Err(error);
-            }
+            Err(error) => return Err(close_after(error, &wal).await),
         };
         // A single voter need not wait for an election timeout.
         if core.votes_alone().await? {
             core.elect().await?;
-            core.wait_for(ALONE_TIMEOUT, |observed| {
-                let is_ready = observed.leads && observed.last_applied >= observed.last_log;
-                observed.failure.is_some() || is_ready
+            // After a timeout, the start still succeeds, and the status shows that no member leads.
+            core.wait_for(SINGLE_VOTER_TIMEOUT, |observed| {
+                !observed.is_running() || observed.is_ready_leader()
             })
             .await;
             // The state machine may have rejected an entry of the log.
             if let Some(error) = shared.take_fault() {
                 core.shutdown().await;
-                wal.run(Command::Close).await.ok();
-                return Err(error);
+                return Err(close_after(error, &wal).await);
             }
         }
         let (status_tx, status) = watch::channel(core.status());
@@ -128,7 +127,7 @@ impl Raft {
                 status,
                 tasks: TaskTracker::new(),
                 proposals: TaskTracker::new(),
-                token: CancellationToken::new(),
+                shutdown: CancellationToken::new(),
                 wal,
                 snapshots,
                 keyring,
@@ -150,16 +149,16 @@ impl Raft {
     #[boxed::future]
     pub async fn bootstrap(&self, addr: &str) -> Result<(), Error> {
         self.inner.core.initialize(addr).await?;
-        let first_election = self.inner.core.wait_for(ALONE_TIMEOUT, |observed| {
-            let is_ready = observed.leads && observed.last_applied >= observed.last_log;
-            observed.failure.is_some() || (is_ready && observed.last_log > 0)
+        let first_election = self.inner.core.wait_for(SINGLE_VOTER_TIMEOUT, |observed| {
+            // Index 0 holds the first membership. The leader appends the next entry when elected.
+            !observed.is_running() || (observed.is_ready_leader() && observed.last_log > 0)
         });
         if !first_election.await {
-            let waited_ms = u64::try_from(ALONE_TIMEOUT.as_millis()).unwrap_or(u64::MAX);
+            let waited_ms = u64::try_from(SINGLE_VOTER_TIMEOUT.as_millis()).unwrap_or(u64::MAX);
             return Err(Error::Timeout { what: "the first election", waited_ms });
         }
-        // The published status follows a little later.
-        self.inner.wait_status(ALONE_TIMEOUT, |s| s.is_leader).await;
+        // The published status follows a little later. A failure meanwhile is returned below.
+        self.inner.wait_status(SINGLE_VOTER_TIMEOUT, |status| status.is_leader).await;
         self.inner.check_running()
     }
 
@@ -210,8 +209,8 @@ impl Raft {
         self.rotate_key_with_progress(key, Arc::new(|_| ())).await
     }
 
-    /// Like [`rotate_key`](Self::rotate_key), and calls `progress` after each change on disk, so
-    /// that tests can copy the directory as a crash would leave it.
+    /// Like [`rotate_key`](Self::rotate_key), and passes a description of each change on disk to
+    /// `progress`, so that tests can copy the directory as a crash would leave it.
     #[boxed::future]
     pub async fn rotate_key_with_progress(
         &self,
@@ -226,13 +225,13 @@ impl Raft {
             older_keys
         };
         inner.keyring.replace(Sealer::new(&key, &older_keys));
-        let resealed = inner.wal.run(|done| Command::Reseal(Arc::clone(&progress), done)).await;
-        resealed.map_err(failed_to("re-encrypt the log in", &inner.options.dir))?;
+        let outcome = inner.wal.run(|done| Command::Reseal(Arc::clone(&progress), done)).await;
+        outcome.map_err(failed_to("re-encrypt the log in", &inner.options.dir))?;
         let snapshots = inner.snapshots.clone();
         tokio::task::spawn_blocking(move || snapshots.reseal(&*progress))
             .await
-            .map_err(|e| Error::Failed { reason: interrupted("re-encryption", &e) })??;
-        inner.keyring.replace(Sealer::new(&key, &[]));
+            .map_err(|error| Error::Failed { reason: interrupted("re-encryption", &error) })??;
+        inner.keyring.replace(Sealer::with_key(&key));
         *inner.keys.lock() = vec![key];
         Ok(())
     }
@@ -254,7 +253,7 @@ impl Raft {
     #[boxed::future]
     pub async fn shutdown(self) {
         let inner = &self.inner;
-        inner.token.cancel();
+        inner.shutdown.cancel();
         inner.proposals.close();
         let time_limit = inner.shared.timeouts.contact_timeout();
         let answered = tokio::time::timeout(time_limit, inner.proposals.wait()).await;
@@ -269,10 +268,17 @@ impl Raft {
     }
 }
 
+/// Releases the directory after a failed start, so that the caller can try again. Returns `error`,
+/// which says more than a failure to close would.
+async fn close_after(error: Error, wal: &Wal) -> Error {
+    drop(wal.run(Command::Close).await);
+    error
+}
+
 /// Describes a failed blocking task without its panic message, which may contain a secret.
-pub(crate) fn interrupted(doing: &str, error: &tokio::task::JoinError) -> String {
+pub(crate) fn interrupted(activity: &str, error: &tokio::task::JoinError) -> String {
     let how = if error.is_panic() { "panicked" } else { "was canceled" };
-    format!("{doing} {how}")
+    format!("{activity} {how}")
 }
 
 /// Error for a log whose opening was interrupted.
@@ -297,23 +303,20 @@ struct Storage {
 
 fn open_storage(options: &Options, keyring: &Keyring) -> Result<Storage, Error> {
     let dir = &options.dir;
-    let disk = options.disk.as_ref().map(MemoryDisk::attach);
-    let mut backend: Box<dyn Backend> = match &disk {
+    let memory_disk = options.disk.as_ref().map(MemoryDisk::attach);
+    let mut backend: Box<dyn Backend> = match &memory_disk {
         Some(disk) => Box::new(disk.clone()),
         None => log::open(dir)?,
     };
     let recovered = recover::recover(&mut *backend, &keyring.sealer(), dir, options.member_id)?;
-    let (snapshots, wal) = match disk {
-        Some(disk) => (
-            SnapshotFile::in_memory(disk, keyring.clone())?,
-            Wal::simulate(backend, keyring.clone(), &recovered),
-        ),
-        None => (
-            SnapshotFile::open(dir, keyring.clone())?,
-            Wal::spawn(backend, keyring.clone(), &recovered, Tail::open(dir, &recovered)?)
-                .map_err(failed_to("start a thread for the log in", dir))?,
-        ),
-    };
+    if let Some(disk) = memory_disk {
+        let snapshots = SnapshotFile::on_simulated_disk(disk, keyring.clone())?;
+        let wal = Wal::simulate(backend, keyring.clone(), &recovered);
+        return Ok(Storage { recovered, wal, snapshots });
+    }
+    let snapshots = SnapshotFile::open(dir, keyring.clone())?;
+    let wal = Wal::spawn(backend, keyring.clone(), &recovered, Tail::open(dir, &recovered)?)
+        .map_err(failed_to("start a thread for the log in", dir))?;
     Ok(Storage { recovered, wal, snapshots })
 }
 
@@ -322,13 +325,14 @@ impl Inner {
     fn spawn_snapshot_task(&self) {
         let core = self.core.clone();
         let shared = Arc::clone(&self.shared);
-        let token = self.token.clone();
+        let token = self.shutdown.clone();
         self.tasks.spawn(async move {
             loop {
                 tokio::select! {
                     () = token.cancelled() => return,
                     () = shared.snapshot_due() => {}
                 }
+                // The request only fails if consensus has stopped.
                 if core.snapshot().await.is_err() {
                     return;
                 }
@@ -348,9 +352,10 @@ impl Inner {
     }
 
     pub(crate) fn check_running(&self) -> Result<(), Error> {
-        if self.token.is_cancelled() {
+        if self.shutdown.is_cancelled() {
             return Err(Error::Stopped);
         }
+        // The published status shows a removal only a little later.
         if *self.shared.own_removal().borrow() {
             return Err(Error::MemberRemoved { id: self.shared.member_id() });
         }

@@ -1,4 +1,5 @@
-//! Storage of the log: the interface to a key-value store, whose keys are called *names*.
+//! Storage of the log: the interface to a key-value store. A key is called a *name*, and a name
+//! with its value a *record*. A Raft entry occupies one or more records.
 
 pub(crate) mod encryption;
 pub(crate) mod memory;
@@ -20,13 +21,16 @@ use files::{FileError, failed_to};
 
 use crate::Error;
 
+/// The empty prefix, with which a scan visits every record.
+pub(crate) const ALL_NAMES: &[u8] = b"";
+
 /// Receives the name and the value of each record. An error stops the scan.
 pub(crate) type ScanVisitor<'a> = dyn FnMut(&[u8], &[u8]) -> io::Result<()> + 'a;
 
 /// Receives the name and the value of a record, and returns the re-encrypted value.
 pub(crate) type Reseal<'a> = dyn FnMut(&[u8], &[u8]) -> io::Result<Vec<u8>> + 'a;
 
-/// Test hook that is called after each change on disk during a key rotation.
+/// Test hook that receives a description of each change on disk during a key rotation.
 pub(crate) type ProgressHook = std::sync::Arc<dyn Fn(&'static str) + Send + Sync>;
 
 /// An operation in a batch.
@@ -34,7 +38,7 @@ pub(crate) enum Op {
     /// Stores a record: its name and its value.
     Put(Vec<u8>, Vec<u8>),
     /// Removes the record with this name, which does not have to exist.
-    Del(Vec<u8>),
+    Delete(Vec<u8>),
 }
 
 /// When a batch must be durable.
@@ -51,20 +55,18 @@ pub(crate) trait Backend: Send {
     /// Applies all operations atomically.
     fn commit(&mut self, ops: Vec<Op>, durability: Durability) -> io::Result<()>;
 
-    /// Like a durable commit, but a crash may leave only the first operations, which can be faster.
+    /// A durable commit that is not atomic, and can be faster. A crash may leave only a prefix.
     fn commit_in_order(&mut self, ops: Vec<Op>) -> io::Result<()> {
         self.commit(ops, Durability::Now)
     }
 
-    /// Calls `each` for every record whose name has this prefix, in the order of the names.
-    fn scan(&self, prefix: &[u8], each: &mut ScanVisitor<'_>) -> io::Result<()>;
+    /// Calls `visit` for every record whose name has this prefix, in the order of the names.
+    fn scan(&self, prefix: &[u8], visit: &mut ScanVisitor<'_>) -> io::Result<()>;
 
-    /// Replaces every value with the result of `seal`. A backend with files must override this, so
-    /// that the change is atomic and no old value remains in them.
-    fn rewrite(&mut self, seal: &mut Reseal<'_>, _progress: &ProgressHook) -> io::Result<()> {
-        let mut copies = rewrite::Batches::default();
-        self.scan(b"", &mut |name, old| seal(name, old).map(|copy| copies.push(name, copy)))?;
-        for ops in copies.batches {
+    /// Replaces every value with the result of `reseal`. A backend with files must override this,
+    /// so that the change is atomic and no old value remains in them.
+    fn rewrite(&mut self, reseal: &mut Reseal<'_>, _progress: &ProgressHook) -> io::Result<()> {
+        for ops in rewrite::reseal_all(&*self, reseal)? {
             self.commit(ops, Durability::Now)?;
         }
         Ok(())
@@ -76,7 +78,7 @@ pub(crate) trait Backend: Send {
 
 /// Opens or creates the log in `dir`, with an exclusive lock.
 pub(crate) fn open(dir: &Path) -> Result<Box<dyn Backend>, Error> {
-    private_dir(dir)?;
+    create_private_dir(dir)?;
     let lock = lock(dir)?;
     Ok(Box::new(rewrite::LogFiles::open(dir, lock)?))
 }
@@ -88,11 +90,10 @@ fn lock(dir: &Path) -> Result<File, Error> {
 }
 
 /// Creates `dir` with mode 0700, or changes its mode.
-pub(crate) fn private_dir(dir: &Path) -> Result<(), FileError> {
+pub(crate) fn create_private_dir(dir: &Path) -> Result<(), FileError> {
     files::create_private_dir(dir).map_err(failed_to("create directory", dir))
 }
 
-/// Syncs the entries of `dir`.
 pub(crate) fn sync_dir(dir: &Path) -> Result<(), FileError> {
     files::sync_dir(dir).map_err(failed_to("sync directory", dir))
 }

@@ -12,13 +12,12 @@ pub(crate) enum Delivery {
 }
 
 impl Delivery {
-    /// Converts the field `forwarded` of a request.
-    pub(crate) fn of(forwarded: bool) -> Self {
+    pub(crate) fn from_forwarded_flag(forwarded: bool) -> Self {
         if forwarded { Self::Forwarded } else { Self::Direct }
     }
 }
 
-/// The situation of a member that is to be added, which decides the steps.
+/// The first step that adding a member needs.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Addition {
     /// It is already a voter with this address.
@@ -30,51 +29,53 @@ pub(crate) enum Addition {
     },
     /// It is a learner that must catch up and be promoted.
     Promote,
-    /// It is new and starts as a learner.
-    Learner,
+    /// It is new, and is promoted after it has caught up as a learner.
+    AddLearner,
 }
 
-/// The situation of a member that is to be removed, which decides the steps.
+/// The step that removing a member needs.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Removal {
     /// It was already removed.
     Nothing,
-    /// It is a learner, so the quorum is not affected.
-    Learner,
-    /// It is a voter.
-    Voter,
+    /// This does not affect the quorum.
+    RemoveLearner,
+    RemoveVoter,
 }
 
 /// Plans adding member `id` at `addr`.
 pub(crate) fn plan_addition(members: &[Member], id: u64, addr: &str) -> Addition {
-    let Some(member) = members.iter().find(|m| m.id == id) else { return Addition::Learner };
+    let Some(member) = members.iter().find(|member| member.id == id) else {
+        return Addition::AddLearner;
+    };
     if member.addr != addr {
         return Addition::Readdress { promote: !member.voter };
     }
     if member.voter { Addition::Nothing } else { Addition::Promote }
 }
 
-/// Plans removing member `id`; `removed` is true if it was removed earlier.
-pub(crate) fn plan_removal(members: &[Member], id: u64, removed: bool) -> Result<Removal, Error> {
-    let member = match members.iter().find(|m| m.id == id) {
+/// Plans removing member `id`. Fails if it is unknown and not one that `was_removed` earlier, if it
+/// is the last voter, or if the reachable voters would not be a quorum without it.
+pub(crate) fn plan_removal(group: &[Member], id: u64, was_removed: bool) -> Result<Removal, Error> {
+    let member = match group.iter().find(|member| member.id == id) {
         Some(member) => member,
-        None if removed => return Ok(Removal::Nothing),
+        None if was_removed => return Ok(Removal::Nothing),
         None => return Err(Error::UnknownMember { id }),
     };
     if !member.voter {
-        return Ok(Removal::Learner);
+        return Ok(Removal::RemoveLearner);
     }
-    let remaining = || members.iter().filter(|m| m.voter && m.id != id);
-    let voters = remaining().count();
-    if voters == 0 {
+    let other_voters = || group.iter().filter(|other| other.voter && other.id != id);
+    let voter_count = other_voters().count();
+    if voter_count == 0 {
         return Err(Error::LastMember { id });
     }
-    let reachable = remaining().filter(|m| m.reachable).count();
-    let quorum = voters / 2 + 1;
+    let reachable = other_voters().filter(|other| other.reachable).count();
+    let quorum = voter_count / 2 + 1;
     if reachable < quorum {
         return Err(Error::QuorumLoss { id, reachable, quorum });
     }
-    Ok(Removal::Voter)
+    Ok(Removal::RemoveVoter)
 }
 
 #[cfg(test)]
@@ -85,18 +86,19 @@ mod tests {
     fn members(shape: &str) -> Vec<Member> {
         (1..)
             .zip(shape.chars())
-            .map(|(id, c)| Member {
+            .map(|(id, letter)| Member {
                 id,
                 addr: format!("m{id}"),
-                voter: c != 'L',
-                reachable: c != 'v',
+                voter: letter != 'L',
+                reachable: letter != 'v',
             })
             .collect()
     }
 
     #[test]
     fn removal_preserves_quorum() {
-        let outcome = |shape, id| match plan_removal(&members(shape), id, false) {
+        let was_removed = false;
+        let outcome = |shape, id| match plan_removal(&members(shape), id, was_removed) {
             Ok(removal) => format!("{removal:?}"),
             Err(Error::LastMember { .. }) => "last".to_owned(),
             Err(Error::QuorumLoss { reachable, quorum, .. }) => format!("{reachable}<{quorum}"),
@@ -107,17 +109,17 @@ mod tests {
         for (shape, id, expected) in [
             ("V", 1, "last"),
             ("VL", 1, "last"),
-            ("VL", 2, "Learner"),
-            ("VV", 1, "Voter"),
-            ("Vv", 2, "Voter"),
+            ("VL", 2, "RemoveLearner"),
+            ("VV", 1, "RemoveVoter"),
+            ("Vv", 2, "RemoveVoter"),
             ("Vv", 1, "0<1"),
-            ("VVV", 1, "Voter"),
-            ("VVv", 3, "Voter"),
+            ("VVV", 1, "RemoveVoter"),
+            ("VVv", 3, "RemoveVoter"),
             ("VVv", 1, "1<2"),
-            ("VVVv", 1, "Voter"),
-            ("VVVvv", 5, "Voter"),
+            ("VVVv", 1, "RemoveVoter"),
+            ("VVVvv", 5, "RemoveVoter"),
             ("VVVvv", 1, "2<3"),
-            ("VVLv", 4, "Voter"),
+            ("VVLv", 4, "RemoveVoter"),
             ("VVLLv", 1, "1<2"),
         ] {
             assert_eq!(outcome(shape, id), expected, "{id} of {shape}");
@@ -134,7 +136,7 @@ mod tests {
     #[test]
     fn addition_depends_on_current_membership() {
         for (shape, id, addr, expected) in [
-            ("V", 2, "m2", Addition::Learner),
+            ("V", 2, "m2", Addition::AddLearner),
             ("VV", 2, "m2", Addition::Nothing),
             ("VL", 2, "m2", Addition::Promote),
             ("VV", 2, "elsewhere", Addition::Readdress { promote: false }),

@@ -4,6 +4,9 @@ use std::path::PathBuf;
 
 use crate::{DataKey, Error, MemoryDisk};
 
+/// Upper limit of [`Options::proposal_bytes_max`]. The rest of a message is left for overhead.
+const PROPOSAL_BYTES_LIMIT: usize = 3 << 20;
+
 /// Settings of a member. Values of SwarmKit, which implements Docker's swarm mode, are quoted for
 /// comparison.
 #[derive(Clone, Debug)]
@@ -11,14 +14,15 @@ pub struct Options {
     /// Directory for log and snapshot, created with mode 0700.
     pub dir: PathBuf,
     /// Random 64-bit ID for a new directory. An existing directory keeps its ID, see
-    /// [`Raft::member_id`](crate::Raft::member_id). Never reused after removal.
+    /// [`Raft::member_id`](crate::Raft::member_id). The caller must not reuse a removed ID.
     pub member_id: u64,
-    /// Heartbeat interval of the leader, up to doubled while it is idle. On slow networks, it and
-    /// the election timeouts are multiplied by a factor that the leader measures.
+    /// Heartbeat interval of the leader, which it can double while nothing is written. On slow
+    /// networks, it and the election timeouts are multiplied by a factor that the leader measures.
     pub heartbeat_ms: u64,
+    /// Minimum of the random election timeout.
     pub election_min_ms: u64,
-    /// Maximum election timeout, and how long a leader counts as alive. An election starts at most
-    /// twice this long after the last heartbeat.
+    /// Maximum election timeout. After a heartbeat, a follower first waits this long, and then for
+    /// an election timeout. So an election starts at most twice this long after a heartbeat.
     pub election_max_ms: u64,
     /// Number of entries between snapshots (10,000 in SwarmKit).
     pub snapshot_interval: u64,
@@ -70,7 +74,7 @@ impl Options {
         }
     }
 
-    /// Default options for a member without a directory.
+    /// Default options for a member on a simulated disk. [`Self::dir`] only appears in errors then.
     #[must_use]
     pub fn in_memory(disk: MemoryDisk, member_id: u64, key: DataKey) -> Self {
         Self { disk: Some(disk), ..Self::new(PathBuf::from("memory"), member_id, key) }
@@ -90,7 +94,7 @@ impl Options {
         if self.snapshot_interval == 0 {
             return refuse("snapshot_interval", "must be positive");
         }
-        if self.proposal_bytes_max > 3 << 20 {
+        if self.proposal_bytes_max > PROPOSAL_BYTES_LIMIT {
             return refuse("proposal_bytes_max", "must fit a message of 4 MiB");
         }
         Ok(())
@@ -98,7 +102,6 @@ impl Options {
 
     /// All keys that may have encrypted data on disk. New records use the first one.
     pub(crate) fn keys(&self) -> Vec<DataKey> {
-        let keys = self.pending_key.iter().chain([&self.key]);
-        keys.cloned().collect()
+        self.pending_key.iter().chain([&self.key]).cloned().collect()
     }
 }

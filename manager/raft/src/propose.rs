@@ -7,7 +7,8 @@
 //! the result.
 //!
 //! A member is *separated* if it has no leader, and no contact with a quorum that could elect one.
-//! Its calls then fail early. In errors, `waited_ms: 0` is a placeholder for [`with_waited`].
+//! Its calls then fail early. Forwarded proposals can be large, so they use the connection for
+//! entries. Reads are small, and use that for heartbeats.
 //!
 //! ```text
 //! follower -> leader   Propose(data)
@@ -33,13 +34,15 @@ use crate::{Error, Member, MemberState, Raft};
 /// Minimum delay between two attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// Maximum delay between two attempts while a leader is known. Nothing signals when a new leader is
-/// ready, so it is polled, often enough that a transfer interrupts writes for less than 100 ms.
+/// ready, so it is polled, often enough that a transfer of leadership takes less than 100 ms.
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(20);
 /// Time for which a forwarded proposal still waits for its response after the leader has changed.
 const SUPERSEDED_GRACE: Duration = Duration::from_millis(500);
 /// The leader has this much less time than the member that forwards a call, so that its response
 /// arrives in time.
 const FORWARD_MARGIN: Duration = Duration::from_millis(200);
+/// The error for an unknown result. [`with_waited`] sets its duration before a caller sees it.
+const INDETERMINATE: Error = Error::Indeterminate { waited_ms: 0 };
 
 /// A proposal that was committed and applied on this member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,19 +74,13 @@ impl Raft {
     /// may still be committed.
     #[boxed::future]
     pub async fn propose(&self, data: Vec<u8>) -> Result<Committed, Error> {
-        let max_bytes = self.inner.options.proposal_bytes_max;
-        if data.len() > max_bytes {
-            return Err(Error::TooLarge { size_bytes: data.len(), max_bytes });
-        }
+        self.inner.check_size(&data)?;
         let data = Bytes::from(data);
         let inner = &self.inner;
         // A shutdown waits until this guard is dropped.
         let _in_progress = inner.proposals.token();
-        inner
-            .retry_until_accepted(Error::Indeterminate { waited_ms: 0 }, |time_left| {
-                inner.try_propose(data.clone(), time_left)
-            })
-            .await
+        let attempt = |time_left| inner.try_propose(data.clone(), time_left);
+        inner.retry_until_accepted(INDETERMINATE, attempt).await
     }
 
     /// Like [`propose`](Self::propose), but only if this member is the leader. The decisions of a
@@ -95,23 +92,17 @@ impl Raft {
     #[boxed::future]
     pub async fn propose_leading(&self, data: Vec<u8>) -> Result<Committed, Error> {
         let inner = &self.inner;
-        let max_bytes = inner.options.proposal_bytes_max;
-        let size_bytes = data.len();
-        if size_bytes > max_bytes {
-            return Err(Error::TooLarge { size_bytes, max_bytes });
-        }
+        inner.check_size(&data)?;
         let _in_progress = inner.proposals.token();
         inner.check_running()?;
-        let time_limit = Duration::from_millis(inner.options.proposal_timeout_ms);
+        let time_limit = inner.proposal_timeout();
         let started = Instant::now();
         match inner.write(Bytes::from(data), time_limit).await {
             Ok(committed) => Ok(committed),
             Err(CoreError::NotLeader(_) | CoreError::NoQuorum | CoreError::InProgress) => {
                 Err(Error::NoLeader)
             }
-            Err(CoreError::Indeterminate) => {
-                Err(with_waited(Error::Indeterminate { waited_ms: 0 }, started.elapsed()))
-            }
+            Err(CoreError::Indeterminate) => Err(with_waited(INDETERMINATE, started.elapsed())),
             Err(CoreError::Invalid(reason)) => Err(Error::Refused { reason }),
             Err(CoreError::Failed(reason)) => Err(Error::Failed { reason }),
         }
@@ -128,8 +119,20 @@ impl Raft {
 }
 
 impl Inner {
+    fn check_size(&self, data: &[u8]) -> Result<(), Error> {
+        let max_bytes = self.options.proposal_bytes_max;
+        if data.len() > max_bytes {
+            return Err(Error::TooLarge { size_bytes: data.len(), max_bytes });
+        }
+        Ok(())
+    }
+
+    fn proposal_timeout(&self) -> Duration {
+        Duration::from_millis(self.options.proposal_timeout_ms)
+    }
+
     /// Repeats `attempt` with the remaining time until a leader accepts it. Fails with `on_timeout`
-    /// if no time remains.
+    /// if no time remains. Sets the duration in that error, and in those of the attempts.
     async fn retry_until_accepted<T, F>(
         &self,
         on_timeout: Error,
@@ -139,13 +142,13 @@ impl Inner {
         F: Future<Output = Attempt<T>>,
     {
         let started = Instant::now();
-        let time_limit = Duration::from_millis(self.options.proposal_timeout_ms);
+        let time_limit = self.proposal_timeout();
         let timeouts = &self.shared.timeouts;
         let leader_wait = timeouts.scaled(Duration::from_millis(self.options.leader_wait_ms));
         // A leader without quorum gives up sooner than a follower: the majority elects another
         // leader, which this member probably cannot reach.
         let quorum_wait = timeouts.contact_timeout();
-        let mut leaderless_since = None;
+        let mut first_refused_at = None;
         let mut no_quorum_since = None;
         loop {
             self.check_running()?;
@@ -155,7 +158,7 @@ impl Inner {
             }
             let term = self.status.borrow().term;
             let outcome = attempt(time_left).await;
-            let waiting_since = *leaderless_since.get_or_insert_with(Instant::now);
+            let waiting_since = *first_refused_at.get_or_insert_with(Instant::now);
             let (rejected_by, wait_limit) = match outcome {
                 Attempt::Done(done) => return Ok(done),
                 Attempt::Failed(error) => {
@@ -179,6 +182,7 @@ impl Inner {
             if wait_limit.is_zero() {
                 return Err(Error::NoLeader);
             }
+            // Contacts with other members only begin with an election, so one gets time first.
             let separation = async {
                 tokio::time::sleep_until(started + timeouts.contact_timeout()).await;
                 self.wait_until_separated().await;
@@ -193,6 +197,7 @@ impl Inner {
     /// Returns when this member is separated. Never returns after the member has stopped.
     async fn wait_until_separated(&self) {
         let mut status = self.status.clone();
+        // One check is not enough: after a pause of this process, messages may wait to be read.
         let mut was_separated = false;
         while status.wait_for(|status| status.leader.is_none()).await.is_ok() {
             let is_separated = self.is_separated();
@@ -200,7 +205,6 @@ impl Inner {
                 return;
             }
             was_separated = is_separated;
-            // Checks twice: after a pause of this process, messages may be waiting to be read.
             tokio::time::sleep(self.shared.timeouts.heartbeat_interval()).await;
         }
         std::future::pending().await
@@ -211,7 +215,8 @@ impl Inner {
         let voters = || status.members.iter().filter(|member| member.voter);
         let has_contact = |id| id == status.member_id || self.shared.timeouts.has_contact(id);
         let contacts = voters().filter(|member| has_contact(member.id)).count();
-        status.leader.is_none() && contacts * 2 <= voters().count()
+        let lacks_quorum = contacts * 2 <= voters().count();
+        status.leader.is_none() && lacks_quorum
     }
 
     /// Writes as leader. The result is unknown after `timeout`, or if this member is separated
@@ -248,7 +253,7 @@ impl Inner {
     async fn wait_until_superseded(&self, leader: u64, grace: Duration) {
         let mut status = self.status.clone();
         let is_replaced =
-            status.wait_for(|s| s.leader.is_some_and(|id| id != leader)).await.is_ok();
+            status.wait_for(|status| status.leader.is_some_and(|id| id != leader)).await.is_ok();
         if !is_replaced {
             std::future::pending::<()>().await;
         }
@@ -274,7 +279,8 @@ impl Inner {
         let deadline = Instant::now() + time_left;
         let request =
             pb::ProposeRequest { data: data.into(), timeout_ms: forwarded_timeout_ms(time_left) };
-        // Connect first: errors before a request was sent can be retried safely.
+        // Errors before a request was sent can be retried safely, so this connects first. The call
+        // below reuses the connection.
         let connected = tokio::select! {
             connected = self.peers.client(&leader.addr, Lane::Entries) => connected,
             () = self.wait_until_separated() => return Attempt::Failed(Error::NoLeader),
@@ -288,22 +294,21 @@ impl Inner {
         let reply = tokio::select! {
             reply = call => reply,
             () = self.wait_until_superseded(leader.id, SUPERSEDED_GRACE) => {
-                return Attempt::Failed(Error::Indeterminate { waited_ms: 0 });
+                return Attempt::Failed(INDETERMINATE);
             }
-            () = self.wait_until_separated() => {
-                return Attempt::Failed(Error::Indeterminate { waited_ms: 0 });
-            }
+            () = self.wait_until_separated() => return Attempt::Failed(INDETERMINATE),
         };
         let committed = match reply.map(|reply| reply.outcome) {
             Ok(Some(pb::propose_response::Outcome::Committed(committed))) => committed,
             Ok(Some(pb::propose_response::Outcome::Refusal(refusal))) => {
                 return attempt_from_refusal(refusal, leader.id);
             }
-            Ok(None) => return Attempt::Failed(Error::Indeterminate { waited_ms: 0 }),
+            // The response has an outcome that this release does not know.
+            Ok(None) => return Attempt::Failed(INDETERMINATE),
             Err(error) => return self.attempt_from_call(error, leader.id),
         };
         if !self.wait_applied(committed.index, deadline).await {
-            return Attempt::Failed(Error::Indeterminate { waited_ms: 0 });
+            return Attempt::Failed(INDETERMINATE);
         }
         Attempt::Done(Committed { index: committed.index, response: committed.response })
     }
@@ -340,6 +345,7 @@ impl Inner {
             Ok(Some(pb::read_index_response::Outcome::Refusal(refusal))) => {
                 attempt_from_refusal(refusal, leader.id)
             }
+            // A read is repeated after an unknown outcome, or without a response.
             Ok(None) | Err(CallError::Broken { .. } | CallError::Timeout { .. }) => {
                 Attempt::Again(Some(leader.id))
             }
@@ -350,8 +356,7 @@ impl Inner {
     /// Waits until the local state includes `index`. Returns false after `deadline`.
     async fn wait_applied(&self, index: u64, deadline: Instant) -> bool {
         let mut applied = self.shared.applied();
-        let wait = applied.wait_for(|applied| *applied >= index);
-        let wait = async { wait.await.is_ok() };
+        let wait = async { applied.wait_for(|last_applied| *last_applied >= index).await.is_ok() };
         tokio::select! {
             biased;
             is_applied = tokio::time::timeout_at(deadline, wait) => is_applied.unwrap_or(false),
@@ -373,7 +378,7 @@ impl Inner {
             }
             CallError::Timeout { .. } | CallError::Broken { .. } => {
                 tracing::debug!(%error, "no response to forwarded proposal");
-                Attempt::Failed(Error::Indeterminate { waited_ms: 0 })
+                Attempt::Failed(INDETERMINATE)
             }
         }
     }
@@ -384,39 +389,28 @@ impl Inner {
         data: Bytes,
         timeout: Duration,
     ) -> Result<Committed, pb::Refusal> {
-        let size_bytes = data.len();
-        let max_bytes = self.options.proposal_bytes_max;
-        if size_bytes > max_bytes {
-            return Err(Error::TooLarge { size_bytes, max_bytes }.to_refusal());
-        }
+        self.check_size(&data).map_err(|error| error.to_refusal())?;
         if let Err(error) = self.state_machine.check(&data) {
-            return Err(pb::Refusal {
-                reason: pb::refusal::Reason::Unspecified.into(),
-                detail: error.to_string(),
-                leader: None,
-            });
+            let reason = pb::refusal::Reason::Unspecified.into();
+            return Err(pb::Refusal { reason, detail: error.to_string(), leader: None });
         }
         let _in_progress = self.proposals.token();
-        if self.token.is_cancelled() {
+        if self.shutdown.is_cancelled() {
             // This member is shutting down. Nothing was written, so the sender can try again.
             return Err(Error::Stopped.to_refusal());
         }
-        self.write(data, self.cap_timeout(timeout)).await.map_err(refusal_from_error)
+        self.write(data, timeout.min(self.proposal_timeout())).await.map_err(refusal_from_error)
     }
 
     /// Returns a read index to another member.
     pub(crate) async fn serve_read_index(&self, timeout: Duration) -> Result<u64, pb::Refusal> {
-        let read = with_timeout(self.cap_timeout(timeout), self.core.read_index()).await;
-        read.map_err(refusal_from_error)
-    }
-
-    /// Limits a timeout of another member to the local one.
-    fn cap_timeout(&self, timeout: Duration) -> Duration {
-        timeout.min(Duration::from_millis(self.options.proposal_timeout_ms))
+        let time_limit = timeout.min(self.proposal_timeout());
+        with_timeout(time_limit, self.core.read_index()).await.map_err(refusal_from_error)
     }
 }
 
-/// The time limit that the leader gets for a forwarded call: shorter by [`FORWARD_MARGIN`].
+/// The time limit that the leader gets for a forwarded call: shorter by [`FORWARD_MARGIN`], but at
+/// least half of that, so that even a late call can succeed.
 fn forwarded_timeout_ms(time_left: Duration) -> u32 {
     let time_left = time_left.saturating_sub(FORWARD_MARGIN).max(FORWARD_MARGIN / 2);
     u32::try_from(time_left.as_millis()).unwrap_or(u32::MAX)
@@ -425,9 +419,9 @@ fn forwarded_timeout_ms(time_left: Duration) -> u32 {
 /// Converts an error of the local consensus to the result of an attempt.
 fn attempt_from_error<T>(error: CoreError) -> Attempt<T> {
     match error {
-        CoreError::NotLeader(leader) => Attempt::Again(leader.map(|l| l.id)),
+        CoreError::NotLeader(leader) => Attempt::Again(leader.map(|member| member.id)),
         CoreError::NoQuorum => Attempt::NoQuorum,
-        CoreError::Indeterminate => Attempt::Failed(Error::Indeterminate { waited_ms: 0 }),
+        CoreError::Indeterminate => Attempt::Failed(INDETERMINATE),
         CoreError::InProgress => Attempt::Again(None),
         CoreError::Invalid(reason) => Attempt::Failed(Error::Refused { reason }),
         CoreError::Failed(reason) => Attempt::Failed(Error::Failed { reason }),
@@ -451,7 +445,7 @@ fn refusal_from_error(error: CoreError) -> pb::Refusal {
     let refusal = |reason: Reason, detail: &str, leader: Option<Member>| pb::Refusal {
         reason: reason.into(),
         detail: detail.to_owned(),
-        leader: leader.map(|l| crate::transport::member_to_pb(l.id, &l.addr)),
+        leader: leader.map(|member| crate::transport::member_to_pb(member.id, &member.addr)),
     };
     match error {
         CoreError::NotLeader(leader) => refusal(Reason::NotLeader, "another member leads", leader),

@@ -50,15 +50,14 @@ pub async fn force_new_group(
     blocking(move || {
         let mut files = Files::open(options)?;
         let (in_log, in_snapshot) = files.last_log_ids();
-        let (ops, last) = match (in_log, in_snapshot) {
-            (in_log, Some(snapshot)) if in_log.is_none_or(|last| last.index < snapshot.index) => {
-                // The snapshot was installed, but the entries that it replaces are still there.
-                (files.purge_operations(&snapshot)?, snapshot)
-            }
-            (Some(last), _) => (vec![], last),
-            (None, _) => return Err(Error::Empty { dir: files.options.dir }),
-        };
-        files.append_group(ops, last, &addr, first_proposal)
+        // If the snapshot is ahead, it was installed, but the entries it replaces are still there.
+        let is_ahead = |snapshot: &pb::LogId| in_log.is_none_or(|last| last.index < snapshot.index);
+        if let Some(last) = in_snapshot.filter(is_ahead) {
+            let purge = files.purge_operations(&last)?;
+            return files.append_group(purge, last, &addr, first_proposal);
+        }
+        let Some(last) = in_log else { return Err(Error::Empty { dir: files.options.dir }) };
+        files.append_group(vec![], last, &addr, first_proposal)
     })
     .await
 }
@@ -77,6 +76,7 @@ pub async fn create_group(
             return Err(Error::AlreadyInitialized);
         }
         let id = files.recovered.member_id;
+        // The new group has no history, so its first term is 1.
         let last = pb::LogId { term: 1, leader: id, index: seed.index };
         let header = pb::SnapshotHeader {
             last_log_id: Some(last),
@@ -95,7 +95,7 @@ pub async fn create_group(
 }
 
 impl Raft {
-    /// The other voters that respond now.
+    /// The other voters that respond now. They could form a second group after [`force_new_group`].
     #[boxed::future]
     pub async fn responding_voters(&self) -> Vec<Member> {
         let inner = &self.inner;
@@ -103,11 +103,11 @@ impl Raft {
         let others = members.filter(|member| member.voter && member.id != self.member_id());
         let checks: FuturesUnordered<_> = others
             .map(|member| async move {
-                let checked = inner.health_check(member.id, &member.addr).await;
-                checked.is_ok().then_some(member)
+                let responds = inner.health_check(member.id, &member.addr).await.is_ok();
+                responds.then_some(member)
             })
             .collect();
-        checks.filter_map(std::future::ready).collect().await
+        checks.collect::<Vec<_>>().await.into_iter().flatten().collect()
     }
 }
 
@@ -141,7 +141,7 @@ impl Files {
         };
         let recovered = recover::recover(&mut *backend, &sealer, dir, options.member_id)?;
         let snapshots = match disk {
-            Some(disk) => SnapshotFile::in_memory(disk, keyring)?,
+            Some(disk) => SnapshotFile::on_simulated_disk(disk, keyring)?,
             None => SnapshotFile::open(dir, keyring)?,
         };
         Ok(Self { options, sealer, backend, snapshots, recovered })
@@ -151,8 +151,8 @@ impl Files {
     fn last_log_ids(&self) -> (Option<pb::LogId>, Option<pb::LogId>) {
         let entry = self.recovered.entries.last();
         let in_log = entry.and_then(|entry| entry.log_id).or(self.recovered.purged);
-        let in_snapshot = self.snapshots.current();
-        (in_log, in_snapshot.and_then(|snapshot| snapshot.header.last_log_id))
+        let in_snapshot = self.snapshots.current().and_then(|snapshot| snapshot.header.last_log_id);
+        (in_log, in_snapshot)
     }
 
     /// Returns the operations that remove all entries and let the log start after `last`.
@@ -161,10 +161,11 @@ impl Files {
             .sealer
             .seal(record::PURGED, &last.encode_to_vec())
             .map_err(failed_to("write log in", &self.options.dir))?;
-        let entries = self.recovered.on_disk.iter();
-        let mut ops: Vec<Op> = entries
+        // A large entry is stored in several records, its parts.
+        let part_counts = self.recovered.part_counts.iter();
+        let mut ops: Vec<Op> = part_counts
             .flat_map(|(index, parts)| (0..*parts).map(|part| record::entry_name(*index, part)))
-            .map(Op::Del)
+            .map(Op::Delete)
             .collect();
         ops.push(Op::Put(record::PURGED.to_vec(), purged));
         Ok(ops)
@@ -173,7 +174,7 @@ impl Files {
     /// Commits `ops`, and appends the new membership and the first proposal after `last`.
     fn append_group(
         &mut self,
-        ops: Vec<Op>,
+        mut ops: Vec<Op>,
         last: pb::LogId,
         addr: &str,
         first_proposal: FirstProposal,
@@ -184,12 +185,11 @@ impl Files {
         let term = voted_term.max(last.term) + 1;
         let payloads =
             [Payload::Membership(single_voter(id, addr)), Payload::Data(first_proposal(id))];
-        // The vote has a later term than all entries, and no quorum has granted it (`committed`),
-        // so the member must win an election.
+        // With a vote of the entries' term that a quorum has granted (`committed`), the member
+        // would count as their leader. A later vote that is not granted makes it hold an election.
         let vote = pb::Vote { term: term + 1, candidate: id, committed: false };
         let value_bytes_max = self.backend.value_bytes_max();
         let write = || {
-            let mut ops = ops;
             for (index, payload) in (last.index + 1..).zip(payloads) {
                 let entry = pb::Entry {
                     log_id: Some(pb::LogId { term, leader: id, index }),
@@ -198,15 +198,14 @@ impl Files {
                 let encoded = entry.encode_to_vec();
                 record::put_entry(&self.sealer, index, &encoded, value_bytes_max, &mut ops)?;
             }
-            let vote = self.sealer.seal(record::VOTE, &vote.encode_to_vec())?;
-            ops.push(Op::Put(record::VOTE.to_vec(), vote));
+            let sealed_vote = self.sealer.seal(record::VOTE, &vote.encode_to_vec())?;
+            ops.push(Op::Put(record::VOTE.to_vec(), sealed_vote));
             self.backend.commit(ops, Durability::Now)
         };
         Ok(write().map_err(failed_to("write log in", &self.options.dir))?)
     }
 }
 
-/// A membership with a single voter.
 fn single_voter(id: u64, addr: &str) -> pb::Membership {
     pb::Membership {
         voters: vec![pb::VoterSet { ids: vec![id] }],

@@ -1,8 +1,8 @@
 //! The snapshot file, which is encrypted and replaced atomically.
 //!
 //! Layout: 8 bytes of magic; the length of the encrypted header (4 bytes, big-endian); the
-//! encrypted header; the encrypted state. The associated data of the encrypted state contains the
-//! ID of its last entry, so the header and the state of two snapshots cannot be mixed.
+//! encrypted header; the encrypted state. Both start with their nonce. The associated data of the
+//! state contains the ID of its last entry, so the parts of two snapshots cannot be mixed.
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, Write as _};
@@ -29,14 +29,16 @@ const TEMPORARY_FILE: &str = "snapshot.tmp";
 const MAGIC: &[u8; 8] = b"swarmsn1";
 /// Length of the magic and of the following length of the header.
 const PREFIX_BYTES: usize = MAGIC.len() + 4;
-/// Associated data of the encrypted header.
-const HEADER_NAME: &[u8] = b"snapshot/header";
+const HEADER_ASSOCIATED_DATA: &[u8] = b"snapshot/header";
 /// Maximum size of a header, which only contains member IDs and addresses.
 const HEADER_BYTES_MAX: u32 = 16 << 20;
-/// Space reserved for a typical header.
+/// Added to the size of the state when disk space is allocated, for a typical header.
 const HEADER_BYTES_SPARE: u64 = 64 << 10;
 /// Interval for checking whether a full disk has space again.
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
+
+/// Test hook that receives a description of each change on disk, to simulate a crash there.
+type Progress<'a> = dyn Fn(&'static str) + Send + Sync + 'a;
 
 /// An encoded state of the state machine, in memory or in the snapshot file.
 #[derive(Clone, Debug)]
@@ -79,24 +81,24 @@ pub(crate) struct SnapshotFile {
 impl SnapshotFile {
     /// Opens the snapshot in `dir`, if there is one, and removes an unfinished one.
     pub(crate) fn open(dir: &Path, keyring: Keyring) -> Result<Self, Error> {
-        let tmp = dir.join(TEMPORARY_FILE);
-        match std::fs::remove_file(&tmp) {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => {
-                return Err(failed_to("remove", &tmp)(e).into());
+        let temporary = dir.join(TEMPORARY_FILE);
+        match std::fs::remove_file(&temporary) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                return Err(failed_to("remove", &temporary)(error).into());
             }
             Ok(()) | Err(_) => {}
         }
-        Self::read(dir.to_owned(), None, keyring)
+        Self::load(dir.to_owned(), None, keyring)
     }
 
-    /// Opens the snapshot on a simulated disk, if there is one.
-    pub(crate) fn in_memory(disk: AttachedDisk, keyring: Keyring) -> Result<Self, Error> {
-        Self::read(PathBuf::from("memory"), Some(disk), keyring)
+    /// Opens the snapshot on a simulated disk, if there is one. The path only appears in errors.
+    pub(crate) fn on_simulated_disk(disk: AttachedDisk, keyring: Keyring) -> Result<Self, Error> {
+        Self::load(PathBuf::from("memory"), Some(disk), keyring)
     }
 
-    fn read(dir: PathBuf, disk: Option<AttachedDisk>, keyring: Keyring) -> Result<Self, Error> {
+    fn load(dir: PathBuf, disk: Option<AttachedDisk>, keyring: Keyring) -> Result<Self, Error> {
         let this = Self { dir, disk, keyring, current: Arc::default() };
-        *this.current.lock() = this.read_header()?;
+        *this.current.lock() = this.open_current()?;
         Ok(this)
     }
 
@@ -107,9 +109,9 @@ impl SnapshotFile {
     /// Whether the snapshot file already contains `snapshot`.
     pub(crate) fn holds(&self, snapshot: &Snapshot) -> bool {
         let current = self.current.lock();
-        match (&snapshot.state, current.as_ref().map(|c| &c.state)) {
-            (StateBytes::File(a), Some(StateBytes::File(b))) => Arc::ptr_eq(a, b),
-            (StateBytes::Memory(_) | StateBytes::File(_), _) => false,
+        match (&snapshot.state, current.as_ref().map(|stored| &stored.state)) {
+            (StateBytes::File(file), Some(StateBytes::File(stored))) => Arc::ptr_eq(file, stored),
+            _ => false,
         }
     }
 
@@ -119,38 +121,29 @@ impl SnapshotFile {
             StateBytes::Memory(bytes) => return Ok(Arc::clone(bytes)),
             StateBytes::File(file) => file,
         };
-        let path = self.dir.join(FILE);
-        let mut sealed = Vec::new();
-        {
-            let mut file = file.lock();
-            let mut read = || {
-                file.rewind()?;
-                file.read_to_end(&mut sealed)
-            };
-            read().map_err(failed_to("read", &path))?;
-        }
+        let content =
+            read_whole(&mut file.lock()).map_err(failed_to("read", &self.dir.join(FILE)))?;
         // The state follows the header.
-        let start = sealed
-            .get(MAGIC.len()..PREFIX_BYTES)
-            .and_then(|length| length.try_into().ok())
-            .map(|length| PREFIX_BYTES + u32::from_be_bytes(length) as usize)
-            .filter(|start| *start <= sealed.len())
+        let sealed_state = content
+            .first_chunk()
+            .and_then(|prefix| content.get(PREFIX_BYTES + header_length(prefix) as usize..))
             .ok_or_else(|| self.corrupt("the file is too short"))?;
         let state = self
             .keyring
             .sealer()
-            .open(&state_name(&snapshot.header), &sealed[start..])
-            .map_err(|e| self.corrupt(e.to_string()))?;
+            .open(&state_associated_data(&snapshot.header), sealed_state)
+            .map_err(|error| self.corrupt(error.to_string()))?;
         Ok(Arc::new(state))
     }
 
-    /// Waits until the disk has space for a snapshot of this size. A member that cannot write its
-    /// snapshot would have to stop, whereas waiting only makes the log longer.
-    pub(crate) async fn wait_for_room(&self, bytes: usize) {
+    /// Waits until the disk has space for a snapshot of this size, and allocates it. A member that
+    /// cannot write its snapshot would have to stop, whereas waiting only makes the log longer.
+    pub(crate) async fn wait_for_disk_space(&self, bytes: usize) {
+        if self.disk.is_some() {
+            return;
+        }
         let mut is_reported = false;
-        while self.disk.is_none()
-            && let Err(error) = self.allocate(bytes)
-        {
+        while let Err(error) = self.allocate(bytes) {
             if !is_disk_full(&error) {
                 // Not every file system can allocate in advance. The write reports real errors.
                 return;
@@ -183,14 +176,12 @@ impl SnapshotFile {
         {
             return Ok(snapshot.clone());
         }
-        self.replace(&mut current, header, state, &|_| ())
+        let no_progress = |_: &'static str| ();
+        self.replace(&mut current, header, state, &no_progress)
     }
 
-    /// Re-encrypts the snapshot with the current key. Tests simulate a crash at each `progress`.
-    pub(crate) fn reseal(
-        &self,
-        progress: &(dyn Fn(&'static str) + Send + Sync),
-    ) -> Result<(), Error> {
+    /// Re-encrypts the snapshot with the current key.
+    pub(crate) fn reseal(&self, progress: &Progress<'_>) -> Result<(), Error> {
         let mut current = self.current.lock();
         let Some(snapshot) = current.clone() else { return Ok(()) };
         let state = self.state(&snapshot)?;
@@ -206,14 +197,14 @@ impl SnapshotFile {
         current: &mut Option<Snapshot>,
         mut header: pb::SnapshotHeader,
         mut state: Vec<u8>,
-        progress: &(dyn Fn(&'static str) + Send + Sync),
+        progress: &Progress<'_>,
     ) -> Result<Snapshot, Error> {
         let sealer = self.keyring.sealer();
         header.size_bytes = state.len() as u64;
-        let path = self.dir.join(TEMPORARY_FILE);
+        let temporary = self.dir.join(TEMPORARY_FILE);
         let mut write = || -> io::Result<File> {
-            let nonce = sealer.seal_in_place(&state_name(&header), &mut state)?;
-            let sealed_header = sealer.seal(HEADER_NAME, &header.encode_to_vec())?;
+            let nonce = sealer.seal_in_place(&state_associated_data(&header), &mut state)?;
+            let sealed_header = sealer.seal(HEADER_ASSOCIATED_DATA, &header.encode_to_vec())?;
             let header_bytes = u32::try_from(sealed_header.len())
                 .map_err(|_| io::Error::other("the header is too large"))?;
             let mut file = self.open_temporary_file()?;
@@ -225,17 +216,18 @@ impl SnapshotFile {
             // Also releases the space that was allocated in advance.
             let length = file.stream_position()?;
             file.set_len(length)?;
+            // Until the sync, a crash can leave any part of the file.
             progress("the next snapshot was written in part");
             file.sync_all()?;
             progress("the next snapshot was synced");
             match &self.disk {
                 Some(disk) => disk.set_snapshot(&file)?,
-                None => std::fs::rename(&path, self.dir.join(FILE))?,
+                None => std::fs::rename(&temporary, self.dir.join(FILE))?,
             }
             progress("the snapshot was replaced");
             Ok(file)
         };
-        let file = write().map_err(failed_to("write", &path))?;
+        let file = write().map_err(failed_to("write", &temporary))?;
         if self.disk.is_none() {
             sync_dir(&self.dir)?;
         }
@@ -244,23 +236,24 @@ impl SnapshotFile {
         Ok(snapshot)
     }
 
-    fn read_header(&self) -> Result<Option<Snapshot>, Error> {
+    /// Opens the snapshot and reads only its header. Any read error counts as a truncated file.
+    fn open_current(&self) -> Result<Option<Snapshot>, Error> {
         let path = self.dir.join(FILE);
         let opened = match &self.disk {
             Some(disk) => disk.snapshot(),
             None => match File::open(&path) {
-                Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
                 opened => opened.map(Some),
             },
         };
         let Some(mut file) = opened.map_err(failed_to("open", &path))? else { return Ok(None) };
         let mut prefix = [0; PREFIX_BYTES];
         file.read_exact(&mut prefix).map_err(|_| self.corrupt("the file is too short"))?;
-        let (magic, length) = prefix.split_at(MAGIC.len());
+        let magic = &prefix[..MAGIC.len()];
         if magic != MAGIC {
             return Err(self.unknown_format(magic));
         }
-        let length = u32::from_be_bytes(length.try_into().expect("four bytes follow the magic"));
+        let length = header_length(&prefix);
         if length > HEADER_BYTES_MAX {
             return Err(self.corrupt("the header is too long"));
         }
@@ -269,17 +262,17 @@ impl SnapshotFile {
         let plain = self
             .keyring
             .sealer()
-            .open(HEADER_NAME, &sealed)
-            .map_err(|e| self.corrupt(e.to_string()))?;
+            .open(HEADER_ASSOCIATED_DATA, &sealed)
+            .map_err(|error| self.corrupt(error.to_string()))?;
         let header = pb::SnapshotHeader::decode(plain.as_slice())
-            .map_err(|e| self.corrupt(e.to_string()))?;
+            .map_err(|error| self.corrupt(error.to_string()))?;
         Ok(Some(Snapshot { header, state: StateBytes::File(Arc::new(Mutex::new(file))) }))
     }
 
     /// Opens the file of the next snapshot without truncating it, so that allocated space remains.
     fn open_temporary_file(&self) -> io::Result<File> {
         if self.disk.is_some() {
-            return memory::new_file();
+            return memory::new_memfd();
         }
         File::options()
             .create(true)
@@ -292,11 +285,12 @@ impl SnapshotFile {
 
     /// The error for a file that starts with `magic`.
     fn unknown_format(&self, magic: &[u8]) -> Error {
-        let format = |magic: &[u8]| match magic.strip_prefix(b"swarmsn")? {
+        let name = &MAGIC[..MAGIC.len() - 1];
+        let version_of = |magic: &[u8]| match magic.strip_prefix(name)? {
             [digit @ b'0'..=b'9'] => Some(u32::from(digit - b'0')),
             _ => None,
         };
-        match (format(magic), format(MAGIC)) {
+        match (version_of(magic), version_of(MAGIC)) {
             (Some(found), Some(known)) if found > known => {
                 Error::Newer { dir: self.dir.clone(), record: "Raft snapshot", found, known }
             }
@@ -309,12 +303,22 @@ impl SnapshotFile {
     }
 }
 
+fn read_whole(file: &mut File) -> io::Result<Vec<u8>> {
+    let mut content = Vec::new();
+    file.rewind()?;
+    file.read_to_end(&mut content)?;
+    Ok(content)
+}
+
+fn header_length(prefix: &[u8; PREFIX_BYTES]) -> u32 {
+    u32::from_be_bytes(*prefix.last_chunk().expect("the prefix ends with the length"))
+}
+
 fn last_index(header: &pb::SnapshotHeader) -> Option<u64> {
     header.last_log_id.map(|id| id.index)
 }
 
-/// Associated data of the encrypted state.
-fn state_name(header: &pb::SnapshotHeader) -> Vec<u8> {
+fn state_associated_data(header: &pb::SnapshotHeader) -> Vec<u8> {
     let id = header.last_log_id.unwrap_or_default();
     format!("snapshot/state/{}/{}/{}", id.term, id.leader, id.index).into_bytes()
 }
@@ -325,9 +329,10 @@ mod tests {
     use crate::log::encryption::{DataKey, Sealer};
 
     fn keyring(byte: u8) -> Keyring {
-        Keyring::new(Sealer::new(&DataKey::new([byte; 32]), &[]))
+        Keyring::new(Sealer::with_key(&DataKey::new([byte; 32])))
     }
 
+    /// The removed member is arbitrary: it shows that this field is stored too.
     fn header(index: u64) -> pb::SnapshotHeader {
         let last_log_id = Some(pb::LogId { term: 1, leader: 2, index });
         pb::SnapshotHeader { last_log_id, removed: vec![5], ..Default::default() }
@@ -378,20 +383,18 @@ mod tests {
         SnapshotFile::open(dir.path(), keyring(1)).unwrap().write(header(1), vec![7; 40]).unwrap();
         let path = dir.path().join(FILE);
         let good = std::fs::read(&path).unwrap();
-        assert!(!good.windows(8).any(|w| w == [7; 8]), "the state is encrypted");
-        for at in 0..good.len() {
+        assert!(!good.windows(8).any(|bytes| bytes == [7; 8]), "the state is encrypted");
+        let is_rejected = |content: &[u8]| {
+            std::fs::write(&path, content).unwrap();
+            let state = SnapshotFile::open(dir.path(), keyring(1))
+                .and_then(|file| file.state(&file.current().expect("the file exists")));
+            matches!(state, Err(Error::Corrupt { .. }))
+        };
+        for offset in 0..good.len() {
             let mut bad = good.clone();
-            bad[at] ^= 1;
-            std::fs::write(&path, bad).unwrap();
-            let opened = SnapshotFile::open(dir.path(), keyring(1))
-                .and_then(|f| f.state(&f.current().expect("the file exists")));
-            assert!(matches!(opened, Err(Error::Corrupt { .. })), "byte {at}");
-        }
-        for length in 0..good.len() {
-            std::fs::write(&path, &good[..length]).unwrap();
-            let opened = SnapshotFile::open(dir.path(), keyring(1))
-                .and_then(|f| f.state(&f.current().expect("the file exists")));
-            assert!(matches!(opened, Err(Error::Corrupt { .. })), "{length} bytes");
+            bad[offset] ^= 1;
+            assert!(is_rejected(&bad), "byte {offset} is modified");
+            assert!(is_rejected(&good[..offset]), "the file ends at byte {offset}");
         }
     }
 

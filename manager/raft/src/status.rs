@@ -40,7 +40,7 @@ pub struct LogProgress {
     pub matched: BTreeMap<u64, u64>,
     /// Number of entries that this member has committed as leader since it started.
     pub commits: u64,
-    /// Total time until they were committed.
+    /// Sum of the times from proposal to commit, over these entries.
     pub commit_time: Duration,
 }
 
@@ -53,14 +53,12 @@ pub struct Status {
     /// Whether this member is the leader and has a quorum.
     pub is_leader: bool,
     pub term: u64,
-    /// Index of the last applied entry; zero before the first.
-    ///
-    /// Updated within an election timeout, not for every entry.
+    /// Index of the last applied entry; zero before the first. Lags by up to an election timeout.
     pub last_applied: u64,
-    /// Voters and learners, by ID.
+    /// Voters and learners, sorted by ID.
     pub members: Vec<Member>,
-    /// Whether a change of the voters is not complete. Until then, it requires a quorum of the old
-    /// and of the new voters.
+    /// Whether a change of the voters is incomplete. While it is, a commit needs a quorum of the
+    /// old and of the new voters.
     pub is_changing: bool,
     /// The factor by which the configured timeouts are extended on a slow network; 1 on a LAN.
     pub timeout_factor: u32,
@@ -72,6 +70,7 @@ impl Status {
     /// Address of the leader, if there is one.
     pub fn leader_addr(&self) -> Option<&str> {
         let leader = self.leader?;
-        self.members.iter().find(|m| m.id == leader).map(|m| m.addr.as_str())
+        let member = self.members.iter().find(|member| member.id == leader)?;
+        Some(&member.addr)
     }
 }

@@ -1,4 +1,4 @@
-//! Connections to other members, and their errors.
+//! Connections to other members, their errors, and the traits through which the daemon takes part.
 
 pub(crate) mod server;
 
@@ -24,9 +24,9 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = 8 << 20;
 /// Time limit for connecting to an unresponsive host.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Key and value of the gRPC metadata that marks an error as "the caller was removed".
-const REFUSAL: &str = "swarm-raft-refusal";
-const REMOVED: &str = "member-removed";
+/// The gRPC metadata that marks an error as "the caller was removed".
+const REFUSAL_KEY: &str = "swarm-raft-refusal";
+const REFUSAL_REMOVED: &str = "member-removed";
 
 /// Opens connections to other managers. The daemon's implementation uses mutual TLS.
 #[boxed::future]
@@ -57,19 +57,17 @@ pub(crate) enum Lane {
     Control,
     /// Log entries, and forwarded proposals and membership changes.
     Entries,
+    /// Snapshots for a member that lacks purged entries.
     Snapshot,
 }
 
-/// Reason for a failed call.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CallError {
     /// The connection failed. Nothing was sent.
     #[error("cannot connect to {addr}: {reason}")]
     Connect { addr: String, reason: String },
-    /// The response timed out.
     #[error("no response from {addr} within {waited:?}")]
     Timeout { addr: String, waited: Duration },
-    /// The peer reports that this member was removed.
     #[error("{addr} reports that this member was removed from the Raft group")]
     Removed { addr: String },
     /// The peer rejected the certificate of this member before it read the request: its node was
@@ -97,6 +95,7 @@ pub(crate) struct Peers {
 /// receive a new attempt with each heartbeat.
 #[derive(Clone)]
 struct Connection {
+    /// The result of the attempt. Its error is a text, because a shared result must be `Clone`.
     channel: Shared<BoxFuture<'static, Result<Channel, String>>>,
     began_at: Instant,
     /// Generation of the dialer at the start of the attempt.
@@ -119,34 +118,35 @@ impl Peers {
     /// Returns a client for the member at `addr`, with an existing or a new connection.
     pub(crate) async fn client(&self, addr: &str, lane: Lane) -> Result<RaftClient, CallError> {
         let key = (addr.to_owned(), lane);
-        let generation = self.dialer.generation();
-        let connection = {
-            let mut connections = self.connections.lock();
-            let known = connections.get(&key).filter(|connection| {
-                connection.generation == generation && !connection.is_abandoned()
-            });
-            match known.cloned() {
-                Some(known) => known,
-                None => {
-                    let connection = self.connect(addr, generation);
-                    connections.insert(key.clone(), connection.clone());
-                    connection
-                }
-            }
-        };
+        let connection = self.connection(addr, lane);
         let channel = connection.channel.clone().await.map_err(|reason| {
             // Removes the failed attempt, unless another call has already replaced it.
             let mut connections = self.connections.lock();
-            let is_same = |known: &Connection| known.channel.ptr_eq(&connection.channel);
+            let is_same = |stored: &Connection| stored.channel.ptr_eq(&connection.channel);
             if connections.get(&key).is_some_and(is_same) {
                 connections.remove(&key);
             }
-            let addr = addr.to_owned();
-            CallError::Connect { addr, reason }
+            CallError::Connect { addr: addr.to_owned(), reason }
         })?;
         Ok(RaftClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
+    }
+
+    /// Returns the stored connection if it is still usable, and otherwise stores a new attempt.
+    fn connection(&self, addr: &str, lane: Lane) -> Connection {
+        let key = (addr.to_owned(), lane);
+        let generation = self.dialer.generation();
+        let mut connections = self.connections.lock();
+        if let Some(stored) = connections.get(&key)
+            && stored.generation == generation
+            && !stored.is_abandoned()
+        {
+            return stored.clone();
+        }
+        let connection = self.connect(addr, generation);
+        connections.insert(key, connection.clone());
+        connection
     }
 
     /// Runs a call to its end or its timeout, also if its caller does not wait that long.
@@ -165,7 +165,7 @@ impl Peers {
         let addr = addr.to_owned();
         let channel = async move {
             match tokio::time::timeout(CONNECT_TIMEOUT, dialer.dial(&addr)).await {
-                Ok(dialled) => dialled.map_err(|error| failure::chain(error.as_ref())),
+                Ok(dialed) => dialed.map_err(|error| failure::chain(error.as_ref())),
                 Err(_) => Err(format!("no connection within {CONNECT_TIMEOUT:?}")),
             }
         };
@@ -177,7 +177,8 @@ impl Peers {
     pub(crate) fn disconnect(&self, addr: &str, lane: Lane) {
         let mut connections = self.connections.lock();
         let key = (addr.to_owned(), lane);
-        if connections.get(&key).is_some_and(|connection| connection.channel.peek().is_some()) {
+        let is_finished = |connection: &Connection| connection.channel.peek().is_some();
+        if connections.get(&key).is_some_and(is_finished) {
             connections.remove(&key);
         }
     }
@@ -188,14 +189,14 @@ impl Peers {
         addr: &str,
         lane: Lane,
         timeout: Duration,
-        call: impl FnOnce(RaftClient) -> F,
+        send: impl FnOnce(RaftClient) -> F,
     ) -> Result<T, CallError>
     where
         F: Future<Output = Result<T, tonic::Status>>,
     {
         let connect_and_call = async {
             let client = self.client(addr, lane).await?;
-            call(client).await.map_err(|status| self.on_failure(addr, lane, &status))
+            send(client).await.map_err(|status| self.handle_error(addr, lane, &status))
         };
         match tokio::time::timeout(timeout, connect_and_call).await {
             Ok(outcome) => outcome,
@@ -207,9 +208,10 @@ impl Peers {
     }
 
     /// Converts the status of a failed call, and drops the connection if it is the cause.
-    pub(crate) fn on_failure(&self, addr: &str, lane: Lane, status: &tonic::Status) -> CallError {
+    pub(crate) fn handle_error(&self, addr: &str, lane: Lane, status: &tonic::Status) -> CallError {
         let addr = addr.to_owned();
-        if status.metadata().get(REFUSAL).is_some_and(|r| r.as_bytes() == REMOVED.as_bytes()) {
+        let refusal = status.metadata().get(REFUSAL_KEY);
+        if refusal.is_some_and(|value| value.as_bytes() == REFUSAL_REMOVED.as_bytes()) {
             return CallError::Removed { addr };
         }
         let reason = failure::chain(status);
@@ -232,17 +234,18 @@ impl Peers {
 /// The error with which this member responds to a removed one.
 pub(crate) fn removed_status() -> tonic::Status {
     let mut status = tonic::Status::failed_precondition("member was removed from the group");
-    status.metadata_mut().insert(REFUSAL, tonic::metadata::MetadataValue::from_static(REMOVED));
+    let value = tonic::metadata::MetadataValue::from_static(REFUSAL_REMOVED);
+    status.metadata_mut().insert(REFUSAL_KEY, value);
     status
 }
 
 /// Whether the request was not sent, so that a proposal can be repeated safely.
 fn is_connect_error(status: &tonic::Status) -> bool {
-    let mut causes = std::iter::successors(std::error::Error::source(status), |&e| e.source());
+    let mut causes =
+        std::iter::successors(std::error::Error::source(status), |&cause| cause.source());
     causes.any(|cause| cause.is::<tonic::ConnectError>())
 }
 
-/// Creates the protobuf message of a member.
 pub(crate) fn member_to_pb(id: u64, addr: &str) -> pb::Member {
     pb::Member { id, addr: addr.to_owned() }
 }
@@ -256,8 +259,9 @@ mod tests {
 
     use super::*;
 
-    /// The time for which a heartbeat waits. With a pause of 25 ms, one is sent every 100 ms.
-    const TIMEOUT: Duration = Duration::from_millis(75);
+    /// The time for which a heartbeat waits. With the pause, one is sent every 100 ms.
+    const CALL_TIMEOUT: Duration = Duration::from_millis(75);
+    const CALL_PAUSE: Duration = Duration::from_millis(25);
 
     struct SlowDialer {
         delay: Duration,
@@ -275,27 +279,27 @@ mod tests {
 
     /// Requests a client `calls` times, as heartbeats do, while dialing takes `delay`. Returns how
     /// many calls got a connection, and how often the member was dialed.
-    async fn connect(delay: Duration, calls: usize) -> (usize, usize) {
+    async fn simulate_heartbeats(delay: Duration, calls: usize) -> (usize, usize) {
         let dialer = Arc::new(SlowDialer { delay, attempts: AtomicUsize::new(0) });
         let peers = Peers::new(Arc::clone(&dialer) as Arc<dyn Dialer>);
         let mut connected = 0;
         for _ in 0..calls {
-            let client = timeout(TIMEOUT, peers.client("member", Lane::Control)).await;
-            match client {
+            match timeout(CALL_TIMEOUT, peers.client("member", Lane::Control)).await {
                 Ok(client) => connected += usize::from(client.is_ok()),
                 Err(_) => peers.disconnect("member", Lane::Control),
             }
-            sleep(Duration::from_millis(25)).await;
+            sleep(CALL_PAUSE).await;
         }
         (connected, dialer.attempts.load(Ordering::Relaxed))
     }
 
     #[tokio::test(start_paused = true)]
-    async fn concurrent_calls_share_one_connection_attempt() {
+    async fn successive_calls_share_one_connection_attempt() {
         // The first two calls time out, and the other eight use the connection that they began.
-        assert_eq!(connect(Duration::from_millis(200), 10).await, (8, 1));
-        // The member never responds, and each attempt lasts for `CONNECT_TIMEOUT`.
-        let (connected, attempts) = connect(Duration::from_secs(3600), 100).await;
+        let (connected, attempts) = simulate_heartbeats(Duration::from_millis(200), 10).await;
+        assert_eq!((connected, attempts), (8, 1));
+        // The member never responds. In 10 s, five attempts time out, and a sixth may begin.
+        let (connected, attempts) = simulate_heartbeats(Duration::from_secs(3600), 100).await;
         assert_eq!(connected, 0);
         assert!(attempts <= 6, "{attempts} attempts in 10 s");
     }

@@ -29,9 +29,11 @@ impl Numbers {
 
 /// A number that the state machine cannot apply, as if a newer daemon had proposed it.
 const UNSUPPORTED: u64 = u64::MAX;
+/// The default of `Options::election_max_ms`, for which a single voter must not wait.
+const ELECTION_TIMEOUT: Duration = Duration::from_millis(400);
 
-fn encode_number(n: u64) -> Vec<u8> {
-    n.to_be_bytes().to_vec()
+fn encode_number(number: u64) -> Vec<u8> {
+    number.to_be_bytes().to_vec()
 }
 
 /// Ignores the padding with which some tests enlarge an entry.
@@ -57,13 +59,12 @@ impl StateMachine for Numbers {
         *self.snapshot_interval.lock()
     }
 
-    fn restore(&self, _: u64, data: &[u8]) -> Result<(), BoxError> {
+    fn restore(&self, _index: u64, data: &[u8]) -> Result<(), BoxError> {
         *self.applied.lock() = data.chunks(8).map(decode_number).collect();
         Ok(())
     }
 }
 
-/// A dialer without peers.
 struct NoPeers;
 
 #[boxed::future]
@@ -96,9 +97,9 @@ async fn wait_for_file(file: &Path) {
     }
 }
 
-async fn propose(raft: &Raft, numbers: std::ops::Range<u64>) {
-    for n in numbers {
-        raft.propose(encode_number(n)).await.unwrap();
+async fn propose(raft: &Raft, range: std::ops::Range<u64>) {
+    for number in range {
+        raft.propose(encode_number(number)).await.unwrap();
     }
 }
 
@@ -109,9 +110,9 @@ fn runtime() -> tokio::runtime::Runtime {
 /// Runs `test` in an empty directory.
 fn in_directory<F: Future<Output = ()>>(test: impl FnOnce(std::path::PathBuf) -> F) {
     let dir = tempfile::tempdir().unwrap();
-    let test = test(dir.path().to_owned());
+    let running = test(dir.path().to_owned());
     runtime().block_on(async {
-        tokio::time::timeout(Duration::from_secs(60), test).await.expect("the test hangs");
+        tokio::time::timeout(Duration::from_secs(60), running).await.expect("the test hangs");
     });
 }
 
@@ -123,6 +124,7 @@ fn restarted_member_leads_immediately_with_all_data() {
         raft.bootstrap(ADDR).await.unwrap();
         assert!(raft.is_initialized().await.unwrap());
         assert!(raft.status().borrow().is_leader);
+        // A member can only create a group once.
         let twice = raft.bootstrap(ADDR).await;
         assert!(matches!(twice, Err(Error::AlreadyInitialized)), "{twice:?}");
         propose(&raft, 0..200).await;
@@ -133,8 +135,7 @@ fn restarted_member_leads_immediately_with_all_data() {
         let started_at = Instant::now();
         let (raft, numbers) = start(with_other_id).await.unwrap();
         let took = started_at.elapsed();
-        println!("restart: {} ms", took.as_millis());
-        assert!(took < Duration::from_millis(400), "{took:?}");
+        assert!(took < ELECTION_TIMEOUT, "{took:?}");
         assert!(raft.status().borrow().is_leader);
         assert_eq!(raft.member_id(), MEMBER_ID, "the ID is read from the directory");
         assert_eq!(numbers.all(), (0..200).collect::<Vec<_>>());
@@ -151,8 +152,8 @@ fn member_stops_before_an_entry_that_it_cannot_apply() {
         options.snapshot_interval = 5;
         let (raft, numbers) = bootstrap_member(options.clone()).await;
         propose(&raft, 0..3).await;
-        let unknown = raft.propose(encode_number(UNSUPPORTED)).await;
-        assert!(matches!(unknown, Err(Error::Failed { .. })), "{unknown:?}");
+        let unsupported = raft.propose(encode_number(UNSUPPORTED)).await;
+        assert!(matches!(unsupported, Err(Error::Failed { .. })), "{unsupported:?}");
         let later = raft.propose(encode_number(3)).await;
         assert!(matches!(later, Err(Error::Failed { .. })), "{later:?}");
         assert_eq!(numbers.all(), [0, 1, 2]);
@@ -202,35 +203,36 @@ fn changed_snapshot_interval_takes_effect_immediately() {
 #[test]
 fn only_the_rotated_key_opens_the_log() {
     in_directory(|dir| async move {
-        let old = options(&dir);
-        let (raft, _) = bootstrap_member(old.clone()).await;
+        let old_options = options(&dir);
+        let (raft, _) = bootstrap_member(old_options.clone()).await;
         propose(&raft, 0..20).await;
         raft.snapshot_now().await.unwrap();
-        wait_for_file(&old.dir.join("snapshot")).await;
+        wait_for_file(&old_options.dir.join("snapshot")).await;
         propose(&raft, 20..40).await;
         let new_key = DataKey::new([2; 32]);
         raft.rotate_key(new_key.clone()).await.unwrap();
         propose(&raft, 40..60).await;
         raft.shutdown().await;
 
-        let refused = start(old.clone()).await.err();
+        let refused = start(old_options.clone()).await.err();
         assert!(matches!(refused, Some(Error::WrongKey { .. })), "{refused:?}");
-        let mut new = old.clone();
-        new.key = new_key.clone();
-        let (raft, numbers) = start(new).await.unwrap();
+        let mut new_options = old_options.clone();
+        new_options.key = new_key.clone();
+        let (raft, numbers) = start(new_options).await.unwrap();
         assert_eq!(numbers.all(), (0..60).collect::<Vec<_>>());
         raft.shutdown().await;
 
         // After a crash during the next rotation, the member starts with both keys and repeats it.
-        let mut rotating = old;
+        let mut rotating = old_options;
         rotating.key = new_key;
-        rotating.pending_key = Some(DataKey::new([3; 32]));
+        let third_key = DataKey::new([3; 32]);
+        rotating.pending_key = Some(third_key.clone());
         let (raft, numbers) = start(rotating.clone()).await.unwrap();
         assert_eq!(numbers.all().len(), 60);
         propose(&raft, 60..61).await;
-        raft.rotate_key(DataKey::new([3; 32])).await.unwrap();
+        raft.rotate_key(third_key.clone()).await.unwrap();
         raft.shutdown().await;
-        rotating.key = DataKey::new([3; 32]);
+        rotating.key = third_key;
         rotating.pending_key = None;
         let (raft, numbers) = start(rotating).await.unwrap();
         assert_eq!(numbers.all().len(), 61);
@@ -239,13 +241,13 @@ fn only_the_rotated_key_opens_the_log() {
 }
 
 /// Copies a directory as a crash would leave it.
-fn copy(from: &Path, to: &Path) {
+fn copy_directory(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
         let path = entry.unwrap().path();
         let target = to.join(path.file_name().unwrap());
         if path.is_dir() {
-            copy(&path, &target);
+            copy_directory(&path, &target);
         } else {
             std::fs::copy(&path, target).unwrap();
         }
@@ -255,21 +257,21 @@ fn copy(from: &Path, to: &Path) {
 #[test]
 fn member_starts_after_crash_during_key_rotation() {
     in_directory(|dir| async move {
-        let old = options(&dir);
-        let (raft, _) = bootstrap_member(old.clone()).await;
+        let old_options = options(&dir);
+        let (raft, _) = bootstrap_member(old_options.clone()).await;
         propose(&raft, 0..20).await;
         raft.snapshot_now().await.unwrap();
-        wait_for_file(&old.dir.join("snapshot")).await;
+        wait_for_file(&old_options.dir.join("snapshot")).await;
         propose(&raft, 20..40).await;
         // After each step of the rotation, the files are copied to `crashN`, and the step is noted.
         let crashes: Arc<Mutex<Vec<&str>>> = Arc::default();
         let progress = {
             let crashes = crashes.clone();
-            let from = old.dir.clone();
+            let from = old_options.dir.clone();
             let to = dir.clone();
             move |step| {
                 let mut crashes = crashes.lock();
-                copy(&from, &to.join(format!("crash{}/raft", crashes.len())));
+                copy_directory(&from, &to.join(format!("crash{}/raft", crashes.len())));
                 crashes.push(step);
             }
         };
@@ -278,6 +280,7 @@ fn member_starts_after_crash_during_key_rotation() {
         raft.shutdown().await;
 
         let crashes = crashes.lock().clone();
+        // Replacing the log has at least six steps, and replacing the snapshot has four.
         assert!(crashes.len() >= 10, "{crashes:?}");
         for (number, step) in crashes.iter().enumerate() {
             let mut rotating = options(&dir.join(format!("crash{number}")));
@@ -299,7 +302,7 @@ fn member_starts_after_crash_during_key_rotation() {
 }
 
 #[test]
-fn directory_is_locked_by_one_process() {
+fn directory_is_locked_by_one_member() {
     in_directory(|dir| async move {
         let (raft, _) = bootstrap_member(options(&dir)).await;
         let second = start(options(&dir)).await.err();
@@ -320,7 +323,7 @@ fn log_that_has_lost_its_end_is_reported() {
         propose(&raft, 0..20).await;
         raft.shutdown().await;
         let older = dir.join("older");
-        copy(&options.dir, &older);
+        copy_directory(&options.dir, &older);
         let (raft, _) = start(options.clone()).await.unwrap();
         propose(&raft, 20..40).await;
         raft.shutdown().await;
@@ -329,12 +332,10 @@ fn log_that_has_lost_its_end_is_reported() {
         // of 20, as if the storage library had silently dropped damaged records at the end.
         std::fs::copy(options.dir.join("tail"), older.join("tail")).unwrap();
         std::fs::remove_dir_all(&options.dir).unwrap();
-        copy(&older, &options.dir);
-        let damaged = start(options.clone()).await.err();
-        assert!(
-            matches!(&damaged, Some(Error::Corrupt { reason, .. }) if reason.contains("instead of")),
-            "{damaged:?}"
-        );
+        copy_directory(&older, &options.dir);
+        let error = start(options.clone()).await.err();
+        let Some(Error::Corrupt { reason, .. }) = &error else { panic!("{error:?}") };
+        assert!(reason.contains("it ends at entry") && reason.contains("instead of"), "{reason}");
         // Without the `tail` file, the shortened log is accepted.
         std::fs::remove_file(options.dir.join("tail")).unwrap();
         let (raft, numbers) = start(options).await.unwrap();
@@ -380,6 +381,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
+        // A panic here would hide the result of the test, so an error is ignored.
         let flags = rustix::mount::UnmountFlags::DETACH;
         rustix::mount::unmount(self.0.path(), flags).ok();
     }
@@ -395,6 +397,7 @@ fn full_disk_stops_member_without_data_loss() {
         };
         let options = options(disk.0.path());
         let (raft, numbers) = bootstrap_member(options.clone()).await;
+        // The 6 MiB hold about 300 of these entries. The limits below leave a wide margin.
         let mut acked = 0;
         let error = loop {
             let mut data = encode_number(acked);
@@ -406,28 +409,23 @@ fn full_disk_stops_member_without_data_loss() {
             assert!(acked < 1_000, "the disk becomes full");
         };
         assert!(acked > 50, "full after {acked}: {error}");
-        println!("full after {acked}: {error}");
         let mut status = raft.status();
-        let failed = status.wait_for(|s| matches!(s.condition, MemberState::Failed { .. }));
-        let failed = tokio::time::timeout(Duration::from_secs(10), failed)
-            .await
-            .expect("the failure is reported")
-            .unwrap()
-            .condition
-            .clone();
-        assert!(format!("{failed:?}").contains("No space left on device"), "{failed:?}");
+        let failure =
+            status.wait_for(|status| matches!(status.condition, MemberState::Failed { .. }));
+        let time_limit = Duration::from_secs(10);
+        tokio::time::timeout(time_limit, failure).await.expect("the failure is reported").unwrap();
+        let condition = status.borrow().condition.clone();
+        assert!(format!("{condition:?}").contains("No space left on device"), "{condition:?}");
         assert!(matches!(raft.propose(encode_number(0)).await, Err(Error::Failed { .. })));
-        assert!(numbers.all().len() as u64 >= acked);
+        let acked_numbers: Vec<u64> = (0..acked).collect();
+        assert!(numbers.all().len() >= acked_numbers.len());
         raft.shutdown().await;
 
         // After space is available again, all acknowledged data exists.
         let flags = rustix::mount::MountFlags::empty();
         rustix::mount::mount_remount(disk.0.path(), flags, c"size=64m").unwrap();
         let (raft, numbers) = start(options).await.unwrap();
-        assert_eq!(
-            numbers.all()[..usize::try_from(acked).unwrap()],
-            (0..acked).collect::<Vec<_>>()
-        );
+        assert_eq!(numbers.all()[..acked_numbers.len()], acked_numbers);
         raft.shutdown().await;
     });
 }
@@ -452,26 +450,26 @@ fn child_process_that_writes_until_killed() {
         let found = numbers.all();
         assert_eq!(found, (0..found.len() as u64).collect::<Vec<_>>(), "the numbers have no gap");
         report("found", found.len() as u64);
-        for n in found.len() as u64.. {
-            let mut data = encode_number(n);
+        for number in found.len() as u64.. {
+            let mut data = encode_number(number);
             // Some entries are too large for one record of the log.
-            data.resize(if n % 10 == 0 { 20_000 } else { 500 }, 0);
+            data.resize(if number % 10 == 0 { 20_000 } else { 500 }, 0);
             raft.propose(data).await.unwrap();
-            report("acked", n);
+            report("acked", number);
         }
     });
 }
 
-fn report(what: &str, n: u64) {
+fn report(what: &str, number: u64) {
     let mut out = std::io::stdout().lock();
-    writeln!(out, "{what} {n}").unwrap();
+    writeln!(out, "{what} {number}").unwrap();
     out.flush().unwrap();
 }
 
 #[test]
 fn acknowledged_writes_survive_a_kill() {
     let dir = tempfile::tempdir().unwrap();
-    let mut acked: Option<u64> = None;
+    let mut last_acked: Option<u64> = None;
     // Each round kills the child after this many writes, at varying points between two snapshots.
     for (round, writes) in [37, 150, 1, 263, 90, 411, 120, 8].into_iter().enumerate() {
         let mut child = std::process::Command::new(std::env::current_exe().unwrap())
@@ -484,17 +482,18 @@ fn acknowledged_writes_survive_a_kill() {
         let mut acked_in_round = 0;
         for line in lines {
             let line = line.unwrap();
-            let number = |prefix: &str| -> Option<u64> {
-                line.split_once(prefix).and_then(|(_, n)| n.trim().parse().ok())
+            let number_after = |prefix: &str| -> Option<u64> {
+                line.split_once(prefix).and_then(|(_, digits)| digits.trim().parse().ok())
             };
-            if let Some(found) = number("found ") {
-                let expected = acked.map_or(0, |n| n + 1);
+            if let Some(found) = number_after("found ") {
+                let expected = last_acked.map_or(0, |last| last + 1);
                 assert!(found >= expected, "round {round}: {found} of {expected}");
             }
-            if let Some(n) = number("acked ") {
-                acked = Some(n);
+            if let Some(number) = number_after("acked ") {
+                last_acked = Some(number);
                 acked_in_round += 1;
             }
+            // The loop continues after the kill, to read what the child has already printed.
             if acked_in_round == writes {
                 child.kill().unwrap();
             }

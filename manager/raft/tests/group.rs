@@ -2,7 +2,8 @@
 //!
 //! A `Node` is a running member with its server. Its state machine, the `journal`, keeps all
 //! applied commands. `wait_for_leader` returns the leader's position in `group.nodes`, and
-//! `wait_converged(n)` asserts that all members apply the same `n` commands.
+//! `take_leader` takes its node out of that list. `wait_converged(n)` asserts that all listed
+//! members apply the same `n` commands.
 
 mod harness;
 mod membership;
@@ -13,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use harness::{Group, Node, TIMEOUT};
+use harness::{Group, Node, TIMEOUT, UNJOINED_ID};
 use swarm_raft::{Error, MemberState};
 use tokio::task::JoinSet;
 
@@ -21,8 +22,9 @@ use tokio::task::JoinSet;
 /// after the last heartbeat; the rest is a margin for a slow machine.
 const FAILOVER_MAX: Duration = Duration::from_millis(1_500);
 /// The default of `Options::proposal_bytes_max`, 1.5 MiB.
-const PROPOSAL_BYTES_MAX: usize = 3 << 19;
+const PROPOSAL_BYTES_MAX: usize = 1_536 << 10;
 
+/// Runs an asynchronous test. Unlike `#[tokio::test]`, this fails if the test hangs.
 fn run(test: impl Future<Output = ()>) {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     builder.worker_threads(2).enable_all().build().unwrap().block_on(async {
@@ -45,7 +47,7 @@ fn proposals_to_any_member_are_replicated() {
         assert_eq!(group.wait_converged(3).await, ["from 0", "from 1", "from 2"]);
         let status = group.nodes[leader].status();
         assert_eq!(status.members.len(), 3);
-        assert!(status.members.iter().all(|m| m.voter && m.reachable), "{status:?}");
+        assert!(status.members.iter().all(|member| member.voter && member.reachable), "{status:?}");
     });
 }
 
@@ -53,7 +55,7 @@ fn proposals_to_any_member_are_replicated() {
 fn leader_rejects_proposals_that_it_does_not_know() {
     run(async {
         let group = Group::new(3).await;
-        let follower = &group.nodes[(group.wait_for_leader().await + 1) % 3];
+        let follower = &group.nodes[group.follower_of(group.wait_for_leader().await)];
         // The harness's state machine rejects commands that start with `unknown`.
         let rejected = follower.raft.propose(b"unknown".to_vec()).await;
         match rejected {
@@ -69,11 +71,11 @@ fn leader_rejects_proposals_that_it_does_not_know() {
 fn proposals_run_in_parallel() {
     run(async {
         let group = Group::new(3).await;
-        let tasks = (0..300).map(|i| {
-            let raft = group.nodes[i % 3].raft.clone();
-            async move { raft.propose(format!("{i}").into_bytes()).await.unwrap().index }
+        let proposals = (0..300).map(|number| {
+            let raft = group.nodes[number % 3].raft.clone();
+            async move { raft.propose(number.to_string().into_bytes()).await.unwrap().index }
         });
-        let mut indexes = futures::future::join_all(tasks).await;
+        let mut indexes = futures::future::join_all(proposals).await;
         indexes.sort_unstable();
         indexes.dedup();
         assert_eq!(indexes.len(), 300, "each proposal has its own index");
@@ -92,7 +94,6 @@ fn remaining_members_elect_a_leader_after_a_crash() {
         let dead = leader.kill().await;
         group.nodes[0].propose("after").await;
         let gap = killed_at.elapsed();
-        println!("failover_gap: {} ms", gap.as_millis());
         assert!(gap < FAILOVER_MAX, "{gap:?}");
         assert_eq!(group.wait_converged(2).await, ["before", "after"]);
         let position = group.wait_for_leader().await;
@@ -117,12 +118,12 @@ fn partitioned_leader_rejects_proposals_and_rejoins() {
         let position = group.wait_for_leader().await;
         group.nodes[position].propose("by the majority").await;
 
-        leader.wait("steps down", |s| !s.is_leader).await;
+        leader.wait("steps down", |status| !status.is_leader).await;
         assert_eq!(leader.status().leader, None);
         let started_at = Instant::now();
         let refused = leader.raft.propose(b"lost".to_vec()).await;
         assert!(matches!(refused, Err(Error::NoLeader)), "{refused:?}");
-        assert!(started_at.elapsed() < Duration::from_millis(1_500), "{:?}", started_at.elapsed());
+        assert!(started_at.elapsed() < FAILOVER_MAX, "{:?}", started_at.elapsed());
         let barrier = leader.raft.read_barrier().await;
         assert!(barrier.is_err(), "a partitioned leader cannot confirm a read");
 
@@ -140,20 +141,16 @@ fn returning_follower_causes_no_election() {
     run(async {
         let group = Group::new(3).await;
         let leader = group.wait_for_leader().await;
-        let follower = (leader + 1) % 3;
+        let follower = group.follower_of(leader);
         let term = group.nodes[leader].status().term;
         group.nodes[follower].partition();
-        group.nodes[follower].wait("loses the leader", |s| s.leader.is_none()).await;
-        let member = group.nodes[follower].id();
-        group.nodes[leader]
-            .wait("loses the follower", |s| {
-                s.members.iter().any(|m| m.id == member && !m.reachable)
-            })
-            .await;
+        group.nodes[follower].wait("loses the leader", |status| status.leader.is_none()).await;
+        let follower_id = group.nodes[follower].id();
+        group.nodes[leader].wait_unreachable(follower_id).await;
         // Long enough for several elections, if there were any.
         tokio::time::sleep(Duration::from_millis(2_500)).await;
-        for i in 0..20 {
-            group.nodes[leader].propose(&format!("{i}")).await;
+        for number in 0..20 {
+            group.nodes[leader].propose(&number.to_string()).await;
         }
         group.nodes[follower].heal();
         group.wait_converged(20).await;
@@ -168,12 +165,11 @@ fn restarted_follower_catches_up() {
     run(async {
         let mut group = Group::new(3).await;
         group.nodes[0].propose("one").await;
-        let leader = group.wait_for_leader().await;
-        let follower = group.nodes.remove((leader + 1) % 3);
+        let follower = group.take_follower().await;
         let id = follower.id();
         let dead = follower.kill().await;
-        for i in 0..50 {
-            group.nodes[0].propose(&format!("{i}")).await;
+        for number in 0..50 {
+            group.nodes[0].propose(&number.to_string()).await;
         }
         group.nodes.push(Node::restart(dead).await);
         group.wait_converged(51).await;
@@ -186,8 +182,8 @@ fn restarted_follower_catches_up() {
 fn restarted_group_has_all_data() {
     run(async {
         let mut group = Group::new(3).await;
-        for i in 0..30 {
-            group.nodes[i % 3].propose(&format!("{i}")).await;
+        for number in 0..30 {
+            group.nodes[number % 3].propose(&number.to_string()).await;
         }
         let before = group.wait_converged(30).await;
         let mut dead = Vec::new();
@@ -213,8 +209,8 @@ fn new_member_receives_snapshot_after_log_purge() {
             options.snapshot_keep_entries = 10;
         })
         .await;
-        for i in 0..350 {
-            group.nodes[0].propose(&format!("entry {i}")).await;
+        for number in 0..350 {
+            group.nodes[0].propose(&format!("entry {number}")).await;
         }
         group.add_voter().await;
         group.add_voter().await;
@@ -223,8 +219,8 @@ fn new_member_receives_snapshot_after_log_purge() {
         assert!(group.nodes[1].journal.restores() > 0, "a snapshot was restored");
 
         // An installed snapshot is durable.
-        let node = group.nodes.remove(1);
-        let node = Node::restart(node.kill().await).await;
+        let dead = group.nodes.remove(1).kill().await;
+        let node = Node::restart(dead).await;
         node.wait_applied(351).await;
         group.nodes.push(node);
         group.wait_converged(351).await;
@@ -237,24 +233,26 @@ fn large_states_and_proposals_are_replicated() {
         let mut group = Group::with_options(1, |options| {
             options.snapshot_interval_bytes = 4 << 20;
             options.snapshot_keep_entries = 1;
-            // On a busy machine, such entries stall the leader for so long that a follower gives up
-            // its write.
+            // On a busy machine, the large entries below stall the leader for so long that a
+            // follower would give up its write.
             options.election_min_ms = 1_500;
             options.election_max_ms = 2_500;
         })
         .await;
-        for i in 0..8_u8 {
-            group.nodes[0].raft.propose(vec![b'a' + i; PROPOSAL_BYTES_MAX]).await.unwrap();
+        for number in 0..8_u8 {
+            group.nodes[0].raft.propose(vec![b'a' + number; PROPOSAL_BYTES_MAX]).await.unwrap();
         }
         let too_large = group.nodes[0].raft.propose(vec![0; PROPOSAL_BYTES_MAX + 1]).await;
         assert!(matches!(too_large, Err(Error::TooLarge { .. })));
         group.add_voter().await;
         group.nodes[1].raft.propose(vec![b'z'; PROPOSAL_BYTES_MAX]).await.unwrap();
         let all = group.wait_converged(9).await;
-        assert!(all.iter().all(|c| c.len() == PROPOSAL_BYTES_MAX));
+        assert!(all.iter().all(|command| command.len() == PROPOSAL_BYTES_MAX));
         assert!(group.nodes[1].journal.restores() > 0, "the size caused a snapshot");
-        // The member that wrote the snapshots recovers the large entries after a restart.
-        let node = Node::restart(group.nodes.remove(0).kill().await).await;
+        // The member that wrote the snapshots recovers the large entries after a restart. It may
+        // not have stored that the ninth is committed.
+        let dead = group.nodes.remove(0).kill().await;
+        let node = Node::restart(dead).await;
         node.wait_applied(8).await;
         assert_eq!(node.journal.commands()[..8], all[..8]);
     });
@@ -266,18 +264,17 @@ fn leadership_transfer_is_immediate() {
         let group = Group::new(3).await;
         for round in 0..3 {
             let leader = group.wait_for_leader().await;
-            let successor = group.nodes[(leader + 1) % 3].id();
+            let successor = group.nodes[group.follower_of(leader)].id();
             let started_at = Instant::now();
             group.nodes[leader].raft.transfer_leadership(Some(successor)).await.unwrap();
             group.nodes[leader].propose(&format!("{round}")).await;
-            println!("transfer_to_first_commit: {} ms", started_at.elapsed().as_millis());
             assert!(started_at.elapsed() < FAILOVER_MAX, "{:?}", started_at.elapsed());
             let new_leader = group.wait_for_leader().await;
             assert_eq!(group.nodes[new_leader].id(), successor);
         }
         // Only the leader can transfer, and with `None` it selects the successor itself.
         let leader = group.wait_for_leader().await;
-        let follower = &group.nodes[(leader + 1) % 3].raft;
+        let follower = &group.nodes[group.follower_of(leader)].raft;
         let refused = follower.transfer_leadership(None).await;
         assert!(matches!(refused, Err(Error::NoLeader)), "{refused:?}");
         group.nodes[leader].raft.transfer_leadership(None).await.unwrap();
@@ -292,7 +289,7 @@ fn successor_connects_before_it_requests_votes() {
         let group = Group::new(3).await;
         let leader = group.wait_for_leader().await;
         let term = group.nodes[leader].status().term;
-        let successor = group.nodes[(leader + 1) % 3].id();
+        let successor = group.nodes[group.follower_of(leader)].id();
         group.net.delay_connects(Duration::from_millis(300));
         let transfer = group.nodes[leader].raft.transfer_leadership(Some(successor));
         transfer.await.unwrap();
@@ -316,17 +313,17 @@ fn stopping_leader_loses_no_proposal() {
                 let raft = group.nodes[writer % 2].raft.clone();
                 let should_stop = Arc::clone(&should_stop);
                 writers.spawn(async move {
-                    let mut written = Vec::new();
+                    let mut own_writes = Vec::new();
                     while !should_stop.load(Ordering::Relaxed) {
-                        let data = format!("{round}-{writer}-{}", written.len());
+                        let data = format!("{round}-{writer}-{}", own_writes.len());
                         let proposed = raft.propose(data.clone().into_bytes()).await;
                         proposed.unwrap_or_else(|error| panic!("{data}: {error}"));
-                        written.push(data);
+                        own_writes.push(data);
                     }
-                    written
+                    own_writes
                 });
             }
-            // The leader stops only after the writers have begun.
+            // The leader stops only after the writers have written ten commands each, on average.
             leader.wait_applied(written.len() + 10 * WRITERS).await;
             // Odd rounds skip the transfer, as if it had failed: the others then hold an election.
             if round % 2 == 0 {
@@ -352,11 +349,11 @@ fn read_barrier_updates_follower() {
     run(async {
         let group = Group::new(3).await;
         let leader = group.wait_for_leader().await;
-        let follower = &group.nodes[(leader + 1) % 3];
-        for i in 0..50 {
-            group.nodes[leader].propose(&format!("{i}")).await;
+        let follower = &group.nodes[group.follower_of(leader)];
+        for number in 0..50 {
+            group.nodes[leader].propose(&number.to_string()).await;
             follower.raft.read_barrier().await.unwrap();
-            assert_eq!(follower.journal.len(), i + 1, "the follower is up to date");
+            assert_eq!(follower.journal.len(), number + 1, "the follower is up to date");
         }
     });
 }
@@ -369,7 +366,7 @@ fn denied_proposal_reports_the_removal() {
         let leader = group.wait_for_leader().await;
         // The leader denies all calls, as it does those of a demoted manager.
         group.net.deny(group.nodes[leader].addr);
-        let follower = &group.nodes[(leader + 1) % 3];
+        let follower = &group.nodes[group.follower_of(leader)];
         let denied = follower.raft.propose(b"x".to_vec()).await;
         assert!(
             matches!(denied, Err(Error::MemberRemoved { id }) if id == follower.id()),
@@ -390,10 +387,11 @@ fn proposals_without_quorum_fail() {
         let other = group.nodes.remove(0);
         let dead = [leader.kill().await, other.kill().await];
         let alone = group.nodes.remove(0);
-        alone.wait("loses the leader", |s| s.leader.is_none()).await;
+        alone.wait("loses the leader", |status| status.leader.is_none()).await;
         let started_at = Instant::now();
         let refused = alone.raft.propose(b"x".to_vec()).await;
         assert!(matches!(refused, Err(Error::NoLeader)), "{refused:?}");
+        // The call fails after `leader_wait_ms`, well before `proposal_timeout_ms`.
         assert!(started_at.elapsed() < Duration::from_secs(2), "{:?}", started_at.elapsed());
         group.nodes.push(alone);
         for node in dead {
@@ -413,10 +411,10 @@ fn stopped_member_reports_its_state() {
         let raft = node.raft.clone();
         let mut status = raft.status();
         node.kill().await;
-        let stopped = status.wait_for(|s| s.condition == MemberState::Stopped);
+        let stopped = status.wait_for(|status| status.condition == MemberState::Stopped);
         tokio::time::timeout(TIMEOUT, stopped).await.unwrap().unwrap();
         assert!(matches!(raft.propose(vec![1]).await, Err(Error::Stopped)));
-        assert!(raft.add_member(9, "x").await.is_err());
+        assert!(raft.add_member(UNJOINED_ID, "unused").await.is_err());
         assert!(raft.read_barrier().await.is_err());
     });
 }

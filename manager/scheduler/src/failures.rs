@@ -5,18 +5,17 @@ use std::time::Duration;
 
 use types::{NodeId, ServiceId, Task, TaskState, Timestamp, Version};
 
-/// Number of failures of a service version after which the scheduler avoids a node, as in Swarm.
-const FAILURES_MIN: usize = 5;
+/// Number of failures of a service version from which a node is avoided, as in Docker Swarm.
+const FAILURES_TO_AVOID_NODE: usize = 5;
 
-/// Time for which a failure counts, as in Swarm.
+/// Time for which a failure counts, as in Docker Swarm.
 const FAILURE_WINDOW: Duration = Duration::from_secs(5 * 60);
 
-/// Maximum number of failures to store per node and service version. More do not affect scheduling.
+/// Maximum number of failures to store per node and service version. It also caps the penalty.
 const FAILURES_KEPT_MAX: usize = 64;
 
-/// Times of task failures, by node and service version.
-///
-/// Unlike in Swarm they survive a leader election, because they are restored from the stored tasks.
+/// Times of task failures, by node, service and version of the service's spec. Unlike in Docker
+/// Swarm they survive a leader election, because they are restored from the stored tasks.
 #[derive(Debug, Default)]
 pub(crate) struct Failures {
     times: HashMap<(NodeId, ServiceId, Version), VecDeque<Timestamp>>,
@@ -24,7 +23,7 @@ pub(crate) struct Failures {
 
 impl Failures {
     /// Records a task that failed on a node. Ignores other tasks.
-    pub(crate) fn note(&mut self, task: &Task) {
+    pub(crate) fn record(&mut self, task: &Task) {
         let Some(node) = task.node_id else { return };
         if !has_failed(task) {
             return;
@@ -47,14 +46,13 @@ impl Failures {
         });
     }
 
-    /// The penalty of a node: its number of recent failures, or 0 if that is below `FAILURES_MIN`.
-    pub(crate) fn weight(&self, node: NodeId, service: ServiceId, version: Version) -> usize {
+    /// The number of recent failures on a node, or 0 if there are too few to avoid it.
+    pub(crate) fn penalty(&self, node: NodeId, service: ServiceId, version: Version) -> usize {
         let count = self.times.get(&(node, service, version)).map_or(0, VecDeque::len);
-        if count >= FAILURES_MIN { count } else { 0 }
+        if count >= FAILURES_TO_AVOID_NODE { count } else { 0 }
     }
 }
 
-/// True if the task failed in a way that may be caused by its node.
 pub(crate) fn has_failed(task: &Task) -> bool {
     matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
 }

@@ -1,4 +1,5 @@
-//! Finds the valid copy of a volume that is moving or has moved.
+//! Finds the valid copy of a volume. During a move, both nodes have a copy. That of the source is
+//! valid until the phase `Switched`, and then that of the target. Its node is the *holder*.
 
 use std::collections::BTreeSet;
 
@@ -11,14 +12,13 @@ use types::{Node, NodeId, Task};
 pub(crate) fn current_node(state: &State, task: &Task, volume: &str) -> Option<NodeId> {
     let mut node = task.node_id?;
     let mut has_moved = false;
+    // The moves are stored oldest first. Each one lists the tasks that used the volume on its
+    // source, so only the first one of a chain lists this task. A task that it does not list
+    // started after the move, and has created another volume with the same name.
     for moving in state.volume_moves() {
-        // The first move must list the task. A task that started on the source after the move has
-        // created another volume with the same name.
-        if moving.phase == MovePhase::Switched
-            && moving.from == node
-            && moving.volumes.contains(volume)
-            && (has_moved || moving.tasks.contains(&task.id))
-        {
+        let takes_volume = moving.from == node && moving.volumes.contains(volume);
+        let concerns_task = has_moved || moving.tasks.contains(&task.id);
+        if moving.phase == MovePhase::Switched && takes_volume && concerns_task {
             node = moving.to;
             has_moved = true;
         }
@@ -26,7 +26,7 @@ pub(crate) fn current_node(state: &State, task: &Task, volume: &str) -> Option<N
     Some(node)
 }
 
-/// The nodes of a move whose descriptions may be wrong, because they have not finished it.
+/// The nodes of a move that have not confirmed its end, and so may still report outdated volumes.
 pub(crate) struct StaleNodes {
     /// Has the valid copy, but may not list it.
     pub(crate) holder: Option<NodeId>,
@@ -35,12 +35,12 @@ pub(crate) struct StaleNodes {
 }
 
 pub(crate) fn stale_nodes(moving: &VolumeMove) -> StaleNodes {
-    let if_pending = |node: NodeId| moving.pending.contains(&node).then_some(node);
+    let if_unconfirmed = |node: NodeId| moving.pending.contains(&node).then_some(node);
     let non_holder = if moving.phase == MovePhase::Switched { moving.from } else { moving.to };
-    StaleNodes { holder: if_pending(moving.holder()), non_holder: if_pending(non_holder) }
+    StaleNodes { holder: if_unconfirmed(moving.holder()), non_holder: if_unconfirmed(non_holder) }
 }
 
-/// The volumes of which a node has the valid copy, and which no other node reaches.
+/// The volumes of which a node has the valid copy, except those that are shared between nodes.
 pub(crate) fn volumes_of(state: &State, node: &Node) -> BTreeSet<String> {
     let described = node.description.iter().flat_map(|description| &description.volumes);
     let unshared = described.filter(|volume| !volume.is_shared);
@@ -57,6 +57,6 @@ pub(crate) fn volumes_of(state: &State, node: &Node) -> BTreeSet<String> {
 }
 
 /// The hostname of a node, or its ID after its removal.
-pub(crate) fn hostname(state: &State, node: NodeId) -> String {
-    state.node(node).map_or_else(|| node.to_string(), |node| node.hostname())
+pub(crate) fn hostname(state: &State, id: NodeId) -> String {
+    state.node(id).map_or_else(|| id.to_string(), |node| node.hostname())
 }

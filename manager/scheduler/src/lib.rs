@@ -1,12 +1,12 @@
-//! Scheduler: assigns tasks to nodes. Filters reject unsuitable nodes, and spreading selects one of
-//! the remaining nodes.
+//! Scheduler: assigns tasks to nodes. Filters reject unsuitable nodes. Of the others, it prefers
+//! the one with the fewest tasks of the service, which *spreads* them.
 //!
 //! [`Scheduler`] keeps the nodes ordered by their load. The cost of a plan depends on the number of
-//! waiting tasks, not on the number of nodes or of all tasks. The scheduler only sets the
-//! state ASSIGNED, and SHUTDOWN for tasks that were canceled before they were assigned.
+//! waiting tasks, not on the number of nodes or of all tasks. It only sets the state ASSIGNED, and
+//! SHUTDOWN for tasks that were canceled before that. [`reject_without_volumes`] sets REJECTED.
 //!
-//! [`VolumeMover`] decides which copy of a moving volume is the valid one. [`Rebalancer`] selects
-//! running tasks to move to nodes with fewer tasks.
+//! [`VolumeMover`] advances the move of a volume between nodes from phase to phase. [`Rebalancer`]
+//! selects running tasks to move to nodes with fewer tasks.
 
 mod failures;
 mod filter;

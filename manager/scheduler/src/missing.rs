@@ -1,11 +1,12 @@
 //! Volumes that a node had, and lacks when it returns: its disk was replaced, or is not mounted.
 //!
-//! The leader compares each new description of a node with the stored one, and records the names of
-//! such volumes in it. No task that mounts a missing volume starts on that node, because it would
-//! create an empty volume. A volume is no longer missing when the node returns with it, when a user
-//! imports or abandons it, or when its tasks continue with an import on another node. A new volume
-//! with the same name does not count: a local container creates one just by mounting it.
+//! The leader compares each new description of a node with the stored one, and adds the names of
+//! such volumes to the new one. No task that mounts a missing volume starts on that node, because
+//! it would create an empty volume. The wait ends when the node returns with the volume, after
+//! `swarmctl volume import` on any node, or after `swarmctl node abandon`. A new volume with the
+//! same name does not count: a local container creates one just by mounting it.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use store::{Action, State};
@@ -17,7 +18,7 @@ use types::volume_move::MovePhase;
 use types::{Node, Task, TaskSpec, TaskState, TaskStatus, Timestamp};
 
 use crate::holders::volumes_of;
-use crate::volumes::{is_of_one_task, name_on, named_volumes};
+use crate::volumes::{has_task_in_name, name_on, named_volumes};
 
 /// The occasion on which a node describes itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +30,8 @@ pub enum Occasion {
     Change,
 }
 
-/// Sets the missing volumes in the new description of a node.
+/// Sets the missing volumes in the new description of a node, and clears its `removed_volumes`,
+/// which managers do not store.
 pub fn note_missing_volumes(
     state: &State,
     stored: &Node,
@@ -41,13 +43,11 @@ pub fn note_missing_volumes(
     // A description lists at most `NODE_VOLUMES_MAX` volumes. If it is full, a volume that is not
     // listed may still exist.
     if occasion == Occasion::Registration && new.volumes.len() < NODE_VOLUMES_MAX {
-        let mut vanished = volumes_of(state, stored);
-        for volume in &new.volumes {
-            vanished.remove(&volume.name);
-        }
-        vanished.retain(|name| !removed_on_purpose.contains(name));
-        missing.extend(vanished);
+        let listed: BTreeSet<_> = new.volumes.iter().map(|volume| &volume.name).collect();
+        let vanished = volumes_of(state, stored).into_iter().filter(|name| !listed.contains(name));
+        missing.extend(vanished.filter(|name| !removed_on_purpose.contains(name)));
     }
+    // A volume whose valid copy is on another node is not missing, even before this one knows.
     let has_moved_away = |name: &String| {
         state.volume_moves().iter().any(|moving| {
             moving.phase == MovePhase::Switched
@@ -59,11 +59,11 @@ pub fn note_missing_volumes(
     let listed_before: BTreeSet<_> =
         stored.description.iter().flat_map(|old| &old.volumes).map(|volume| &volume.name).collect();
     // A listed volume is no longer missing if it was imported, if the node has returned with it, or
-    // if no service mounts it.
+    // if no service mounts it. One that was listed while it was missing is a new, empty volume.
     let is_back = |volume: &NodeVolume| {
-        volume.imported_at.is_set()
-            || occasion == Occasion::Registration && !listed_before.contains(&volume.name)
-            || !is_needed(state, &volume.name)
+        let has_returned =
+            occasion == Occasion::Registration && !listed_before.contains(&volume.name);
+        volume.imported_at.is_set() || has_returned || !is_needed(state, &volume.name)
     };
     for volume in &new.volumes {
         if missing.contains(&volume.name) && is_back(volume) {
@@ -73,7 +73,7 @@ pub fn note_missing_volumes(
     new.missing_volumes = missing.into_iter().filter(|name| !has_moved_away(name)).collect();
     if new.missing_volumes.len() > NODE_VOLUMES_MAX {
         // Volumes that services need come first, and so survive the truncation.
-        new.missing_volumes.sort_by_cached_key(|name| !is_needed(state, name));
+        new.missing_volumes.sort_by_cached_key(|name| Reverse(is_needed(state, name)));
         new.missing_volumes.truncate(NODE_VOLUMES_MAX);
     }
 }
@@ -85,32 +85,29 @@ fn directory_mounts(spec: &TaskSpec) -> impl Iterator<Item = &Mount> {
 }
 
 /// Whether a service mounts the volume. A source with placeholders counts if it can expand to
-/// `name`.
+/// `name`, unless it contains the ID of the task: no later task needs such a volume.
 fn is_needed(state: &State, name: &str) -> bool {
     let mut mounts = state.services().flat_map(|service| directory_mounts(&service.spec.task));
-    mounts.any(|mount| !is_of_one_task(mount) && can_name(&mount.source, name))
+    mounts.any(|mount| !has_task_in_name(mount) && can_name(&mount.source, name))
 }
 
-/// Rejects the starting tasks of a node that has returned without their volumes.
+/// Rejects the starting tasks of services on a node that has returned without their volumes.
 #[must_use]
 pub fn reject_without_volumes(state: &State, node: &Node, now: Timestamp) -> Vec<Action> {
     let starting = state.tasks_on_node(node.id).filter(|task| {
         !task.is_local() && (TaskState::Assigned..TaskState::Running).contains(&task.status.state)
     });
-    let reject = |task: &std::sync::Arc<Task>| {
-        let status = TaskStatus {
-            state: TaskState::Rejected,
-            timestamp: now,
-            err: obstacle(node, task)?,
-            ..task.status.clone()
-        };
+    let reject = |task: &Task| {
+        let err = wait_reason(node, task)?;
+        let status =
+            TaskStatus { state: TaskState::Rejected, timestamp: now, err, ..task.status.clone() };
         Some(Action::TaskStatus { task: task.id, status })
     };
-    starting.filter_map(reject).collect()
+    starting.filter_map(|task| reject(task)).collect()
 }
 
 /// The reason why a task must not start on this node.
-pub(crate) fn obstacle(node: &Node, task: &Task) -> Option<String> {
+pub(crate) fn wait_reason(node: &Node, task: &Task) -> Option<String> {
     let missing = node.missing_volumes();
     if missing.is_empty() {
         return None;

@@ -1,18 +1,19 @@
-//! Moves of volumes: which of them may start, and their phases.
+//! Moves of volumes. A *move* takes volumes and their tasks from a source node to a target node.
 //!
-//! A move is stored in the cluster object. `start` decides whether it may begin. The nodes report
-//! their steps in their descriptions, and `phases` advances the move by these reports:
+//! It is stored in the cluster object. `start` decides whether it may begin, and `imports` records
+//! the use of an imported volume as a move that has already switched. The nodes report their steps
+//! in their descriptions, and `phases` advances the move by these reports:
 //!
 //! ```text
 //! Copying    the tasks run on the source while the target copies the volumes
-//! Stopping   the target has caught up and has the images, so the tasks are stopped
+//! Stopping   the target has caught up and has the images of the tasks, so these are stopped
 //! Switched   the tasks have ended and the target has verified its copy, which is now the valid one
 //! Canceled   an error or a user has ended the move before the switch; the source stays valid
 //! ```
 //!
 //! A switched or canceled move stays stored until both nodes have finished it and clients have had
-//! time to read the result. A switched move also stays while a task that it has stopped is stored,
-//! because the successor of that task finds the volume through the move.
+//! time to read the result. A switched move also stays as long as the store has a task that the
+//! move stopped, because the successor of that task finds the volume through the move.
 
 mod imports;
 mod phases;

@@ -5,7 +5,7 @@ use store::{Action, State, TASKS_PER_PLAN};
 use types::{NodeId, Task, TaskState, TaskStatus, Timestamp};
 
 use crate::failures::Failures;
-use crate::filter::{RejectionCounts, Requirements};
+use crate::filter::{RejectionCounts, Requirements, trusted_keys};
 use crate::load::{Loads, PlannedNode};
 use crate::missing;
 use crate::order::Orders;
@@ -19,7 +19,7 @@ const NODES_PER_TASK: usize = 4;
 /// When a group needs the next pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Retry {
-    /// Its changes are not stored yet, and the store ignores an assignment if the node has changed.
+    /// The group is checked again, because the store ignores an assignment if the node has changed.
     InNextPlan,
     /// There was nothing to do, so the group waits for a change of a node or its load.
     AfterChange,
@@ -29,11 +29,12 @@ pub(crate) struct Pass<'a> {
     state: &'a State,
     now: Timestamp,
     loads: &'a mut Loads,
+    /// The nodes sorted by their load, for each placement.
     orders: &'a mut Orders,
     failures: &'a Failures,
     volumes: Volumes<'a>,
     /// The assignments, which count in the loads until the pass ends.
-    claims: Vec<(NodeId, &'a Task)>,
+    assignments: Vec<(NodeId, &'a Task)>,
     actions: Vec<Action>,
     /// Remaining work of this pass, in tasks.
     budget: usize,
@@ -54,7 +55,7 @@ impl<'a> Pass<'a> {
             orders,
             failures,
             volumes: Volumes::new(state),
-            claims: vec![],
+            assignments: vec![],
             actions: vec![],
             budget: TASKS_PER_PLAN,
         }
@@ -67,41 +68,40 @@ impl<'a> Pass<'a> {
     /// Assigns the tasks of a group, or stores why they wait.
     pub(crate) fn decide(&mut self, key: GroupKey, group: &'a Group) -> Retry {
         let Some(oldest) = group.tasks().next() else { return Retry::AfterChange };
-        let keys = self.state.cluster().map_or(&[][..], |cluster| &cluster.spec.trusted_keys);
         let mut requirements =
             Requirements::new(oldest.service_id, &oldest.spec, &oldest.host_ports)
-                .with_trusted_keys(keys, &oldest.spec);
-        let claims_before = self.claims.len();
-        let wait_reason = if let Some(reason) = self.volumes.wait_for_leaving_task(oldest) {
+                .with_trusted_keys(trusted_keys(self.state), &oldest.spec);
+        let count_before = self.assignments.len();
+        // A task of another service or slot may still have to release a volume.
+        let wait_reason = if let Some(reason) = self.volumes.leaving_task_reason(oldest) {
             Some(reason)
         } else if let Some(node) = key.node {
             self.confirm_preassigned(oldest, node, &requirements)
         } else {
-            let with_volumes = self.volumes.nodes_for(oldest);
-            requirements.volumes = with_volumes.as_ref();
-            let is_full = self.spread(group, oldest, &requirements);
-            if is_full { Some(self.explain(&requirements)) } else { None }
+            let nodes_with_volumes = self.volumes.nodes_for(oldest);
+            requirements.volumes = nodes_with_volumes.as_ref();
+            self.spread(group, oldest, &requirements)
         };
-        let placed = self.claims.len() - claims_before;
+        let placed_count = self.assignments.len() - count_before;
         let Some(reason) = wait_reason else { return Retry::InNextPlan };
         if !group.all_wait_for(&reason) {
-            let rest = group.tasks().skip(placed);
-            // Finding the reason may have used up the budget. Some tasks get the reason anyway, or
-            // the next pass would repeat the same work without progress.
+            let rest = group.tasks().skip(placed_count);
+            // Finding the reason may have used up the budget. Half a plan of tasks gets the reason
+            // anyway, or the next pass would repeat the same work without progress.
             let limit = self.budget.max(TASKS_PER_PLAN / 2);
             for task in rest.filter(|task| task.status.err != reason).take(limit) {
-                self.push(waiting_status(task, reason.clone(), self.now));
+                self.push(set_wait_reason(task, reason.clone(), self.now));
             }
             return Retry::InNextPlan;
         }
-        if placed == 0 { Retry::AfterChange } else { Retry::InNextPlan }
+        if placed_count == 0 { Retry::AfterChange } else { Retry::InNextPlan }
     }
 
     /// Returns the actions, and removes the assignments from the loads. They count there again once
     /// the store has applied them.
     pub(crate) fn finish(self) -> Vec<Action> {
-        for (node, task) in self.claims {
-            self.loads.release(node, task);
+        for (node, task) in self.assignments {
+            self.loads.remove_from(node, task);
             self.orders.mark_load_changed(node);
         }
         self.actions
@@ -115,40 +115,47 @@ impl<'a> Pass<'a> {
         requirements: &Requirements<'_>,
     ) -> Option<String> {
         let planned = self.state.node(node).map(|node| PlannedNode::new(node, self.loads));
-        if let Some(obstacle) = planned.and_then(|planned| missing::obstacle(planned.node, task)) {
-            return Some(obstacle);
+        if let Some(reason) = planned.and_then(|planned| missing::wait_reason(planned.node, task)) {
+            return Some(reason);
         }
         if planned.is_none_or(|planned| requirements.check(planned).is_err()) {
             self.budget = self.budget.saturating_sub(1);
             return Some(RejectionCounts::of(requirements, planned).explain());
         }
-        self.loads.claim(node, task);
+        self.loads.add_on(node, task);
         let message = "scheduler confirmed task can run on preassigned node";
         self.assign(task, node, message);
         None
     }
 
-    /// Assigns as many tasks of a group as fit and as the budget allows. Returns true if a task did
-    /// not fit, in which case the rest of its group does not fit either.
-    fn spread(&mut self, group: &'a Group, oldest: &Task, requirements: &Requirements<'_>) -> bool {
-        let all_failures = self.failures;
-        let failures = &|node| all_failures.weight(node, oldest.service_id, oldest.spec_version);
-        let order = self.orders.of(&oldest.spec.placement, self.state, self.loads);
-        let state = self.state;
-        let inputs = SelectionInputs { state, loads: self.loads, requirements, failures };
+    /// Assigns as many tasks of a group as fit and as the budget allows. If one does not fit,
+    /// neither does the rest of the group, and this returns the reason.
+    fn spread(
+        &mut self,
+        group: &'a Group,
+        oldest: &Task,
+        requirements: &Requirements<'_>,
+    ) -> Option<String> {
+        let failures = self.failures;
+        let penalty = &|node| failures.penalty(node, oldest.service_id, oldest.spec_version);
+        let order = self.orders.get(&oldest.spec.placement, self.state, self.loads);
+        let inputs =
+            SelectionInputs { state: self.state, loads: self.loads, requirements, penalty };
         let mut spread = Spread::new(order, inputs);
         let tasks = || group.tasks().take(self.budget);
+        // `place` also adds each task to the loads.
         let placed: Vec<_> = tasks().map_while(|task| Some((task, spread.place(task)?))).collect();
-        let is_full = tasks().nth(placed.len()).is_some();
+        let has_unplaced_task = tasks().nth(placed.len()).is_some();
         for (task, node) in placed {
             if has_volumes(&task.spec) {
                 self.volumes.assign(task, node);
             }
             self.assign(task, node, "scheduler assigned task to node");
         }
-        is_full
+        has_unplaced_task.then(|| self.explain(requirements))
     }
 
+    /// The reason why no node is suitable. Checking all nodes is charged to the budget.
     fn explain(&mut self, requirements: &Requirements<'_>) -> String {
         let nodes = self.state.nodes();
         let planned: Vec<_> = nodes.map(|node| PlannedNode::new(node, self.loads)).collect();
@@ -160,7 +167,7 @@ impl<'a> Pass<'a> {
     }
 
     fn assign(&mut self, task: &'a Task, node: NodeId, message: &str) {
-        self.claims.push((node, task));
+        self.assignments.push((node, task));
         self.orders.mark_load_changed(node);
         let status = TaskStatus {
             state: TaskState::Assigned,
@@ -177,9 +184,7 @@ impl<'a> Pass<'a> {
     }
 }
 
-fn waiting_status(task: &Task, err: String, now: Timestamp) -> Action {
-    Action::TaskStatus {
-        task: task.id,
-        status: TaskStatus { timestamp: now, err, ..task.status.clone() },
-    }
+fn set_wait_reason(task: &Task, err: String, now: Timestamp) -> Action {
+    let status = TaskStatus { timestamp: now, err, ..task.status.clone() };
+    Action::TaskStatus { task: task.id, status }
 }

@@ -1,6 +1,7 @@
-//! The tasks that need a node, in groups of equal ones. A group that does not fit costs the same,
-//! however many tasks it has.
+//! The tasks that need a node. Those of one service and spec version form a group. If no node suits
+//! a group, it is checked once, however many tasks it has.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use crate::volumes::has_volumes;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GroupKey {
     service: ServiceId,
-    version: Version,
+    spec_version: Version,
     /// Set if the task is preassigned: it was created for this node, and can run on no other.
     pub(crate) node: Option<NodeId>,
     /// Set if the task forms a group of its own, because it belongs to a node or to the data of its
@@ -23,7 +24,7 @@ impl GroupKey {
     fn of(task: &Task) -> Self {
         Self {
             service: task.service_id,
-            version: task.spec_version,
+            spec_version: task.spec_version,
             node: task.node_id,
             single_task: (task.node_id.is_some() || has_volumes(&task.spec)).then_some(task.id),
         }
@@ -62,7 +63,10 @@ impl Queue {
     /// not need a node, before and after the change respectively.
     pub(crate) fn replace(&mut self, old: Option<&Arc<Task>>, new: Option<&Arc<Task>>) {
         let rank = |task: &Task| (task.meta.created_at, task.slot, task.id);
-        let [old_key, new_key] = [old, new].map(|task| task.map(|task| GroupKey::of(task)));
+        let old_key = old.map(|task| GroupKey::of(task));
+        let new_key = new.map(|task| GroupKey::of(task));
+        // A change of the status alone must neither make a group due, nor forget that it is due.
+        let changes_group = old_key != new_key;
         if let Some((old, key)) = old.zip(old_key)
             && let Some(group) = self.groups.get_mut(&key)
         {
@@ -71,7 +75,7 @@ impl Queue {
                 *count -= 1;
             }
             group.reasons.retain(|_, count| *count > 0);
-            if group.tasks.is_empty() && old_key != new_key {
+            if group.tasks.is_empty() && changes_group {
                 self.groups.remove(&key);
                 self.due.remove(&key);
             }
@@ -80,7 +84,7 @@ impl Queue {
             let group = self.groups.entry(key).or_default();
             group.tasks.insert(rank(new), new.clone());
             *group.reasons.entry(new.status.err.clone()).or_default() += 1;
-            if old_key != new_key {
+            if changes_group {
                 self.due.insert(key);
             }
         }
@@ -90,14 +94,14 @@ impl Queue {
         self.due = self.groups.keys().copied().collect();
     }
 
-    /// The due groups. Preassigned tasks come first, as in Swarm. If resources are scarce, the
-    /// longest waiting tasks have priority.
+    /// The due groups. Preassigned tasks come first, as in Docker Swarm. If resources are scarce,
+    /// the longest waiting tasks have priority.
     pub(crate) fn due(&self) -> Vec<(GroupKey, &Group)> {
         let mut due: Vec<_> =
             self.due.iter().filter_map(|key| Some((*key, self.groups.get(key)?))).collect();
         due.sort_by_cached_key(|(key, group)| {
-            let oldest = group.tasks.keys().next().map(|(at, _, _)| *at);
-            (key.node.is_none(), oldest)
+            let is_preassigned = key.node.is_some();
+            (Reverse(is_preassigned), group.tasks().next().map(|oldest| oldest.meta.created_at))
         });
         due
     }

@@ -6,7 +6,7 @@
 //! ```text
 //! rebalancer     stores the move of web.3 to node n4
 //! orchestrator   creates a task for web.3 on n4, and stops the old task when the new one is up
-//! rebalancer     removes the move after the monitoring period, or gives up all moves on a failure
+//! rebalancer     removes the move after `--update-monitor`, or gives up all moves on a failure
 //! ```
 
 mod outcome;
@@ -27,15 +27,15 @@ use self::selection::{Movable, Projection};
 pub use self::selection::{expected_moves, rebalancing_obstacle};
 use crate::filter::is_ready;
 
-/// Time for which a node must be ready before tasks move to it without a request.
+/// Time for which a node must be ready before tasks move to it without `service rebalance`.
 const READY_MIN: Duration = Duration::from_mins(5);
 /// Time without automatic moves after one has failed.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_mins(30);
 /// Maximum number of tasks that move to a node at the same time.
 const ARRIVALS_MAX: usize = 2;
-/// Delays after a change, for services whose tasks are moving and for the others. Each plan of a
-/// service looks at all nodes.
+/// Planning a service looks at all nodes, so changes are collected this long while its tasks move.
 const MOVING_DELAY: Duration = Duration::from_millis(200);
+/// Like [`MOVING_DELAY`], for the other services.
 const IDLE_DELAY: Duration = Duration::from_secs(10);
 /// Lengthens `MOVING_DELAY` in a large swarm, because each plan counts all tasks.
 const DELAY_PER_TASK: Duration = Duration::from_micros(10);
@@ -45,14 +45,14 @@ const DELAY_PER_TASK: Duration = Duration::from_micros(10);
 pub struct Rebalancer {
     /// Services with a request, with moves, or with automatic rebalancing.
     services: BTreeSet<ServiceId>,
-    /// The nodes that accept tasks, with the time since when this leader has seen that.
+    /// The nodes that accept tasks, and when this leader first saw them do so.
     ready_since: HashMap<NodeId, Timestamp>,
     /// Nodes that were seen ready since the last plan, which adds them to `ready_since`.
     newly_ready: BTreeSet<NodeId>,
-    /// For each waiting service, its best target, to which `ARRIVALS_MAX` tasks are moving.
+    /// For each waiting service, its best target, to which `ARRIVALS_MAX` tasks are already moving.
     awaited_targets: HashMap<ServiceId, NodeId>,
     /// Whether a service, node or task has changed since the last plan.
-    is_changed: bool,
+    has_changed: bool,
     /// The next plan of the services whose tasks are moving.
     plan_moving_at: Option<Timestamp>,
     /// The next plan of all services.
@@ -63,7 +63,7 @@ impl Planner for Rebalancer {
     fn observe(&mut self, change: &Change) {
         let exists = change.new.is_some();
         match change.object() {
-            Object::Service(service) if exists && takes_part(service) => {
+            Object::Service(service) if exists && needs_planning(service) => {
                 self.services.insert(service.id);
             }
             Object::Service(service) => {
@@ -80,19 +80,19 @@ impl Planner for Rebalancer {
             Object::Task(_) => {}
             _ => return,
         }
-        self.is_changed = true;
+        self.has_changed = true;
     }
 
     fn resync(&mut self, state: &State) {
         self.services = state
             .services()
-            .filter(|service| takes_part(service))
+            .filter(|service| needs_planning(service))
             .map(|service| service.id)
             .collect();
         self.newly_ready =
             state.nodes().filter(|node| is_ready(node)).map(|node| node.id).collect();
         self.ready_since.retain(|id, _| self.newly_ready.contains(id));
-        self.is_changed = true;
+        self.has_changed = true;
     }
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
@@ -102,24 +102,21 @@ impl Planner for Rebalancer {
             self.ready_since.entry(node).or_insert(now);
         }
         let mut plan = Plan::default();
-        // An older daemon stores the label for automatic rebalancing without raising the feature
-        // level of the cluster. No moves are stored below `RELEASE_LEVEL`, which has introduced
-        // them.
+        // An older daemon accepts the label for automatic rebalancing, so a service can have it
+        // although the feature level of the cluster is too low to store moves.
         if self.services.is_empty()
             || state.cluster().is_some_and(|cluster| cluster.feature_level < RELEASE_LEVEL)
         {
             return plan;
         }
-        if std::mem::take(&mut self.is_changed) {
-            let tasks = u32::try_from(state.tasks_count()).unwrap_or(u32::MAX);
-            schedule_at_latest(
-                &mut self.plan_moving_at,
-                now.plus(MOVING_DELAY.max(DELAY_PER_TASK * tasks)),
-            );
+        if std::mem::take(&mut self.has_changed) {
+            let task_count = u32::try_from(state.tasks_count()).unwrap_or(u32::MAX);
+            let moving_delay = MOVING_DELAY.max(DELAY_PER_TASK * task_count);
+            schedule_at_latest(&mut self.plan_moving_at, now.plus(moving_delay));
             schedule_at_latest(&mut self.plan_all_at, now.plus(IDLE_DELAY));
         }
-        let are_all_due = self.plan_all_at.take_if(|at| *at <= now).is_some();
-        let are_moving_due = self.plan_moving_at.take_if(|at| *at <= now).is_some();
+        let are_all_due = self.plan_all_at.take_if(|time| *time <= now).is_some();
+        let are_moving_due = self.plan_moving_at.take_if(|time| *time <= now).is_some();
         if are_moving_due || are_all_due {
             let services = self.services.iter().filter_map(|id| state.service(*id));
             let due: Vec<&Service> = services
@@ -127,6 +124,7 @@ impl Planner for Rebalancer {
                 .map(|service| &**service)
                 .collect();
             if !due.is_empty() {
+                // Much work must not block the runtime's thread, which also sends heartbeats.
                 let work = state.tasks_count() + due.len() * self.ready_since.len();
                 plan.transactions =
                     without_delaying_raft(work, || self.plan_services(state, &due, now));
@@ -155,8 +153,8 @@ impl Rebalancer {
         }
         let ready_long_enough = self.ready_since.values().map(|since| since.plus(READY_MIN));
         let pause_ends = services.iter().map(|service| service.rebalancing.rests_until);
-        if let Some(at) = ready_long_enough.chain(pause_ends).filter(|at| *at > now).min() {
-            schedule_at_latest(&mut self.plan_all_at, at);
+        if let Some(next) = ready_long_enough.chain(pause_ends).filter(|time| *time > now).min() {
+            schedule_at_latest(&mut self.plan_all_at, next);
         }
         transactions
     }
@@ -171,38 +169,38 @@ impl Rebalancer {
         let stored = &service.rebalancing;
         let given_up =
             |error, rests_until| Rebalancing { error, rests_until, ..Rebalancing::default() };
+        let no_pause = Timestamp::default();
         match rebalancing_obstacle(service) {
-            Some(obstacle) if stored.is_active() => {
-                return given_up(obstacle, Timestamp::default());
-            }
+            Some(obstacle) if stored.is_active() => return given_up(obstacle, no_pause),
             Some(_) => return stored.clone(),
             None if now < stored.rests_until => return stored.clone(),
             None => {}
         }
         let mut moves = vec![];
-        // Moves count toward the parallelism of updates until their new task is only monitored.
-        let mut busy = 0;
-        for moving in &stored.moves {
-            match outcome(state, service, moving, now) {
+        // A move counts toward the parallelism of updates until its new task has run for the delay.
+        let mut busy_moves = 0;
+        for task_move in &stored.moves {
+            match outcome(state, service, task_move, now) {
                 Outcome::Failed(error) => return given_up(error, now.plus(PAUSE_AFTER_FAILURE)),
                 Outcome::Done => {}
-                Outcome::Open { is_busy, until } => {
+                Outcome::InProgress { is_busy, until } => {
                     schedule_at_latest(&mut self.plan_moving_at, until);
-                    busy += u64::from(is_busy);
-                    moves.push(*moving);
+                    busy_moves += u64::from(is_busy);
+                    moves.push(*task_move);
                 }
             }
         }
-        let mut has_more = self.start_moves(state, service, &mut moves, busy, projection, now);
+        let has_more = self.start_moves(state, service, &mut moves, busy_moves, projection, now);
         // After an election, the nodes that need tasks may not have registered yet.
         let may_register =
             |node: &Node| node.status.state == NodeState::Unknown && !node.status.is_unreachable;
-        has_more |= stored.is_requested && state.nodes().any(|node| may_register(node));
+        let awaits_nodes = || state.nodes().map(AsRef::as_ref).any(may_register);
         if !stored.is_active() && moves.is_empty() {
+            // This keeps the error of the last failure.
             return stored.clone();
         }
         Rebalancing {
-            is_requested: stored.is_requested && (has_more || !moves.is_empty()),
+            is_requested: stored.is_requested && (has_more || !moves.is_empty() || awaits_nodes()),
             moves,
             ..Rebalancing::default()
         }
@@ -214,7 +212,7 @@ impl Rebalancer {
         state: &State,
         service: &Service,
         moves: &mut Vec<TaskMove>,
-        mut busy: u64,
+        mut busy_moves: u64,
         projection: &mut Projection<'_>,
         now: Timestamp,
     ) -> bool {
@@ -224,14 +222,14 @@ impl Rebalancer {
         }
         self.awaited_targets.remove(&service.id);
         let is_target = |node: &Node| {
-            let since = self.ready_since.get(&node.id);
+            let is_settled = |since: &Timestamp| now.since(*since) >= READY_MIN;
             service.rebalancing.is_requested
-                || is_automatic(service) && since.is_some_and(|at| now.since(*at) >= READY_MIN)
+                || (is_automatic(service) && self.ready_since.get(&node.id).is_some_and(is_settled))
         };
         let mut movable = Movable::new(state, service, moves);
         let parallelism = service.spec.update_config.parallelism;
         let is_unlimited = parallelism == 0;
-        while is_unlimited || busy < parallelism {
+        while is_unlimited || busy_moves < parallelism {
             let Some((task, to)) = movable.take_next(projection, &is_target) else { return false };
             // The move waits for the best node: a move to the second best would cause another one
             // later.
@@ -241,20 +239,21 @@ impl Rebalancer {
             }
             projection.add_move(task, to);
             moves.push(TaskMove { task: task.id, slot: task.slot, to, started_at: now });
-            busy += 1;
+            busy_moves += 1;
         }
         true
     }
 }
 
+/// Whether tasks move without a request. That needs the label, and the order `start-first`.
 fn is_automatic(service: &Service) -> bool {
     service.spec.update_config.order == UpdateOrder::StartFirst && service.spec.rebalances()
 }
 
-fn takes_part(service: &Service) -> bool {
+fn needs_planning(service: &Service) -> bool {
     service.rebalancing.is_active() || is_automatic(service)
 }
 
-fn schedule_at_latest(time: &mut Option<Timestamp>, at: Timestamp) {
-    *time = Some(time.map_or(at, |known| known.min(at)));
+fn schedule_at_latest(scheduled: &mut Option<Timestamp>, deadline: Timestamp) {
+    *scheduled = Some(scheduled.map_or(deadline, |time| time.min(deadline)));
 }

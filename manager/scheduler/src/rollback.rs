@@ -12,7 +12,7 @@ use crate::filter::{RejectionCounts, Requirements, has_platform};
 use crate::load::{Loads, PlannedNode};
 use crate::volumes::Volumes;
 
-/// The reason why a slot of the service could not run with this spec, if there is one.
+/// The reason why a slot of the service could not run with the spec `earlier`, if there is one.
 ///
 /// A slot whose task does not run loses nothing, so it may wait for a node that is down or drained.
 /// Resources and ports are not checked, because the present tasks release theirs.
@@ -22,7 +22,7 @@ pub fn rollback_obstacle(
     service: &Service,
     earlier: &ServiceSpec,
 ) -> Option<String> {
-    // The slots of a global service all have the number 0, so one node is enough for it.
+    // A global service only has the slot 0, so one node is enough for it. Jobs are not checked.
     let mut slots: BTreeMap<u64, Vec<&Task>> = BTreeMap::new();
     for task in state.tasks_of_service(service.id) {
         if task.is_runnable() && task.job_iteration.is_none() {
@@ -34,23 +34,26 @@ pub fn rollback_obstacle(
         if tasks.iter().any(|task| survives_rollback(state, task, &earlier.task)) {
             continue;
         }
-        // The task that the rollback would create. Tasks of global services (slot 0) belong to
-        // their node, so they do not follow volumes.
-        let next = Task { id: TaskId::MIN, spec: earlier.task.clone(), ..Task::clone(tasks[0]) };
-        let volume_nodes = if next.slot == 0 { None } else { volumes.nodes_for(&next) };
-        let is_serving = tasks
-            .iter()
-            .any(|task| task.status.state == TaskState::Running && is_node_up(state, task));
+        // The task that the rollback would create, with an ID that no stored task has.
+        let successor =
+            Task { id: TaskId::MIN, spec: earlier.task.clone(), ..Task::clone(tasks[0]) };
+        let is_global = successor.slot == 0;
+        // `None` if any node will do. Global tasks belong to their node, and follow no volumes.
+        let volume_nodes = if is_global { None } else { volumes.nodes_for(&successor) };
+        let is_up = |node: &Node| node.status.state != NodeState::Down;
+        let is_slot_serving = tasks.iter().any(|task| {
+            task.status.state == TaskState::Running && node_of(state, task).is_some_and(is_up)
+        });
         let is_suitable = |node: &Node| {
-            let is_available = node.status.state != NodeState::Down
-                && node.spec.availability == Availability::Active;
-            fits(&earlier.task, node)
-                && (is_available || !is_serving)
-                && volume_nodes.as_ref().is_none_or(|volume_nodes| volume_nodes.contain(node.id))
+            let is_available = is_up(node) && node.spec.availability == Availability::Active;
+            matches_placement(&earlier.task, node)
+                && (is_available || !is_slot_serving)
+                && volume_nodes.as_ref().is_none_or(|volume_nodes| volume_nodes.contains(node.id))
         };
         if state.nodes().any(|node| is_suitable(node)) {
             continue;
         }
+        // The explanation ignores resources and ports too, so it gets no loads and no ports.
         let loads = Loads::default();
         let planned = state.nodes().map(|node| PlannedNode::new(node, &loads));
         let requirements = Requirements::new(service.id, &earlier.task, &[]);
@@ -62,19 +65,17 @@ pub fn rollback_obstacle(
     None
 }
 
-fn fits(spec: &TaskSpec, node: &Node) -> bool {
+fn matches_placement(spec: &TaskSpec, node: &Node) -> bool {
     all_match(&spec.placement.constraints, node) && has_platform(&spec.placement.platforms, node)
 }
 
-/// Whether the rollback keeps a task: its node fits, and its spec differs from `earlier` only in
-/// the placement, or in older versions of secrets or a lower count of forced updates.
+/// Whether the rollback keeps a task. Its node must match `earlier`. Its spec may differ in the
+/// placement (the same work), or also in older secrets or fewer forced updates (only behind).
 fn survives_rollback(state: &State, task: &Task, earlier: &TaskSpec) -> bool {
-    let node = task.node_id.and_then(|id| state.node(id));
     (task.spec.is_same_work(earlier) || task.spec.is_only_behind(earlier))
-        && node.is_some_and(|node| fits(earlier, node))
+        && node_of(state, task).is_some_and(|node| matches_placement(earlier, node))
 }
 
-fn is_node_up(state: &State, task: &Task) -> bool {
-    let node = task.node_id.and_then(|id| state.node(id));
-    node.is_some_and(|node| node.status.state != NodeState::Down)
+fn node_of<'s>(state: &'s State, task: &Task) -> Option<&'s Node> {
+    state.node(task.node_id?).map(AsRef::as_ref)
 }

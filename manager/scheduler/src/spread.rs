@@ -1,4 +1,6 @@
-//! Selects nodes by spreading tasks evenly, first over the preferred labels and then over nodes.
+//! Selects nodes by spreading tasks evenly. The preferences `node.labels.zone` and
+//! `node.labels.rack` form a tree of zones, racks and nodes. Each task goes to the zone with the
+//! fewest tasks of its service, there to the rack with the fewest, and there to the best node.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -11,13 +13,14 @@ use crate::filter::Requirements;
 use crate::load::{Loads, PlannedNode};
 use crate::order::{Order, SortedNodes};
 
-/// The rank of a node. Fields compare in this order, and smaller values have priority, as in Swarm.
+/// Fields compare in this order, and smaller values have priority, as in Docker Swarm.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Candidate {
-    failures: usize,
+struct Rank {
+    failure_penalty: usize,
     service_tasks: u64,
+    /// The tasks of all services.
     active_tasks: u64,
-    /// Distinguishes equal candidates, so that the same state always results in the same plan.
+    /// Distinguishes equal nodes, so that the same state always results in the same plan.
     id: NodeId,
 }
 
@@ -34,9 +37,9 @@ struct Branch<'a> {
     leaf: Option<Leaf>,
 }
 
-/// The nodes with the same values for all preferences. Unused nodes, which have neither failures
-/// nor tasks of the service, come first and are already sorted. The used nodes are only ranked when
-/// no unused node is suitable.
+/// The nodes with the same values for all preferences. *Unused* nodes, on which this service has
+/// neither tasks nor failures, come first, in the order of their active tasks in [`SortedNodes`].
+/// The used nodes are only ranked when no unused node is suitable.
 #[derive(Debug)]
 struct Leaf {
     /// Identifies the leaf in [`SortedNodes`].
@@ -44,15 +47,15 @@ struct Leaf {
     /// The number of active tasks and the node after which the search for an unused node continues.
     resume_at: Bound<(u64, NodeId)>,
     /// The used nodes, the best first. `None` until the unused ones have run out.
-    used_nodes: Option<BinaryHeap<Reverse<Candidate>>>,
+    used_nodes: Option<BinaryHeap<Reverse<Rank>>>,
 }
 
 pub(crate) struct SelectionInputs<'a> {
     pub(crate) state: &'a State,
     pub(crate) loads: &'a mut Loads,
     pub(crate) requirements: &'a Requirements<'a>,
-    /// Returns the number of recent failures of the service on a node.
-    pub(crate) failures: &'a dyn Fn(NodeId) -> usize,
+    /// Returns the penalty of a node for recent failures of the service.
+    pub(crate) penalty: &'a dyn Fn(NodeId) -> usize,
 }
 
 /// Distributes equal tasks over the nodes, one at a time.
@@ -63,43 +66,44 @@ pub(crate) struct Spread<'a> {
 }
 
 impl<'a> Spread<'a> {
+    /// Builds the tree from `order`, which has the eligible nodes for each path of label values.
     pub(crate) fn new(order: &'a mut Order, inputs: SelectionInputs<'a>) -> Self {
         let leaves = &order.leaves;
         let sorted = &mut order.nodes;
-        let mut tasks = vec![0; leaves.len()];
+        let mut tasks_by_leaf = vec![0; leaves.len()];
         // The numbers of tasks are only needed to choose between several branches.
         if leaves.len() > 1 {
             for (node, count) in inputs.loads.nodes_of(inputs.requirements.service) {
                 if let Some(leaf) = sorted.leaf_of(node) {
-                    tasks[leaf] += count;
+                    tasks_by_leaf[leaf] += count;
                 }
             }
         }
         let mut root = Branch::default();
-        for (values, &index) in leaves {
+        for (label_values, &index) in leaves {
             let mut branch = &mut root;
-            for value in values {
+            for value in label_values {
                 branch = branch.children.entry(value).or_default();
-                branch.tasks += tasks[index];
+                branch.tasks += tasks_by_leaf[index];
             }
             branch.leaf = Some(Leaf { index, resume_at: Bound::Unbounded, used_nodes: None });
         }
         Self { root, sorted, inputs }
     }
 
-    /// Adds a task to the load of a node. Returns `None` if it does not fit on any.
+    /// Selects the best node and adds the task to its load. `None` if the task fits on no node.
     pub(crate) fn place(&mut self, task: &Task) -> Option<NodeId> {
         let node = self.root.select(self.sorted, &self.inputs)?;
-        self.inputs.loads.claim(node, task);
+        self.inputs.loads.add_on(node, task);
         self.sorted.set_load(node, self.inputs.loads.active_tasks(node));
         Some(node)
     }
 }
 
 impl SelectionInputs<'_> {
-    fn candidate(&self, (active_tasks, id): (u64, NodeId)) -> Candidate {
-        Candidate {
-            failures: (self.failures)(id),
+    fn rank(&self, (active_tasks, id): (u64, NodeId)) -> Rank {
+        Rank {
+            failure_penalty: (self.penalty)(id),
             service_tasks: self.loads.tasks_of(self.requirements.service, id),
             active_tasks,
             id,
@@ -135,24 +139,24 @@ impl Branch<'_> {
 
 impl Leaf {
     fn select(&mut self, sorted: &SortedNodes, inputs: &SelectionInputs<'_>) -> Option<NodeId> {
-        let all = sorted.of_leaf(self.index);
-        let is_unused =
-            |candidate: &Candidate| candidate.failures == 0 && candidate.service_tasks == 0;
+        let nodes = sorted.of_leaf(self.index);
+        let is_unused = |rank: &Rank| rank.failure_penalty == 0 && rank.service_tasks == 0;
         if self.used_nodes.is_none() {
-            let rest = all.range((self.resume_at, Bound::Unbounded));
-            let mut unused = rest.map(|entry| inputs.candidate(*entry)).filter(is_unused);
-            if let Some(best) = unused.find(|candidate| inputs.is_suitable(candidate.id)) {
+            let rest = nodes.range((self.resume_at, Bound::Unbounded));
+            let mut unused = rest.map(|entry| inputs.rank(*entry)).filter(is_unused);
+            if let Some(best) = unused.find(|rank| inputs.is_suitable(rank.id)) {
                 self.resume_at = Bound::Excluded((best.active_tasks, best.id));
                 return Some(best.id);
             }
         }
         let used_nodes = self.used_nodes.get_or_insert_with(|| {
-            let candidates = all.iter().map(|entry| inputs.candidate(*entry));
-            candidates.filter(|candidate| !is_unused(candidate)).map(Reverse).collect()
+            let candidates = nodes.iter().map(|entry| inputs.rank(*entry));
+            candidates.filter(|rank| !is_unused(rank)).map(Reverse).collect()
         });
+        // Loads only grow, so an unsuitable node is dropped. The best one returns with the task.
         while let Some(Reverse(best)) = used_nodes.pop() {
             if inputs.is_suitable(best.id) {
-                used_nodes.push(Reverse(Candidate {
+                used_nodes.push(Reverse(Rank {
                     service_tasks: best.service_tasks + 1,
                     active_tasks: best.active_tasks + 1,
                     ..best

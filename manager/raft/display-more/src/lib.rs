@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::fmt::{self, Display, Formatter};
 
 /// The number of list elements that are displayed by default.
-const ELEMENTS_MAX: usize = 5;
+const ELEMENTS_DEFAULT: usize = 5;
 
 /// Displays the value of an [`Option`], or `None`.
 pub trait DisplayOptionExt {
@@ -42,7 +42,7 @@ impl<T: Display, E: Display> DisplayResultExt for Result<T, E> {
 pub trait DisplaySliceExt {
     /// The elements in the format `[1,2,3,4,..,9]`.
     fn display(&self) -> impl Display {
-        self.display_n(ELEMENTS_MAX)
+        self.display_n(ELEMENTS_DEFAULT)
     }
     /// At most `max` elements.
     fn display_n(&self, max: usize) -> impl Display;
@@ -58,7 +58,7 @@ impl<T: Display> DisplaySliceExt for [T] {
 pub trait DisplayBTreeSetExt {
     /// The elements in the format `[1,2,3,4,..,9]`.
     fn display(&self) -> impl Display {
-        self.display_n(ELEMENTS_MAX)
+        self.display_n(ELEMENTS_DEFAULT)
     }
     /// At most `max` elements.
     fn display_n(&self, max: usize) -> impl Display;
@@ -71,6 +71,7 @@ impl<T: Display> DisplayBTreeSetExt for BTreeSet<T> {
 }
 
 /// Writes all elements or, if there are more than `max`, the first `max - 1`, `..` and the last.
+/// With a `max` of zero, `..` replaces all of them.
 fn write_list<T: Display>(
     f: &mut Formatter<'_>,
     list: impl ExactSizeIterator<Item = T>,
@@ -78,12 +79,13 @@ fn write_list<T: Display>(
 ) -> fmt::Result {
     let count = list.len();
     f.write_str("[")?;
-    for (index, element) in list.enumerate() {
-        let separator = if index == 0 { "" } else { "," };
-        let is_shown_as_last = index + 1 == count && max > 0;
-        if count <= max || index + 1 < max || is_shown_as_last {
+    for (position, element) in (1_usize..).zip(list) {
+        let separator = if position == 1 { "" } else { "," };
+        let is_shown = count <= max || position < max || (position == count && max > 0);
+        let is_first_omitted = !is_shown && position == max.max(1);
+        if is_shown {
             write!(f, "{separator}{element}")?;
-        } else if index + 1 == max.max(1) {
+        } else if is_first_omitted {
             write!(f, "{separator}..")?;
         }
     }

@@ -1,8 +1,8 @@
 //! Replaces `base2histogram`, a dependency of openraft whose tables use 26 MiB of memory in every
 //! manager and delay its start.
 //!
-//! Contains only what openraft uses: it counts batch sizes and can print percentiles, which are not
-//! used here. Buckets are powers of two, so percentiles are accurate to a factor of two.
+//! openraft counts its batch sizes in such histograms, and this project never reads them. Buckets
+//! are powers of two, so percentiles are accurate to a factor of two.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -14,43 +14,35 @@ const BUCKETS: usize = 65;
 #[derive(Clone, PartialEq, Eq)]
 pub struct Histogram<T = ()> {
     counts: [u64; BUCKETS],
-    slots: PhantomData<T>,
+    _marker: PhantomData<T>,
 }
 
-/// Percentiles of a histogram. Each value is the lower limit of its bucket.
+/// Percentiles of a histogram: `p50` is the median, and `p0_1` is the value that 0.1 % of the
+/// samples are below. Each one is rounded down to the lower limit of its bucket.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PercentileStats {
     /// Number of recorded values.
     pub samples: u64,
-    /// 0.1 % of the values are below.
     pub p0_1: u64,
-    /// 1 % of the values are below.
     pub p1: u64,
-    /// 5 % of the values are below.
     pub p5: u64,
-    /// 10 % of the values are below.
     pub p10: u64,
-    /// Half of the values are below.
     pub p50: u64,
-    /// 90 % of the values are below.
     pub p90: u64,
-    /// 99 % of the values are below.
     pub p99: u64,
-    /// 99.9 % of the values are below.
     pub p99_9: u64,
 }
 
-/// Several histograms with one line each.
+/// Prints one line for each histogram. It draws nothing, but openraft requires this name.
 #[derive(Clone, Debug, Default)]
 pub struct AsciiChart {
     lines: Vec<(String, PercentileStats)>,
 }
 
 impl<T> Histogram<T> {
-    /// Creates an empty histogram.
     #[must_use]
     pub fn new() -> Self {
-        Self { counts: [0; BUCKETS], slots: PhantomData }
+        Self { counts: [0; BUCKETS], _marker: PhantomData }
     }
 
     pub fn record(&mut self, value: u64) {
@@ -65,31 +57,30 @@ impl<T> Histogram<T> {
 
     /// Number of recorded values.
     pub fn total(&self) -> u64 {
-        self.counts.iter().fold(0, |sum, n| sum.saturating_add(*n))
+        self.counts.iter().fold(0, |sum, count| sum.saturating_add(*count))
     }
 
-    /// Percentiles of the recorded values.
     pub fn percentile_stats(&self) -> PercentileStats {
         PercentileStats {
             samples: self.total(),
-            p0_1: self.permille(1),
-            p1: self.permille(10),
-            p5: self.permille(50),
-            p10: self.permille(100),
-            p50: self.permille(500),
-            p90: self.permille(900),
-            p99: self.permille(990),
-            p99_9: self.permille(999),
+            p0_1: self.value_at_permille(1),
+            p1: self.value_at_permille(10),
+            p5: self.value_at_permille(50),
+            p10: self.value_at_permille(100),
+            p50: self.value_at_permille(500),
+            p90: self.value_at_permille(900),
+            p99: self.value_at_permille(990),
+            p99_9: self.value_at_permille(999),
         }
     }
 
-    /// The lower limit of the bucket that contains this permille.
-    fn permille(&self, permille: u64) -> u64 {
+    /// The lower limit of the bucket that contains this permille, or 0 in an empty histogram.
+    fn value_at_permille(&self, permille: u64) -> u64 {
         let rank = (u128::from(self.total()) * u128::from(permille)).div_ceil(1000);
         let mut cumulative_count = 0_u128;
         for (bits, count) in self.counts.iter().enumerate() {
             cumulative_count += u128::from(*count);
-            if cumulative_count >= rank && *count > 0 {
+            if cumulative_count >= rank {
                 return if bits == 0 { 0 } else { 1 << (bits - 1) };
             }
         }
@@ -117,7 +108,6 @@ impl fmt::Display for PercentileStats {
 }
 
 impl AsciiChart {
-    /// Creates an empty chart.
     #[must_use]
     pub fn new() -> Self {
         Self::default()

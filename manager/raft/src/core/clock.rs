@@ -1,4 +1,4 @@
-//! The clock of openraft, which runs slower on slow networks.
+//! The clock of openraft. The module `timeouts` slows it down if the network is slow.
 //!
 //! The timeouts of openraft cannot change while it runs. A slower clock extends all of them by the
 //! same factor. The library has no parameter for its clock, so each of its tasks has a task-local
@@ -13,9 +13,10 @@ use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Keeps each clock ahead of the real time, however slowly it runs. Outside of its tasks, openraft
-/// stamps requests with the real time. If such a stamp lay in the future of the clock, the response
-/// could wrongly confirm the leadership for a read that began later.
+/// A lead of 100 years, which keeps each clock ahead of the real time, however slowly it runs.
+/// A leader may only answer a read after a quorum has responded to requests that were sent later
+/// than the read began. openraft reads the time of some requests outside of its tasks, and then
+/// gets the real time. If the clock were behind it, an old request would seem to be that recent.
 const HEAD_START: Duration = Duration::from_hours(100 * 365 * 24);
 
 tokio::task_local! {
@@ -24,29 +25,28 @@ tokio::task_local! {
 
 /// The clock of a member. Clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct Clock(Arc<Mutex<Setting>>);
+pub(crate) struct Clock(Arc<Mutex<LastChange>>);
 
-/// The clock at its last change.
+/// The state of the clock when its factor last changed.
 #[derive(Clone, Copy, Debug)]
-struct Setting {
-    /// Real time of the change.
-    at: Instant,
-    /// Time that the clock showed then.
-    shown: Time,
+struct LastChange {
+    real: Instant,
+    on_clock: Time,
     /// Real seconds in a second of the clock, since the change.
     factor: u32,
 }
 
-impl Setting {
-    fn shown_at(self, now: Instant) -> Time {
-        self.shown + now.duration_since(self.at) / self.factor
+impl LastChange {
+    fn to_clock_time(self, real: Instant) -> Time {
+        self.on_clock + real.duration_since(self.real) / self.factor
     }
 }
 
 impl Default for Clock {
     fn default() -> Self {
-        let at = Instant::now();
-        Self(Arc::new(Mutex::new(Setting { at, shown: Time(at + HEAD_START), factor: 1 })))
+        let real = Instant::now();
+        let on_clock = Time(real + HEAD_START);
+        Self(Arc::new(Mutex::new(LastChange { real, on_clock, factor: 1 })))
     }
 }
 
@@ -57,16 +57,16 @@ impl Clock {
     }
 
     pub(crate) fn set_factor(&self, factor: u32) {
-        let mut setting = self.0.lock();
-        if setting.factor != factor {
-            let at = Instant::now();
-            let shown = setting.shown_at(at);
-            *setting = Setting { at, shown, factor };
+        let mut last_change = self.0.lock();
+        if last_change.factor != factor {
+            let real = Instant::now();
+            let on_clock = last_change.to_clock_time(real);
+            *last_change = LastChange { real, on_clock, factor };
         }
     }
 
     /// Real time since `earlier`, assuming that the factor has not changed meanwhile.
-    pub(crate) fn since(&self, earlier: Time) -> Duration {
+    pub(crate) fn real_time_since(&self, earlier: Time) -> Duration {
         (self.now() - earlier) * self.factor()
     }
 
@@ -87,12 +87,12 @@ impl Clock {
     }
 
     fn now(&self) -> Time {
-        self.0.lock().shown_at(Instant::now())
+        self.0.lock().to_clock_time(Instant::now())
     }
 
     fn to_real_instant(&self, time: Time) -> Instant {
-        let setting = *self.0.lock();
-        setting.at + (time - setting.shown) * setting.factor
+        let last_change = *self.0.lock();
+        last_change.real + (time - last_change.on_clock) * last_change.factor
     }
 }
 
@@ -108,8 +108,7 @@ impl Time {
 
 impl openraft::Instant for Time {
     fn now() -> Self {
-        let now = CLOCK.try_with(Clock::now);
-        now.unwrap_or_else(|_| Self(Instant::now()))
+        CLOCK.try_with(Clock::now).unwrap_or_else(|_| Self(Instant::now()))
     }
 }
 
@@ -231,23 +230,24 @@ mod tests {
     async fn tasks_inherit_the_clock_and_its_changes() {
         let clock = Clock::default();
         let second = Duration::from_secs(1);
-        // Returns the seconds that have passed in real time and on the clock of the task.
+        // Sleeps for two seconds on the clock of the task, and returns the real seconds.
         let sleep_two_seconds = async || {
             let real = Instant::now();
-            let shown = Time::now();
+            let on_clock = Time::now();
             let sleeping = async move {
                 Runtime::sleep(second).await;
-                Runtime::sleep_until(shown + second * 2).await;
+                Runtime::sleep_until(on_clock + second * 2).await;
             };
             Runtime::spawn(sleeping).await.unwrap();
-            (real.elapsed().as_secs(), shown.elapsed().as_secs())
+            assert_eq!(on_clock.elapsed().as_secs(), 2);
+            real.elapsed().as_secs()
         };
         let start = clock.now();
         for factor in [1, 5, 2] {
             clock.set_factor(factor);
-            assert_eq!(clock.scope(sleep_two_seconds()).await, (2 * u64::from(factor), 2));
+            assert_eq!(clock.scope(sleep_two_seconds()).await, 2 * u64::from(factor));
         }
-        assert_eq!((clock.now() - start).as_secs(), 6, "the clock never jumps");
-        assert_eq!(sleep_two_seconds().await, (2, 2), "without a clock");
+        assert_eq!((clock.now() - start).as_secs(), 3 * 2, "three sleeps, and no jump");
+        assert_eq!(sleep_two_seconds().await, 2, "without a clock");
     }
 }

@@ -6,6 +6,7 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult
 use openraft::vote::RaftLeaderId as _;
 use openraft::{BasicNode, EntryPayload};
 use proto::raft as pb;
+use proto::raft::entry::Payload;
 
 use super::types::{
     Command, Entry, LogId, Membership, SnapshotMeta, StoredMembership, TypeConfig, Vote,
@@ -73,9 +74,9 @@ pub(crate) fn membership_from_pb(membership: pb::Membership) -> Result<Membershi
     }
     let voters: Vec<BTreeSet<u64>> =
         membership.voters.into_iter().map(|set| set.ids.into_iter().collect()).collect();
-    let members: BTreeMap<u64, BasicNode> =
-        membership.members.into_iter().map(|m| (m.id, BasicNode::new(m.addr))).collect();
-    Membership::new(voters, members).map_err(|e| Malformed(e.to_string()))
+    let nodes = membership.members.into_iter().map(|node| (node.id, BasicNode::new(node.addr)));
+    let members: BTreeMap<u64, BasicNode> = nodes.collect();
+    Membership::new(voters, members).map_err(|error| Malformed(error.to_string()))
 }
 
 pub(crate) fn stored_membership_to_pb(stored: &StoredMembership) -> pb::StoredMembership {
@@ -96,8 +97,8 @@ pub(crate) fn stored_membership_from_pb(
 pub(crate) fn entry_to_pb(entry: &Entry) -> pb::Entry {
     let payload = match &entry.payload {
         EntryPayload::Blank => None,
-        EntryPayload::Normal(command) => Some(pb::entry::Payload::Data(command.0.to_vec())),
-        EntryPayload::Membership(m) => Some(pb::entry::Payload::Membership(membership_to_pb(m))),
+        EntryPayload::Normal(Command(data)) => Some(Payload::Data(data.to_vec())),
+        EntryPayload::Membership(members) => Some(Payload::Membership(membership_to_pb(members))),
     };
     pb::Entry { log_id: Some(log_id_to_pb(&entry.log_id)), payload }
 }
@@ -106,13 +107,13 @@ pub(crate) fn entry_from_pb(entry: pb::Entry) -> Result<Entry, Malformed> {
     let log_id = log_id_from_pb(required(entry.log_id, "log id")?);
     let payload = match entry.payload {
         None => EntryPayload::Blank,
-        Some(pb::entry::Payload::Data(data)) => EntryPayload::Normal(Command(data.into())),
-        Some(pb::entry::Payload::Membership(m)) => EntryPayload::Membership(membership_from_pb(m)?),
+        Some(Payload::Data(data)) => EntryPayload::Normal(Command(data.into())),
+        Some(Payload::Membership(group)) => EntryPayload::Membership(membership_from_pb(group)?),
     };
     Ok(Entry { log_id, payload })
 }
 
-pub(crate) fn meta_from_pb(header: &pb::SnapshotHeader) -> Result<SnapshotMeta, Malformed> {
+pub(crate) fn meta_from_header(header: &pb::SnapshotHeader) -> Result<SnapshotMeta, Malformed> {
     Ok(SnapshotMeta {
         last_log_id: header.last_log_id.map(log_id_from_pb),
         last_membership: stored_membership_from_pb(header.membership.clone())?,
@@ -121,32 +122,28 @@ pub(crate) fn meta_from_pb(header: &pb::SnapshotHeader) -> Result<SnapshotMeta, 
 
 pub(crate) fn append_to_pb(
     target: u64,
-    rpc: &AppendEntriesRequest<TypeConfig>,
+    request: &AppendEntriesRequest<TypeConfig>,
 ) -> pb::AppendEntriesRequest {
     pb::AppendEntriesRequest {
         to: target,
-        vote: Some(vote_to_pb(&rpc.vote)),
-        prev: rpc.prev_log_id.as_ref().map(log_id_to_pb),
-        leader_commit: rpc.leader_commit.as_ref().map(log_id_to_pb),
-        entries: rpc.entries.iter().map(entry_to_pb).collect(),
-        // The caller sets these two fields if the request is a heartbeat.
-        unreachable: vec![],
-        timeout_factor: 0,
+        vote: Some(vote_to_pb(&request.vote)),
+        prev: request.prev_log_id.as_ref().map(log_id_to_pb),
+        leader_commit: request.leader_commit.as_ref().map(log_id_to_pb),
+        entries: request.entries.iter().map(entry_to_pb).collect(),
+        // The remaining fields are only for heartbeats, in which the caller sets them.
+        ..Default::default()
     }
 }
 
 /// Converts a follower's response. The inner error means that it has rejected the entries.
-pub(crate) fn append_result(
+pub(crate) fn append_result_from_pb(
     response: pb::AppendEntriesResponse,
 ) -> Result<StreamAppendResult<TypeConfig>, Malformed> {
     use pb::append_entries_response::Outcome;
-    match response.outcome {
-        Some(Outcome::Matched(matched)) => Ok(Ok(matched.last.map(log_id_from_pb))),
-        Some(Outcome::Conflict(id)) => Ok(Err(StreamAppendError::Conflict(log_id_from_pb(id)))),
-        Some(Outcome::HigherVote(vote)) => {
-            Ok(Err(StreamAppendError::HigherVote(vote_from_pb(vote))))
-        }
-        None => Err(Malformed("outcome is missing".to_owned())),
+    match required(response.outcome, "outcome")? {
+        Outcome::Matched(matched) => Ok(Ok(matched.last.map(log_id_from_pb))),
+        Outcome::Conflict(id) => Ok(Err(StreamAppendError::Conflict(log_id_from_pb(id)))),
+        Outcome::HigherVote(vote) => Ok(Err(StreamAppendError::HigherVote(vote_from_pb(vote)))),
     }
 }
 
@@ -167,14 +164,15 @@ mod tests {
             EntryPayload::Membership(Membership::new(voters, members).unwrap()),
             EntryPayload::Membership(Membership::default()),
         ];
-        for (index, payload) in (7..).zip(payloads) {
-            let entry = Entry { log_id: LogId { leader_id: LeaderId::new(3, 2), index }, payload };
+        let log_id = log_id_from_pb(pb::LogId { term: 3, leader: 2, index: 7 });
+        for payload in payloads {
+            let entry = Entry { log_id, payload };
             assert_eq!(entry_from_pb(entry_to_pb(&entry)).unwrap(), entry);
         }
     }
 
     #[test]
-    fn voter_without_address_is_rejected() {
+    fn incomplete_messages_are_rejected() {
         let membership =
             pb::Membership { voters: vec![pb::VoterSet { ids: vec![1] }], members: vec![] };
         assert!(membership_from_pb(membership).is_err());

@@ -1,5 +1,6 @@
 //! The heartbeats for a member, on one stream. A separate call for each heartbeat would cost
-//! several times as much, and its timeout would hide how long a late response takes.
+//! several times as much, and its timeout would hide how long a late response takes. The member
+//! responds in order, so each response belongs to the oldest unanswered heartbeat.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -33,6 +34,7 @@ pub(super) struct Heartbeats {
     generation: u64,
     queue: mpsc::Sender<QueuedHeartbeat>,
     unanswered: Unanswered,
+    /// Holds the [`StreamTask`], and aborts it on drop.
     task: JoinSet<()>,
 }
 
@@ -41,7 +43,7 @@ pub(super) struct Heartbeats {
 struct Unanswered(Arc<Mutex<VecDeque<SentHeartbeat>>>);
 
 struct SentHeartbeat {
-    at: Instant,
+    sent_at: Instant,
     /// Whether its round trip is recorded. Only one unanswered heartbeat is measured, because a
     /// single stall delays all of them.
     is_measured: bool,
@@ -52,23 +54,23 @@ impl Unanswered {
     fn push(&self, reply: oneshot::Sender<Response>) {
         let mut heartbeats = self.0.lock();
         let is_measured = heartbeats.iter().all(|sent| !sent.is_measured);
-        heartbeats.push_back(SentHeartbeat { at: Instant::now(), is_measured, reply });
+        heartbeats.push_back(SentHeartbeat { sent_at: Instant::now(), is_measured, reply });
     }
 }
 
 impl Heartbeats {
     pub(super) fn open(peers: &Peers, shared: &Arc<SharedState>, member: u64, addr: &str) -> Self {
         let (queue, queued) = mpsc::channel(1);
-        let stream = StreamTask {
+        let stream_task = StreamTask {
             peers: peers.clone(),
             shared: Arc::clone(shared),
             member,
             addr: addr.to_owned(),
             unanswered: Unanswered::default(),
         };
-        let unanswered = stream.unanswered.clone();
+        let unanswered = stream_task.unanswered.clone();
         let mut task = JoinSet::new();
-        task.spawn(stream.run(queued));
+        task.spawn(stream_task.run(queued));
         Self {
             addr: addr.to_owned(),
             peers: peers.clone(),
@@ -81,13 +83,14 @@ impl Heartbeats {
 
     /// Whether the stream works, with the current address and credentials. If it has stalled, this
     /// also drops its connection, so that the next stream gets a new one.
-    pub(super) fn is_usable(&mut self, addr: &str, shared: &SharedState) -> bool {
+    pub(super) fn check_usable(&mut self, addr: &str, shared: &SharedState) -> bool {
         let limit = shared.timeouts.scaled(STALL_MAX).min(SLOW_STALL_MAX);
-        let oldest = self.unanswered.0.lock().front().map(|sent| sent.at);
-        if oldest.is_some_and(|at| at.elapsed() > limit) {
+        let oldest = self.unanswered.0.lock().front().map(|heartbeat| heartbeat.sent_at);
+        if oldest.is_some_and(|sent_at| sent_at.elapsed() > limit) {
             self.peers.disconnect(&self.addr, Lane::Control);
             return false;
         }
+        // A task that has panicked is replaced like one that has returned. Joining empties the set.
         let has_ended = self.task.try_join_next().is_some() || self.task.is_empty();
         !has_ended && self.addr == addr && self.generation == self.peers.generation()
     }
@@ -112,7 +115,8 @@ struct StreamTask {
 
 impl StreamTask {
     /// Sends the queued heartbeats and delivers their responses. The error that ends the stream
-    /// goes to the oldest unanswered heartbeat.
+    /// goes to the oldest heartbeat, if its sender still waits. The others fail because their
+    /// `reply` is dropped.
     async fn run(self, mut queued: mpsc::Receiver<QueuedHeartbeat>) {
         let client = match self.peers.client(&self.addr, Lane::Control).await {
             Ok(client) => client,
@@ -137,20 +141,21 @@ impl StreamTask {
         };
         let error = match exchange.await {
             Ok(()) => stream_ended_error(&self.addr),
-            Err(status) => self.peers.on_failure(&self.addr, Lane::Control, &status),
+            Err(status) => self.peers.handle_error(&self.addr, Lane::Control, &status),
         };
         let mut unanswered = std::mem::take(&mut *self.unanswered.0.lock());
-        if let Some(sent) = unanswered.pop_front() {
-            drop(sent.reply.send(Err(error)));
+        if let Some(oldest) = unanswered.pop_front() {
+            drop(oldest.reply.send(Err(error)));
         }
     }
 
+    /// Passes a response to the oldest unanswered heartbeat. Ignores it if there is none.
     fn deliver(&self, response: pb::AppendEntriesResponse) {
-        let Some(sent) = self.unanswered.0.lock().pop_front() else { return };
-        let round_trip = sent.is_measured.then(|| sent.at.elapsed());
+        let Some(oldest) = self.unanswered.0.lock().pop_front() else { return };
+        let round_trip = oldest.is_measured.then(|| oldest.sent_at.elapsed());
         self.shared.timeouts.record_contact(self.member, round_trip);
         // This fails if the response is so late that the sender of the heartbeat no longer waits.
-        drop(sent.reply.send(Ok(response)));
+        drop(oldest.reply.send(Ok(response)));
     }
 }
 

@@ -1,6 +1,6 @@
-//! Logs unresponsive members: once when an outage begins, then a reminder with a count every
-//! minute, and once when it ends. The number of log lines does not depend on the number of failed
-//! calls.
+//! Tracks which members do not respond, for the status and for warnings. A warning is logged when
+//! an outage begins, but at most once a minute, and a message when that outage ends. The number of
+//! log lines therefore does not depend on the number of failed calls.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,47 +17,48 @@ const REMINDER_PERIOD: Duration = Duration::from_secs(60);
 
 /// Outages of the other members, by member ID and lane (one of the connections to a member).
 #[derive(Default)]
-pub(crate) struct OutageLog(Mutex<BTreeMap<(u64, Lane), Outage>>);
+pub(crate) struct Outages(Mutex<BTreeMap<(u64, Lane), Outage>>);
 
-impl OutageLog {
-    /// Records a failed call to `member`.
+impl Outages {
     pub(crate) fn record_failure(&self, member: u64, addr: &str, lane: Lane, error: &CallError) {
-        let warning = self.update(member, lane, |outage| outage.fail(Instant::now()));
-        if let Some(failed_calls) = warning {
+        let fail = |outage: &mut Outage| outage.fail(Instant::now());
+        if let Some(failed_calls) = self.with_outage(member, lane, fail) {
             tracing::warn!(member, addr, ?lane, failed_calls, %error, "manager is unreachable");
         }
     }
 
-    /// Records a successful call to `member`.
     pub(crate) fn record_response(&self, member: u64, addr: &str, lane: Lane) {
-        if self.update(member, lane, Outage::end) {
+        let must_log_end = self.with_outage(member, lane, Outage::end);
+        if must_log_end {
             tracing::info!(member, addr, ?lane, "manager is reachable again");
         }
     }
 
     /// Members whose control lane (heartbeats and votes) has failed for at least [`OUTAGE_MIN`].
     pub(crate) fn unreachable(&self, now: Instant) -> BTreeSet<u64> {
-        let outages = self.0.lock();
-        let unreachable = outages.iter().filter(|((_, lane), outage)| {
-            let is_long_enough = |since| now.duration_since(since) >= OUTAGE_MIN;
-            *lane == Lane::Control && outage.since.is_some_and(is_long_enough)
-        });
-        unreachable.map(|((member, _), _)| *member).collect()
+        let is_long_enough = |since| now.duration_since(since) >= OUTAGE_MIN;
+        let mut members = BTreeSet::new();
+        for (&(member, lane), outage) in self.0.lock().iter() {
+            if lane == Lane::Control && outage.since.is_some_and(is_long_enough) {
+                members.insert(member);
+            }
+        }
+        members
     }
 
-    fn update<T>(&self, member: u64, lane: Lane, update: impl FnOnce(&mut Outage) -> T) -> T {
-        let mut outages = self.0.lock();
-        update(outages.entry((member, lane)).or_default())
+    fn with_outage<T>(&self, member: u64, lane: Lane, change: impl FnOnce(&mut Outage) -> T) -> T {
+        change(self.0.lock().entry((member, lane)).or_default())
     }
 }
 
-/// Consecutive failed calls.
+/// The failed calls to one member on one lane.
 #[derive(Default)]
 struct Outage {
     /// Time of the first failed call since the last response.
     since: Option<Instant>,
-    /// Failed calls that have not been logged yet.
+    /// Failed calls that have not been logged yet, including those of earlier outages.
     failed_calls: u64,
+    /// Kept after an outage has ended, so that an unstable connection cannot flood the log.
     warned_at: Option<Instant>,
     /// Whether a warning about this outage was logged, so that its end is logged too.
     is_logged: bool,
@@ -68,8 +69,8 @@ impl Outage {
     fn fail(&mut self, now: Instant) -> Option<u64> {
         self.failed_calls += 1;
         let since = *self.since.get_or_insert(now);
-        let is_recent = |at| now.duration_since(at) < REMINDER_PERIOD;
-        if now.duration_since(since) < OUTAGE_MIN || self.warned_at.is_some_and(is_recent) {
+        let has_warned = self.warned_at.is_some_and(|time| now - time < REMINDER_PERIOD);
+        if now - since < OUTAGE_MIN || has_warned {
             return None;
         }
         self.warned_at = Some(now);
@@ -90,26 +91,28 @@ mod tests {
 
     /// A period so long that no call succeeds.
     const NEVER: u32 = u32::MAX;
+    const CALLS_PER_SECOND: u32 = 10;
 
-    /// Simulates a call every 100 ms for `seconds`; one in `success_period` succeeds. Returns the
+    /// Simulates calls for `seconds`, of which one in `success_period` succeeds. Returns the
     /// number of failed calls in each warning, and how often the end of an outage was logged.
     fn simulate_calls(seconds: u32, success_period: u32) -> (Vec<u64>, usize) {
         let start = Instant::now();
         let mut outage = Outage::default();
         let mut warnings = vec![];
         let mut logged_ends = 0;
-        for step in 1..=seconds * 10 {
+        for step in 1..=seconds * CALLS_PER_SECOND {
             if step % success_period == 0 {
                 logged_ends += usize::from(outage.end());
             } else {
-                warnings.extend(outage.fail(start + Duration::from_millis(100) * step));
+                let now = start + Duration::from_secs(1) * step / CALLS_PER_SECOND;
+                warnings.extend(outage.fail(now));
             }
         }
         (warnings, logged_ends)
     }
 
     #[test]
-    fn outage_is_logged_immediately_and_then_every_minute() {
+    fn outage_is_logged_after_a_second_and_then_every_minute() {
         assert_eq!(simulate_calls(1, NEVER), (vec![], 0), "too short");
         // The first warning comes at the 11th call, a second after the first. A minute has 600.
         assert_eq!(simulate_calls(59, NEVER), (vec![11], 0));

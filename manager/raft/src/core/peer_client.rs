@@ -1,7 +1,7 @@
 //! Client for other members, used by openraft.
 //!
 //! Each member has one connection per [`Lane`], so that entries and snapshots cannot delay
-//! heartbeats and votes. `timeouts.scaled` extends a time limit on slow networks.
+//! heartbeats and votes. `SharedState::timeouts` scales the time limits on slow networks.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -40,8 +40,7 @@ const OPEN_TIMEOUT: Duration = Duration::from_millis(1_000);
 const STALL_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Time without a response to a request for a vote after which the connection is replaced.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Size of a snapshot chunk.
-const CHUNK_BYTES: usize = 1 << 20;
+const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 /// Time limit for sending a snapshot, which is added again for every [`BYTES_PER_EXTENSION`].
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 const BYTES_PER_EXTENSION: usize = 8 << 20;
@@ -96,15 +95,17 @@ pub(crate) struct PeerClient {
     target: u64,
     /// Whether this client only sends requests without entries, one at a time.
     is_for_heartbeats: bool,
+    /// The stream of such a client, which is opened on first use.
     heartbeats: Option<Heartbeats>,
 }
 
 impl PeerClient {
+    /// The address is always known, because [`PeerFactory::client`] has stored it.
     fn addr(&self) -> String {
         self.shared.addr(self.target).unwrap_or_default()
     }
 
-    /// Records the outcome of a call in the outage log, and converts an error to openraft's.
+    /// Records whether the member has responded to a call, and converts an error to openraft's.
     fn record_outcome<T>(
         &self,
         action: RPCTypes,
@@ -163,9 +164,9 @@ impl PeerClient {
         let shared = Arc::clone(&self.shared);
         let addr = self.addr();
         let member = self.target;
-        let (reply, response) = oneshot::channel();
+        let (reply, receiver) = oneshot::channel();
         // The call can outlast the election, so that a late response still shows how slow the
-        // network is.
+        // network is. `receiver` is then gone, and the reply is discarded.
         self.peers.spawn_call(async move {
             let send = |client: RaftClient| async move {
                 let sent_at = Instant::now();
@@ -181,14 +182,15 @@ impl PeerClient {
             drop(reply.send(peers.call(&addr, Lane::Control, VOTE_TIMEOUT, send).await));
         });
         let time_limit = self.shared.timeouts.scaled(option.soft_ttl());
-        let response = match tokio::time::timeout(time_limit, response).await {
-            Ok(Ok(response)) => response,
+        // A call whose task ends without a reply counts as unanswered too.
+        let outcome = match tokio::time::timeout(time_limit, receiver).await {
+            Ok(Ok(outcome)) => outcome,
             Ok(Err(_)) | Err(_) => {
                 Err(CallError::Timeout { addr: self.addr(), waited: time_limit })
             }
         };
-        let response = self.record_outcome(RPCTypes::Vote, Lane::Control, response)?;
-        let vote = codec::required_vote(response.vote).map_err(|e| Self::malformed(&e))?;
+        let response = self.record_outcome(RPCTypes::Vote, Lane::Control, outcome)?;
+        let vote = codec::required_vote(response.vote).map_err(|error| Self::malformed(&error))?;
         let last_log_id = response.last_log_id.map(codec::log_id_from_pb);
         Ok(VoteResponse::new(vote, last_log_id, response.granted))
     }
@@ -199,21 +201,21 @@ impl PeerClient {
         timeout: Duration,
     ) -> RpcResult<StreamAppendResult<TypeConfig>> {
         let mut request = codec::append_to_pb(self.target, rpc);
-        // Heartbeats also carry two results that only the leader can measure.
+        // Only the leader can measure which members respond, and how slow the network is.
         request.unreachable = self.shared.outages.unreachable(Instant::now()).into_iter().collect();
         request.timeout_factor = self.shared.timeouts.factor();
         let addr = self.addr();
         let time_limit = self.shared.timeouts.scaled(timeout);
         // The previous stream is reused if it still works.
-        let usable = self.heartbeats.take_if(|stream| stream.is_usable(&addr, &self.shared));
+        let usable = self.heartbeats.take_if(|stream| stream.check_usable(&addr, &self.shared));
         let open = || Heartbeats::open(&self.peers, &self.shared, self.target, &addr);
-        let response = self.heartbeats.insert(usable.unwrap_or_else(open)).send(request);
-        let response = tokio::time::timeout(time_limit, response)
+        let sending = self.heartbeats.insert(usable.unwrap_or_else(open)).send(request);
+        let outcome = tokio::time::timeout(time_limit, sending)
             .await
             .unwrap_or(Err(CallError::Timeout { addr, waited: time_limit }))
             .inspect_err(|_| self.shared.timeouts.record_miss());
-        let response = self.record_outcome(RPCTypes::AppendEntries, Lane::Control, response)?;
-        codec::append_result(response).map_err(|e| Self::malformed(&e))
+        let response = self.record_outcome(RPCTypes::AppendEntries, Lane::Control, outcome)?;
+        codec::append_result_from_pb(response).map_err(|error| Self::malformed(&error))
     }
 
     async fn send_snapshot(
@@ -231,10 +233,9 @@ impl PeerClient {
         }
         let snapshots = self.snapshots.clone();
         let header = snapshot.header.clone();
-        let state = tokio::task::spawn_blocking(move || snapshots.state(&snapshot))
-            .await
-            .map_err(|e| NetworkError::new(&e))?
-            .map_err(|e| NetworkError::new(&e))?;
+        let joined = tokio::task::spawn_blocking(move || snapshots.state(&snapshot)).await;
+        let read_state = joined.map_err(|join_error| NetworkError::new(&join_error))?;
+        let state = read_state.map_err(|read_error| NetworkError::new(&read_error))?;
         let request = pb::SnapshotRequest {
             to: self.target,
             vote: Some(codec::vote_to_pb(vote)),
@@ -260,14 +261,15 @@ impl PeerClient {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
         let Some(first) = input.next().await else { return Ok(Box::pin(futures::stream::empty())) };
+        // The connection's task polls the stream, but lacks openraft's task-local clock.
         let rest = self.shared.timeouts.clock.scope_stream(input);
         let input = futures::stream::once(async { first }).chain(rest);
         let unanswered = Arc::new(AtomicUsize::new(0));
         let target = self.target;
         let addr = self.addr();
-        let unanswered_count = Arc::clone(&unanswered);
+        let unanswered_for_requests = Arc::clone(&unanswered);
         let requests = input.map(move |rpc| {
-            unanswered_count.fetch_add(1, Ordering::Relaxed);
+            unanswered_for_requests.fetch_add(1, Ordering::Relaxed);
             codec::append_to_pb(target, &rpc)
         });
         let timeout = self.shared.timeouts.scaled(OPEN_TIMEOUT);
@@ -280,6 +282,7 @@ impl PeerClient {
                 return self.record_outcome(RPCTypes::AppendEntries, Lane::Entries, Err(error));
             }
         };
+        // Unlike `&mut self`, a shared reference can be copied into each future below.
         let this: &Self = self;
         // The state of `unfold` is the stream of responses, or `None` once the results must end.
         let results = futures::stream::unfold(Some(responses), move |responses| {
@@ -290,8 +293,8 @@ impl PeerClient {
                 let result =
                     this.next_response(&addr, &mut responses, &unanswered).await.transpose()?;
                 // An error or a rejection ends the stream: openraft opens a new one.
-                let continues = matches!(result, Ok(Ok(_)));
-                Some((result, continues.then_some(responses)))
+                let is_accepted = matches!(result, Ok(Ok(_)));
+                Some((result, is_accepted.then_some(responses)))
             }
         });
         Ok(Box::pin(results))
@@ -304,12 +307,11 @@ impl PeerClient {
         responses: &mut Streaming<pb::AppendEntriesResponse>,
         unanswered: &AtomicUsize,
     ) -> RpcResult<Option<StreamAppendResult<TypeConfig>>> {
-        let response = self.receive(addr, responses, unanswered).await.transpose();
-        let Some(response) = response else { return Ok(None) };
-        let response = self.record_outcome(RPCTypes::AppendEntries, Lane::Entries, response)?;
+        let received = self.receive(addr, responses, unanswered).await;
+        let Some(outcome) = received.transpose() else { return Ok(None) };
+        let response = self.record_outcome(RPCTypes::AppendEntries, Lane::Entries, outcome)?;
         unanswered.fetch_sub(1, Ordering::Relaxed);
-        let result = codec::append_result(response).map_err(|e| Self::malformed(&e))?;
-        Ok(Some(result))
+        codec::append_result_from_pb(response).map(Some).map_err(|error| Self::malformed(&error))
     }
 
     /// Waits for the next response. Fails if requests are unanswered after two consecutive periods
@@ -320,19 +322,19 @@ impl PeerClient {
         responses: &mut Streaming<pb::AppendEntriesResponse>,
         unanswered: &AtomicUsize,
     ) -> Result<Option<pb::AppendEntriesResponse>, CallError> {
-        let mut was_waiting = false;
+        let mut had_unanswered = false;
         loop {
-            let waited = self.shared.timeouts.scaled(STALL_TIMEOUT);
-            if let Ok(response) = tokio::time::timeout(waited, responses.message()).await {
+            let period = self.shared.timeouts.scaled(STALL_TIMEOUT);
+            if let Ok(response) = tokio::time::timeout(period, responses.message()).await {
                 return response
-                    .map_err(|status| self.peers.on_failure(addr, Lane::Entries, &status));
+                    .map_err(|status| self.peers.handle_error(addr, Lane::Entries, &status));
             }
-            let is_waiting = unanswered.load(Ordering::Relaxed) > 0;
-            if is_waiting && was_waiting {
+            let has_unanswered = unanswered.load(Ordering::Relaxed) > 0;
+            if has_unanswered && had_unanswered {
                 self.peers.disconnect(addr, Lane::Entries);
-                return Err(CallError::Timeout { addr: addr.to_owned(), waited });
+                return Err(CallError::Timeout { addr: addr.to_owned(), waited: period });
             }
-            was_waiting = is_waiting;
+            had_unanswered = has_unanswered;
         }
     }
 }
@@ -399,7 +401,7 @@ impl NetSnapshot<TypeConfig> for PeerClient {
             closed = cancel => return Err(StreamingError::Closed(closed)),
             sent = self.send_snapshot(&vote, snapshot.snapshot) => sent?,
         };
-        let vote = codec::required_vote(sent.vote).map_err(|e| Self::malformed(&e))?;
+        let vote = codec::required_vote(sent.vote).map_err(|error| Self::malformed(&error))?;
         Ok(SnapshotResponse::new(vote))
     }
 }
@@ -407,21 +409,22 @@ impl NetSnapshot<TypeConfig> for PeerClient {
 impl NetTransferLeader<TypeConfig> for PeerClient {
     async fn transfer_leader(
         &mut self,
-        req: TransferLeaderRequest<TypeConfig>,
+        rpc: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> RpcResult<Result<(), TransferLeaderError<TypeConfig>>> {
         let request = pb::TransferLeaderRequest {
             to: self.target,
-            from_leader: Some(codec::vote_to_pb(req.from_leader())),
-            successor: *req.to_node_id(),
-            last_log_id: req.last_log_id().map(codec::log_id_to_pb),
+            from_leader: Some(codec::vote_to_pb(rpc.from_leader())),
+            successor: *rpc.to_node_id(),
+            last_log_id: rpc.last_log_id().map(codec::log_id_to_pb),
         };
         let addr = self.addr();
         let timeout = self.shared.timeouts.scaled(option.soft_ttl());
         let transfer = |client: RaftClient| async move { client.transfer_leader(request).await };
         let sent = self.peers.call(&addr, Lane::Control, timeout, transfer).await;
-        let response = sent.map_err(|e| self.rpc_error(RPCTypes::TransferLeader, e))?;
-        if response.refusal.is_empty() {
+        let response = sent.map_err(|error| self.rpc_error(RPCTypes::TransferLeader, error))?;
+        let is_accepted = response.refusal.is_empty();
+        if is_accepted {
             return Ok(Ok(()));
         }
         // openraft only logs the rejection, so its kind does not matter here.
@@ -429,18 +432,18 @@ impl NetTransferLeader<TypeConfig> for PeerClient {
     }
 }
 
-/// Returns the header, then the state in chunks.
+/// Splits a snapshot into messages: first `request`, then the state in chunks.
 fn chunks(
     request: pb::SnapshotRequest,
     state: Arc<Vec<u8>>,
 ) -> impl Stream<Item = pb::SnapshotChunk> + Send + 'static {
     use pb::snapshot_chunk::Part;
-    let header = pb::SnapshotChunk { part: Some(Part::Request(request)) };
-    let chunk_count = state.len().div_ceil(CHUNK_BYTES);
+    let first_chunk = pb::SnapshotChunk { part: Some(Part::Request(request)) };
+    let chunk_count = state.len().div_ceil(SNAPSHOT_CHUNK_BYTES);
     let data = futures::stream::iter(0..chunk_count).map(move |index| {
-        let start = index * CHUNK_BYTES;
-        let end = (start + CHUNK_BYTES).min(state.len());
+        let start = index * SNAPSHOT_CHUNK_BYTES;
+        let end = (start + SNAPSHOT_CHUNK_BYTES).min(state.len());
         pb::SnapshotChunk { part: Some(Part::Data(state[start..end].to_vec())) }
     });
-    futures::stream::once(async { header }).chain(data)
+    futures::stream::once(async { first_chunk }).chain(data)
 }

@@ -17,23 +17,28 @@ use super::{Ballot, Core, codec};
 use crate::snapshot::Snapshot;
 use crate::transport::removed_status;
 
-/// Largest accepted state in a snapshot, which must fit into memory twice.
+/// Largest accepted state in a snapshot. It must fit into memory twice: encoded and restored.
 const STATE_BYTES_MAX: u64 = 16 << 30;
 
-impl Core {
-    /// Rejects a request for another member, or from a removed one, which thereby learns of its
-    /// removal. The `candidate` of the vote `from` is the sender.
-    fn admit(&self, to: u64, from: Option<pb::Vote>) -> Result<(), Status> {
-        let me = self.shared.member_id();
-        if to != me {
-            return Err(Status::failed_precondition(format!("this is member {me:x}, not {to:x}")));
-        }
-        if from.is_some_and(|vote| self.shared.is_removed(vote.candidate)) {
-            return Err(removed_status());
-        }
-        Ok(())
+/// Rejects a request for another member, or from a removed one, which thereby learns of its
+/// removal. Each request carries a vote whose candidate is its sender.
+fn admit(shared: &SharedState, recipient: u64, sender: Option<pb::Vote>) -> Result<(), Status> {
+    let own_id = shared.member_id();
+    if recipient != own_id {
+        let message = format!("this is member {own_id:x}, not {recipient:x}");
+        return Err(Status::failed_precondition(message));
     }
+    if sender.is_some_and(|vote| shared.is_removed(vote.candidate)) {
+        return Err(removed_status());
+    }
+    Ok(())
+}
 
+fn unavailable(error: impl std::fmt::Display) -> Status {
+    Status::unavailable(error.to_string())
+}
+
+impl Core {
     pub(crate) async fn serve_append(
         &self,
         mut requests: Streaming<pb::AppendEntriesRequest>,
@@ -42,27 +47,20 @@ impl Core {
         let Some(first) = requests.message().await? else {
             return Ok(Box::pin(futures::stream::empty()));
         };
-        self.admit(first.to, first.vote)?;
-        let me = self.shared.member_id();
+        admit(&self.shared, first.to, first.vote)?;
         let shared = Arc::clone(&self.shared);
-        let rest = requests.take_while(|r| std::future::ready(r.is_ok()));
         let input = futures::stream::once(async { Ok(first) })
-            .chain(rest)
+            .chain(requests)
             .map(move |request| {
                 let request: pb::AppendEntriesRequest = request.ok()?;
-                let is_removed = |vote: pb::Vote| shared.is_removed(vote.candidate);
-                if request.to != me || request.vote.is_some_and(is_removed) {
-                    return None;
-                }
-                append_from_pb(request, &shared).ok()
+                admit(&shared, request.to, request.vote).ok()?;
+                receive_append(request, &shared).ok()
             })
             // An invalid request ends the stream; the leader opens another one.
             .take_while(|request| std::future::ready(request.is_some()))
             .filter_map(std::future::ready);
-        let responses = self.raft.stream_append(input).map(|response| match response {
-            Ok(result) => Ok(append_response(result)),
-            Err(fatal) => Err(Status::unavailable(fatal.to_string())),
-        });
+        let results = self.raft.stream_append(input);
+        let responses = results.map(|result| result.map(append_response).map_err(unavailable));
         Ok(Box::pin(responses))
     }
 
@@ -71,15 +69,16 @@ impl Core {
         &self,
         mut request: pb::AppendEntriesRequest,
     ) -> Result<pb::AppendEntriesResponse, Status> {
-        self.admit(request.to, request.vote)?;
-        // Older daemons send no factor for the timeouts, because they never extend them.
+        admit(&self.shared, request.to, request.vote)?;
+        // Older daemons send no factor, because they never extend their timeouts. A factor also
+        // marks the request as a heartbeat.
         request.timeout_factor = 1;
-        let request = append_from_pb(request, &self.shared)?;
+        let request = receive_append(request, &self.shared)?;
         let input = futures::stream::once(async { request });
         let mut responses = std::pin::pin!(self.raft.stream_append(input));
         match responses.next().await {
             Some(Ok(result)) => Ok(append_response(result)),
-            Some(Err(fatal)) => Err(Status::unavailable(fatal.to_string())),
+            Some(Err(fatal)) => Err(unavailable(fatal)),
             None => Err(Status::unavailable("consensus has stopped")),
         }
     }
@@ -89,21 +88,20 @@ impl Core {
         request: pb::VoteRequest,
         ballot: Ballot,
     ) -> Result<pb::VoteResponse, Status> {
-        self.admit(request.to, request.vote)?;
+        admit(&self.shared, request.to, request.vote)?;
         if let Some(vote) = request.vote {
             let round_trip = None;
             self.shared.timeouts.record_contact(vote.candidate, round_trip);
         }
-        let mut rpc = VoteRequest::<TypeConfig>::new(
+        let mut vote_request = VoteRequest::<TypeConfig>::new(
             codec::required_vote(request.vote)?,
             request.last_log_id.map(codec::log_id_from_pb),
         );
-        rpc.leadership_transfer = request.leadership_transfer;
+        vote_request.leadership_transfer = request.leadership_transfer;
         let response = match ballot {
-            Ballot::PreVote => self.raft.pre_vote(rpc).await,
-            Ballot::Vote => self.raft.vote(rpc).await,
+            Ballot::PreVote => self.raft.pre_vote(vote_request).await.map_err(unavailable)?,
+            Ballot::Vote => self.raft.vote(vote_request).await.map_err(unavailable)?,
         };
-        let response = response.map_err(|e| Status::unavailable(e.to_string()))?;
         Ok(pb::VoteResponse {
             vote: Some(codec::vote_to_pb(&response.vote)),
             granted: response.vote_granted,
@@ -123,16 +121,15 @@ impl Core {
                 "the first message of a snapshot must be its header",
             ));
         };
-        self.admit(request.to, request.vote)?;
+        admit(&self.shared, request.to, request.vote)?;
         let vote = codec::required_vote(request.vote)?;
         let header =
             request.header.ok_or_else(|| Status::invalid_argument("the header is missing"))?;
-        let meta = codec::meta_from_pb(&header)?;
-        if header.size_bytes > STATE_BYTES_MAX {
-            return Err(Status::resource_exhausted("the state is too large"));
-        }
+        let meta = codec::meta_from_header(&header)?;
         let size = usize::try_from(header.size_bytes)
-            .map_err(|_| Status::resource_exhausted("the state is too large"))?;
+            .ok()
+            .filter(|_| header.size_bytes <= STATE_BYTES_MAX)
+            .ok_or_else(|| Status::resource_exhausted("the state is too large"))?;
         let mut state = Vec::new();
         while let Some(chunk) = chunks.message().await? {
             let Some(Part::Data(data)) = chunk.part else {
@@ -149,11 +146,8 @@ impl Core {
             return Err(Status::invalid_argument("less data than announced"));
         }
         let snapshot = openraft::Snapshot { meta, snapshot: Snapshot::in_memory(header, state) };
-        let response = self
-            .raft
-            .install_full_snapshot(vote, snapshot)
-            .await
-            .map_err(|e| Status::unavailable(e.to_string()))?;
+        let response =
+            self.raft.install_full_snapshot(vote, snapshot).await.map_err(unavailable)?;
         Ok(pb::InstallSnapshotResponse { vote: Some(codec::vote_to_pb(&response.vote)) })
     }
 
@@ -161,26 +155,25 @@ impl Core {
         &self,
         request: pb::TransferLeaderRequest,
     ) -> Result<pb::TransferLeaderResponse, Status> {
-        self.admit(request.to, request.from_leader)?;
-        let rpc = TransferLeaderRequest::<TypeConfig>::new(
+        admit(&self.shared, request.to, request.from_leader)?;
+        let transfer = TransferLeaderRequest::<TypeConfig>::new(
             codec::required_vote(request.from_leader)?,
             request.successor,
             request.last_log_id.map(codec::log_id_from_pb),
         );
-        // openraft waits for missing entries in this task, so the task needs the member's clock,
-        // which runs slower on slow networks.
-        let handling = Box::pin(self.raft.handle_transfer_leader(rpc));
-        let handled = self.shared.timeouts.clock.scope(handling).await;
-        let response = handled.map_err(|e| Status::unavailable(e.to_string()))?;
-        Ok(pb::TransferLeaderResponse {
-            refusal: response.err().map(|e| e.to_string()).unwrap_or_default(),
-        })
+        // openraft waits for missing entries in this task, so the task needs the member's
+        // task-local clock, which runs slower on slow networks.
+        let handling = Box::pin(self.raft.handle_transfer_leader(transfer));
+        let response = self.shared.timeouts.clock.scope(handling).await.map_err(unavailable)?;
+        // An empty refusal means that the transfer is accepted.
+        let refusal = response.err().map(|error| error.to_string()).unwrap_or_default();
+        Ok(pb::TransferLeaderResponse { refusal })
     }
 }
 
 /// Converts a request for openraft. A committed vote shows that it is from a leader: then this also
 /// records the contact, and the timeout factor and unreachable members of a heartbeat.
-fn append_from_pb(
+fn receive_append(
     request: pb::AppendEntriesRequest,
     shared: &SharedState,
 ) -> Result<AppendEntriesRequest<TypeConfig>, codec::Malformed> {
@@ -191,7 +184,7 @@ fn append_from_pb(
         let is_heartbeat = request.timeout_factor > 0;
         if is_heartbeat {
             shared.timeouts.adopt_factor(request.timeout_factor);
-            shared.set_unreachable_from_leader(request.unreachable);
+            shared.set_unreachable_from_leader(request.unreachable.into_iter().collect());
         }
     }
     Ok(AppendEntriesRequest {

@@ -9,14 +9,14 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use super::outage::OutageLog;
+use super::outage::Outages;
 use super::timeouts::Timeouts;
 use crate::{Error, Options};
 
 pub(crate) struct SharedState {
     member_id: u64,
-    applied: watch::Sender<u64>,
-    own_removal: watch::Sender<bool>,
+    applied_index: watch::Sender<u64>,
+    is_self_removed: watch::Sender<bool>,
     /// IDs of all members that were removed from the group.
     removed: RwLock<BTreeSet<u64>>,
     addrs: RwLock<BTreeMap<u64, String>>,
@@ -24,9 +24,10 @@ pub(crate) struct SharedState {
     leader_contact: Mutex<Option<(u64, Instant)>>,
     /// Time since which this member has had no leader.
     leader_lost_at: Mutex<Option<Instant>>,
+    /// The members that the last heartbeat has reported as unreachable.
     unreachable_from_leader: Mutex<BTreeSet<u64>>,
-    /// Failed calls of this member.
-    pub(crate) outages: OutageLog,
+    /// Tracks and logs which other members do not respond to calls of this one.
+    pub(crate) outages: Outages,
     pub(crate) timeouts: Timeouts,
     /// The error with which the state machine has stopped.
     fault: Mutex<Option<Error>>,
@@ -34,7 +35,7 @@ pub(crate) struct SharedState {
     /// Growth of the log in bytes at which a snapshot is due.
     log_bytes_max: u64,
     snapshot_due: Notify,
-    has_ended: AtomicBool,
+    has_openraft_ended: AtomicBool,
     writes: Mutex<Writes>,
 }
 
@@ -57,20 +58,20 @@ impl SharedState {
     pub(crate) fn new(member_id: u64, options: &Options) -> Self {
         Self {
             member_id,
-            applied: watch::Sender::new(0),
-            own_removal: watch::Sender::new(false),
+            applied_index: watch::Sender::new(0),
+            is_self_removed: watch::Sender::new(false),
             removed: RwLock::default(),
             addrs: RwLock::default(),
             leader_contact: Mutex::default(),
             leader_lost_at: Mutex::default(),
             unreachable_from_leader: Mutex::default(),
-            outages: OutageLog::default(),
+            outages: Outages::default(),
             timeouts: Timeouts::new(options),
             fault: Mutex::default(),
             growth: Mutex::default(),
             log_bytes_max: options.snapshot_interval_bytes,
             snapshot_due: Notify::new(),
-            has_ended: AtomicBool::new(false),
+            has_openraft_ended: AtomicBool::new(false),
             writes: Mutex::default(),
         }
     }
@@ -79,33 +80,34 @@ impl SharedState {
         self.member_id
     }
 
-    /// Records that the tasks of openraft have ended.
     pub(crate) fn set_ended(&self) {
-        self.has_ended.store(true, Ordering::Relaxed);
+        self.has_openraft_ended.store(true, Ordering::Relaxed);
     }
 
     /// Whether the tasks of openraft have ended.
     pub(crate) fn has_ended(&self) -> bool {
-        self.has_ended.load(Ordering::Relaxed)
+        self.has_openraft_ended.load(Ordering::Relaxed)
     }
 
     /// Watches the index of the last applied entry.
     pub(crate) fn applied(&self) -> watch::Receiver<u64> {
-        self.applied.subscribe()
+        self.applied_index.subscribe()
     }
 
     pub(crate) fn set_applied(&self, index: u64) {
-        self.applied.send_replace(index);
+        self.applied_index.send_replace(index);
     }
 
     /// Watches whether this member was removed from its group.
     pub(crate) fn own_removal(&self) -> watch::Receiver<bool> {
-        self.own_removal.subscribe()
+        self.is_self_removed.subscribe()
     }
 
-    /// Records the removal of this member.
     pub(crate) fn record_own_removal(&self) {
-        let is_new = self.own_removal.send_if_modified(|known| !std::mem::replace(known, true));
+        let is_new = self.is_self_removed.send_if_modified(|is_removed| {
+            let was_removed = std::mem::replace(is_removed, true);
+            !was_removed
+        });
         if is_new {
             tracing::warn!(member = self.member_id, "this member was removed from the Raft group");
         }
@@ -131,40 +133,34 @@ impl SharedState {
     /// Records the address of member `id`. Clients look it up here for every call, because openraft
     /// does not pass a changed address to an existing client.
     pub(crate) fn set_addr(&self, id: u64, addr: &str) {
-        let mut addrs = self.addrs.write();
-        if addrs.get(&id).is_none_or(|known| known != addr) {
-            addrs.insert(id, addr.to_owned());
-        }
+        self.addrs.write().insert(id, addr.to_owned());
     }
 
-    /// Records a message from a leader.
     pub(crate) fn record_leader_contact(&self, leader: u64, now: Instant) {
         *self.leader_contact.lock() = Some((leader, now));
     }
 
     /// Time of the last message from a leader, if that was `leader`.
-    pub(crate) fn leader_contact(&self, leader: u64) -> Option<Instant> {
-        let contact = self.leader_contact.lock();
-        contact.and_then(|(id, at)| (id == leader).then_some(at))
+    pub(crate) fn last_contact_with(&self, leader: u64) -> Option<Instant> {
+        let (sender, received_at) = (*self.leader_contact.lock())?;
+        (sender == leader).then_some(received_at)
     }
 
-    /// Records whether this member has a leader.
+    /// Records whether this member has a leader. The time of a loss is kept until it has one again.
     pub(crate) fn set_has_leader(&self, has_leader: bool) {
         let mut lost_at = self.leader_lost_at.lock();
         *lost_at = if has_leader { None } else { Some(lost_at.unwrap_or_else(Instant::now)) };
     }
 
+    /// Zero while this member has a leader.
     pub(crate) fn time_without_leader(&self) -> Duration {
-        let lost_at = self.leader_lost_at.lock();
-        lost_at.map_or(Duration::ZERO, |at| at.elapsed())
+        self.leader_lost_at.lock().map_or(Duration::ZERO, |lost_at| lost_at.elapsed())
     }
 
-    /// Records the members that do not respond to the leader.
-    pub(crate) fn set_unreachable_from_leader(&self, members: Vec<u64>) {
-        *self.unreachable_from_leader.lock() = members.into_iter().collect();
+    pub(crate) fn set_unreachable_from_leader(&self, members: BTreeSet<u64>) {
+        *self.unreachable_from_leader.lock() = members;
     }
 
-    /// Members that did not respond to the leader at its last heartbeat.
     pub(crate) fn unreachable_from_leader(&self) -> BTreeSet<u64> {
         self.unreachable_from_leader.lock().clone()
     }
@@ -178,8 +174,8 @@ impl SharedState {
         self.fault.lock().take()
     }
 
-    /// Counts an applied entry of `bytes`. Requests a snapshot after `entries_max` entries, or as
-    /// soon as they total `log_bytes_max`.
+    /// Counts an applied entry of `bytes`. Requests a snapshot when the entries total
+    /// `log_bytes_max`, or after `entries_max` of them: a setting that can change with each entry.
     pub(crate) fn record_entry(&self, bytes: usize, entries_max: u64) {
         let mut growth = self.growth.lock();
         growth.entries += 1;
@@ -188,6 +184,16 @@ impl SharedState {
             *growth = Growth::default();
             self.snapshot_due.notify_one();
         }
+    }
+
+    /// Restarts the count of entries and bytes, because a snapshot was started.
+    pub(crate) fn reset_growth(&self) {
+        *self.growth.lock() = Growth::default();
+    }
+
+    /// Waits until a snapshot is due because of the length or size of the log.
+    pub(crate) async fn snapshot_due(&self) {
+        self.snapshot_due.notified().await;
     }
 
     /// Counts an entry that this member has committed as leader.
@@ -199,15 +205,5 @@ impl SharedState {
 
     pub(crate) fn writes(&self) -> Writes {
         *self.writes.lock()
-    }
-
-    /// Restarts the count of entries and bytes, because a snapshot was started.
-    pub(crate) fn reset_growth(&self) {
-        *self.growth.lock() = Growth::default();
-    }
-
-    /// Waits until a snapshot is due because of the length or size of the log.
-    pub(crate) async fn snapshot_due(&self) {
-        self.snapshot_due.notified().await;
     }
 }

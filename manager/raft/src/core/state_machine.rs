@@ -13,7 +13,9 @@ use proto::raft as pb;
 
 use super::codec;
 use super::shared_state::SharedState;
-use super::types::{LogId, Membership, Response, SnapshotMeta, StoredMembership, TypeConfig};
+use super::types::{
+    Command, LogId, Membership, Response, SnapshotMeta, StoredMembership, TypeConfig,
+};
 use crate::snapshot::{Snapshot, SnapshotFile};
 use crate::{Error, StateMachine};
 
@@ -55,15 +57,27 @@ impl StateMachineAdapter {
     /// Applies a new membership. Members that it no longer contains are recorded as removed,
     /// permanently.
     fn apply_membership(&mut self, log_id: LogId, membership: Membership) {
-        let stays = |id: &u64| membership.get_node(id).is_some();
-        let newly_removed = self.membership.nodes().map(|(id, _)| *id).filter(|id| !stays(id));
-        let removed_before = self.removed.len();
-        self.removed.extend(newly_removed);
-        if self.removed.len() > removed_before {
+        let previous_ids = self.membership.nodes().map(|(id, _)| *id);
+        let departed: Vec<u64> =
+            previous_ids.filter(|id| membership.get_node(id).is_none()).collect();
+        if !departed.is_empty() {
+            self.removed.extend(departed);
             self.shared.set_removed(&self.removed);
         }
         self.membership = StoredMembership::new(Some(log_id), membership);
         self.remember_addrs();
+    }
+
+    /// Applies proposed data, and counts it toward the next snapshot.
+    fn apply_command(&self, index: u64, data: &[u8]) -> io::Result<Response> {
+        let response = self.app.apply(index, data).map_err(|error| {
+            let reason = error.to_string();
+            self.shared.set_fault(Error::Failed { reason: reason.clone() });
+            io::Error::other(reason)
+        })?;
+        let interval = self.app.snapshot_interval().unwrap_or(self.snapshot_interval);
+        self.shared.record_entry(data.len(), interval);
+        Ok(Response(response))
     }
 
     fn remember_addrs(&self) {
@@ -72,18 +86,19 @@ impl StateMachineAdapter {
         }
     }
 
+    /// Replaces the state with a snapshot. One without entries counts as index 0.
     async fn restore(&mut self, meta: &SnapshotMeta, snapshot: Snapshot) -> Result<(), Error> {
         let snapshots = self.snapshots.clone();
         let app = Arc::clone(&self.app);
         let index = meta.last_log_id.map_or(0, |id| id.index);
-        let header = snapshot.header.clone();
-        if let Some(bytes) = snapshot.bytes_in_memory() {
-            snapshots.wait_for_room(bytes).await;
+        let removed: BTreeSet<u64> = snapshot.header.removed.iter().copied().collect();
+        if let Some(size_bytes) = snapshot.bytes_in_memory() {
+            snapshots.wait_for_disk_space(size_bytes).await;
         }
-        let restore = move || -> Result<(), Error> {
+        let restore_and_store = move || -> Result<(), Error> {
             let state = snapshots.state(&snapshot)?;
-            app.restore(index, &state).map_err(|e| Error::Failed {
-                reason: format!("the state machine rejected the snapshot at {index}: {e}"),
+            app.restore(index, &state).map_err(|error| Error::Failed {
+                reason: format!("the state machine rejected the snapshot at {index}: {error}"),
             })?;
             // A snapshot from the leader is only in memory so far.
             if !snapshots.holds(&snapshot) {
@@ -94,12 +109,12 @@ impl StateMachineAdapter {
             }
             Ok(())
         };
-        tokio::task::spawn_blocking(restore).await.map_err(|e| Error::Failed {
-            reason: format!("failed to restore a snapshot: {e}"),
+        tokio::task::spawn_blocking(restore_and_store).await.map_err(|error| Error::Failed {
+            reason: format!("failed to restore a snapshot: {error}"),
         })??;
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
-        self.removed = header.removed.iter().copied().collect();
+        self.removed = removed;
         self.remember_addrs();
         self.shared.set_removed(&self.removed);
         self.shared.set_applied(index);
@@ -128,16 +143,7 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
             );
             let response = match entry.payload {
                 EntryPayload::Blank => Response::default(),
-                EntryPayload::Normal(command) => {
-                    let response = self.app.apply(log_id.index, &command.0).map_err(|error| {
-                        let reason = error.to_string();
-                        self.shared.set_fault(Error::Failed { reason: reason.clone() });
-                        io::Error::other(reason)
-                    })?;
-                    let interval = self.app.snapshot_interval().unwrap_or(self.snapshot_interval);
-                    self.shared.record_entry(command.0.len(), interval);
-                    Response::new(response)
-                }
+                EntryPayload::Normal(Command(data)) => self.apply_command(log_id.index, &data)?,
                 EntryPayload::Membership(membership) => {
                     self.apply_membership(log_id, membership);
                     Response::default()
@@ -153,6 +159,7 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotWriter {
+        // The entries and bytes until the next snapshot are counted from here.
         self.shared.reset_growth();
         SnapshotWriter {
             encode: Mutex::new(Some(self.app.snapshot())),
@@ -176,7 +183,7 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<OpenraftSnapshot>> {
         let Some(snapshot) = self.snapshots.current() else { return Ok(None) };
-        let meta = codec::meta_from_pb(&snapshot.header).map_err(io::Error::other)?;
+        let meta = codec::meta_from_header(&snapshot.header).map_err(io::Error::other)?;
         Ok(Some(openraft::Snapshot { meta, snapshot }))
     }
 }
@@ -208,12 +215,12 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotWriter {
         };
         let state = tokio::task::spawn_blocking(encode).await.map_err(io::Error::other)?;
         let snapshots = self.snapshots.clone();
-        snapshots.wait_for_room(state.len()).await;
+        snapshots.wait_for_disk_space(state.len()).await;
         let snapshot = tokio::task::spawn_blocking(move || snapshots.write(header, state))
             .await
             .map_err(io::Error::other)?
             .map_err(io::Error::other)?;
-        let meta = codec::meta_from_pb(&snapshot.header).map_err(io::Error::other)?;
+        let meta = codec::meta_from_header(&snapshot.header).map_err(io::Error::other)?;
         Ok(openraft::Snapshot { meta, snapshot })
     }
 }

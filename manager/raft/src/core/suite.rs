@@ -1,4 +1,4 @@
-//! openraft's test suite for log storage and state machine.
+//! Runs openraft's test suite on our log storage and state machine.
 
 use std::sync::Arc;
 
@@ -17,7 +17,8 @@ use crate::snapshot::SnapshotFile;
 use crate::{BoxError, DataKey, Options, StateMachine};
 
 const MEMBER_ID: u64 = 1;
-const SNAPSHOT_INTERVAL: u64 = u64::MAX; // The suite creates its snapshots itself.
+/// Never reached, because the suite creates its snapshots itself.
+const SNAPSHOT_INTERVAL: u64 = u64::MAX;
 
 /// An empty state: the suite only checks log and membership.
 struct NoState;
@@ -36,6 +37,7 @@ impl StateMachine for NoState {
     }
 }
 
+/// Opens a log and a snapshot file in an empty directory, as `Raft::start` does.
 struct Builder;
 
 impl StoreBuilder<TypeConfig, LogStore, StateMachineAdapter, tempfile::TempDir> for Builder {
@@ -43,19 +45,20 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachineAdapter, tempfile::TempDir> 
         &self,
     ) -> Result<(tempfile::TempDir, LogStore, StateMachineAdapter), StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().unwrap();
-        let keyring = Keyring::new(Sealer::new(&DataKey::new([1; 32]), &[]));
+        let key = DataKey::new([1; 32]);
+        let keyring = Keyring::new(Sealer::with_key(&key));
         let mut backend = log::open(dir.path()).unwrap();
         let recovered =
             recover::recover(&mut *backend, &keyring.sealer(), dir.path(), MEMBER_ID).unwrap();
         let tail = Tail::open(dir.path(), &recovered).unwrap();
         let wal = Wal::spawn(backend, keyring.clone(), &recovered, tail).unwrap();
-        let store = LogStore::new(recovered, wal).unwrap();
+        let log_store = LogStore::new(recovered, wal).unwrap();
         let snapshots = SnapshotFile::open(dir.path(), keyring).unwrap();
-        let options = Options::new(dir.path().to_owned(), MEMBER_ID, DataKey::new([1; 32]));
+        let options = Options::new(dir.path().to_owned(), MEMBER_ID, key);
         let shared = Arc::new(SharedState::new(MEMBER_ID, &options));
-        let machine =
+        let state_machine =
             StateMachineAdapter::new(Arc::new(NoState), snapshots, shared, SNAPSHOT_INTERVAL);
-        Ok((dir, store, machine))
+        Ok((dir, log_store, state_machine))
     }
 }
 

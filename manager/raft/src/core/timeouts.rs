@@ -34,6 +34,11 @@ const ROUND_TRIPS_KEPT: usize = 64;
 const AGE_MAX: Duration = Duration::from_secs(30);
 /// Number of slow round trips that do not raise the factor, such as those of a paused process.
 const OUTLIERS: usize = 3;
+/// The factor rises if the heartbeat interval is below this percentage of the slowest round trip.
+const RAISING_PERCENT: u32 = 150;
+/// Lowering needs a wider margin and ignores fewer outliers, so that the factor does not flap.
+const LOWERING_PERCENT: u32 = 250;
+const LOWERING_OUTLIERS: usize = 1;
 /// Time for which a leader measures before it lowers the factor.
 const OBSERVATION_MIN: Duration = Duration::from_secs(10);
 /// Time for which a leader measures before it sends fewer heartbeats.
@@ -43,21 +48,21 @@ const STEADY_MIN: Duration = Duration::from_secs(2);
 pub(crate) struct Timeouts {
     /// The clock of openraft, which also holds the current factor.
     pub(crate) clock: Clock,
-    /// The configured interval, without the factor.
+    /// This and `election_max` are the configured values, without the factor.
     heartbeat: Duration,
     election_max: Duration,
     state: Mutex<State>,
-    missed: Notify,
+    heartbeat_missed: Notify,
 }
 
 #[derive(Default)]
 struct State {
-    /// Whether the factor may change. False while the state machine has no stored factor.
+    /// False without a stored factor, which means that some members cannot extend their timeouts.
     is_adaptive: bool,
     is_leading: bool,
     /// Whether a leader or a measurement has set the factor, so that the stored one is outdated.
     has_current_factor: bool,
-    members: BTreeMap<u64, Contact>,
+    contacts_by_id: BTreeMap<u64, Contact>,
     /// End of the last time in which this process did not run.
     paused_at: Option<Instant>,
     /// Time at which a heartbeat last had no response.
@@ -68,16 +73,22 @@ struct State {
 struct Contact {
     first_at: Instant,
     last_at: Instant,
-    /// The end and the duration of each recent round trip, the newest first.
-    round_trips: VecDeque<(Instant, Duration)>,
+    /// The newest first.
+    round_trips: VecDeque<RoundTrip>,
+}
+
+struct RoundTrip {
+    ended_at: Instant,
+    duration: Duration,
 }
 
 impl Contact {
     /// The longest round trip without the `outliers` slowest ones, if any remains.
-    fn round_trip(&self, outliers: usize) -> Option<Duration> {
-        let mut times: Vec<Duration> = self.round_trips.iter().map(|(_, time)| *time).collect();
+    fn slowest_round_trip(&self, outliers: usize) -> Option<Duration> {
+        let mut times: Vec<Duration> = self.round_trips.iter().map(|trip| trip.duration).collect();
         let index = times.len().checked_sub(outliers + 1)?;
-        Some(*times.select_nth_unstable(index).1)
+        let (_faster, slowest, _outliers) = times.select_nth_unstable(index);
+        Some(*slowest)
     }
 }
 
@@ -88,7 +99,7 @@ impl Timeouts {
             heartbeat: Duration::from_millis(options.heartbeat_ms),
             election_max: Duration::from_millis(options.election_max_ms),
             state: Mutex::default(),
-            missed: Notify::new(),
+            heartbeat_missed: Notify::new(),
         }
     }
 
@@ -106,18 +117,18 @@ impl Timeouts {
     }
 
     /// Time until the next heartbeat while nothing is written: up to twice the usual interval if
-    /// all members have answered quickly for some time. That is at most half of [`Self::lease`], so
-    /// a lost heartbeat can be repeated before a follower supports an election.
+    /// all members have answered within a quarter of it for some time. That is at most half of
+    /// [`Self::lease`], so a lost heartbeat can be repeated before a follower supports an election.
     pub(crate) fn idle_interval(&self) -> Duration {
         let is_quick = |contact: &Contact| {
-            let round_trip = contact.round_trip(OUTLIERS);
+            let round_trip = contact.slowest_round_trip(OUTLIERS);
             contact.last_at - contact.first_at >= STEADY_MIN
                 && round_trip.is_some_and(|time| time <= self.heartbeat / 4)
         };
         let state = self.state.lock();
         let disturbed_at = state.paused_at.max(state.missed_at);
         let is_calm = disturbed_at.is_none_or(|at| at.elapsed() >= AGE_MAX);
-        if self.factor() == 1 && is_calm && state.members.values().all(is_quick) {
+        if self.factor() == 1 && is_calm && state.contacts_by_id.values().all(is_quick) {
             (self.election_max / 2).clamp(self.heartbeat, self.heartbeat * 2)
         } else {
             self.heartbeat_interval()
@@ -135,9 +146,9 @@ impl Timeouts {
         self.lease() * 2
     }
 
-    /// Records whether this member leads, and the factor that its state machine has stored. Without
-    /// a stored factor, the timeouts do not adapt.
-    pub(crate) fn update(&self, is_leading: bool, stored: Option<u32>) {
+    /// Records whether this member leads, and the factor that its state machine has stored. That
+    /// applies until a current one is known. A leader without a stored factor returns to 1.
+    pub(crate) fn set_role_and_factor(&self, is_leading: bool, stored: Option<u32>) {
         let mut state = self.state.lock();
         state.is_leading = is_leading;
         state.is_adaptive = stored.is_some();
@@ -146,11 +157,11 @@ impl Timeouts {
         }
     }
 
-    /// Adopts the factor in a heartbeat of the leader.
+    /// Adopts the factor in a heartbeat of the leader, which supersedes this member's measurements.
     pub(crate) fn adopt_factor(&self, factor: u32) {
         let mut state = self.state.lock();
         state.has_current_factor = true;
-        state.members.clear();
+        state.contacts_by_id.clear();
         self.set_factor(factor);
     }
 
@@ -158,18 +169,18 @@ impl Timeouts {
     pub(crate) fn record_contact(&self, member: u64, round_trip: Option<Duration>) {
         let mut state = self.state.lock();
         let now = Instant::now();
-        let members = &mut state.members;
-        members.retain(|_, contact| now - contact.last_at < AGE_MAX);
-        let contact = members.entry(member).or_insert_with(|| Contact {
+        let contacts = &mut state.contacts_by_id;
+        contacts.retain(|_, contact| now - contact.last_at < AGE_MAX);
+        let contact = contacts.entry(member).or_insert_with(|| Contact {
             first_at: now,
             last_at: now,
             round_trips: VecDeque::new(),
         });
         contact.last_at = now;
-        let Some(round_trip) = round_trip else { return };
-        contact.round_trips.push_front((now, round_trip));
+        let Some(duration) = round_trip else { return };
+        contact.round_trips.push_front(RoundTrip { ended_at: now, duration });
         contact.round_trips.truncate(ROUND_TRIPS_KEPT);
-        contact.round_trips.retain(|(at, _)| now - *at < AGE_MAX);
+        contact.round_trips.retain(|trip| now - trip.ended_at < AGE_MAX);
         let has_measured_enough = now - contact.first_at >= OBSERVATION_MIN;
         if state.is_adaptive {
             self.adapt(&mut state, has_measured_enough);
@@ -184,43 +195,44 @@ impl Timeouts {
     /// Records a heartbeat without a response.
     pub(crate) fn record_miss(&self) {
         self.state.lock().missed_at = Some(Instant::now());
-        self.missed.notify_one();
+        self.heartbeat_missed.notify_one();
     }
 
     /// Waits for a heartbeat without a response, which ends the interval of
     /// [`Self::idle_interval`].
     pub(crate) async fn missed(&self) {
-        self.missed.notified().await;
+        self.heartbeat_missed.notified().await;
     }
 
     /// Whether a message of `member` has arrived within [`Self::contact_timeout`]. Also true if
     /// this process was paused within that time, because it could not receive messages then.
     pub(crate) fn has_contact(&self, member: u64) -> bool {
         let state = self.state.lock();
-        let at = state.members.get(&member).map(|contact| contact.last_at);
-        at.max(state.paused_at).is_some_and(|at| at.elapsed() <= self.contact_timeout())
+        let contact_at = state.contacts_by_id.get(&member).map(|contact| contact.last_at);
+        contact_at.max(state.paused_at).is_some_and(|time| time.elapsed() <= self.contact_timeout())
     }
 
     /// Adapts the factor to the round trips: a response must arrive before the next heartbeat. Only
-    /// a leader that has measured for [`OBSERVATION_MIN`] lowers the factor, and by one at a time,
-    /// because followers shorten their timeouts while it still waits out the previous interval.
+    /// a leader that has measured for [`OBSERVATION_MIN`] lowers the factor, and by one at a time:
+    /// after a larger step, followers could start an election before its next heartbeat is due.
     fn adapt(&self, state: &mut State, has_measured_enough: bool) {
         // The factor at which the heartbeat interval is `percent` of the slowest round trip.
         let factor_for = |outliers: usize, percent: u32| {
-            let members = state.members.values();
-            let slowest = members.filter_map(|member| member.round_trip(outliers)).max()?;
+            let peers = state.contacts_by_id.values();
+            let slowest = peers.filter_map(|peer| peer.slowest_round_trip(outliers)).max()?;
             let interval = (slowest * percent / 100).as_micros();
             u32::try_from(interval.div_ceil(self.heartbeat.as_micros())).ok()
         };
         let factor = self.factor();
-        let raised_factor = factor_for(OUTLIERS, 150).filter(|needed| *needed > factor);
-        let may_fall = state.is_leading && has_measured_enough && factor > 1;
-        // Lowering needs a wider margin and ignores fewer outliers, so the factor does not flap.
-        let falls = may_fall && factor_for(1, 250).is_some_and(|ample| ample < factor);
-        if raised_factor.is_some() || falls {
-            state.has_current_factor = true;
-            self.set_factor(raised_factor.unwrap_or(factor - 1));
-        }
+        let may_lower = state.is_leading && has_measured_enough && factor > 1;
+        let ample_factor = || factor_for(LOWERING_OUTLIERS, LOWERING_PERCENT);
+        let adapted = match factor_for(OUTLIERS, RAISING_PERCENT) {
+            Some(needed) if needed > factor => needed,
+            _ if may_lower && ample_factor().is_some_and(|ample| ample < factor) => factor - 1,
+            _ => return,
+        };
+        state.has_current_factor = true;
+        self.set_factor(adapted);
     }
 
     fn set_factor(&self, factor: u32) {
@@ -233,16 +245,20 @@ mod tests {
     use super::*;
     use crate::DataKey;
 
+    const LEADER: bool = true;
+    const CANDIDATE: bool = false;
+    const PEER: u64 = 2;
+
     /// Timeouts with the default heartbeat interval of 100 ms and the `stored` factor.
     fn timeouts(is_leading: bool, stored: Option<u32>) -> Timeouts {
         let timeouts = Timeouts::new(&Options::new("raft".into(), 1, DataKey::new([1; 32])));
-        timeouts.update(is_leading, stored);
+        timeouts.set_role_and_factor(is_leading, stored);
         timeouts
     }
 
-    /// Records `count` round trips of `millis` to `member`, four per second.
-    async fn measure(timeouts: &Timeouts, member: u64, count: usize, millis: u64) {
-        for _ in 0..count {
+    /// Records series of (count, milliseconds) of round trips to `member`, four per second.
+    async fn measure(timeouts: &Timeouts, member: u64, series: &[(usize, u64)]) {
+        for millis in series.iter().flat_map(|&(count, millis)| vec![millis; count]) {
             tokio::time::advance(Duration::from_millis(250)).await;
             timeouts.record_contact(member, Some(Duration::from_millis(millis)));
         }
@@ -250,35 +266,35 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn factor_follows_the_round_trips() {
-        // Name, whether leading, stored factor, series of (count, milliseconds), expected factor.
+        // Name, role, stored factor, series of (count, milliseconds), expected factor. A round trip
+        // of 500 ms needs an interval of 750 ms, and thus the factor 8. A leader lowers the factor
+        // once for each round trip after `OBSERVATION_MIN`, which ends with the 41st.
         type Case = (&'static str, bool, Option<u32>, &'static [(usize, u64)], u32);
         let cases: [Case; 11] = [
-            ("LAN", true, Some(1), &[(50, 60)], 1),
-            ("stored", true, Some(6), &[], 6),
-            ("far", true, Some(1), &[(50, 1), (4, 500)], 8),
-            ("outliers", true, Some(1), &[(50, 1), (3, 5000)], 1),
-            ("lossy", true, Some(4), &[(1, 200), (30, 1), (1, 200), (30, 1)], 4),
-            ("limit", true, Some(1), &[(4, 60_000)], FACTOR_MAX),
-            ("a little faster", true, Some(1), &[(4, 500), (99, 300)], 8),
-            ("fast again", true, Some(1), &[(4, 500), (99, 1)], 1),
-            ("in steps", true, Some(8), &[(42, 1)], 6),
-            ("candidate", false, Some(1), &[(4, 500), (99, 1)], 8),
-            ("no stored factor", true, None, &[(50, 500)], 1),
+            ("LAN", LEADER, Some(1), &[(50, 60)], 1),
+            ("stored", LEADER, Some(6), &[], 6),
+            ("far", LEADER, Some(1), &[(50, 1), (4, 500)], 8),
+            ("outliers", LEADER, Some(1), &[(50, 1), (3, 5000)], 1),
+            ("lossy", LEADER, Some(4), &[(1, 200), (30, 1), (1, 200), (30, 1)], 4),
+            ("limit", LEADER, Some(1), &[(4, 60_000)], FACTOR_MAX),
+            ("a little faster", LEADER, Some(1), &[(4, 500), (99, 300)], 8),
+            ("fast again", LEADER, Some(1), &[(4, 500), (99, 1)], 1),
+            ("in steps", LEADER, Some(8), &[(42, 1)], 6),
+            ("candidate", CANDIDATE, Some(1), &[(4, 500), (99, 1)], 8),
+            ("no stored factor", LEADER, None, &[(50, 500)], 1),
         ];
         for (name, is_leading, stored, measured, expected) in cases {
             let timeouts = timeouts(is_leading, stored);
-            for (count, millis) in measured {
-                measure(&timeouts, 2, *count, *millis).await;
-            }
+            measure(&timeouts, PEER, measured).await;
             // The stored factor must not replace a measured one.
-            timeouts.update(is_leading, stored);
+            timeouts.set_role_and_factor(is_leading, stored);
             assert_eq!(timeouts.factor(), expected, "{name}");
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn only_steady_members_get_fewer_heartbeats() {
-        // Name, series of round trips as (count, milliseconds), disturbance, expected interval.
+        // Name, series of (count, milliseconds), disturbance, expected interval in milliseconds.
         type Case = (&'static str, &'static [(usize, u64)], Option<fn(&Timeouts)>, u64);
         let cases: [Case; 7] = [
             ("LAN", &[(20, 1)], None, 200),
@@ -290,10 +306,8 @@ mod tests {
             ("lost heartbeat", &[(20, 1)], Some(Timeouts::record_miss), 100),
         ];
         for (name, measured, disturbance, expected_ms) in cases {
-            let timeouts = timeouts(true, Some(1));
-            for (count, millis) in measured {
-                measure(&timeouts, 2, *count, *millis).await;
-            }
+            let timeouts = timeouts(LEADER, Some(1));
+            measure(&timeouts, PEER, measured).await;
             if let Some(record) = disturbance {
                 record(&timeouts);
             }
@@ -303,12 +317,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn slowest_member_counts_while_it_responds() {
-        let timeouts = timeouts(true, Some(1));
-        measure(&timeouts, 2, 4, 200).await;
-        measure(&timeouts, 3, 99, 1).await;
+        let timeouts = timeouts(LEADER, Some(1));
+        measure(&timeouts, 2, &[(4, 200)]).await;
+        measure(&timeouts, 3, &[(99, 1)]).await;
         assert_eq!(timeouts.factor(), 3);
         // Member 2 has now been silent for 25 s, and no longer counts after `AGE_MAX`.
-        measure(&timeouts, 3, 30, 1).await;
+        measure(&timeouts, 3, &[(30, 1)]).await;
         assert_eq!(timeouts.factor(), 1);
         assert_eq!([2, 3].map(|id| timeouts.has_contact(id)), [false, true]);
         timeouts.record_pause();

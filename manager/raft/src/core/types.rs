@@ -5,7 +5,8 @@ use openraft::alias;
 use serde::{Deserialize, Serialize};
 
 openraft::declare_raft_types!(
-    /// IDs are random 64-bit numbers, entries and results are bytes.
+    /// `D` is the data of a proposed entry, and `R` the result of applying it. Member IDs are
+    /// random 64-bit numbers.
     pub(crate) TypeConfig:
         D = Command,
         R = Response,
@@ -21,7 +22,8 @@ pub(crate) type Membership = openraft::Membership<u64, openraft::BasicNode>;
 pub(crate) type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
 
-/// The data of an entry that the application has proposed. Clones share the bytes.
+/// The data of an entry that the application has proposed. Clones share the bytes. openraft logs
+/// these values, which can contain secrets, so only their length is formatted.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Command(pub(crate) Bytes);
 
@@ -37,19 +39,10 @@ impl std::fmt::Display for Command {
     }
 }
 
-/// Result of applying an entry; empty for the blank and membership entries of openraft.
+/// Result of applying an entry; empty for the blank and membership entries of openraft. Like a
+/// [`Command`], it is formatted as its length.
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Response(Vec<u8>);
-
-impl Response {
-    pub(crate) fn new(bytes: Vec<u8>) -> Self {
-        Self(bytes)
-    }
-
-    pub(crate) fn into_bytes(self) -> Vec<u8> {
-        self.0
-    }
-}
+pub(crate) struct Response(pub(crate) Vec<u8>);
 
 impl std::fmt::Debug for Response {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -143,13 +143,12 @@ impl Inner {
             return Err(Error::MemberRemoved { id });
         }
         let plan = membership::plan_addition(&self.core.status().members, id, addr);
-        if plan == Addition::Nothing {
-            return Ok(());
+        if plan != Addition::Nothing {
+            self.health_check(id, addr).await?;
         }
-        self.health_check(id, addr).await?;
         let promote = match plan {
-            // `Nothing` has returned above.
-            Addition::Nothing | Addition::Promote => true,
+            Addition::Nothing => return Ok(()),
+            Addition::Promote => true,
             Addition::Readdress { promote } => {
                 // The new address is used before the change is committed, because the commit may
                 // need the vote of this member.
@@ -158,7 +157,7 @@ impl Inner {
                 self.change(change, deadline).await?;
                 promote
             }
-            Addition::Learner => {
+            Addition::AddLearner => {
                 let change = MembershipChange::AddLearner { id, addr: addr.to_owned() };
                 self.change(change, deadline).await?;
                 true
@@ -175,23 +174,23 @@ impl Inner {
     async fn remove_as_leader(&self, id: u64, deadline: Instant) -> Result<(), Error> {
         let members = self.core.status().members;
         let removal = membership::plan_removal(&members, id, self.shared.is_removed(id))?;
-        if removal == Removal::Voter {
+        if removal == Removal::RemoveVoter {
             self.confirm_quorum_without(id, &members).await?;
         }
         let change = match removal {
             Removal::Nothing => return Ok(()),
-            Removal::Voter if id == self.shared.member_id() => {
+            Removal::RemoveVoter if id == self.shared.member_id() => {
                 // The leader hands over to any voter except itself. After `NoLeader`, the caller
                 // repeats the request with the new leader.
                 self.transfer_leadership(None).await?;
                 return Err(Error::NoLeader);
             }
-            Removal::Learner => MembershipChange::RemoveLearner { id },
-            Removal::Voter => MembershipChange::RemoveVoter { id },
+            Removal::RemoveLearner => MembershipChange::RemoveLearner { id },
+            Removal::RemoveVoter => MembershipChange::RemoveVoter { id },
         };
         self.change(change, deadline).await?;
         tracing::info!(member = id, "member removed");
-        if let Some(member) = members.into_iter().find(|m| m.id == id) {
+        if let Some(member) = members.into_iter().find(|member| member.id == id) {
             self.notify_removed(id, member.addr);
         }
         Ok(())
@@ -202,10 +201,10 @@ impl Inner {
     async fn confirm_quorum_without(&self, id: u64, members: &[Member]) -> Result<(), Error> {
         let other_voters = || members.iter().filter(|member| member.voter && member.id != id);
         let quorum = other_voters().count() / 2 + 1;
-        let me = self.shared.member_id();
+        let own_id = self.shared.member_id();
         let mut checks: FuturesUnordered<_> = other_voters()
             .map(|member| async move {
-                member.id == me || self.health_check(member.id, &member.addr).await.is_ok()
+                member.id == own_id || self.health_check(member.id, &member.addr).await.is_ok()
             })
             .collect();
         let mut reachable = 0;
@@ -251,8 +250,8 @@ impl Inner {
                 client.health(pb::HealthRequest {}).await
             })
             .await;
-        let health = response
-            .map_err(|e| Error::Unreachable { addr: addr.to_owned(), reason: e.to_string() })?;
+        let unreachable = |reason| Error::Unreachable { addr: addr.to_owned(), reason };
+        let health = response.map_err(|error| unreachable(error.to_string()))?;
         if health.member_id != id {
             return Err(Error::WrongMember {
                 addr: addr.to_owned(),
@@ -271,7 +270,7 @@ impl Inner {
             .wait_for(time_left, |observed| {
                 let matched = observed.matched.get(&id).copied();
                 let is_close = |matched: u64| matched + CATCH_UP_LAG_MAX >= observed.last_log;
-                !observed.leads || observed.failure.is_some() || matched.is_some_and(is_close)
+                !observed.leads || !observed.is_running() || matched.is_some_and(is_close)
             })
             .await;
         if !self.core.observation().leads {
@@ -287,7 +286,7 @@ impl Inner {
     /// Notifies a removed member, which receives no further messages from the group.
     fn notify_removed(&self, id: u64, addr: String) {
         let peers = self.peers.clone();
-        let token = self.token.clone();
+        let token = self.shutdown.clone();
         self.tasks.spawn(async move {
             let call = peers.call(&addr, Lane::Control, NOTICE_TIMEOUT, |client| async move {
                 client.notify_removed(pb::NotifyRemovedRequest { id }).await
@@ -307,7 +306,7 @@ impl Inner {
     async fn leader_or_wait(&self) -> Result<Leader, Error> {
         self.check_running()?;
         let time_limit = Duration::from_millis(self.options.leader_wait_ms);
-        self.wait_status(time_limit, |s| s.leader.is_some()).await;
+        self.wait_status(time_limit, |status| status.leader.is_some()).await;
         self.check_running()?;
         let status = self.core.status();
         if status.is_leader {
@@ -319,7 +318,8 @@ impl Inner {
         }
     }
 
-    /// Requests that the member at `remote` adds member `id`, which is reachable at `addr`.
+    /// Requests that the member at `remote` adds member `id`, which is reachable at `addr`. Changes
+    /// are not urgent, so they avoid [`Lane::Control`], the connection for heartbeats and votes.
     async fn request_addition(
         &self,
         remote: &str,

@@ -1,7 +1,6 @@
-//! The timer of a member: sends heartbeats, allows elections and publishes the status.
-//!
-//! The timer of openraft wakes five times in each heartbeat interval, so it only runs when an
-//! election may be necessary.
+//! The loop that observes a member: it publishes the status, sends the heartbeats of a leader, and
+//! switches openraft's election timer on and off. That timer wakes five times in each heartbeat
+//! interval, so it only runs when an election may be necessary.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,41 +15,51 @@ use crate::{MemberState, Status};
 const ALONE_PERIOD: Duration = Duration::from_secs(2);
 
 /// The schedule of a leader's heartbeats.
-struct HeartbeatSchedule {
+struct Schedule {
     due_at: Instant,
     /// Whether `due_at` is later than usual, because the group is idle.
     is_delayed: bool,
-    /// The applied index at the previous heartbeat. If it has not changed, the group is idle.
+    /// The applied index at the previous heartbeat, at first 0. If unchanged, the group is idle.
     applied: u64,
 }
 
 /// Runs until the member stops.
-pub(super) async fn run(member: Arc<Inner>, status: watch::Sender<Status>) {
-    let mut changes = member.core.changes();
-    let mut own_removal = member.shared.own_removal();
-    let mut heartbeat = HeartbeatSchedule { due_at: Instant::now(), is_delayed: false, applied: 0 };
+pub(super) async fn run(inner: Arc<Inner>, status_sender: watch::Sender<Status>) {
+    let timeouts = &inner.shared.timeouts;
+    let mut metrics = inner.core.watch_metrics();
+    let mut own_removal = inner.shared.own_removal();
+    let mut heartbeat = Schedule { due_at: Instant::now(), is_delayed: false, applied: 0 };
     loop {
+        // A removed member must not disturb its former group.
         if *own_removal.borrow_and_update() {
-            member.core.forbid_elections();
+            inner.core.forbid_elections();
         }
-        let current = member.observe();
-        let wake_at = member.run_timers(&current, &mut heartbeat).await;
-        // Watchers are only woken if the status has changed.
-        status.send_if_modified(|published| std::mem::replace(published, current) != *published);
+        let status = inner.refresh_status();
+        let wake_at = if inner.core.leads() {
+            inner.send_due_heartbeat(&status, &mut heartbeat).await
+        } else {
+            inner.switch_election_timer(&status)
+        };
+        status_sender.send_if_modified(|published| {
+            let is_changed = *published != status;
+            *published = status;
+            is_changed
+        });
         tokio::select! {
-            () = member.token.cancelled() => break,
-            () = member.core.changed(&mut changes) => {}
+            () = inner.shutdown.cancelled() => break,
+            () = inner.core.wait_for_change(&mut metrics) => {}
             Ok(()) = own_removal.changed() => {}
             () = tokio::time::sleep_until(wake_at) => {}
-            // A missed heartbeat ends the longer interval of an idle group.
-            () = member.shared.timeouts.missed(), if heartbeat.is_delayed => heartbeat.due_at = Instant::now(),
+            // If a follower does not answer a heartbeat, the longer interval of an idle group ends.
+            () = timeouts.missed(), if heartbeat.is_delayed => heartbeat.due_at = Instant::now(),
         }
-        // Waking up this late means that the process was suspended or overloaded.
-        if wake_at.elapsed() > member.shared.timeouts.heartbeat_interval() {
-            member.shared.timeouts.record_pause();
+        // Waking up this late means that the process was suspended or overloaded. The other
+        // members must then not be blamed for their silence.
+        if wake_at.elapsed() > timeouts.heartbeat_interval() {
+            timeouts.record_pause();
         }
     }
-    status.send_modify(|published| {
+    status_sender.send_modify(|published| {
         if !matches!(published.condition, MemberState::Failed { .. }) {
             published.condition = MemberState::Stopped;
         }
@@ -60,12 +69,13 @@ pub(super) async fn run(member: Arc<Inner>, status: watch::Sender<Status>) {
 }
 
 impl Inner {
-    /// Returns the current status, and passes the leadership on to the timeouts and `shared`.
-    fn observe(&self) -> Status {
+    /// Returns the current status. Also records who leads, and the stored factor by which the
+    /// timeouts are extended on a slow network.
+    fn refresh_status(&self) -> Status {
         let stored_factor = self.state_machine.timeout_factor();
-        self.shared.timeouts.update(self.core.leads(), stored_factor);
+        self.shared.timeouts.set_role_and_factor(self.core.leads(), stored_factor);
         let mut status = self.core.status();
-        // The log has a more precise error than openraft.
+        // The write-ahead log has a more precise error than openraft.
         if let (MemberState::Failed { reason }, Some(log_failure)) =
             (&mut status.condition, self.wal.failure())
         {
@@ -75,35 +85,38 @@ impl Inner {
         status
     }
 
-    /// Sends a heartbeat if one is due, and switches openraft's election timer on or off. Returns
-    /// the time at which to call this again.
-    async fn run_timers(&self, status: &Status, heartbeat: &mut HeartbeatSchedule) -> Instant {
+    /// Runs on the winner of the last election. Returns the time at which to call it again.
+    async fn send_due_heartbeat(&self, status: &Status, heartbeat: &mut Schedule) -> Instant {
         let timeouts = &self.shared.timeouts;
         let now = Instant::now();
-        if self.core.leads() {
-            self.core.set_timer_enabled(false);
-            if status.is_leader && status.members.len() == 1 {
-                return now + ALONE_PERIOD;
-            }
-            if heartbeat.due_at <= now {
-                let applied_before = std::mem::replace(&mut heartbeat.applied, status.last_applied);
-                let is_idle = applied_before == status.last_applied
-                    && status.members.iter().all(|member| member.reachable);
-                // The interval is read before the heartbeat is sent: it must not be longer than the
-                // one that the followers learn from this heartbeat.
-                let usual_interval = timeouts.heartbeat_interval();
-                let interval = if is_idle { timeouts.idle_interval() } else { usual_interval };
-                heartbeat.due_at = now + interval;
-                heartbeat.is_delayed = interval > usual_interval;
-                self.core.send_heartbeat().await;
-            }
-            return heartbeat.due_at;
+        self.core.set_election_timer_enabled(false);
+        if status.is_leader && status.members.len() == 1 {
+            return now + ALONE_PERIOD;
         }
-        // A follower needs no election timer during the lease: the time after a heartbeat in which
-        // it supports no election.
-        let contact = status.leader.and_then(|leader| self.shared.leader_contact(leader));
-        let lease_end = contact.map(|at| at + timeouts.lease()).filter(|until| *until > now);
-        self.core.set_timer_enabled(lease_end.is_none());
+        if heartbeat.due_at <= now {
+            let applied_before = std::mem::replace(&mut heartbeat.applied, status.last_applied);
+            let is_idle = applied_before == status.last_applied
+                && status.members.iter().all(|member| member.reachable);
+            // The interval is read before the heartbeat is sent: it must not be longer than the
+            // one that the followers learn from this heartbeat.
+            let usual_interval = timeouts.heartbeat_interval();
+            let interval = if is_idle { timeouts.idle_interval() } else { usual_interval };
+            heartbeat.due_at = now + interval;
+            heartbeat.is_delayed = interval > usual_interval;
+            self.core.send_heartbeat().await;
+        }
+        heartbeat.due_at
+    }
+
+    /// Runs on a follower, which needs no election timer during the lease: the time after a
+    /// heartbeat in which it supports no election. Returns the time at which to call it again.
+    fn switch_election_timer(&self, status: &Status) -> Instant {
+        let timeouts = &self.shared.timeouts;
+        let now = Instant::now();
+        let contact = status.leader.and_then(|leader| self.shared.last_contact_with(leader));
+        let lease_end = contact.map(|time| time + timeouts.lease()).filter(|until| *until > now);
+        self.core.set_election_timer_enabled(lease_end.is_none());
+        // Without a lease, this only polls for a leader, so the interval is not scaled.
         lease_end.unwrap_or_else(|| now + Duration::from_millis(self.options.heartbeat_ms))
     }
 }

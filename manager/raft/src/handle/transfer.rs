@@ -28,37 +28,41 @@ impl Inner {
     /// Transfers leadership to `to`, or to the other reachable voter that has the longest log.
     pub(crate) async fn transfer_leadership(&self, to: Option<u64>) -> Result<(), Error> {
         // Waits for a change of the voters to end. Completing it needs a quorum of the previous
-        // voters, which the next leader may lack if this member stops after the transfer.
-        let step_timeout = self.shared.timeouts.contact_timeout();
-        self.core.wait_for(step_timeout, |observed| !observed.is_changing || !observed.leads).await;
+        // voters, which the next leader may lack if this member stops after the transfer. After a
+        // timeout, the transfer is attempted anyway.
+        let wait_limit = self.shared.timeouts.contact_timeout();
+        self.core.wait_for(wait_limit, |latest| !latest.are_voters_changing || !latest.leads).await;
         let observed = self.core.observation();
         if !observed.leads {
             return Err(Error::NoLeader);
         }
-        let me = observed.member_id;
-        if to == Some(me) {
+        let own_id = observed.member_id;
+        if to == Some(own_id) {
             return Ok(());
         }
         let is_reachable_voter = |id: u64| {
-            self.core.status().members.iter().any(|m| m.id == id && m.voter && m.reachable)
+            let members = self.core.status().members;
+            members.iter().any(|member| member.id == id && member.voter && member.reachable)
         };
         let most_up_to_date = || {
-            let candidates = observed.voters.iter().copied();
+            let candidates = observed.voters.iter().copied().filter(|id| *id != own_id);
             candidates
-                .filter(|id| *id != me && is_reachable_voter(*id))
-                .max_by_key(|id| observed.matched.get(id).copied())
+                .filter(|id| is_reachable_voter(*id))
+                .max_by_key(|id| observed.matched.get(id))
         };
         // ID 0 belongs to no member: the error means that there is no candidate.
         let successor = to.or_else(most_up_to_date).ok_or(Error::UnknownMember { id: 0 })?;
         if !observed.voters.contains(&successor) {
             return Err(Error::UnknownMember { id: successor });
         }
-        let deadline = Instant::now() + step_timeout * 2;
+        // There is time for two attempts, because the request or the votes can be lost.
+        let time_limit = wait_limit * 2;
+        let deadline = Instant::now() + time_limit;
         while Instant::now() < deadline {
-            // Repeated, because the request or the votes can be lost.
             self.core.transfer_leader(successor).await?;
-            let leader_change = self.core.wait_for(step_timeout, |now| {
-                now.failure.is_some() || now.current_leader.is_some_and(|leader| leader != me)
+            // A member that has stopped meanwhile no longer leads either.
+            let leader_change = self.core.wait_for(wait_limit, |latest| {
+                !latest.is_running() || latest.current_leader.is_some_and(|leader| leader != own_id)
             });
             if leader_change.await {
                 return Ok(());
@@ -66,7 +70,7 @@ impl Inner {
         }
         Err(Error::Timeout {
             what: "the leadership transfer",
-            waited_ms: u64::try_from((step_timeout * 2).as_millis()).unwrap_or(u64::MAX),
+            waited_ms: u64::try_from(time_limit.as_millis()).unwrap_or(u64::MAX),
         })
     }
 
@@ -85,11 +89,12 @@ impl Inner {
     /// votes and for entries. Followers have no connections to each other, and a request for a vote
     /// could time out while its connection is being opened.
     async fn connect_to_quorum(self: &Arc<Self>) {
-        let me = self.shared.member_id();
+        let own_id = self.shared.member_id();
         let members = self.core.status().members.into_iter();
-        let others: Vec<_> = members.filter(|member| member.voter && member.id != me).collect();
+        let others: Vec<_> = members.filter(|member| member.voter && member.id != own_id).collect();
         // This member belongs to the quorum, so half of the others suffice.
         let mut missing_for_quorum = others.len().div_ceil(2);
+        // Connecting delays the election by at most the longest election timeout.
         let time_limit = self.shared.timeouts.lease();
         let connect = |addr: String, lane| {
             let peers = self.peers.clone();
@@ -107,13 +112,16 @@ impl Inner {
                 let entries_lane = connect(member.addr, Lane::Entries);
                 // Slower connection attempts continue after a quorum is reached, because the new
                 // leader needs all members.
-                self.tasks.spawn(async { tokio::join!(control_lane, entries_lane) })
+                self.tasks.spawn(async {
+                    let (has_control, has_entries) = tokio::join!(control_lane, entries_lane);
+                    has_control && has_entries
+                })
             })
             .collect();
         while missing_for_quorum > 0
-            && let Some(connected) = connecting.next().await
+            && let Some(joined) = connecting.next().await
         {
-            let has_both_lanes = matches!(connected, Ok((true, true)));
+            let has_both_lanes = joined.unwrap_or(false);
             missing_for_quorum -= usize::from(has_both_lanes);
         }
     }

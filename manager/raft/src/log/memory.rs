@@ -12,10 +12,10 @@ use rustix::fs::{MemfdFlags, memfd_create};
 
 use super::{Backend, Durability, Op, ScanVisitor};
 
-/// Duration of a write and its sync. A member that is stopped meanwhile loses the write.
+/// Time for which the log writer sleeps before each batch. A member stopped meanwhile loses it.
 pub(crate) const WRITE_TIME: Duration = Duration::from_millis(1);
 
-/// Larger than any proposal, so that entries are never split.
+/// The log splits larger entries into several records. No proposal is this large.
 const VALUE_BYTES_MAX: usize = 8 << 20;
 
 /// Log and snapshot of a member in memory. Clones share them, so they survive the member.
@@ -25,11 +25,18 @@ pub struct MemoryDisk(Arc<Mutex<Content>>);
 #[derive(Debug, Default)]
 struct Content {
     records: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// Previous values of the records written since the last sync, the latest last.
-    unsynced: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    /// Reverts the writes since the last sync, the latest last.
+    unsynced: Vec<Undo>,
     snapshot: Option<Vec<u8>>,
     /// Incremented by each detach. Only an [`AttachedDisk`] with the current value has access.
     generation: u64,
+}
+
+#[derive(Debug)]
+struct Undo {
+    key: Vec<u8>,
+    /// `None` if the record did not exist.
+    previous: Option<Vec<u8>>,
 }
 
 impl MemoryDisk {
@@ -42,7 +49,7 @@ impl MemoryDisk {
     pub fn lose_unsynced(&self) {
         let mut content = self.0.lock();
         content.generation += 1;
-        for (key, previous) in std::mem::take(&mut content.unsynced).into_iter().rev() {
+        for Undo { key, previous } in std::mem::take(&mut content.unsynced).into_iter().rev() {
             match previous {
                 Some(value) => content.records.insert(key, value),
                 None => content.records.remove(&key),
@@ -75,11 +82,11 @@ impl AttachedDisk {
         }
     }
 
-    /// Copies the snapshot, if there is one, to a memfd.
+    /// Copies the snapshot, if there is one, to a memfd, because its reader needs a `File`.
     pub(crate) fn snapshot(&self) -> io::Result<Option<File>> {
         let content = self.content()?;
         let Some(bytes) = &content.snapshot else { return Ok(None) };
-        let mut file = new_file()?;
+        let mut file = new_memfd()?;
         file.write_all(bytes)?;
         file.rewind()?;
         Ok(Some(file))
@@ -95,8 +102,7 @@ impl AttachedDisk {
     }
 }
 
-/// Creates an empty memfd.
-pub(crate) fn new_file() -> io::Result<File> {
+pub(crate) fn new_memfd() -> io::Result<File> {
     Ok(memfd_create("raft-snapshot", MemfdFlags::CLOEXEC)?.into())
 }
 
@@ -104,17 +110,13 @@ impl Backend for AttachedDisk {
     fn commit(&mut self, ops: Vec<Op>, durability: Durability) -> io::Result<()> {
         let mut content = self.content()?;
         for op in ops {
-            let (key, previous) = match op {
+            let undo = match op {
                 Op::Put(key, value) => {
-                    let previous = content.records.insert(key.clone(), value);
-                    (key, previous)
+                    Undo { previous: content.records.insert(key.clone(), value), key }
                 }
-                Op::Del(key) => {
-                    let previous = content.records.remove(&key);
-                    (key, previous)
-                }
+                Op::Delete(key) => Undo { previous: content.records.remove(&key), key },
             };
-            content.unsynced.push((key, previous));
+            content.unsynced.push(undo);
         }
         if durability == Durability::Now {
             content.unsynced.clear();
@@ -122,12 +124,12 @@ impl Backend for AttachedDisk {
         Ok(())
     }
 
-    fn scan(&self, prefix: &[u8], each: &mut ScanVisitor<'_>) -> io::Result<()> {
-        let content = self.content()?;
-        let found = content.records.range(prefix.to_vec()..);
-        found
+    fn scan(&self, prefix: &[u8], visit: &mut ScanVisitor<'_>) -> io::Result<()> {
+        self.content()?
+            .records
+            .range(prefix.to_vec()..)
             .take_while(|(key, _)| key.starts_with(prefix))
-            .try_for_each(|(key, value)| each(key, value))
+            .try_for_each(|(key, value)| visit(key, value))
     }
 
     fn value_bytes_max(&self) -> usize {
@@ -160,7 +162,7 @@ mod tests {
         let mut first_process = disk.attach();
         let batch = vec![put("a1", "x"), put("a2", "x"), put("b", "x")];
         first_process.commit(batch, Durability::Now).unwrap();
-        let batch = vec![put("a1", "y"), Op::Del("a2".into()), put("a3", "y")];
+        let batch = vec![put("a1", "y"), Op::Delete("a2".into()), put("a3", "y")];
         first_process.commit(batch, Durability::Later).unwrap();
         first_process.commit(vec![put("a1", "z")], Durability::Later).unwrap();
         assert_eq!(records_with_prefix_a(&mut first_process), ["a1z", "a3y"]);

@@ -8,7 +8,7 @@ use std::io;
 use super::Op;
 use super::encryption::Sealer;
 
-/// Member ID, which also proves at startup that the key is right.
+/// The member ID. The record is encrypted, so decrypting it at startup also tests the key.
 pub(crate) const IDENTITY: &[u8] = b"m/id";
 pub(crate) const VOTE: &[u8] = b"m/vote";
 /// ID of the last entry that was deleted because a snapshot contains it.
@@ -17,6 +17,9 @@ pub(crate) const PURGED: &[u8] = b"m/purged";
 pub(crate) const COMMITTED: &[u8] = b"m/committed";
 /// Prefix of the names of all entries.
 pub(crate) const ENTRIES: &[u8] = b"l/";
+/// Prefix of all other names.
+pub(crate) const METADATA: &[u8] = b"m/";
+pub(crate) const FIRST_PART: u16 = 0;
 
 /// Length of the name of an entry: prefix (2), index (8) and part (2).
 const NAME_BYTES: usize = 12;
@@ -32,14 +35,15 @@ pub(crate) fn entry_name(index: u64, part: u16) -> Vec<u8> {
     name
 }
 
-/// Parses a name created by [`entry_name`].
+/// Returns the index and the part in a name that [`entry_name`] has created.
 pub(crate) fn parse_entry_name(name: &[u8]) -> Option<(u64, u16)> {
     let rest = name.strip_prefix(ENTRIES)?;
     let (index, part) = rest.split_first_chunk::<8>()?;
     Some((u64::from_be_bytes(*index), u16::from_be_bytes(part.try_into().ok()?)))
 }
 
-/// Appends the encrypted entry `index` to `ops` and returns the number of its parts.
+/// Splits entry `index` into parts of at most `value_bytes_max`, encrypts them with `sealer`, and
+/// appends them to `ops`. Returns the number of parts.
 pub(crate) fn put_entry(
     sealer: &Sealer,
     index: u64,
@@ -47,56 +51,51 @@ pub(crate) fn put_entry(
     value_bytes_max: usize,
     ops: &mut Vec<Op>,
 ) -> io::Result<u16> {
-    let parts = encoded.len().div_ceil(value_bytes_max).max(1);
-    let parts = u16::try_from(parts).map_err(|_| io::Error::other("entry has too many parts"))?;
-
-    let (first, mut rest) = encoded.split_at(encoded.len().min(value_bytes_max));
-    let mut head = Vec::with_capacity(COUNT_BYTES + first.len());
-    head.extend_from_slice(&parts.to_be_bytes());
-    head.extend_from_slice(first);
-    let name = entry_name(index, 0);
-    ops.push(Op::Put(name.clone(), sealer.seal(&name, &head)?));
-
-    for part in 1..parts {
-        let (chunk, remainder) = rest.split_at(rest.len().min(value_bytes_max));
-        rest = remainder;
+    let mut chunks = encoded.chunks(value_bytes_max);
+    // Even an empty entry has one part.
+    let part_count = u16::try_from(chunks.len().max(1))
+        .map_err(|_| io::Error::other("entry has too many parts"))?;
+    let first = [part_count.to_be_bytes().as_slice(), chunks.next().unwrap_or_default()].concat();
+    let contents = std::iter::once(first.as_slice()).chain(chunks);
+    for (part, plain) in (FIRST_PART..part_count).zip(contents) {
         let name = entry_name(index, part);
-        ops.push(Op::Put(name.clone(), sealer.seal(&name, chunk)?));
+        let sealed = sealer.seal(&name, plain)?;
+        ops.push(Op::Put(name, sealed));
     }
-    Ok(parts)
+    Ok(part_count)
 }
 
 /// Reassembles entries from their parts, which arrive in order.
 #[derive(Default)]
 pub(crate) struct Assembler {
-    current: Option<PartialEntry>,
+    current: Option<EntryParts>,
 }
 
-/// An entry whose last parts have not arrived yet.
-struct PartialEntry {
+/// The parts of an entry that have arrived.
+pub(crate) struct EntryParts {
     index: u64,
     /// Number of parts of the whole entry.
-    parts: u16,
+    pub(crate) part_count: u16,
     /// Number of parts in `bytes`.
     received: u16,
-    bytes: Vec<u8>,
+    pub(crate) bytes: Vec<u8>,
 }
 
 impl Assembler {
-    /// Adds a decrypted part of entry `index`. After the last part, returns the entry and the
-    /// number of its parts. An error is the reason why the records are invalid.
+    /// Adds a decrypted part of entry `index`. After the last part, returns the whole entry. An
+    /// error is the reason why the records are invalid.
     pub(crate) fn add(
         &mut self,
         index: u64,
         part: u16,
         plain: Vec<u8>,
-    ) -> Result<Option<(Vec<u8>, u16)>, &'static str> {
+    ) -> Result<Option<EntryParts>, &'static str> {
         let entry = match self.current.take() {
-            None if part == 0 => {
-                let (parts, chunk) =
+            None if part == FIRST_PART => {
+                let (count_bytes, chunk) =
                     plain.split_first_chunk::<COUNT_BYTES>().ok_or("the record is too short")?;
-                let parts = u16::from_be_bytes(*parts);
-                PartialEntry { index, parts, received: 1, bytes: chunk.to_vec() }
+                let part_count = u16::from_be_bytes(*count_bytes);
+                EntryParts { index, part_count, received: 1, bytes: chunk.to_vec() }
             }
             Some(mut entry) if entry.index == index && entry.received == part => {
                 entry.bytes.extend_from_slice(&plain);
@@ -105,8 +104,8 @@ impl Assembler {
             }
             None | Some(_) => return Err("a part of the entry is missing"),
         };
-        if entry.received == entry.parts {
-            return Ok(Some((entry.bytes, entry.parts)));
+        if entry.received == entry.part_count {
+            return Ok(Some(entry));
         }
         self.current = Some(entry);
         Ok(None)
@@ -125,11 +124,11 @@ mod tests {
 
     #[test]
     fn entries_of_all_sizes_roundtrip() {
-        let sealer = Sealer::new(&DataKey::new([1; 32]), &[]);
+        let sealer = Sealer::with_key(&DataKey::new([1; 32]));
         let value_bytes_max = 8;
         for size in [0_usize, 1, 7, 8, 9, 16, 1000] {
-            // The period is a prime number, so that swapped parts would be noticed.
-            let entry: Vec<u8> = (0..size).map(|i| u8::try_from(i % 251).unwrap()).collect();
+            // The bytes repeat after 251, a prime, so that swapped parts would be noticed.
+            let entry: Vec<u8> = (0..251).cycle().take(size).collect();
             let mut ops = Vec::new();
             let parts = put_entry(&sealer, 5, &entry, value_bytes_max, &mut ops).unwrap();
             assert_eq!(ops.len(), usize::from(parts));
@@ -142,7 +141,8 @@ mod tests {
                 assert!(assembled.is_none(), "only the last part completes the entry");
                 assembled = assembler.add(index, part, sealer.open(name, sealed).unwrap()).unwrap();
             }
-            assert_eq!(assembled.unwrap(), (entry, parts));
+            let whole = assembled.unwrap();
+            assert_eq!((whole.bytes, whole.part_count), (entry, parts));
             assert_eq!(assembler.unfinished(), None);
         }
     }
@@ -160,10 +160,10 @@ mod tests {
 
     #[test]
     fn record_names_sort_by_log_index() {
-        let mut names: Vec<_> =
-            [(256, 0), (1, 1), (1, 0), (u64::MAX, 0)].map(|(i, p)| entry_name(i, p)).into();
+        let unsorted = [(256, 0), (1, 1), (1, 0), (u64::MAX, 0)];
+        let mut names = unsorted.map(|(index, part)| entry_name(index, part));
         names.sort();
-        let parsed: Vec<_> = names.iter().filter_map(|n| parse_entry_name(n)).collect();
+        let parsed: Vec<_> = names.iter().filter_map(|name| parse_entry_name(name)).collect();
         assert_eq!(parsed, [(1, 0), (1, 1), (256, 0), (u64::MAX, 0)]);
     }
 }

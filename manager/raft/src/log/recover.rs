@@ -1,4 +1,4 @@
-//! Reads and validates the log at startup.
+//! Reads and validates the log at startup. A large entry is stored in several records, its *parts*.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,15 +9,15 @@ use prost::Message;
 use proto::raft as pb;
 
 use super::encryption::Sealer;
-use super::record::{self, Assembler};
+use super::record::{self, Assembler, FIRST_PART};
 use super::{Backend, Durability, Op};
 use crate::Error;
 
 /// Version of the record format.
 const FORMAT: u32 = 1;
 
-/// Content of the disk.
-#[derive(Debug)]
+/// The content of the log at startup.
+#[derive(Debug, Default)]
 pub(crate) struct Recovered {
     pub(crate) member_id: u64,
     pub(crate) vote: Option<pb::Vote>,
@@ -26,15 +26,15 @@ pub(crate) struct Recovered {
     pub(crate) purged: Option<pb::LogId>,
     /// All entries after `purged`, without gaps.
     pub(crate) entries: Vec<pb::Entry>,
-    /// For the index of each entry on disk, also up to `purged`: the number of records it occupies.
-    pub(crate) on_disk: BTreeMap<u64, u16>,
+    /// The number of parts of each entry on disk, by index. Includes entries up to `purged`.
+    pub(crate) part_counts: BTreeMap<u64, u16>,
 }
 
 /// Reads the log, or initializes an empty one for `member_id`.
 ///
 /// # Errors
-/// [`Error::WrongKey`], [`Error::Corrupt`], [`Error::Newer`] or [`Error::File`]. Nothing on disk is
-/// changed.
+/// [`Error::WrongKey`], [`Error::Corrupt`], [`Error::Newer`] or [`Error::File`]. An existing log is
+/// never changed.
 pub(crate) fn recover(
     backend: &mut dyn Backend,
     sealer: &Sealer,
@@ -46,27 +46,29 @@ pub(crate) fn recover(
         metadata.insert(name.to_vec(), sealed.to_vec());
         Ok(())
     };
-    backend.scan(b"m/", &mut collect).map_err(failed_to("read log in", dir))?;
+    backend.scan(record::METADATA, &mut collect).map_err(failed_to("read log in", dir))?;
     let reader = Reader { sealer, dir, metadata };
 
-    let (entries, on_disk) = reader.entries(backend)?;
-    let member_id = match reader.identity()? {
+    // The identity is read first, so that a wrong key is not reported as a damaged entry.
+    let stored_id = reader.identity()?;
+    let StoredEntries { by_index, part_counts } = reader.entries(backend)?;
+    let member_id = match stored_id {
         Some(found) => found,
-        None if reader.metadata.is_empty() && on_disk.is_empty() => {
+        None if reader.metadata.is_empty() && part_counts.is_empty() => {
             write_identity(backend, sealer, member_id).map_err(failed_to("write log in", dir))?;
             member_id
         }
         None => return Err(reader.corrupt(record::IDENTITY, "missing")),
     };
     let purged: Option<pb::LogId> = reader.value(record::PURGED)?;
-    let entries = reader.entries_after_purge(entries, purged.as_ref())?;
+    let entries = reader.entries_after_purge(by_index, purged.as_ref())?;
     Ok(Recovered {
         member_id,
         vote: reader.value(record::VOTE)?,
         committed: reader.value(record::COMMITTED)?,
         purged,
         entries,
-        on_disk,
+        part_counts,
     })
 }
 
@@ -74,6 +76,12 @@ fn write_identity(backend: &mut dyn Backend, sealer: &Sealer, member_id: u64) ->
     let identity = pb::LogIdentity { member_id, format: FORMAT };
     let sealed = sealer.seal(record::IDENTITY, &identity.encode_to_vec())?;
     backend.commit(vec![Op::Put(record::IDENTITY.to_vec(), sealed)], Durability::Now)
+}
+
+#[derive(Default)]
+struct StoredEntries {
+    by_index: BTreeMap<u64, pb::Entry>,
+    part_counts: BTreeMap<u64, u16>,
 }
 
 struct Reader<'a> {
@@ -95,10 +103,9 @@ impl Reader<'_> {
     /// Decrypts and decodes the metadata record `name`, if it exists.
     fn value<M: Message + Default>(&self, name: &[u8]) -> Result<Option<M>, Error> {
         let Some(sealed) = self.metadata.get(name) else { return Ok(None) };
-        let plain =
-            self.sealer.open(name, sealed).map_err(|e| self.corrupt(name, e.to_string()))?;
-        let value = M::decode(plain.as_slice()).map_err(|e| self.corrupt(name, e.to_string()))?;
-        Ok(Some(value))
+        let corrupt = |reason: String| self.corrupt(name, reason);
+        let plain = self.sealer.open(name, sealed).map_err(|error| corrupt(error.to_string()))?;
+        M::decode(plain.as_slice()).map(Some).map_err(|error| corrupt(error.to_string()))
     }
 
     /// Returns the stored member ID. If its record is unreadable, the key is wrong when no other
@@ -117,63 +124,51 @@ impl Reader<'_> {
                 let reason = format!("format {} is not known", identity.format);
                 Err(self.corrupt(record::IDENTITY, reason))
             }
-            Err(damaged) => {
+            Err(error) => {
                 let decrypts =
                     |(name, sealed): (&Vec<u8>, &Vec<u8>)| self.sealer.open(name, sealed).is_ok();
                 if self.metadata.iter().any(decrypts) {
-                    return Err(damaged);
+                    return Err(error);
                 }
                 Err(Error::WrongKey { dir: self.dir.to_owned() })
             }
         }
     }
 
-    #[expect(clippy::type_complexity, reason = "entries by index, and how many parts each has")]
-    fn entries(
-        &self,
-        backend: &dyn Backend,
-    ) -> Result<(BTreeMap<u64, pb::Entry>, BTreeMap<u64, u16>), Error> {
-        // Checks the key first, so that a wrong key is not reported as a damaged entry.
-        self.identity()?;
-        let mut entries = BTreeMap::new();
-        let mut on_disk = BTreeMap::new();
+    fn entries(&self, backend: &dyn Backend) -> Result<StoredEntries, Error> {
+        let mut stored = StoredEntries::default();
         let mut assembler = Assembler::default();
+        let mut read_record = |name: &[u8], sealed: &[u8]| -> Result<(), &'static str> {
+            let (index, part) =
+                record::parse_entry_name(name).ok_or("the name is not one of an entry")?;
+            let plain = self.sealer.open(name, sealed).map_err(|_| "decryption failed")?;
+            let Some(whole) = assembler.add(index, part, plain)? else { return Ok(()) };
+            let entry = pb::Entry::decode(whole.bytes.as_slice())
+                .map_err(|_| "the entry does not decode")?;
+            if entry.log_id.is_none_or(|id| id.index != index) {
+                return Err("the entry belongs elsewhere");
+            }
+            stored.by_index.insert(index, entry);
+            stored.part_counts.insert(index, whole.part_count);
+            Ok(())
+        };
         // The scan can only return an `io::Error`, so the precise error is kept here.
         let mut damaged = None;
         let scanned = backend.scan(record::ENTRIES, &mut |name, sealed| {
-            let stop = |reason: &str, damaged: &mut Option<Error>| {
-                *damaged = Some(self.corrupt(name, reason));
-                Err(io::Error::other("damaged"))
-            };
-            let Some((index, part)) = record::parse_entry_name(name) else {
-                return stop("the name is not one of an entry", &mut damaged);
-            };
-            let Ok(plain) = self.sealer.open(name, sealed) else {
-                return stop("decryption failed", &mut damaged);
-            };
-            let (encoded, parts) = match assembler.add(index, part, plain) {
-                Ok(None) => return Ok(()),
-                Ok(Some(entry_and_parts)) => entry_and_parts,
-                Err(reason) => return stop(reason, &mut damaged),
-            };
-            match pb::Entry::decode(encoded.as_slice()) {
-                Ok(entry) if entry.log_id.is_some_and(|id| id.index == index) => {
-                    entries.insert(index, entry);
-                    on_disk.insert(index, parts);
-                    Ok(())
-                }
-                Ok(_) => stop("the entry belongs elsewhere", &mut damaged),
-                Err(_) => stop("the entry does not decode", &mut damaged),
-            }
+            read_record(name, sealed).map_err(|reason| {
+                damaged = Some(self.corrupt(name, reason));
+                io::Error::other("damaged")
+            })
         });
         if let Some(error) = damaged {
             return Err(error);
         }
         scanned.map_err(failed_to("read log in", self.dir))?;
         if let Some(index) = assembler.unfinished() {
-            return Err(self.corrupt(&record::entry_name(index, 0), "its last parts are missing"));
+            let name = record::entry_name(index, FIRST_PART);
+            return Err(self.corrupt(&name, "its last parts are missing"));
         }
-        Ok((entries, on_disk))
+        Ok(stored)
     }
 
     /// Returns the entries that follow `purged`. Fails if there is a gap.
@@ -182,11 +177,11 @@ impl Reader<'_> {
         mut entries: BTreeMap<u64, pb::Entry>,
         purged: Option<&pb::LogId>,
     ) -> Result<Vec<pb::Entry>, Error> {
-        let first = purged.map_or(0, |p| p.index + 1);
+        let first = purged.map_or(0, |log_id| log_id.index + 1);
         let live = entries.split_off(&first);
         for (expected, found) in (first..).zip(live.keys()) {
             if expected != *found {
-                return Err(self.corrupt(&record::entry_name(expected, 0), "missing"));
+                return Err(self.corrupt(&record::entry_name(expected, FIRST_PART), "missing"));
             }
         }
         Ok(live.into_values().collect())

@@ -2,8 +2,8 @@
 //!
 //! Containers can fill the file system that contains the log. A manager that cannot write its log
 //! stops, and then no one can remove these containers. Blocks are therefore allocated beyond the
-//! end of the log file, where only the log can use them. A spare file is deleted if the log must be
-//! opened on a full disk.
+//! end of the log file, where only the log can use them. Opening the log also writes a new file,
+//! which cannot use these blocks. A *spare file* is kept, and deleted to make room for that one.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -13,9 +13,10 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::{FallocateFlags, fallocate};
 
-/// The reserve is the size of the file system divided by this, limited to [`RESERVE_BYTES`].
+/// The reserve is the size of the file system divided by this, within the following limits.
 const RESERVE_DIVISOR: u64 = 32;
-const RESERVE_BYTES: std::ops::RangeInclusive<u64> = 4 << 20..=32 << 20;
+const RESERVE_BYTES_MIN: u64 = 4 << 20;
+const RESERVE_BYTES_MAX: u64 = 32 << 20;
 /// Size of the spare file; opening the log writes some hundred kilobytes.
 const SPARE_BYTES: u64 = 2 << 20;
 const SPARE_FILE: &str = "spare";
@@ -35,9 +36,10 @@ pub(super) struct Reserve {
 
 impl Reserve {
     pub(super) fn new(dir: &Path) -> Self {
-        let size = rustix::fs::statvfs(dir).map_or(0, |stat| stat.f_blocks * stat.f_frsize);
+        // If the size is unknown, the minimum applies.
+        let disk_bytes = rustix::fs::statvfs(dir).map_or(0, |stat| stat.f_blocks * stat.f_frsize);
         Self {
-            bytes: (size / RESERVE_DIVISOR).clamp(*RESERVE_BYTES.start(), *RESERVE_BYTES.end()),
+            bytes: (disk_bytes / RESERVE_DIVISOR).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX),
             spare_path: dir.join(SPARE_FILE),
             has_spare: false,
             retry_at: None,
@@ -53,10 +55,10 @@ impl Reserve {
     /// Restores the reserve beyond the end of `file` once half of it is used, and creates the spare
     /// file. On a full disk this fails, and the log continues with the rest of the reserve.
     pub(super) fn refill(&mut self, file: &File) {
-        if self.is_unsupported || self.retry_at.is_some_and(|at| Instant::now() < at) {
+        if self.is_unsupported || self.retry_at.is_some_and(|retry_at| Instant::now() < retry_at) {
             return;
         }
-        let refilled = self.refill_file(file).and_then(|()| self.make_spare());
+        let refilled = self.refill_file(file).and_then(|()| self.ensure_spare());
         self.retry_at = None;
         if let Err(error) = refilled {
             self.is_unsupported = error.kind() == ErrorKind::Unsupported;
@@ -70,16 +72,15 @@ impl Reserve {
         // `stat` counts blocks of 512 bytes on every file system.
         let allocated = metadata.blocks() * 512;
         if allocated < metadata.len() + self.bytes / 2 {
-            let flags = FallocateFlags::KEEP_SIZE;
-            fallocate(file, flags, metadata.len(), self.bytes)?;
+            fallocate(file, FallocateFlags::KEEP_SIZE, metadata.len(), self.bytes)?;
         }
         Ok(())
     }
 
-    fn make_spare(&mut self) -> io::Result<()> {
+    fn ensure_spare(&mut self) -> io::Result<()> {
         if !self.has_spare {
             let mut options = File::options();
-            let options = options.write(true).create(true).truncate(false).mode(0o600);
+            options.write(true).create(true).truncate(false).mode(0o600);
             let file = options.open(&self.spare_path)?;
             fallocate(file, FallocateFlags::empty(), 0, SPARE_BYTES)?;
             self.has_spare = true;

@@ -2,7 +2,8 @@
 //!
 //! Append-only storage keeps overwritten values in its files, so a new key needs new files. They
 //! are written to `log.new` and synced, `log` is renamed to `log.old`, `log.new` to `log`, and
-//! `log.old` is removed. After a crash, the existing directories show how far this had come.
+//! `log.old` is removed. After a crash, the existing directories show how far this had come. Tests
+//! simulate a crash at each call of `progress`.
 //!
 //! ```text
 //! found at the start   action
@@ -19,7 +20,7 @@ use std::time::{Duration, Instant};
 use files::failed_to;
 
 use super::sled::SledLog;
-use super::{Backend, Durability, Op, ProgressHook, Reseal, ScanVisitor, sync_dir};
+use super::{ALL_NAMES, Backend, Durability, Op, ProgressHook, Reseal, ScanVisitor};
 use crate::Error;
 
 const CURRENT: &str = "log";
@@ -28,9 +29,9 @@ const OLD: &str = "log.old";
 
 /// Approximate size of a batch when copying.
 const BATCH_BYTES_MAX: usize = 4 << 20;
-/// How long the files of a closed log may stay in use, and the polling interval.
+/// How long the files of a closed log may stay in use.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
-const CLOSE_PAUSE: Duration = Duration::from_millis(2);
+const CLOSE_POLL_PERIOD: Duration = Duration::from_millis(2);
 
 /// Files of the log, locked against other processes.
 pub(super) struct LogFiles {
@@ -38,27 +39,6 @@ pub(super) struct LogFiles {
     /// `None` only after a failed replacement; nothing can be written then.
     log: Option<SledLog>,
     _lock: File,
-}
-
-/// Operations in batches of limited size.
-#[derive(Default)]
-pub(super) struct Batches {
-    pub(super) batches: Vec<Vec<Op>>,
-    /// Size of the values in the last batch.
-    last_bytes: usize,
-}
-
-impl Batches {
-    pub(super) fn push(&mut self, name: &[u8], value: Vec<u8>) {
-        if self.batches.is_empty() || self.last_bytes + value.len() > BATCH_BYTES_MAX {
-            self.batches.push(Vec::new());
-            self.last_bytes = 0;
-        }
-        self.last_bytes += value.len();
-        if let Some(batch) = self.batches.last_mut() {
-            batch.push(Op::Put(name.to_vec(), value));
-        }
-    }
 }
 
 impl LogFiles {
@@ -77,39 +57,38 @@ impl LogFiles {
         if !current.exists() && new.exists() && old.exists() {
             // The old files are only renamed after the new ones are complete.
             tracing::info!("resuming interrupted Raft log rewrite");
-            self.rename(&new, &current)?;
+            self.rename_and_sync(&new, &current)?;
         }
         remove_if_exists(&new)?;
         remove_if_exists(&old)?;
         Ok(())
     }
 
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+    fn rename_and_sync(&self, from: &Path, to: &Path) -> io::Result<()> {
         std::fs::rename(from, to)?;
         files::sync_dir(&self.dir)
     }
 
     fn log(&mut self) -> io::Result<&mut SledLog> {
-        self.log.as_mut().ok_or_else(|| io::Error::other("the log's files could not be replaced"))
+        self.log.as_mut().ok_or_else(replacement_error)
     }
 
-    /// Copies all records to `log.new`, re-encrypted by `seal`, and syncs it.
-    fn write_new_log(&mut self, seal: &mut Reseal<'_>, progress: &ProgressHook) -> io::Result<()> {
+    /// Copies all records to `log.new`, re-encrypted by `reseal`, and syncs it.
+    fn write_copy(&mut self, reseal: &mut Reseal<'_>, progress: &ProgressHook) -> io::Result<()> {
         let new = self.dir.join(NEW);
         remove_if_exists(&new)?;
-        let mut copies = Batches::default();
-        let log = self.log()?;
-        log.scan(b"", &mut |name, old| seal(name, old).map(|copy| copies.push(name, copy)))?;
+        let batches = reseal_all(&*self.log()?, reseal)?;
         let mut target = SledLog::open(&new).map_err(io::Error::other)?;
         progress("new log created");
-        for ops in copies.batches {
+        for ops in batches {
             target.commit(ops, Durability::Now)?;
             progress("batch of the new log written");
         }
         drop(target);
         wait_closed(&new);
         sync_tree(&new)?;
-        sync_dir(&self.dir).map_err(io::Error::other)?;
+        // Unlike `files::sync_dir`, this names the directory in its error.
+        super::sync_dir(&self.dir).map_err(io::Error::other)?;
         progress("new log synced");
         Ok(())
     }
@@ -124,24 +103,21 @@ impl Backend for LogFiles {
         self.log()?.commit_in_order(ops)
     }
 
-    fn scan(&self, prefix: &[u8], each: &mut ScanVisitor<'_>) -> io::Result<()> {
-        match &self.log {
-            Some(log) => log.scan(prefix, each),
-            None => Err(io::Error::other("the log's files could not be replaced")),
-        }
+    fn scan(&self, prefix: &[u8], visit: &mut ScanVisitor<'_>) -> io::Result<()> {
+        self.log.as_ref().ok_or_else(replacement_error)?.scan(prefix, visit)
     }
 
-    fn rewrite(&mut self, seal: &mut Reseal<'_>, progress: &ProgressHook) -> io::Result<()> {
+    fn rewrite(&mut self, reseal: &mut Reseal<'_>, progress: &ProgressHook) -> io::Result<()> {
         let current = self.dir.join(CURRENT);
         let new = self.dir.join(NEW);
         let old = self.dir.join(OLD);
-        self.write_new_log(seal, progress)?;
+        self.write_copy(reseal, progress)?;
         // The log is closed before the rename, because sled may access its files by name.
         self.log = None;
         wait_closed(&current);
-        self.rename(&current, &old)?;
+        self.rename_and_sync(&current, &old)?;
         progress("old log renamed");
-        self.rename(&new, &current)?;
+        self.rename_and_sync(&new, &current)?;
         progress("new log renamed");
         self.log = Some(SledLog::open(&current).map_err(io::Error::other)?);
         remove_if_exists(&old)?;
@@ -155,13 +131,38 @@ impl Backend for LogFiles {
     }
 }
 
-/// Waits until the threads of a closed sled database have released the lock on its file `db`.
+/// Re-encrypts all records of `log`. Returns the operations that store them, in limited batches.
+pub(super) fn reseal_all(
+    log: &(impl Backend + ?Sized),
+    reseal: &mut Reseal<'_>,
+) -> io::Result<Vec<Vec<Op>>> {
+    let mut batches: Vec<Vec<Op>> = Vec::new();
+    let mut last_batch_bytes = 0;
+    log.scan(ALL_NAMES, &mut |name, old_value| {
+        let new_value = reseal(name, old_value)?;
+        if batches.is_empty() || last_batch_bytes + new_value.len() > BATCH_BYTES_MAX {
+            batches.push(Vec::new());
+            last_batch_bytes = 0;
+        }
+        last_batch_bytes += new_value.len();
+        batches.last_mut().expect("a batch was added").push(Op::Put(name.to_vec(), new_value));
+        Ok(())
+    })?;
+    Ok(batches)
+}
+
+fn replacement_error() -> io::Error {
+    io::Error::other("the log's files could not be replaced")
+}
+
+/// Waits until the threads of a closed sled database have released the lock on its file `db`. Gives
+/// up after [`CLOSE_TIMEOUT`]: opening the database then reports a lock that is still held.
 fn wait_closed(path: &Path) {
     let started = Instant::now();
     while File::open(path.join("db")).is_ok_and(|file| file.try_lock().is_err())
         && started.elapsed() < CLOSE_TIMEOUT
     {
-        std::thread::sleep(CLOSE_PAUSE);
+        std::thread::sleep(CLOSE_POLL_PERIOD);
     }
 }
 

@@ -7,7 +7,7 @@
 //! - A crash while sled writes its own snapshot leaves `snap.*.generating`, which prevents later
 //!   starts: it is removed before opening.
 //! - Values or tree nodes larger than a quarter of a segment become separate files that are never
-//!   synced. A node holds up to 16 values, so values are small enough for a complete node.
+//!   synced. [`VALUE_BYTES_MAX`] keeps both smaller.
 
 use std::fs::File;
 use std::io::{self, Seek as _, SeekFrom};
@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use files::failed_to;
 
 use super::reserve::{Reserve, is_disk_full, release_spare};
-use super::{Backend, Durability, Op, ScanVisitor, private_dir, sync_dir};
+use super::{Backend, Durability, Op, ScanVisitor, create_private_dir, sync_dir};
 use crate::Error;
 
 /// Size of sled's page cache, which is small because the log is only read at startup.
@@ -30,20 +30,21 @@ const SEGMENT_BYTES: usize = 512 << 10;
 const VALUE_BYTES_MAX: usize = 4 << 10;
 /// How long a previous owner may still be closing the files.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
+const LOCK_RETRY_PAUSE: Duration = Duration::from_millis(5);
 
 pub(super) struct SledLog {
     db: sled::Db,
     /// sled's own file, for the additional sync.
     file: File,
-    /// Size of `file` at the last sync.
-    size: u64,
+    /// Size of `file` at the last sync, if there was one.
+    synced_size: Option<u64>,
     /// Blocks allocated beyond the end of `file`, so that the log can grow on a full disk.
     reserve: Reserve,
 }
 
 impl SledLog {
     pub(super) fn open(dir: &Path) -> Result<Self, Error> {
-        private_dir(dir)?;
+        create_private_dir(dir)?;
         remove_unfinished_snapshots(dir).map_err(failed_to("clean", dir))?;
         let config = sled::Config::new()
             .path(dir)
@@ -59,7 +60,7 @@ impl SledLog {
             }
             opened => opened,
         };
-        let db = opened.map_err(|e| match e {
+        let db = opened.map_err(|error| match error {
             sled::Error::Io(source) => failed_to("open log in", dir)(source).into(),
             other => Error::Corrupt {
                 dir: dir.to_owned(),
@@ -74,7 +75,7 @@ impl SledLog {
         reserve.refill(&file);
         file.sync_all().map_err(failed_to("sync", &path))?;
         sync_dir(dir)?;
-        Ok(Self { db, file, size: 0, reserve })
+        Ok(Self { db, file, synced_size: None, reserve })
     }
 
     fn sync(&mut self) -> io::Result<()> {
@@ -82,13 +83,14 @@ impl SledLog {
         // The size is read with `seek`, not `stat`. After a `stat`, the kernel updates the mtime at
         // the next write, and the sync would have to wait for the inode too.
         let size = self.file.seek(SeekFrom::End(0))?;
-        // An error is ignored: an incomplete segment only makes the next syncs slower.
+        // If the padding fails, the next syncs are only slower, so the error is ignored.
         drop(self.pad_segment(size));
         self.file.sync_data()?;
-        if size != self.size || !self.reserve.is_complete() {
+        // Only a growing file uses up the reserve. A refill that has failed is repeated.
+        if self.synced_size != Some(size) || !self.reserve.is_complete() {
             self.reserve.refill(&self.file);
         }
-        self.size = size;
+        self.synced_size = Some(size);
         Ok(())
     }
 
@@ -96,9 +98,9 @@ impl SledLog {
     /// their syncs need not wait for the inode. sled reads zeros as the end of a segment. This is
     /// safe after a flush, because sled writes nothing until the next change.
     fn pad_segment(&self, size: u64) -> io::Result<()> {
-        let rest = size.next_multiple_of(SEGMENT_BYTES as u64) - size;
-        let rest = usize::try_from(rest).map_err(io::Error::other)?;
-        self.file.write_all_at(&vec![0; rest], size)
+        let padded_size = size.next_multiple_of(SEGMENT_BYTES as u64);
+        let padding_bytes = usize::try_from(padded_size - size).map_err(io::Error::other)?;
+        self.file.write_all_at(&vec![0; padding_bytes], size)
     }
 }
 
@@ -108,7 +110,7 @@ impl Backend for SledLog {
         for op in ops {
             match op {
                 Op::Put(key, value) => batch.insert(key, value),
-                Op::Del(key) => batch.remove(key),
+                Op::Delete(key) => batch.remove(key),
             }
         }
         self.db.apply_batch(batch)?;
@@ -124,16 +126,16 @@ impl Backend for SledLog {
         for op in ops {
             match op {
                 Op::Put(key, value) => self.db.insert(key, value)?,
-                Op::Del(key) => self.db.remove(key)?,
+                Op::Delete(key) => self.db.remove(key)?,
             };
         }
         self.sync()
     }
 
-    fn scan(&self, prefix: &[u8], each: &mut ScanVisitor<'_>) -> io::Result<()> {
+    fn scan(&self, prefix: &[u8], visit: &mut ScanVisitor<'_>) -> io::Result<()> {
         for item in self.db.scan_prefix(prefix) {
             let (key, value) = item?;
-            each(&key, &value)?;
+            visit(&key, &value)?;
         }
         Ok(())
     }
@@ -143,18 +145,18 @@ impl Backend for SledLog {
     }
 }
 
-/// Opens the database, with retries: the threads of a closed database hold its lock a little
-/// longer.
+/// Opens the database, with retries: if this process has just closed it, its background threads
+/// hold the lock a little longer.
 fn open_when_unlocked(config: &sled::Config) -> sled::Result<sled::Db> {
     let started = Instant::now();
     loop {
         // sled has no kind of error for a locked file, only a text.
         match config.open() {
-            Err(sled::Error::Io(e))
-                if e.to_string().starts_with("could not acquire lock")
+            Err(sled::Error::Io(error))
+                if error.to_string().starts_with("could not acquire lock")
                     && started.elapsed() < LOCK_TIMEOUT =>
             {
-                std::thread::sleep(Duration::from_millis(5));
+                std::thread::sleep(LOCK_RETRY_PAUSE);
             }
             outcome => return outcome,
         }
@@ -164,7 +166,7 @@ fn open_when_unlocked(config: &sled::Config) -> sled::Result<sled::Db> {
 fn remove_unfinished_snapshots(dir: &Path) -> io::Result<()> {
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
-        let name = path.file_name().and_then(|n| n.to_str()).unwrap_or_default();
+        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         if name.starts_with("snap.") && name.ends_with(".generating") {
             tracing::warn!(path = %path.display(), "removing unfinished snapshot of the log");
             std::fs::remove_file(&path)?;
@@ -204,7 +206,7 @@ mod tests {
             }
         }
         let log = SledLog::open(dir.path()).unwrap();
-        let found = log.db.iter().values().map(|found| found.unwrap().to_vec());
-        assert!(found.eq((0..255).map(value)));
+        let values = log.db.iter().values().map(|stored| stored.unwrap().to_vec());
+        assert!(values.eq((0..255).map(value)));
     }
 }

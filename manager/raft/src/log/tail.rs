@@ -1,6 +1,6 @@
 //! Detects a log that has lost its end.
 //!
-//! A storage library can drop damaged records at the end of its file without an error, as after a
+//! sled, which stores the log, drops damaged records at the end of its file silently, as after a
 //! crash. The member would forget entries and votes that it has acknowledged. A separate file
 //! therefore contains the last index and the term of the last vote. It never promises more than the
 //! log contains: when the log grows, the file is written after the log was synced; when the log
@@ -30,12 +30,17 @@ pub(crate) struct End {
 }
 
 impl End {
+    /// The end of the log that was read at startup. Without entries, the last purged one counts.
     pub(crate) fn of(recovered: &Recovered) -> Self {
         let last = recovered.entries.last().and_then(|entry| entry.log_id).or(recovered.purged);
         Self {
             index: last.map_or(0, |id| id.index),
             term: recovered.vote.map_or(0, |vote| vote.term),
         }
+    }
+
+    fn checksum(self) -> u64 {
+        self.index ^ self.term ^ CHECKSUM_SEED
     }
 }
 
@@ -51,8 +56,9 @@ impl Tail {
     pub(crate) fn open(dir: &Path, recovered: &Recovered) -> Result<Self, Error> {
         let path = dir.join(FILE);
         let mut options = File::options();
-        let options = options.read(true).write(true).create(true).truncate(false);
-        let file = options.mode(0o600).open(&path).map_err(failed_to("open", &path))?;
+        options.read(true).write(true).create(true).truncate(false).mode(0o600);
+        let file = options.open(&path).map_err(failed_to("open", &path))?;
+        // A file that is new, torn or unreadable promises nothing.
         let written = read(&file).unwrap_or_default();
         let end = End::of(recovered);
         if end.index < written.index || end.term < written.term {
@@ -72,7 +78,8 @@ impl Tail {
     /// a previous leader are replaced, this records the earlier end first.
     ///
     /// # Errors
-    /// If the file cannot be written. After a power failure, the log would then seem to be damaged.
+    /// If the file cannot be written. The caller must then not write the batch, because the log
+    /// would seem to be damaged after a power failure.
     pub(crate) fn before_write(&mut self, end: End) -> io::Result<()> {
         if end.index >= self.written.index {
             return Ok(());
@@ -93,22 +100,18 @@ impl Tail {
     }
 
     fn write(&mut self, end: End) -> io::Result<()> {
-        let fields = [end.index, end.term, end.index ^ end.term ^ CHECKSUM_SEED];
-        let bytes: Vec<u8> = fields.iter().flat_map(|field| field.to_be_bytes()).collect();
-        self.file.write_all_at(&bytes, 0)?;
+        let fields = [end.index, end.term, end.checksum()].map(u64::to_be_bytes);
+        self.file.write_all_at(fields.as_flattened(), 0)?;
         self.written = end;
         Ok(())
     }
 }
 
-/// Reads the file: index, term and checksum, 8 bytes each. `None` if it is missing or torn.
+/// Reads the file. Returns `None` if it is empty, torn or unreadable.
 fn read(file: &File) -> Option<End> {
-    let mut bytes = [0; 24];
-    file.read_exact_at(&mut bytes, 0).ok()?;
-    let field = |number: usize| {
-        let field = bytes[number * 8..].first_chunk();
-        field.map_or(0, |bytes| u64::from_be_bytes(*bytes))
-    };
-    let end = End { index: field(0), term: field(1) };
-    (field(2) == end.index ^ end.term ^ CHECKSUM_SEED).then_some(end)
+    let mut fields = [[0_u8; size_of::<u64>()]; 3];
+    file.read_exact_at(fields.as_flattened_mut(), 0).ok()?;
+    let [index, term, checksum] = fields.map(u64::from_be_bytes);
+    let end = End { index, term };
+    (checksum == end.checksum()).then_some(end)
 }

@@ -5,6 +5,7 @@ mod torn;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -14,11 +15,12 @@ use super::encryption::{DataKey, Keyring, Sealer};
 use super::recover::{Recovered, recover};
 use super::tail::Tail;
 use super::wal::{Command, Wal};
-use super::{Backend, Durability, Op, ScanVisitor, open, record};
+use super::{ALL_NAMES, Backend, Durability, Op, ProgressHook, ScanVisitor, open, record};
 use crate::Error;
 use crate::snapshot::SnapshotFile;
 
 const MEMBER_ID: u64 = 77;
+const VOTE: pb::Vote = pb::Vote { term: 3, candidate: 9, committed: true };
 /// Length of the start of an encrypted value by which it is recognized in the files.
 const PREFIX_BYTES: usize = 32;
 
@@ -28,7 +30,7 @@ fn key(byte: u8) -> DataKey {
 
 /// Encrypts and decrypts with `key(byte)` only.
 fn keyring(byte: u8) -> Keyring {
-    Keyring::new(Sealer::new(&key(byte), &[]))
+    Keyring::new(Sealer::with_key(&key(byte)))
 }
 
 /// The index and the encoded entry, as `Command::Append` takes them.
@@ -65,32 +67,25 @@ async fn append(wal: &Wal, entries: Vec<(u64, Vec<u8>)>) -> io::Result<()> {
 }
 
 fn indexes(recovered: &Recovered) -> Vec<u64> {
-    recovered.entries.iter().map(|e| e.log_id.unwrap().index).collect()
+    recovered.entries.iter().map(|entry| entry.log_id.unwrap().index).collect()
 }
 
-/// Runs `test` in an empty directory.
-fn in_directory<F: Future<Output = ()>>(test: impl FnOnce(std::path::PathBuf) -> F) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let dir = tempfile::tempdir().unwrap();
-    runtime.block_on(test(dir.path().to_owned()));
-}
-
-#[test]
-fn log_of_a_newer_version_is_not_damaged() {
-    in_directory(|dir| async move {
-        // Creates the log, and then raises the format in its identity record.
-        drop(recover_log(&dir, &keyring(1)).unwrap());
-        let mut backend = open(&dir).unwrap();
-        let identity = pb::LogIdentity { member_id: MEMBER_ID, format: 2 };
-        let sealed = keyring(1).sealer().seal(record::IDENTITY, &identity.encode_to_vec());
-        let put = Op::Put(record::IDENTITY.to_vec(), sealed.unwrap());
-        backend.commit(vec![put], Durability::Now).unwrap();
-        drop(backend);
-        match recover_log(&dir, &keyring(1)) {
-            Err(Error::Newer { found: 2, .. }) => {}
-            other => panic!("{other:?}"),
-        }
-    });
+#[tokio::test]
+async fn log_of_a_newer_version_is_not_damaged() {
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path();
+    // Creates the log, and then raises the format in its identity record.
+    drop(recover_log(dir, &keyring(1)).unwrap());
+    let mut backend = open(dir).unwrap();
+    let identity = pb::LogIdentity { member_id: MEMBER_ID, format: 2 };
+    let sealed = keyring(1).sealer().seal(record::IDENTITY, &identity.encode_to_vec());
+    let put = Op::Put(record::IDENTITY.to_vec(), sealed.unwrap());
+    backend.commit(vec![put], Durability::Now).unwrap();
+    drop(backend);
+    match recover_log(dir, &keyring(1)) {
+        Err(Error::Newer { found: 2, .. }) => {}
+        other => panic!("{other:?}"),
+    }
 }
 
 #[test]
@@ -98,14 +93,14 @@ fn logs_and_snapshots_of_earlier_versions_open() {
     // Each directory is a copy of the files that one release of the daemon has written.
     for (version, dir) in stored::copies(&["manager/state/raft", "manager/state/certificates"]) {
         let files = identity::NodeFiles::open(dir.path().join("certificates")).unwrap();
-        let key = files.key_file().unwrap().expect("a key file");
-        let key = key.raft_dek().unwrap().expect("the key of the log");
-        let keys = Keyring::new(Sealer::new(&DataKey::new(*key.bytes()), &[]));
-        let dir = dir.path().join("raft");
-        let log = recover_log(&dir, &keys).expect(&version);
+        let key_file = files.key_file().unwrap().expect("a key file");
+        let log_key = key_file.raft_dek().unwrap().expect("the key of the log");
+        let keys = Keyring::new(Sealer::with_key(&DataKey::new(*log_key.bytes())));
+        let raft_dir = dir.path().join("raft");
+        let log = recover_log(&raft_dir, &keys).expect(&version);
         assert!(log.vote.is_some() && !log.entries.is_empty(), "{version}");
-        Tail::open(&dir, &log).expect(&version);
-        let snapshots = SnapshotFile::open(&dir, keys).expect(&version);
+        Tail::open(&raft_dir, &log).expect(&version);
+        let snapshots = SnapshotFile::open(&raft_dir, keys).expect(&version);
         if let Some(snapshot) = snapshots.current() {
             let state = snapshots.state(&snapshot).expect(&version);
             assert_eq!(state.len() as u64, snapshot.header.size_bytes, "{version}");
@@ -113,112 +108,110 @@ fn logs_and_snapshots_of_earlier_versions_open() {
     }
 }
 
-#[test]
-fn reopened_log_contains_all_entries() {
-    in_directory(|dir| async move {
-        let keys = keyring(1);
-        let wal = start_wal(&dir, &keys);
-        let vote = pb::Vote { term: 3, candidate: 9, committed: true };
-        wal.run(|done| Command::Vote(vote.encode_to_vec(), done)).await.unwrap();
-        // Sizes around the limit of a record (4,096), and the largest proposal (1.5 MiB).
-        let sizes = [0, 1, 4_000, 4_096, 4_097, 70_000, 3 << 19];
-        let entries: Vec<_> = (0..).zip(sizes).map(|(i, size)| entry(i, vec![7; size])).collect();
-        append(&wal, entries).await.unwrap();
-        wal.send(Command::Committed(encoded_log_id(5))).await.unwrap();
-        wal.run(Command::Close).await.unwrap();
+#[tokio::test]
+async fn reopened_log_contains_all_entries() {
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path();
+    let keys = keyring(1);
+    let wal = start_wal(dir, &keys);
+    wal.run(|done| Command::Vote(VOTE.encode_to_vec(), done)).await.unwrap();
+    // Sizes around the limit of a record (4,096), and the largest proposal (1.5 MiB).
+    let sizes = [0, 1, 4_000, 4_096, 4_097, 70_000, 1_536 << 10];
+    let entries: Vec<_> =
+        (0..).zip(sizes).map(|(index, size)| entry(index, vec![7; size])).collect();
+    append(&wal, entries).await.unwrap();
+    wal.send(Command::Committed(encoded_log_id(5))).await.unwrap();
+    wal.run(Command::Close).await.unwrap();
 
-        let found = recover_log(&dir, &keys).unwrap();
-        assert_eq!(found.member_id, MEMBER_ID);
-        assert_eq!(found.vote, Some(vote));
-        assert_eq!(found.committed.unwrap().index, 5);
-        assert_eq!(found.purged, None);
-        assert_eq!(indexes(&found), [0, 1, 2, 3, 4, 5, 6]);
-        for (entry, size) in found.entries.iter().zip(sizes) {
-            let Some(pb::entry::Payload::Data(data)) = &entry.payload else { panic!("no data") };
-            assert_eq!(*data, vec![7; size]);
-        }
-    });
+    let found = recover_log(dir, &keys).unwrap();
+    assert_eq!(found.member_id, MEMBER_ID);
+    assert_eq!(found.vote, Some(VOTE));
+    assert_eq!(found.committed.unwrap().index, 5);
+    assert_eq!(found.purged, None);
+    assert_eq!(indexes(&found), [0, 1, 2, 3, 4, 5, 6]);
+    for (entry, size) in found.entries.iter().zip(sizes) {
+        let Some(pb::entry::Payload::Data(data)) = &entry.payload else { panic!("no data") };
+        assert_eq!(*data, vec![7; size]);
+    }
 }
 
-#[test]
-fn truncation_and_purge_are_durable() {
-    in_directory(|dir| async move {
-        let keys = keyring(1);
-        let wal = start_wal(&dir, &keys);
-        // These entries are split into several records, all of which the truncation must remove.
-        let large = |i| entry(i, vec![1; 9_000]);
-        let entries = (0..3_000).map(|i| entry(i, vec![0; 10])).chain([large(3_000), large(3_001)]);
-        append(&wal, entries.collect()).await.unwrap();
-        wal.run(|done| Command::Truncate(3_000, done)).await.unwrap();
-        append(&wal, vec![entry(3_000, vec![2; 5])]).await.unwrap();
-        wal.send(Command::Purge(2_990, encoded_log_id(2_990))).await.unwrap();
-        // A purge deletes entries in slices, so most of them still exist at this append.
-        append(&wal, vec![entry(3_001, vec![3])]).await.unwrap();
-        wal.run(Command::Close).await.unwrap();
+#[tokio::test]
+async fn truncation_and_purge_are_durable() {
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path();
+    let keys = keyring(1);
+    let wal = start_wal(dir, &keys);
+    // These entries are split into several records, all of which the truncation must remove.
+    let large = |index| entry(index, vec![1; 9_000]);
+    let entries =
+        (0..3_000).map(|index| entry(index, vec![0; 10])).chain([large(3_000), large(3_001)]);
+    append(&wal, entries.collect()).await.unwrap();
+    wal.run(|done| Command::Truncate { from: 3_000, done }).await.unwrap();
+    append(&wal, vec![entry(3_000, vec![2; 5])]).await.unwrap();
+    wal.send(Command::Purge { upto: 2_990, encoded_id: encoded_log_id(2_990) }).await.unwrap();
+    // A purge deletes entries gradually, so most of them still exist at this append.
+    append(&wal, vec![entry(3_001, vec![3])]).await.unwrap();
+    wal.run(Command::Close).await.unwrap();
 
-        let found = recover_log(&dir, &keys).unwrap();
-        assert_eq!(found.purged.unwrap().index, 2_990);
-        assert_eq!(indexes(&found), (2_991..=3_001).collect::<Vec<_>>());
-        // After a restart, the purge continues with the entries that it has not deleted yet.
-        let wal = start_wal(&dir, &keys);
-        for i in 3_002..3_020 {
-            append(&wal, vec![entry(i, vec![])]).await.unwrap();
-        }
-        wal.run(Command::Close).await.unwrap();
-        let found = recover_log(&dir, &keys).unwrap();
-        assert_eq!(found.on_disk.first_key_value().unwrap().0, &2_991);
-    });
+    let found = recover_log(dir, &keys).unwrap();
+    assert_eq!(found.purged.unwrap().index, 2_990);
+    assert_eq!(indexes(&found), (2_991..=3_001).collect::<Vec<_>>());
+    // After a restart, the purge continues with the entries that it has not deleted yet.
+    let wal = start_wal(dir, &keys);
+    for index in 3_002..3_020 {
+        append(&wal, vec![entry(index, vec![])]).await.unwrap();
+    }
+    wal.run(Command::Close).await.unwrap();
+    let found = recover_log(dir, &keys).unwrap();
+    assert_eq!(found.part_counts.first_key_value().unwrap().0, &2_991);
 }
 
-#[test]
-fn snapshot_beyond_the_log_leaves_no_gap() {
-    in_directory(|dir| async move {
-        let keys = keyring(1);
-        let wal = start_wal(&dir, &keys);
-        append(&wal, (0..10).map(|i| entry(i, vec![])).collect()).await.unwrap();
-        wal.send(Command::Purge(500, encoded_log_id(500))).await.unwrap();
-        append(&wal, vec![entry(501, vec![])]).await.unwrap();
-        wal.run(Command::Close).await.unwrap();
-        assert_eq!(indexes(&recover_log(&dir, &keys).unwrap()), [501]);
-    });
+#[tokio::test]
+async fn snapshot_beyond_the_log_leaves_no_gap() {
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path();
+    let keys = keyring(1);
+    let wal = start_wal(dir, &keys);
+    append(&wal, (0..10).map(|index| entry(index, vec![])).collect()).await.unwrap();
+    wal.send(Command::Purge { upto: 500, encoded_id: encoded_log_id(500) }).await.unwrap();
+    append(&wal, vec![entry(501, vec![])]).await.unwrap();
+    wal.run(Command::Close).await.unwrap();
+    assert_eq!(indexes(&recover_log(dir, &keys).unwrap()), [501]);
 }
 
-#[test]
-fn reencryption_leaves_no_records_under_old_key() {
-    in_directory(|dir| async move {
-        let keys = keyring(1);
-        let wal = start_wal(&dir, &keys);
-        let vote = pb::Vote { term: 3, candidate: 9, committed: true }.encode_to_vec();
-        wal.run(|done| Command::Vote(vote, done)).await.unwrap();
-        append(&wal, (0..50).map(|i| entry(i, vec![5; 5_000])).collect()).await.unwrap();
-        wal.run(Command::Close).await.unwrap();
-        let sealed_before = sealed_prefixes(&dir);
-        assert!(sealed_before.len() > 50);
-        let bytes = all_bytes(&dir);
-        let is_there = |prefix: &Vec<u8>| bytes.windows(PREFIX_BYTES).any(|part| part == prefix);
-        assert!(
-            sealed_before.iter().take(3).all(is_there),
-            "the search finds records of the old key"
-        );
+#[tokio::test]
+async fn reencryption_leaves_no_records_under_old_key() {
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path();
+    let keys = keyring(1);
+    let wal = start_wal(dir, &keys);
+    wal.run(|done| Command::Vote(VOTE.encode_to_vec(), done)).await.unwrap();
+    append(&wal, (0..50).map(|index| entry(index, vec![5; 5_000])).collect()).await.unwrap();
+    wal.run(Command::Close).await.unwrap();
+    let sealed_before = sealed_prefixes(dir);
+    assert!(sealed_before.len() > 50);
+    let bytes = all_bytes(dir);
+    let is_in_files = |prefix: &Vec<u8>| bytes.windows(PREFIX_BYTES).any(|part| part == prefix);
+    // The search is slow, and a sample suffices to show that it works.
+    assert!(sealed_before.iter().take(3).all(is_in_files), "records of the old key are found");
 
-        let wal = start_wal(&dir, &keys);
-        keys.replace(Sealer::new(&key(2), &[key(1)]));
-        wal.run(|done| Command::Reseal(Arc::new(|_| ()), done)).await.unwrap();
-        append(&wal, vec![entry(50, vec![])]).await.unwrap();
-        wal.run(Command::Close).await.unwrap();
+    let wal = start_wal(dir, &keys);
+    keys.replace(Sealer::new(&key(2), &[key(1)]));
+    let no_progress: ProgressHook = Arc::new(|_| ());
+    wal.run(|done| Command::Reseal(no_progress, done)).await.unwrap();
+    append(&wal, vec![entry(50, vec![])]).await.unwrap();
+    wal.run(Command::Close).await.unwrap();
 
-        let found = recover_log(&dir, &keyring(2)).unwrap();
-        assert_eq!(found.entries.len(), 51);
-        assert!(found.vote.is_some());
-        let error = recover_log(&dir, &keyring(1)).unwrap_err();
-        assert!(matches!(error, Error::WrongKey { .. }), "{error}");
-        // Append-only storage may keep overwritten values, but none of them may decrypt with the
-        // old key.
-        let left: std::collections::HashSet<Vec<u8>> =
-            all_bytes(&dir).windows(PREFIX_BYTES).map(<[u8]>::to_vec).collect();
-        let kept = sealed_before.iter().filter(|sealed| left.contains(*sealed)).count();
-        assert_eq!(kept, 0, "no record under the old key is left in the files");
-    });
+    let found = recover_log(dir, &keyring(2)).unwrap();
+    assert_eq!(found.entries.len(), 51);
+    assert!(found.vote.is_some());
+    let error = recover_log(dir, &keyring(1)).unwrap_err();
+    assert!(matches!(error, Error::WrongKey { .. }), "{error}");
+    // Append-only storage would keep the overwritten values unless its files were replaced.
+    let left: std::collections::HashSet<Vec<u8>> =
+        all_bytes(dir).windows(PREFIX_BYTES).map(<[u8]>::to_vec).collect();
+    let kept = sealed_before.iter().filter(|sealed| left.contains(*sealed)).count();
+    assert_eq!(kept, 0, "no record under the old key is left in the files");
 }
 
 /// First bytes, including the nonce, of every encrypted value.
@@ -228,7 +221,7 @@ fn sealed_prefixes(dir: &Path) -> Vec<Vec<u8>> {
         found.push(value[..PREFIX_BYTES].to_vec());
         Ok(())
     };
-    open(dir).unwrap().scan(b"", &mut collect_value).unwrap();
+    open(dir).unwrap().scan(ALL_NAMES, &mut collect_value).unwrap();
     found
 }
 
@@ -247,7 +240,7 @@ fn all_bytes(dir: &Path) -> Vec<u8> {
 }
 
 /// Changes a record on disk and returns the error of opening the log.
-fn damage(dir: &Path, change: impl FnOnce(&mut dyn Backend)) -> String {
+fn error_after_damage(dir: &Path, change: impl FnOnce(&mut dyn Backend)) -> String {
     let mut backend = open(dir).unwrap();
     change(&mut *backend);
     drop(backend);
@@ -269,14 +262,14 @@ fn record_value(backend: &dyn Backend, name: &[u8]) -> Vec<u8> {
 
 async fn write_twenty_entries(dir: &Path) {
     let wal = start_wal(dir, &keyring(1));
-    let vote = pb::Vote { term: 3, candidate: 9, committed: true }.encode_to_vec();
-    wal.run(|done| Command::Vote(vote, done)).await.unwrap();
-    append(&wal, (0..20).map(|i| entry(i, vec![1])).collect()).await.unwrap();
+    wal.run(|done| Command::Vote(VOTE.encode_to_vec(), done)).await.unwrap();
+    append(&wal, (0..20).map(|index| entry(index, vec![1])).collect()).await.unwrap();
     wal.run(Command::Close).await.unwrap();
 }
 
-#[test]
-fn corruption_error_names_the_record() {
+#[tokio::test]
+async fn corruption_error_names_the_record() {
+    let entry_name = |index| record::entry_name(index, record::FIRST_PART);
     let flip = |name: Vec<u8>| {
         move |backend: &mut dyn Backend| {
             let mut value = record_value(backend, &name);
@@ -286,28 +279,27 @@ fn corruption_error_names_the_record() {
     };
     let remove = |name: Vec<u8>| {
         move |backend: &mut dyn Backend| {
-            backend.commit(vec![Op::Del(name)], Durability::Now).unwrap();
+            backend.commit(vec![Op::Delete(name)], Durability::Now).unwrap();
         }
     };
     let copy_entry_3_to_4 = |backend: &mut dyn Backend| {
-        let value = record_value(backend, &record::entry_name(3, 0));
-        let op = Op::Put(record::entry_name(4, 0), value);
+        let value = record_value(backend, &entry_name(3));
+        let op = Op::Put(entry_name(4), value);
         backend.commit(vec![op], Durability::Now).unwrap();
     };
     type Change = Box<dyn FnOnce(&mut dyn Backend)>;
     let cases: Vec<(Change, &str)> = vec![
-        (Box::new(flip(record::entry_name(7, 0))), "entry 7 part 0: decryption failed"),
+        (Box::new(flip(entry_name(7))), "entry 7 part 0: decryption failed"),
         (Box::new(copy_entry_3_to_4), "entry 4 part 0: decryption failed"),
-        (Box::new(remove(record::entry_name(7, 0))), "entry 7 part 0: missing"),
+        (Box::new(remove(entry_name(7))), "entry 7 part 0: missing"),
         (Box::new(flip(record::VOTE.to_vec())), "m/vote: decryption failed"),
         (Box::new(flip(record::IDENTITY.to_vec())), "m/id: decryption failed"),
         (Box::new(remove(record::IDENTITY.to_vec())), "m/id: missing"),
     ];
     for (change, expected) in cases {
-        in_directory(|dir| async move {
-            write_twenty_entries(&dir).await;
-            assert_eq!(damage(&dir, change), expected);
-        });
+        let dir = tempfile::tempdir().unwrap();
+        write_twenty_entries(dir.path()).await;
+        assert_eq!(error_after_damage(dir.path(), change), expected);
     }
 }
 
@@ -322,31 +314,42 @@ async fn sled_opens_after_crash_during_its_snapshot() {
     assert!(!leftover.exists());
 }
 
-#[test]
-fn directory_is_accessible_by_owner_only() {
+#[tokio::test]
+async fn directory_is_accessible_by_owner_only() {
     use std::os::unix::fs::PermissionsExt as _;
     let mode = |path: &Path| std::fs::metadata(path).unwrap().permissions().mode() & 0o777;
-    in_directory(|dir| async move {
-        write_twenty_entries(&dir).await;
-        assert_eq!(mode(&dir), 0o700);
-        assert_eq!(mode(&dir.join("log")), 0o700);
-        assert_eq!(mode(&dir.join("log/db")), 0o600);
-    });
+    let dir = tempfile::tempdir().unwrap();
+    write_twenty_entries(dir.path()).await;
+    assert_eq!(mode(dir.path()), 0o700);
+    assert_eq!(mode(&dir.path().join("log")), 0o700);
+    assert_eq!(mode(&dir.path().join("log/db")), 0o600);
 }
 
-/// Accepts `commits_left` commits and counts them. Then it fails as a full disk does, or panics.
+#[derive(Clone, Copy, Default)]
+enum Failure {
+    #[default]
+    FullDisk,
+    Panic,
+}
+
+/// Accepts `commits_left` commits and counts them. All later ones end with `failure`.
+#[derive(Default)]
 struct Faulty {
+    commit_time: Duration,
     commits_left: usize,
-    panics: bool,
+    failure: Failure,
     commits: Arc<Mutex<usize>>,
 }
 
 impl Backend for Faulty {
     fn commit(&mut self, _: Vec<Op>, _: Durability) -> io::Result<()> {
         if self.commits_left == 0 {
-            assert!(!self.panics, "the library panics on purpose");
-            return Err(io::Error::from(io::ErrorKind::StorageFull));
+            match self.failure {
+                Failure::FullDisk => return Err(io::Error::from(io::ErrorKind::StorageFull)),
+                Failure::Panic => panic!("the library panics on purpose"),
+            }
         }
+        std::thread::sleep(self.commit_time);
         self.commits_left -= 1;
         *self.commits.lock() += 1;
         Ok(())
@@ -363,16 +366,18 @@ impl Backend for Faulty {
 
 #[tokio::test]
 async fn write_error_fails_all_later_commands() {
-    for panics in [false, true] {
-        let commits = Arc::default();
+    let cases =
+        [(Failure::FullDisk, io::ErrorKind::StorageFull), (Failure::Panic, io::ErrorKind::Other)];
+    for (failure, kind) in cases {
         // `recover` uses the first commit for the member ID, and entry 0 the second.
-        let mut faulty = Faulty { commits_left: 2, panics, commits: Arc::clone(&commits) };
-        let recovered = recover(&mut faulty, &keyring(1).sealer(), Path::new("/"), 1).unwrap();
+        let mut faulty = Faulty { commits_left: 2, failure, ..Faulty::default() };
+        let commits = Arc::clone(&faulty.commits);
+        let unused_dir = Path::new("/");
+        let recovered = recover(&mut faulty, &keyring(1).sealer(), unused_dir, MEMBER_ID).unwrap();
         let wal = start_wal_on(faulty, &recovered);
         append(&wal, vec![entry(0, vec![])]).await.unwrap();
-        for i in 1..4 {
-            let error = append(&wal, vec![entry(i, vec![])]).await.unwrap_err();
-            let kind = if panics { io::ErrorKind::Other } else { io::ErrorKind::StorageFull };
+        for index in 1..4 {
+            let error = append(&wal, vec![entry(index, vec![])]).await.unwrap_err();
             assert_eq!(error.kind(), kind);
         }
         assert!(wal.run(Command::Close).await.is_err());
@@ -384,38 +389,17 @@ async fn write_error_fails_all_later_commands() {
 
 #[tokio::test]
 async fn queued_commands_share_a_sync() {
-    let commits = Arc::default();
-    let slow =
-        Slow(Faulty { commits_left: usize::MAX, panics: false, commits: Arc::clone(&commits) });
-    let recovered = Recovered {
-        member_id: 1,
-        vote: None,
-        committed: None,
-        purged: None,
-        entries: Vec::new(),
-        on_disk: Default::default(),
+    // Commands queue up during a slow commit.
+    let slow = Faulty {
+        commits_left: usize::MAX,
+        commit_time: Duration::from_millis(5),
+        ..Faulty::default()
     };
-    let wal = start_wal_on(slow, &recovered);
-    let appends = (0..200).map(|i| append(&wal, vec![entry(i, vec![])]));
+    let commits = Arc::clone(&slow.commits);
+    let wal = start_wal_on(slow, &Recovered::default());
+    let appends = (0..200).map(|index| append(&wal, vec![entry(index, vec![])]));
     let outcomes = futures::future::join_all(appends).await;
     assert!(outcomes.iter().all(Result::is_ok));
+    // On average, a sync must serve more than ten appends.
     assert!(*commits.lock() < 20, "{} syncs for 200 appends", commits.lock());
-}
-
-/// Takes 5 ms for each commit, so that commands queue up meanwhile.
-struct Slow(Faulty);
-
-impl Backend for Slow {
-    fn commit(&mut self, ops: Vec<Op>, durability: Durability) -> io::Result<()> {
-        std::thread::sleep(std::time::Duration::from_millis(5));
-        self.0.commit(ops, durability)
-    }
-
-    fn scan(&self, prefix: &[u8], each: &mut ScanVisitor<'_>) -> io::Result<()> {
-        self.0.scan(prefix, each)
-    }
-
-    fn value_bytes_max(&self) -> usize {
-        self.0.value_bytes_max()
-    }
 }

@@ -1,4 +1,4 @@
-//! A Raft group in one process, over gRPC on loopback, with links that can be cut.
+//! A Raft group in one process, over gRPC on loopback, with members that can be partitioned.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -11,10 +11,15 @@ use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use swarm_raft::{BoxError, DataKey, Dialer, Options, Raft, StateMachine, Status};
+use swarm_raft::{
+    BoxError, DataKey, Dialer, Member, MemberState, Options, Raft, StateMachine, Status,
+};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
+use tokio_stream::StreamExt as _;
+use tokio_stream::wrappers::TcpListenerStream;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::service::InterceptorLayer;
 use tonic::transport::{Channel, Endpoint, Server};
@@ -24,20 +29,23 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 
 /// Time limit for every operation.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
+/// An ID that is larger than those which [`Group::add_voter`] assigns in any test.
+pub(crate) const UNJOINED_ID: u64 = 9;
+const POLL_PERIOD: Duration = Duration::from_millis(5);
+const ECHOED_BYTES_MAX: usize = 20;
 
-/// Keeps all applied commands in order, and responds with the number and the start of each, such as
+/// Keeps all applied commands in order, and responds with the position and the first bytes of each:
 /// `3. x`. It rejects forwarded commands that start with `unknown`, as if from a newer daemon.
 #[derive(Default)]
 pub(crate) struct Journal {
     commands: Mutex<Vec<Vec<u8>>>,
-    /// Number of snapshots that were restored.
-    restores: AtomicUsize,
+    snapshots_restored: AtomicUsize,
 }
 
 impl Journal {
     pub(crate) fn commands(&self) -> Vec<String> {
         let commands = self.commands.lock();
-        commands.iter().map(|c| String::from_utf8_lossy(c).into_owned()).collect()
+        commands.iter().map(|command| String::from_utf8_lossy(command).into_owned()).collect()
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -45,15 +53,15 @@ impl Journal {
     }
 
     pub(crate) fn restores(&self) -> usize {
-        self.restores.load(Ordering::Relaxed)
+        self.snapshots_restored.load(Ordering::Relaxed)
     }
 }
 
 impl StateMachine for Journal {
-    fn apply(&self, _: u64, data: &[u8]) -> Result<Vec<u8>, BoxError> {
+    fn apply(&self, _index: u64, data: &[u8]) -> Result<Vec<u8>, BoxError> {
         let mut commands = self.commands.lock();
         commands.push(data.to_vec());
-        let text = String::from_utf8_lossy(&data[..data.len().min(20)]);
+        let text = String::from_utf8_lossy(&data[..data.len().min(ECHOED_BYTES_MAX)]);
         Ok(format!("{}. {text}", commands.len()).into_bytes())
     }
 
@@ -61,6 +69,7 @@ impl StateMachine for Journal {
         if data.starts_with(b"unknown") { Err("it is from a newer version".into()) } else { Ok(()) }
     }
 
+    /// Encodes each command as its length (4 bytes) and its content.
     fn snapshot(&self) -> Box<dyn FnOnce() -> Vec<u8> + Send> {
         let commands = self.commands.lock().clone();
         Box::new(move || {
@@ -73,7 +82,7 @@ impl StateMachine for Journal {
         })
     }
 
-    fn restore(&self, _: u64, mut data: &[u8]) -> Result<(), BoxError> {
+    fn restore(&self, _index: u64, mut data: &[u8]) -> Result<(), BoxError> {
         let mut commands = Vec::new();
         while let Some((length, rest)) = data.split_first_chunk::<4>() {
             let (command, rest) = rest
@@ -82,7 +91,7 @@ impl StateMachine for Journal {
             commands.push(command.to_vec());
             data = rest;
         }
-        self.restores.fetch_add(1, Ordering::Relaxed);
+        self.snapshots_restored.fetch_add(1, Ordering::Relaxed);
         *self.commands.lock() = commands;
         Ok(())
     }
@@ -92,7 +101,7 @@ impl StateMachine for Journal {
 #[derive(Clone, Default)]
 pub(crate) struct Net {
     /// A token per address that is canceled while the address is partitioned.
-    cuts: Arc<Mutex<BTreeMap<SocketAddr, CancellationToken>>>,
+    partitions: Arc<Mutex<BTreeMap<SocketAddr, CancellationToken>>>,
     /// The members that deny all calls.
     denying: Arc<Mutex<BTreeSet<SocketAddr>>>,
     dials: Arc<AtomicUsize>,
@@ -111,21 +120,17 @@ impl Net {
         self.latency_ms.store(latency, Ordering::Relaxed);
     }
 
-    fn cut_token(&self, addr: SocketAddr) -> CancellationToken {
-        self.cuts.lock().entry(addr).or_default().clone()
+    fn partition_token(&self, addr: SocketAddr) -> CancellationToken {
+        self.partitions.lock().entry(addr).or_default().clone()
     }
 
-    /// From now on, the member at this address denies all calls, as to a demoted node.
+    /// From now on, the member at this address denies all calls, as if each caller were demoted.
     pub(crate) fn deny(&self, addr: SocketAddr) {
         self.denying.lock().insert(addr);
     }
 
-    fn partition(&self, addr: SocketAddr) {
-        self.cut_token(addr).cancel();
-    }
-
     pub(crate) fn heal(&self, addr: SocketAddr) {
-        self.cuts.lock().remove(&addr);
+        self.partitions.lock().remove(&addr);
     }
 }
 
@@ -146,7 +151,7 @@ impl Dialer for NetDialer {
         let connect = tower::service_fn(move |_| {
             let net = net.clone();
             async move {
-                if net.cut_token(own_addr).is_cancelled() || net.cut_token(to).is_cancelled() {
+                if [own_addr, to].iter().any(|end| net.partition_token(*end).is_cancelled()) {
                     return Err(io::Error::from(io::ErrorKind::ConnectionRefused));
                 }
                 let stream = TcpStream::connect(to).await?;
@@ -162,17 +167,18 @@ impl Dialer for NetDialer {
 /// A connection that breaks when one of its ends is partitioned.
 struct Link {
     stream: TcpStream,
-    cut: [Pin<Box<WaitForCancellationFutureOwned>>; 2],
+    partitioned: [Pin<Box<WaitForCancellationFutureOwned>>; 2],
 }
 
 impl Link {
     fn new(stream: TcpStream, net: &Net, ends: [SocketAddr; 2]) -> Self {
-        Self { stream, cut: ends.map(|end| Box::pin(net.cut_token(end).cancelled_owned())) }
+        let partitioned = ends.map(|end| Box::pin(net.partition_token(end).cancelled_owned()));
+        Self { stream, partitioned }
     }
 
-    /// Fails if the link was cut. Otherwise a later cut wakes the task.
+    /// Fails if an end is partitioned. Otherwise a later partition wakes the task.
     fn check(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
-        if self.cut.iter_mut().any(|cut| cut.as_mut().poll(cx).is_ready()) {
+        if self.partitioned.iter_mut().any(|end| end.as_mut().poll(cx).is_ready()) {
             return Err(io::Error::from(io::ErrorKind::ConnectionReset));
         }
         Ok(())
@@ -238,12 +244,16 @@ impl Node {
         let dialer = Arc::new(NetDialer { net: net.clone(), own_addr: addr });
         let raft = Raft::start(options.clone(), journal.clone(), dialer).await.unwrap();
         let mut server = JoinSet::new();
-        let service = raft.grpc_service(None);
-        let accept = {
-            let net = net.clone();
-            // The caller's address is unknown here. Its own end of the link notices its partition.
-            incoming_links(listener, move |stream| Link::new(stream, &net, [addr; 2]))
-        };
+        let admission = None;
+        let service = raft.grpc_service(admission);
+        // The caller's address is unknown here, so both ends get this member's. If the caller is
+        // partitioned, the `Link` that its dialer has created breaks.
+        let server_net = net.clone();
+        let links = TcpListenerStream::new(listener).map(move |accepted| -> io::Result<Link> {
+            let stream = accepted?;
+            stream.set_nodelay(true)?;
+            Ok(Link::new(stream, &server_net, [addr; 2]))
+        });
         let denying = Arc::clone(&net.denying);
         let authorize = InterceptorLayer::new(move |request| {
             if denying.lock().contains(&addr) {
@@ -253,12 +263,8 @@ impl Node {
             }
         });
         server.spawn(async move {
-            Server::builder()
-                .layer(authorize)
-                .add_service(service)
-                .serve_with_incoming(accept)
-                .await
-                .unwrap();
+            let router = Server::builder().layer(authorize).add_service(service);
+            router.serve_with_incoming(links).await.unwrap();
         });
         Self { raft, journal, addr, options, net, server }
     }
@@ -280,16 +286,21 @@ impl Node {
         }
     }
 
+    pub(crate) async fn wait_unreachable(&self, id: u64) {
+        let is_unreachable = |member: &Member| member.id == id && !member.reachable;
+        self.wait("loses a member", |status| status.members.iter().any(is_unreachable)).await;
+    }
+
+    pub(crate) async fn wait_removed(&self) -> Status {
+        self.wait("learns of its removal", |status| status.condition == MemberState::Removed).await
+    }
+
     pub(crate) async fn wait_applied(&self, len: usize) {
-        let deadline = tokio::time::Instant::now() + TIMEOUT;
+        let deadline = Instant::now() + TIMEOUT;
         while self.journal.len() < len {
-            assert!(
-                tokio::time::Instant::now() < deadline,
-                "{} of {len} applied, {:?}",
-                self.journal.len(),
-                self.status()
-            );
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            let applied = self.journal.len();
+            assert!(Instant::now() < deadline, "{applied} of {len} applied, {:?}", self.status());
+            tokio::time::sleep(POLL_PERIOD).await;
         }
     }
 
@@ -299,44 +310,43 @@ impl Node {
     }
 
     pub(crate) fn partition(&self) {
-        self.net.partition(self.addr);
+        self.net.partition_token(self.addr).cancel();
     }
 
     pub(crate) fn heal(&self) {
         self.net.heal(self.addr);
     }
 
-    /// Partitions and stops the member. Returns the argument for [`Self::restart`].
-    pub(crate) async fn kill(mut self) -> (Options, SocketAddr, Net) {
+    /// Partitions and stops the member.
+    pub(crate) async fn kill(mut self) -> KilledNode {
         self.partition();
         self.server.shutdown().await;
         self.raft.shutdown().await;
-        (self.options, self.addr, self.net)
+        KilledNode { options: self.options, addr: self.addr, net: self.net }
     }
 
-    /// Restarts a killed member.
-    pub(crate) async fn restart((options, addr, net): (Options, SocketAddr, Net)) -> Self {
-        net.heal(addr);
-        let socket = tokio::net::TcpSocket::new_v4().unwrap();
-        socket.set_reuseaddr(true).unwrap();
-        socket.bind(addr).unwrap();
-        Self::start_at(options, net, socket.listen(64).unwrap()).await
+    pub(crate) async fn restart(killed: KilledNode) -> Self {
+        killed.net.heal(killed.addr);
+        Self::start_at(killed.options, killed.net, listen_again(killed.addr)).await
     }
 }
 
-fn incoming_links(
-    listener: TcpListener,
-    wrap: impl Fn(TcpStream) -> Link,
-) -> impl tokio_stream::Stream<Item = io::Result<Link>> {
-    use tokio_stream::StreamExt as _;
-    tokio_stream::wrappers::TcpListenerStream::new(listener).map(move |stream| {
-        let stream = stream?;
-        stream.set_nodelay(true)?;
-        Ok(wrap(stream))
-    })
+#[derive(Clone)]
+pub(crate) struct KilledNode {
+    pub(crate) options: Options,
+    pub(crate) addr: SocketAddr,
+    pub(crate) net: Net,
 }
 
-/// Several members and their directory.
+/// Listens at the address of a killed member, whose connections may still be closing.
+pub(crate) fn listen_again(addr: SocketAddr) -> TcpListener {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(addr).unwrap();
+    let backlog = 64;
+    socket.listen(backlog).unwrap()
+}
+
 pub(crate) struct Group {
     pub(crate) nodes: Vec<Node>,
     pub(crate) net: Net,
@@ -351,27 +361,17 @@ impl Group {
     }
 
     pub(crate) async fn with_options(count: u64, configure: fn(&mut Options)) -> Self {
-        let mut group = Self::empty(configure);
+        init_logging();
+        let dir = tempfile::tempdir().unwrap();
+        let mut group = Self { nodes: Vec::new(), net: Net::default(), dir, configure };
         for _ in 0..count {
             group.add_voter().await;
         }
         group
     }
 
-    fn empty(configure: fn(&mut Options)) -> Self {
-        // RUST_LOG enables logs for debugging.
-        let levels: Targets = std::env::var("RUST_LOG")
-            .unwrap_or_default()
-            .parse()
-            .expect("RUST_LOG lists targets and levels");
-        let output = tracing_subscriber::fmt::layer().with_test_writer();
-        // This fails if another test has already installed the subscriber.
-        drop(tracing_subscriber::registry().with(levels).with(output).try_init());
-        let dir = tempfile::tempdir().unwrap();
-        Self { nodes: Vec::new(), net: Net::default(), dir, configure }
-    }
-
     fn options(&self, id: u64) -> Options {
+        // Each member has its own key.
         let key = DataKey::new([u8::try_from(id % 256).unwrap(); 32]);
         let mut options = Options::new(self.dir.path().join(id.to_string()), id, key);
         (self.configure)(&mut options);
@@ -397,20 +397,20 @@ impl Group {
         id
     }
 
-    /// Waits until all members agree on a responsive leader, and returns its position in `nodes`.
+    /// Waits until all members agree on a leader, and returns its position in `nodes`.
     pub(crate) async fn wait_for_leader(&self) -> usize {
-        let deadline = tokio::time::Instant::now() + TIMEOUT;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let statuses: Vec<Status> = self.nodes.iter().map(Node::status).collect();
-            let leaders: BTreeSet<_> = statuses.iter().map(|s| s.leader).collect();
-            let leader_position = statuses.iter().position(|s| s.is_leader);
+            let leaders: BTreeSet<_> = statuses.iter().map(|status| status.leader).collect();
+            let leader_position = statuses.iter().position(|status| status.is_leader);
             if leaders.len() == 1
                 && let Some(position) = leader_position
             {
                 return position;
             }
-            assert!(tokio::time::Instant::now() < deadline, "no leader: {statuses:?}");
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            assert!(Instant::now() < deadline, "no leader: {statuses:?}");
+            tokio::time::sleep(POLL_PERIOD).await;
         }
     }
 
@@ -420,14 +420,34 @@ impl Group {
         self.nodes.remove(position)
     }
 
+    /// The position in `nodes` of a member other than that at the position `leader`.
+    pub(crate) fn follower_of(&self, leader: usize) -> usize {
+        (leader + 1) % self.nodes.len()
+    }
+
+    pub(crate) async fn take_follower(&mut self) -> Node {
+        let position = self.follower_of(self.wait_for_leader().await);
+        self.nodes.remove(position)
+    }
+
     /// Waits until all members have applied `len` commands, which must be equal, and returns them.
     pub(crate) async fn wait_converged(&self, len: usize) -> Vec<String> {
         for node in &self.nodes {
             node.wait_applied(len).await;
         }
-        let journals: BTreeMap<Vec<String>, u64> =
-            self.nodes.iter().map(|n| (n.journal.commands(), n.id())).collect();
-        assert_eq!(journals.len(), 1, "members differ: {journals:?}");
-        journals.into_keys().next().unwrap()
+        let commands = self.nodes[0].journal.commands();
+        for node in &self.nodes[1..] {
+            assert_eq!(node.journal.commands(), commands, "member {} differs", node.id());
+        }
+        commands
     }
+}
+
+/// Prints the logs that `RUST_LOG` selects, for debugging.
+fn init_logging() {
+    let filter = std::env::var("RUST_LOG").unwrap_or_default();
+    let levels: Targets = filter.parse().expect("RUST_LOG lists targets and levels");
+    let output = tracing_subscriber::fmt::layer().with_test_writer();
+    // This fails if another test has already installed the subscriber.
+    drop(tracing_subscriber::registry().with(levels).with(output).try_init());
 }

@@ -1,13 +1,13 @@
 //! Changes of the group's members and of their leader.
 //!
 //! A `Node` is a running member with its server. `wait_for_leader` returns the leader's position in
-//! `group.nodes`, so it is called again after a node was taken out of that list.
+//! `group.nodes`, and `wait_converged(n)` asserts that all members apply the same `n` commands.
 
 use std::time::{Duration, Instant};
 
-use swarm_raft::{Error, MemberState, Status};
+use swarm_raft::{Error, Member, Status};
 
-use super::harness::{Group, Node};
+use super::harness::{Group, Node, UNJOINED_ID};
 use super::run;
 
 #[test]
@@ -18,16 +18,17 @@ fn members_are_added_and_removed() {
         group.add_voter().await;
         group.add_voter().await;
         group.add_voter().await;
-        let status = group.nodes[0]
-            .wait("has four voters", |s| s.members.iter().filter(|m| m.voter).count() == 4);
-        assert_eq!(status.await.members.len(), 4);
+        let voter_count =
+            |status: &Status| status.members.iter().filter(|member| member.voter).count();
+        let status =
+            group.nodes[0].wait("has four voters", |status| voter_count(status) == 4).await;
+        assert_eq!(status.members.len(), 4);
 
         // One follower requests the removal of another, which is notified.
-        let leader = group.wait_for_leader().await;
-        let removed = group.nodes.remove((leader + 1) % 4);
-        let leader = group.wait_for_leader().await;
-        group.nodes[(leader + 1) % 3].raft.remove_member(removed.id()).await.unwrap();
-        let status = removed.wait("is notified", |s| s.condition == MemberState::Removed).await;
+        let removed = group.take_follower().await;
+        let follower = group.follower_of(group.wait_for_leader().await);
+        group.nodes[follower].raft.remove_member(removed.id()).await.unwrap();
+        let status = removed.wait_removed().await;
         assert!(!status.is_leader);
         let refused = removed.raft.propose(b"x".to_vec()).await;
         assert!(matches!(refused, Err(Error::MemberRemoved { .. })), "{refused:?}");
@@ -49,17 +50,16 @@ fn members_are_added_and_removed() {
 fn removed_member_is_notified_when_it_reconnects() {
     run(async {
         let mut group = Group::new(3).await;
-        let leader = group.wait_for_leader().await;
-        let follower = group.nodes.remove((leader + 1) % 3);
+        let follower = group.take_follower().await;
         let id = follower.id();
         let dead = follower.kill().await;
         let leader = group.wait_for_leader().await;
         group.nodes[leader].raft.remove_member(id).await.unwrap();
         let restarted = Node::restart(dead).await;
-        restarted.wait("is notified", |s| s.condition == MemberState::Removed).await;
+        restarted.wait_removed().await;
         let term = group.nodes[leader].status().term;
         group.nodes[leader].propose("undisturbed").await;
-        assert_eq!(group.nodes[leader].status().term, term);
+        assert_eq!(group.nodes[leader].status().term, term, "it causes no election");
     });
 }
 
@@ -68,11 +68,10 @@ fn leader_transfers_leadership_before_removing_itself() {
     run(async {
         let mut group = Group::new(3).await;
         let leader = group.take_leader().await;
-        leader.raft.remove_member(leader.id()).await.unwrap_or_else(|e| {
-            // The member may learn of its removal before it receives the response.
-            assert!(matches!(e, Error::MemberRemoved { .. }), "{e}");
-        });
-        leader.wait("is notified", |s| s.condition == MemberState::Removed).await;
+        let removal = leader.raft.remove_member(leader.id()).await;
+        // The member may learn of its removal before it receives the response.
+        assert!(matches!(removal, Ok(()) | Err(Error::MemberRemoved { .. })), "{removal:?}");
+        leader.wait_removed().await;
         let new_leader = group.wait_for_leader().await;
         group.nodes[new_leader].propose("after").await;
         assert_eq!(group.nodes[new_leader].status().members.len(), 2);
@@ -84,20 +83,17 @@ fn removal_that_would_lose_quorum_is_rejected() {
     run(async {
         let mut group = Group::new(1).await;
         let alone = &group.nodes[0];
-        let last = alone.raft.remove_member(alone.id()).await;
-        assert!(matches!(last, Err(Error::LastMember { .. })), "{last:?}");
+        let refused = alone.raft.remove_member(alone.id()).await;
+        assert!(matches!(refused, Err(Error::LastMember { .. })), "{refused:?}");
 
         group.add_voter().await;
         group.add_voter().await;
-        let leader = group.wait_for_leader().await;
-        let follower = group.nodes.remove((leader + 1) % 3);
+        let follower = group.take_follower().await;
         let dead_id = follower.id();
         follower.kill().await;
         let leader = group.wait_for_leader().await;
-        group.nodes[leader]
-            .wait("sees the failure", |s| s.members.iter().any(|m| m.id == dead_id && !m.reachable))
-            .await;
-        let survivor = &group.nodes[(leader + 1) % 2];
+        group.nodes[leader].wait_unreachable(dead_id).await;
+        let survivor = &group.nodes[group.follower_of(leader)];
         // The remaining follower requests its own removal, so the error crosses the network.
         let refused = survivor.raft.remove_member(survivor.id()).await;
         assert!(matches!(refused, Err(Error::QuorumLoss { .. })), "{refused:?}");
@@ -112,17 +108,17 @@ fn unreachable_member_cannot_be_added() {
         let raft = &group.nodes[0].raft;
         // The listener is dropped at once, so connections to its address are refused.
         let unused = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-        let refused = raft.add_member(5, &unused.to_string()).await;
+        let refused = raft.add_member(UNJOINED_ID, &unused.to_string()).await;
         assert!(matches!(refused, Err(Error::Unreachable { .. })), "{refused:?}");
         // Accepts connections but never responds.
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let started_at = Instant::now();
-        let refused = raft.add_member(5, &silent.local_addr().unwrap().to_string()).await;
+        let refused = raft.add_member(UNJOINED_ID, &silent.local_addr().unwrap().to_string()).await;
         assert!(matches!(refused, Err(Error::Unreachable { .. })), "{refused:?}");
-        assert!(started_at.elapsed() < Duration::from_secs(3));
-        // Member 6 responds at the address that is given for member 5.
+        assert!(started_at.elapsed() < Duration::from_secs(3), "the default limit is 5 s");
+        // Member 6 responds at the address that is given for the new member.
         let other = group.unjoined_node(6).await;
-        let refused = raft.add_member(5, &other.addr.to_string()).await;
+        let refused = raft.add_member(UNJOINED_ID, &other.addr.to_string()).await;
         assert!(matches!(refused, Err(Error::WrongMember { actual: 6, .. })), "{refused:?}");
         assert_eq!(group.nodes[0].status().members.len(), 1, "nothing was changed");
     });
@@ -132,21 +128,21 @@ fn unreachable_member_cannot_be_added() {
 fn member_address_can_change() {
     run(async {
         let mut group = Group::new(3).await;
-        let leader = group.wait_for_leader().await;
-        let follower = group.nodes.remove((leader + 1) % 3);
-        let (options, old_addr, net) = follower.kill().await;
-        let moved = Node::start(options, net).await;
-        assert_ne!(moved.addr, old_addr);
+        let killed = group.take_follower().await.kill().await;
+        // Unlike `restart`, `start` listens at a new address.
+        let moved = Node::start(killed.options, killed.net).await;
+        assert_ne!(moved.addr, killed.addr);
         let id = moved.id();
         let new_addr = moved.addr.to_string();
         moved.raft.join(&group.nodes[0].addr.to_string(), &new_addr).await.unwrap();
         group.nodes.push(moved);
-        group.nodes[0].propose("found").await;
+        group.nodes[0].propose("after").await;
         group.wait_converged(1).await;
-        let status = group.nodes[0].wait("knows the new address", |s| {
-            s.members.iter().any(|m| m.id == id && m.addr == new_addr && m.voter)
-        });
-        assert_eq!(status.await.members.len(), 3);
+        let has_moved =
+            |member: &Member| member.id == id && member.addr == new_addr && member.voter;
+        let knows_address = |status: &Status| status.members.iter().any(has_moved);
+        let status = group.nodes[0].wait("knows the new address", knows_address).await;
+        assert_eq!(status.members.len(), 3);
     });
 }
 
@@ -157,21 +153,23 @@ fn leader_completes_a_change_before_it_transfers_leadership() {
     run(async {
         let mut group = Group::new(2).await;
         let leader = group.wait_for_leader().await;
-        let joiner = group.unjoined_node(9).await;
+        let joiner = group.unjoined_node(UNJOINED_ID).await;
         let id = joiner.id();
         let transfer_during_change = async {
-            let is_voter = |s: &Status| s.members.iter().any(|m| m.id == id && m.voter);
+            let is_voter = |status: &Status| {
+                status.members.iter().any(|member| member.id == id && member.voter)
+            };
             group.nodes[leader].wait("begins the promotion", is_voter).await;
             group.nodes[leader].raft.transfer_leadership(None).await.unwrap();
         };
-        let remote = group.nodes[leader].addr.to_string();
+        let leader_addr = group.nodes[leader].addr.to_string();
         let own_addr = joiner.addr.to_string();
         let (joined, ()) =
-            tokio::join!(joiner.raft.join(&remote, &own_addr), transfer_during_change);
+            tokio::join!(joiner.raft.join(&leader_addr, &own_addr), transfer_during_change);
         joined.unwrap();
         group.nodes.push(joiner);
         group.nodes.remove(leader).kill().await;
-        group.nodes[0].propose("found").await;
+        group.nodes[0].propose("after").await;
         group.wait_converged(1).await;
     });
 }

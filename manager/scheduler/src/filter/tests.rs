@@ -4,15 +4,15 @@
 
 use std::sync::Arc;
 
-use types::resources::Resources;
 use types::{Task, TaskState};
 
 use super::*;
-use crate::fixture::{labeled, node, placed};
+use crate::fixture::{labeled_node, node, placed};
 use crate::load::Loads;
 
 const SERVICE: u128 = 1;
 const OTHER_SERVICE: u128 = 2;
+const CPU: u64 = 1_000_000_000;
 
 fn check(spec: &TaskSpec, node: &Node, tasks: &[Task]) -> Result<(), Filter> {
     check_with_ports(spec, &[], node, tasks)
@@ -32,7 +32,7 @@ fn check_with_ports(
     requirements.check(PlannedNode::new(node, &loads))
 }
 
-fn spec(edit: impl FnOnce(&mut TaskSpec)) -> TaskSpec {
+fn spec_with(edit: impl FnOnce(&mut TaskSpec)) -> TaskSpec {
     let mut spec = TaskSpec::default();
     edit(&mut spec);
     spec
@@ -59,51 +59,42 @@ fn only_ready_and_active_nodes_accept_tasks() {
 
 #[test]
 fn reservations_are_held_until_task_ends() {
-    const CPU: u64 = 1_000_000_000;
+    use TaskState::{Assigned, Failed, Pending, Running, Shutdown};
     let reserving = |cpus: u64, gib: u64| {
-        spec(|spec| {
-            let reservations = Resources {
-                nano_cpus: cpus * CPU,
-                memory_bytes: gib << 30,
-                ..Resources::default()
-            };
-            spec.resources.reservations = reservations;
+        spec_with(|spec| {
+            spec.resources.reservations.nano_cpus = cpus * CPU;
+            spec.resources.reservations.memory_bytes = gib << 30;
         })
     };
-    // A task that leaves 1 CPU and 3 GiB while it holds its reservation.
-    let on_node = |state, desired| {
-        let task = placed(1, SERVICE, &Arc::new(reserving(3, 1)), 1, state);
-        vec![Task { desired_state: desired, ..task }]
+    // A task in `state` with a desired state. It leaves 1 CPU and 3 GiB while it has a reservation.
+    let existing = |state, desired_state| {
+        vec![Task { desired_state, ..placed(1, SERVICE, &Arc::new(reserving(3, 1)), 1, state) }]
     };
-    use TaskState::{Assigned, Failed, Pending, Running, Shutdown};
     let table = [
         (reserving(4, 4), vec![], Ok(())),
         (reserving(5, 0), vec![], Err(Filter::Resource)),
         (reserving(0, 5), vec![], Err(Filter::Resource)),
-        (reserving(1, 3), on_node(Running, Running), Ok(())),
-        (reserving(2, 0), on_node(Running, Running), Err(Filter::Resource)),
-        (reserving(0, 4), on_node(Assigned, Running), Err(Filter::Resource)),
+        (reserving(1, 3), existing(Running, Running), Ok(())),
+        (reserving(2, 0), existing(Running, Running), Err(Filter::Resource)),
+        (reserving(0, 4), existing(Assigned, Running), Err(Filter::Resource)),
         // Desired state is SHUTDOWN, but it is still running.
-        (reserving(2, 0), on_node(Running, Shutdown), Err(Filter::Resource)),
-        (reserving(4, 4), on_node(Failed, Running), Ok(())),
-        (reserving(4, 4), on_node(Pending, Running), Ok(())),
+        (reserving(2, 0), existing(Running, Shutdown), Err(Filter::Resource)),
+        (reserving(4, 4), existing(Failed, Running), Ok(())),
+        // A task only has a reservation once it is assigned.
+        (reserving(4, 4), existing(Pending, Running), Ok(())),
     ];
     for (spec, tasks, expected) in table {
         assert_eq!(check(&spec, &node(1), &tasks), expected, "{tasks:?}");
     }
     let without_description = Node { description: None, ..node(1) };
     assert_eq!(check(&reserving(1, 0), &without_description, &[]), Err(Filter::Resource));
-    assert_eq!(
-        check(&reserving(0, 0), &without_description, &[]),
-        Ok(()),
-        "no resources are required"
-    );
+    assert_eq!(check(&reserving(0, 0), &without_description, &[]), Ok(()), "it needs nothing");
 }
 
 #[test]
 fn new_options_need_a_node_that_supports_them() {
     // The option `init` needs feature level 2. `None` stands for a node without a description.
-    let with_init = spec(|spec| spec.container.init = true);
+    let with_init = spec_with(|spec| spec.container.init = true);
     for (level, expected_plain, expected_with_init) in [
         (Some(0), Ok(()), Err(Filter::Version)),
         (Some(1), Ok(()), Err(Filter::Version)),
@@ -122,7 +113,7 @@ fn new_options_need_a_node_that_supports_them() {
 
 #[test]
 fn all_constraints_must_match() {
-    let node = labeled(1, &[("zone", "a"), ("disk", "ssd")]);
+    let node = labeled_node(1, &[("zone", "a"), ("disk", "ssd")]);
     for (constraints, expected) in [
         (vec![], Ok(())),
         (vec!["node.labels.zone==a"], Ok(())),
@@ -132,8 +123,8 @@ fn all_constraints_must_match() {
         (vec!["node.labels.zone=a"], Err(Filter::Constraint)),
         (vec!["node.labels.zone==a", "node.labels.zone~=a"], Err(Filter::Constraint)),
     ] {
-        let spec = spec(|spec| {
-            spec.placement.constraints = constraints.iter().map(|&c| c.into()).collect();
+        let spec = spec_with(|spec| {
+            spec.placement.constraints = constraints.iter().map(|&text| text.into()).collect();
         });
         assert_eq!(check(&spec, &node, &[]), expected, "{constraints:?}");
     }
@@ -145,6 +136,7 @@ fn any_platform_must_match() {
         (vec![], Ok(())),
         (vec![("linux", "amd64")], Ok(())),
         (vec![("linux", "x86_64")], Ok(())),
+        // An empty part matches everything.
         (vec![("linux", "")], Ok(())),
         (vec![("", "amd64")], Ok(())),
         (vec![("", "")], Ok(())),
@@ -152,7 +144,7 @@ fn any_platform_must_match() {
         (vec![("windows", "amd64")], Err(Filter::Platform)),
         (vec![("linux", "arm64"), ("linux", "amd64")], Ok(())),
     ] {
-        let spec = spec(|spec| {
+        let spec = spec_with(|spec| {
             spec.placement.platforms =
                 platforms.iter().map(|&(os, arch)| Platform::new(os, arch)).collect();
         });
@@ -166,7 +158,7 @@ fn any_platform_must_match() {
 #[test]
 fn active_tasks_count_towards_max_replicas() {
     use TaskState::{Complete, Failed, Running, Shutdown};
-    let max_two = Arc::new(spec(|spec| spec.placement.max_replicas = 2));
+    let max_two = Arc::new(spec_with(|spec| spec.placement.max_replicas = 2));
     let running = |number, service| placed(number, service, &max_two, 1, Running);
     let stopping = Task { desired_state: Shutdown, ..running(2, SERVICE) };
     for (tasks, expected) in [
@@ -183,8 +175,8 @@ fn active_tasks_count_towards_max_replicas() {
 
 #[test]
 fn first_rejecting_filter_is_returned() {
-    let mut spec = spec(|spec| {
-        spec.resources.reservations.nano_cpus = 9_000_000_000;
+    let mut spec = spec_with(|spec| {
+        spec.resources.reservations.nano_cpus = 9 * CPU;
         spec.placement.constraints = vec!["node.labels.zone==a".into()];
         spec.placement.platforms = vec![Platform::new("linux", "arm64")];
         spec.placement.max_replicas = 1;
@@ -203,11 +195,12 @@ fn first_rejecting_filter_is_returned() {
     tasks[0].host_ports.clone_from(&ports);
     let mut unsuitable = node(1);
     unsuitable.spec.availability = Availability::Pause;
-    unsuitable.description.as_mut().unwrap().feature_level = 1;
+    let level_without_init = 1;
+    unsuitable.description.as_mut().unwrap().feature_level = level_without_init;
     unsuitable.description.as_mut().unwrap().volume_drivers = vec!["local".into()];
     let mut rejected_by = vec![];
-    // At first, every filter rejects the node. Each round removes the cause of one rejection.
-    for _ in Filter::ALL {
+    // At first, all 8 filters reject the node. Each round removes the cause of one rejection.
+    for _ in 0..8 {
         let filter = check_with_ports(&spec, &ports, &unsuitable, &tasks).unwrap_err();
         rejected_by.push(filter);
         match filter {
@@ -221,21 +214,23 @@ fn first_rejecting_filter_is_returned() {
             Filter::Version => spec.container.init = false,
         }
     }
-    assert_eq!(rejected_by, Filter::ALL);
+    assert!(rejected_by.is_sorted_by(|earlier, later| earlier < later), "{rejected_by:?}");
     assert_eq!(check(&spec, &unsuitable, &tasks), Ok(()));
 }
 
 #[test]
 fn explanation_is_ordered_by_frequency() {
-    // Each array has the numbers of rejected nodes in the order of `Filter::ALL`.
-    let rejections = |counts| RejectionCounts { counts }.explain();
-    assert_eq!(rejections([0; 8]), "no suitable node");
+    use Filter::{Constraint, MaxReplicas, Platform, Ready, Resource, Version};
+    let explain = |counts: &[(Filter, usize)]| {
+        RejectionCounts { counts: counts.iter().copied().collect() }.explain()
+    };
+    assert_eq!(explain(&[]), "no suitable node");
     assert_eq!(
-        rejections([1, 2, 0, 0, 0, 0, 0, 0]),
+        explain(&[(Ready, 1), (Resource, 2)]),
         "no suitable node (insufficient resources on 2 nodes; 1 node not available for new tasks)"
     );
     assert_eq!(
-        rejections([2, 0, 0, 2, 1, 0, 3, 1]),
+        explain(&[(Ready, 2), (Constraint, 2), (Platform, 1), (MaxReplicas, 3), (Version, 1)]),
         "no suitable node (max replicas per node limit exceed; 2 nodes not available for new \
          tasks; scheduling constraints not satisfied on 2 nodes; unsupported platform on 1 node; \
          1 node needs a newer version)"

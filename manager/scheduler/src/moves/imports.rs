@@ -1,8 +1,8 @@
-//! Records that a task now uses an imported volume instead of the copy on a lost node. The record
-//! is a move that has already switched, so the old copy gets no task, and its node renames that
-//! copy when it returns.
-
-use std::collections::BTreeSet;
+//! Records that a task now uses an imported volume instead of the copy on a lost node.
+//!
+//! For example, node A is lost, a user imports a backup of `db` on node B, and the task starts
+//! there. The record is a finished move from A to B, so that the copy on A counts as outdated. No
+//! task uses it when A returns, and A renames it.
 
 use store::State;
 use types::feature_level::{VOLUME_MOVE_LEVEL, supports, unsupporting_manager};
@@ -11,11 +11,11 @@ use types::{Node, Task, Timestamp};
 
 use super::phases::tasks_with_volumes;
 use crate::holders::{current_node, volumes_of};
-use crate::volumes::{is_of_one_node, name_on, named_volumes, predecessor};
+use crate::volumes::{has_node_in_name, name_on, named_volumes, predecessor};
 
 /// The move to record for a task whose node has an import of a volume that the previous task of its
-/// slot used on another node. `None` if there is no such volume, or if that node or a manager is
-/// too old for moves.
+/// slot used on another node, the source. `None` if there is no such volume, if the source or a
+/// manager is too old for moves, or for a global service, whose tasks never change their node.
 pub(super) fn import_move(
     state: &State,
     task: &Task,
@@ -27,11 +27,12 @@ pub(super) fn import_move(
     if is_global || !task.is_runnable() {
         return None;
     }
-    let mounts = named_volumes(&task.spec).filter(|mount| !is_of_one_node(mount));
+    let mounts = named_volumes(&task.spec).filter(|mount| !has_node_in_name(mount));
     let mut replaced = mounts.filter_map(|mount| {
         let name = name_on(target, mount, task).filter(|name| is_imported(target, name))?;
         let previous_task = predecessor(state, task, mount)?;
         let source = state.node(current_node(state, previous_task, &name)?)?;
+        // A source that has lost its disk may still return with it.
         let had_copy =
             volumes_of(state, source).contains(&name) || source.missing_volumes().contains(&name);
         (had_copy && source.id != target.id).then_some((source, name))
@@ -44,19 +45,19 @@ pub(super) fn import_move(
         return None;
     }
     let same_source = replaced.filter(|(node, _)| node.id == source.id);
-    let mut moving = VolumeMove {
+    let volumes = same_source.map(|(_, name)| name).chain([first_volume]).collect();
+    Some(VolumeMove {
         id: new_id(),
-        volumes: same_source.map(|(_, name)| name).chain([first_volume]).collect(),
+        tasks: tasks_with_volumes(state, source, &volumes),
+        volumes,
         from: source.id,
         to: target.id,
         phase: MovePhase::Switched,
+        // Only the source has something left to do: it must rename its copy.
         pending: [source.id].into(),
-        tasks: BTreeSet::new(),
         error: String::new(),
         changed_at: now,
-    };
-    moving.tasks = tasks_with_volumes(state, source, &moving);
-    Some(moving)
+    })
 }
 
 fn is_imported(node: &Node, name: &str) -> bool {

@@ -44,7 +44,9 @@ impl Planner for VolumeMover {
     }
 
     fn resync(&mut self, state: &State) {
-        state.tasks().for_each(|task| self.queue_check(task));
+        for task in state.tasks() {
+            self.queue_check(task);
+        }
     }
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
@@ -195,7 +197,7 @@ fn begin_stop(state: &State, moving: &mut VolumeMove, now: Timestamp) -> Result<
         return Err(format!("node {name} has not received image {image}: its log has the reason"));
     }
     moving.phase = MovePhase::Stopping;
-    moving.tasks = tasks_with_volumes(state, source, moving);
+    moving.tasks = tasks_with_volumes(state, source, &moving.volumes);
     Ok(())
 }
 
@@ -206,8 +208,7 @@ fn switch(state: &State, moving: &mut VolumeMove) -> Result<(), String> {
     if let Some(source) = state.node(moving.from) {
         unchanged_group(state, source, moving)?;
         // The scheduler can have assigned another task to the source before it saw this phase.
-        let tasks = tasks_with_volumes(state, source, moving);
-        moving.tasks.extend(tasks);
+        moving.tasks.extend(tasks_with_volumes(state, source, &moving.volumes));
     }
     let mut tasks = moving.tasks.iter().filter_map(|task| state.task(*task));
     let have_ended = !tasks.any(|task| task.holds_resources());
@@ -249,7 +250,7 @@ fn working_target<'s>(state: &'s State, moving: &VolumeMove) -> Result<&'s Node,
     if availability != Availability::Active {
         return Err(format!("the availability of node {name} is {availability}"));
     }
-    match report(target, moving.id) {
+    match report_of(target, moving.id) {
         Some(report) if report.step == MoveStep::Failed => Err(report.error.clone()),
         Some(_) | None => Ok(target),
     }
@@ -268,24 +269,24 @@ fn unchanged_group<'s>(
     Ok(group)
 }
 
-/// The present and earlier tasks on the source that mount a volume of the move.
+/// The present and earlier tasks on the source that mount one of the volumes.
 pub(super) fn tasks_with_volumes(
     state: &State,
     source: &Node,
-    moving: &VolumeMove,
+    volumes: &BTreeSet<String>,
 ) -> BTreeSet<TaskId> {
     let tasks = state.tasks_on_node(source.id).filter(|task| {
         let mut names = named_volumes(&task.spec).filter_map(|mount| name_on(source, mount, task));
-        !task.is_local() && names.any(|name| moving.volumes.contains(&name))
+        !task.is_local() && names.any(|name| volumes.contains(&name))
     });
     tasks.map(|task| task.id).collect()
 }
 
-fn report(node: &Node, id: u64) -> Option<&MoveReport> {
+fn report_of(node: &Node, id: u64) -> Option<&MoveReport> {
     let mut reports = node.description.as_ref()?.volume_moves.iter();
     reports.find(|report| report.id == id)
 }
 
 fn step_of(node: &Node, id: u64) -> MoveStep {
-    report(node, id).map_or(MoveStep::Copying, |report| report.step)
+    report_of(node, id).map_or(MoveStep::Copying, |report| report.step)
 }

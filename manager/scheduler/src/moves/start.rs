@@ -12,12 +12,12 @@ use types::volume::can_name;
 use types::volume_move::{MovePhase, VolumeMove};
 use types::{Node, NodeId, Service, TaskSpec, Timestamp};
 
-use crate::filter::{RejectionCounts, Requirements};
+use crate::filter::{RejectionCounts, Requirements, trusted_keys};
 use crate::holders::{hostname, volumes_of};
 use crate::load::{Loads, PlannedNode};
-use crate::volumes::{is_of_one_node, is_of_one_task, name_on, named_volumes, needed_volumes};
+use crate::volumes::{has_node_in_name, has_task_in_name, name_on, named_volumes, needed_volumes};
 
-/// Maximum number of stored moves. Every change of the cluster contains all of them.
+/// Maximum number of stored moves. They are in the cluster object, which updates write as a whole.
 const MOVES_MAX: usize = 1_000;
 /// Maximum number of nodes that an error names.
 const NAMED_NODES_MAX: usize = 5;
@@ -56,21 +56,21 @@ pub fn plan_move(
     if request.to == Some(source.id) {
         return Err(format!("volume {volume} is already on node {}", source.hostname()));
     }
-    check_can_take_part(source)
-        .map_err(|problem| format!("cannot move volume {volume}: {problem}"))?;
+    let cannot_move = |problem: String| format!("cannot move volume {volume}: {problem}");
+    check_can_move_volumes(source).map_err(cannot_move)?;
     let group = Group::of(state, source, [volume.to_owned()].into())?;
-    if let Some(other) =
-        group.volumes.iter().find(|name| unfinished_move(state, source.id, name).is_some())
-    {
+    let is_moving = |name: &&String| unfinished_move(state, source.id, name).is_some();
+    if let Some(other) = group.volumes.iter().find(is_moving) {
         return Err(format!(
-            "a task needs volume {volume} together with {other}, whose move has not ended: try again later"
+            "a task needs volume {volume} together with {other}, whose move has not ended: try \
+             again later"
         ));
     }
-    let to = best_target(state, &group, request.to)
-        .map_err(|problem| format!("cannot move volume {volume}: {problem}"))?;
+    let to = best_target(state, &group, request.to).map_err(cannot_move)?;
     if state.volume_moves().len() >= MOVES_MAX {
         return Err(format!(
-            "the swarm remembers {MOVES_MAX} moves of volumes: lower --task-history-limit, so that it forgets earlier ones"
+            "the swarm remembers {MOVES_MAX} moves of volumes: lower --task-history-limit, so that \
+             it forgets earlier ones"
         ));
     }
     Ok(VolumeMove {
@@ -92,12 +92,12 @@ pub fn movable_volumes(state: &State, node: &Node) -> BTreeSet<String> {
     let mounts: Vec<_> = state
         .services()
         .flat_map(|service| named_volumes(&service.spec.task))
-        .filter(|mount| !is_of_one_node(mount))
+        .filter(|mount| !has_node_in_name(mount))
         .collect();
-    let mut names = &needed_volumes(state, node) & &volumes_of(state, node);
     // `can_name` also accepts a source whose placeholders can expand to the name.
-    names.retain(|name| mounts.iter().any(|mount| can_name(&mount.source, name)));
-    names
+    let is_mounted = |name: &&String| mounts.iter().any(|mount| can_name(&mount.source, name));
+    let on_node = volumes_of(state, node);
+    needed_volumes(state, node).intersection(&on_node).filter(is_mounted).cloned().collect()
 }
 
 /// A move of a volume that a node has not finished.
@@ -117,12 +117,8 @@ fn find_source<'s>(state: &'s State, request: MoveRequest<'_>) -> Result<&'s Nod
         }
         ([], None) => Err(format!("no node has a volume {volume} of its own")),
         (several, _) => {
-            let names = several
-                .iter()
-                .take(NAMED_NODES_MAX)
-                .map(|node| node.hostname())
-                .collect::<Vec<_>>()
-                .join(", ");
+            let hostnames = several.iter().take(NAMED_NODES_MAX).map(|node| node.hostname());
+            let names = hostnames.collect::<Vec<_>>().join(", ");
             Err(format!(
                 "{} nodes have a volume {volume}: select one with --from, such as {names}",
                 several.len()
@@ -131,15 +127,16 @@ fn find_source<'s>(state: &'s State, request: MoveRequest<'_>) -> Result<&'s Nod
     }
 }
 
+/// The suitable node with the fewest active tasks, and of equal ones that with the lowest ID.
 fn best_target(
     state: &State,
     group: &Group<'_>,
     requested: Option<NodeId>,
 ) -> Result<NodeId, String> {
-    let nodes = state.nodes().filter(|node| requested.is_none_or(|to| to == node.id));
+    let is_requested = |id: NodeId| requested.is_none_or(|to| to == id);
     let mut suitable = vec![];
     let mut reasons = vec![];
-    for node in nodes.filter(|node| node.id != group.source) {
+    for node in state.nodes().filter(|node| node.id != group.source && is_requested(node.id)) {
         let mut names = group.volumes.iter();
         let checked = match names.find(|name| unfinished_move(state, node.id, name).is_some()) {
             Some(name) => {
@@ -160,7 +157,7 @@ fn best_target(
     }
 }
 
-fn check_can_take_part(node: &Node) -> Result<(), String> {
+fn check_can_move_volumes(node: &Node) -> Result<(), String> {
     if node.status.state != NodeState::Ready {
         return Err(format!("node {} is {}", node.hostname(), node.status.state));
     }
@@ -204,19 +201,21 @@ impl<'s> Group<'s> {
             remaining.iter().position(|user| !user.volumes.is_disjoint(&volumes))
         {
             let user = remaining.swap_remove(index);
-            if user.service.spec.mode.is_global() || named_volumes(user.spec).any(is_of_one_node) {
+            let is_global = user.service.spec.mode.is_global();
+            if is_global || named_volumes(user.spec).any(has_node_in_name) {
                 let service = &user.service.spec.name;
                 let node = source.hostname();
                 let names = Vec::from_iter(user.volumes).join(", ");
                 return Err(format!(
-                    "cannot move {names}: service {service} is global or has the node in the name of a volume, so it \
-                     would start without its data on node {node}"
+                    "cannot move {names}: service {service} is global or has the node in the name \
+                     of a volume, so it would start without its data on node {node}"
                 ));
             }
             if user.is_single_attempt {
                 let names = Vec::from_iter(user.volumes).join(", ");
                 return Err(format!(
-                    "cannot move {names}: job {} is running and must not restart: wait for its end, or remove it",
+                    "cannot move {names}: job {} is running and must not restart: wait for its \
+                     end, or remove it",
                     user.service.spec.name
                 ));
             }
@@ -229,7 +228,7 @@ impl<'s> Group<'s> {
     /// Checks that a node can take the volumes and their tasks. Returns the number of active tasks
     /// that it already has.
     pub(super) fn check_target(&self, state: &State, node: &Node) -> Result<u64, String> {
-        check_can_take_part(node)?;
+        check_can_move_volumes(node)?;
         let name = node.hostname();
         if node.spec.availability != Availability::Active {
             return Err(format!("the availability of node {name} is {}", node.spec.availability));
@@ -241,10 +240,9 @@ impl<'s> Group<'s> {
         let mut loads = Loads::default();
         state.tasks_on_node(node.id).for_each(|task| loads.add(task));
         let planned = PlannedNode::new(node, &loads);
-        let keys = state.cluster().map_or(&[][..], |cluster| &cluster.spec.trusted_keys);
         for user in &self.users {
             let requirements = Requirements::new(user.service.id, user.spec, user.host_ports)
-                .with_trusted_keys(keys, user.spec);
+                .with_trusted_keys(trusted_keys(state), user.spec);
             if requirements.check(planned).is_err() {
                 let problem = RejectionCounts::of(&requirements, [planned]).explain();
                 return Err(format!(
@@ -257,8 +255,8 @@ impl<'s> Group<'s> {
     }
 }
 
-/// The tasks on a node that have or will have a successor, and the services that could start one
-/// there.
+/// The users of a node's volumes: its tasks that have or will have a successor, and the services
+/// that could start a task there. A global service only counts while it has a runnable task.
 fn all_users<'s>(state: &'s State, node: &Node) -> Vec<VolumeUser<'s>> {
     let node_volumes = volumes_of(state, node);
     let mut users = vec![];
@@ -267,22 +265,24 @@ fn all_users<'s>(state: &'s State, node: &Node) -> Vec<VolumeUser<'s>> {
         let has_current_mounts = service.spec.task.container.mounts == task.spec.container.mounts;
         let successor_may_mount = has_current_mounts && !service.spec.mode.is_global();
         if task.is_runnable() || successor_may_mount {
-            let mounts = named_volumes(&task.spec).filter(|mount| !is_of_one_task(mount));
+            let mounts = named_volumes(&task.spec).filter(|mount| !has_task_in_name(mount));
             let names = mounts.filter_map(|mount| name_on(node, mount, task));
-            // The target must suit the replacement of this task. That has the present spec of the
-            // service, unless this task still waits for its update and so passes on its own spec.
+            // The target must suit the replacement of this task, which usually has the present spec
+            // of the service. But if an update has yet to replace the task, because it runs other
+            // work or on a node that is now excluded, its replacement inherits its old spec.
             let present_spec = &service.spec.task;
             let is_up_to_date = task.spec.is_same_work(present_spec)
                 && all_match(&present_spec.placement.constraints, node);
             let spec = if task.is_runnable() && !is_up_to_date { &task.spec } else { present_spec };
+            let is_running_job =
+                task.job_iteration.is_some() && task.is_runnable() && task.holds_resources();
+            let is_single_attempt =
+                is_running_job && task.spec.restart_policy.condition == RestartCondition::None;
             users.push(VolumeUser {
                 service,
                 spec,
                 host_ports: &task.host_ports,
-                is_single_attempt: task.job_iteration.is_some()
-                    && task.is_runnable()
-                    && task.holds_resources()
-                    && task.spec.restart_policy.condition == RestartCondition::None,
+                is_single_attempt,
                 volumes: names.filter(|name| node_volumes.contains(name)).collect(),
             });
         }

@@ -1,6 +1,6 @@
-//! Moves from their start to their end, together with the scheduler. Nodes and tasks are named by
-//! their numbers, from 1. `task` takes the numbers of a task and of its service; `placed` also that
-//! of a node.
+//! Moves from their start to their end, and other rules for volumes that need a stored service.
+//! Nodes and tasks are named by their numbers, from 1. `task` takes the numbers of a task and of
+//! its service; `placed` also that of a node.
 
 use std::sync::Arc;
 
@@ -13,7 +13,8 @@ use types::service::ServiceMode;
 use types::task::ContainerStatus;
 use types::volume_move::{MovePhase, MoveReport, MoveStep, VolumeMove};
 use types::{
-    Cluster, Node, NodeId, Service, ServiceId, Task, TaskId, TaskState, Timestamp, Version,
+    Cluster, Node, NodeId, Service, ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp,
+    Version,
 };
 
 use super::*;
@@ -24,14 +25,14 @@ use crate::{Scheduler, needed_volumes};
 const NOW_SECS: u64 = 1000;
 const AFTER_ALL_TIMEOUTS_SECS: u64 = 100_000;
 
-/// Three nodes. Task 1 runs on the first one with the volumes `db` and `wal`.
-struct Bench {
+/// Three nodes. Task 1 runs on the first one with the volumes `db` and `wal`; `other` is unused.
+struct World {
     state: State,
 }
 
-impl Bench {
+impl World {
     fn new() -> Self {
-        let mut bench = Self { state: State::default() };
+        let mut world = Self { state: State::default() };
         let mut service = types::testing::service(1);
         let mount = |name: &str| Mount {
             kind: MountKind::Volume,
@@ -45,9 +46,9 @@ impl Bench {
         let mut actions = vec![Action::Create(types::testing::cluster().into())];
         actions.extend((1..=3).map(|number| Action::Create(node(number).into())));
         actions.extend([Action::Create(service.into()), Action::Create(running.into())]);
-        bench.apply(actions);
-        bench.set_volumes(1, &["db", "other", "wal"]);
-        bench
+        world.apply(actions);
+        world.set_volumes(1, &["db", "other", "wal"]);
+        world
     }
 
     fn apply(&mut self, actions: Vec<Action>) {
@@ -89,11 +90,12 @@ impl Bench {
         });
     }
 
-    /// Starts a move of `db` whose ID is the number of its target.
-    fn start_move_to(&mut self, to: u8) -> Result<(), String> {
-        let request =
-            MoveRequest { volume: "db", from: None, to: Some(NodeId::from_number(to.into())) };
-        let planned = plan_move(&self.state, request, to.into(), Timestamp::from_secs(NOW_SECS))?;
+    /// Starts a move of `db`. The number of the target node also serves as the ID of the move.
+    fn start_move_to(&mut self, target: u8) -> Result<(), String> {
+        let to = Some(NodeId::from_number(target.into()));
+        let request = MoveRequest { volume: "db", from: None, to };
+        let now = Timestamp::from_secs(NOW_SECS);
+        let planned = plan_move(&self.state, request, target.into(), now)?;
         let mut cluster = Cluster::clone(self.state.cluster().unwrap());
         if !cluster.volume_moves.contains(&planned) {
             cluster.volume_moves.push(planned);
@@ -102,6 +104,7 @@ impl Bench {
         Ok(())
     }
 
+    /// Cancels the move through `wal`, which has joined it although only `db` was requested.
     fn cancel(&mut self) -> Result<(), String> {
         let request = MoveRequest { volume: "wal", from: None, to: None };
         let mut cluster = Cluster::clone(self.state.cluster().unwrap());
@@ -110,7 +113,7 @@ impl Bench {
         Ok(())
     }
 
-    /// Lets a node report a step of the latest move.
+    /// Lets a node report a step of the latest move, and plans.
     fn report(&mut self, node_number: u128, step: MoveStep) {
         let id = self.latest_move().id;
         self.edit_node(node_number, |node| {
@@ -120,33 +123,27 @@ impl Bench {
         self.plan_at(NOW_SECS);
     }
 
-    /// Ends task 1, and creates its successor.
+    /// Ends task 1, creates its successor, and plans.
     fn replace_task(&mut self) {
         let old = self.task(1).clone();
         let successor = Task { slot: 1, ..task(2, 1, &old.spec) };
-        let mut status = old.status.clone();
-        status.state = TaskState::Shutdown;
-        let task = old.id;
-        let desired = TaskState::Shutdown;
+        let status = TaskStatus { state: TaskState::Shutdown, ..old.status.clone() };
         self.apply(vec![
-            Action::TaskDesired { task, desired },
-            Action::TaskStatus { task, status },
+            Action::TaskDesired { task: old.id, desired: TaskState::Shutdown },
+            Action::TaskStatus { task: old.id, status },
             Action::Create(successor.into()),
         ]);
         self.plan_at(NOW_SECS);
     }
 
-    /// Runs a new mover and a new scheduler once at second `secs`, as a new leader does.
+    /// Runs a new `VolumeMover` and a new `Scheduler` once at second `secs`, as a new leader does.
     fn plan_at(&mut self, secs: u64) {
         let planners: [Box<dyn Planner>; 2] =
             [Box::new(VolumeMover::default()), Box::new(Scheduler::default())];
         for mut planner in planners {
             planner.resync(&self.state);
-            let mut context = PlanContext {
-                state: &self.state,
-                now: Timestamp::from_secs(secs),
-                ids: &mut OsRandom,
-            };
+            let now = Timestamp::from_secs(secs);
+            let mut context = PlanContext { state: &self.state, now, ids: &mut OsRandom };
             let actions = planner.plan(&mut context).transactions.concat();
             self.apply(actions);
         }
@@ -160,278 +157,281 @@ impl Bench {
         self.state.task(TaskId::from_number(number)).unwrap()
     }
 
+    fn remove_task(&mut self, number: u128) {
+        let id = store::ObjectId::Task(TaskId::from_number(number));
+        self.apply(vec![Action::Remove { id, version: None }]);
+    }
+
     fn successor_node(&self) -> Option<NodeId> {
         self.task(2).node_id
     }
 
-    /// Starts a move to node 2, and stops the task. The source no longer lists its locked volumes.
+    /// Starts a move to node 2, and stops the task. The source locks the volumes for the last copy,
+    /// and no longer lists them.
     fn stopped() -> Self {
-        let mut bench = Self::new();
-        bench.start_move_to(2).unwrap();
-        bench.report(2, MoveStep::CaughtUp);
-        bench.set_volumes(1, &["other"]);
-        bench.replace_task();
-        bench
+        let mut world = Self::new();
+        world.start_move_to(2).unwrap();
+        world.report(2, MoveStep::CaughtUp);
+        world.set_volumes(1, &["other"]);
+        world.replace_task();
+        world
     }
 }
 
 #[test]
 fn move_is_refused_if_a_task_could_not_follow() {
-    type Edit = fn(&mut Bench);
-    let table: [(Edit, &str); 7] = [
-        (|bench| bench.edit_node(1, |node| node.status.state = NodeState::Down), "node n1 is down"),
+    type Edit = fn(&mut World);
+    let refusals: &[(Edit, &str)] = &[
+        (|world| world.edit_node(1, |node| node.status.state = NodeState::Down), "node n1 is down"),
         (
-            |bench| bench.edit_node(2, |node| node.spec.availability = Availability::Drain),
+            |world| world.edit_node(2, |node| node.spec.availability = Availability::Drain),
             "is drain",
         ),
         (
-            |bench| {
-                bench.edit_node(2, |node| {
+            |world| {
+                world.edit_node(2, |node| {
                     node.description.as_mut().unwrap().feature_level = VOLUME_MOVE_LEVEL - 1
                 })
             },
             "newer version",
         ),
-        (|bench| bench.set_volumes(2, &["wal"]), "already has a volume wal"),
+        (|world| world.set_volumes(2, &["wal"]), "already has a volume wal"),
         (
-            |bench| bench.edit_service(|service| service.spec.mode = ServiceMode::Global {}),
+            |world| world.edit_service(|service| service.spec.mode = ServiceMode::Global {}),
             "is global",
         ),
         (
-            |bench| {
-                bench.edit_service(|service| {
+            |world| {
+                world.edit_service(|service| {
                     Arc::make_mut(&mut service.spec.task).placement.constraints =
                         vec!["node.hostname==n1".into()];
                 });
             },
             "cannot run on node n2",
         ),
-        (|bench| bench.start_move_to(3).unwrap(), "to node n3 has not ended"),
+        (|world| world.start_move_to(3).unwrap(), "to node n3 has not ended"),
     ];
-    for (edit, expected) in table {
-        let mut bench = Bench::new();
-        edit(&mut bench);
-        let error = bench.start_move_to(2).unwrap_err();
+    for &(edit, expected) in refusals {
+        let mut world = World::new();
+        edit(&mut world);
+        let error = world.start_move_to(2).unwrap_err();
         assert!(error.contains(expected), "{expected}: {error}");
     }
 }
 
 #[test]
 fn removed_constraint_does_not_prevent_a_move() {
-    let mut bench = Bench::new();
+    let mut world = World::new();
     // Task 1 is replaced by one from another version of the service, which was pinned to node 1.
-    let mut pinned = bench.task(1).clone();
-    let id = store::ObjectId::Task(pinned.id);
-    bench.apply(vec![Action::Remove { id, version: None }]);
+    let mut pinned = world.task(1).clone();
+    world.remove_task(1);
     Arc::make_mut(&mut pinned.spec).placement.constraints = vec!["node.hostname==n1".into()];
-    pinned.spec_version = Version { index: 999 };
-    bench.apply(vec![Action::Create(pinned.into())]);
-    bench.start_move_to(2).unwrap();
+    let other_version = Version { index: 999 };
+    pinned.spec_version = other_version;
+    world.apply(vec![Action::Create(pinned.into())]);
+    world.start_move_to(2).unwrap();
 }
 
 #[test]
 fn volumes_of_one_task_move_together() {
-    let mut bench = Bench::new();
-    bench.start_move_to(2).unwrap();
-    bench.start_move_to(2).unwrap();
-    assert_eq!(bench.state.volume_moves().len(), 1, "a repeated request adds no move");
-    assert_eq!(Vec::from_iter(&bench.latest_move().volumes), ["db", "wal"]);
+    let mut world = World::new();
+    world.start_move_to(2).unwrap();
+    world.start_move_to(2).unwrap();
+    assert_eq!(world.state.volume_moves().len(), 1, "a repeated request adds no move");
+    assert_eq!(Vec::from_iter(&world.latest_move().volumes), ["db", "wal"]);
 }
 
 #[test]
 fn copy_is_valid_only_when_it_is_verified_and_the_task_has_ended() {
-    let mut bench = Bench::new();
-    bench.start_move_to(2).unwrap();
-    bench.report(2, MoveStep::Copying);
-    assert_eq!(bench.latest_move().phase, MovePhase::Copying);
-    bench.report(2, MoveStep::CaughtUp);
-    assert!(bench.latest_move().evicts(TaskId::from_number(1)));
-    bench.report(2, MoveStep::Verified);
-    assert_eq!(bench.latest_move().phase, MovePhase::Stopping, "the task still runs");
+    let mut world = World::new();
+    world.start_move_to(2).unwrap();
+    world.report(2, MoveStep::Copying);
+    assert_eq!(world.latest_move().phase, MovePhase::Copying);
+    world.report(2, MoveStep::CaughtUp);
+    assert!(world.latest_move().evicts(TaskId::from_number(1)));
+    world.report(2, MoveStep::Verified);
+    assert_eq!(world.latest_move().phase, MovePhase::Stopping, "the task still runs");
 
-    let mut bench = Bench::stopped();
-    assert_eq!((bench.latest_move().phase, bench.successor_node()), (MovePhase::Stopping, None));
-    bench.report(2, MoveStep::Verified);
-    assert_eq!(bench.successor_node(), Some(NodeId::from_number(2)));
+    let mut world = World::stopped();
+    assert_eq!((world.latest_move().phase, world.successor_node()), (MovePhase::Stopping, None));
+    world.report(2, MoveStep::Verified);
+    assert_eq!(world.successor_node(), Some(NodeId::from_number(2)));
 }
 
 #[test]
 fn task_returns_to_the_source_of_a_canceled_move() {
-    let failures: [fn(&mut Bench); 4] = [
-        |bench| bench.cancel().unwrap(),
-        |bench| bench.report(2, MoveStep::Failed),
-        |bench| bench.edit_node(2, |node| node.status.state = NodeState::Down),
-        |bench| bench.edit_node(2, |node| node.spec.availability = Availability::Drain),
+    let failures: &[fn(&mut World)] = &[
+        |world| world.cancel().unwrap(),
+        |world| world.report(2, MoveStep::Failed),
+        |world| world.edit_node(2, |node| node.status.state = NodeState::Down),
+        |world| world.edit_node(2, |node| node.spec.availability = Availability::Drain),
     ];
     for fail in failures {
-        let mut bench = Bench::stopped();
-        fail(&mut bench);
-        bench.plan_at(NOW_SECS);
+        let mut world = World::stopped();
+        fail(&mut world);
+        world.plan_at(NOW_SECS);
         // A late report changes nothing.
-        bench.report(2, MoveStep::Verified);
-        assert_eq!(bench.latest_move().phase, MovePhase::Canceled);
-        assert_eq!(bench.successor_node(), Some(NodeId::from_number(1)));
+        world.report(2, MoveStep::Verified);
+        assert_eq!(world.latest_move().phase, MovePhase::Canceled);
+        assert_eq!(world.successor_node(), Some(NodeId::from_number(1)));
     }
 }
 
 #[test]
 fn source_with_an_old_copy_never_gets_the_task() {
-    let mut bench = Bench::stopped();
+    let mut world = World::stopped();
     // The source is down during the switch, and returns with its copy while the target is down.
-    bench.set_volumes(1, &["db", "wal"]);
-    bench.edit_node(1, |node| node.status.state = NodeState::Down);
-    bench.report(2, MoveStep::Verified);
-    bench.edit_node(1, |node| node.status.state = NodeState::Ready);
-    bench.edit_node(2, |node| node.status.state = NodeState::Down);
-    bench.plan_at(AFTER_ALL_TIMEOUTS_SECS);
-    let next = Task { slot: 1, ..task(3, 1, &bench.task(1).spec) };
-    bench.apply(vec![Action::Create(next.into())]);
-    bench.plan_at(AFTER_ALL_TIMEOUTS_SECS);
-    let waiting = &bench.task(3).status.err;
+    world.set_volumes(1, &["db", "wal"]);
+    world.edit_node(1, |node| node.status.state = NodeState::Down);
+    world.report(2, MoveStep::Verified);
+    world.edit_node(1, |node| node.status.state = NodeState::Ready);
+    world.edit_node(2, |node| node.status.state = NodeState::Down);
+    world.plan_at(AFTER_ALL_TIMEOUTS_SECS);
+    let next = Task { slot: 1, ..task(3, 1, &world.task(1).spec) };
+    world.apply(vec![Action::Create(next.into())]);
+    world.plan_at(AFTER_ALL_TIMEOUTS_SECS);
+    let waiting = &world.task(3).status.err;
     assert_eq!(waiting, "waiting for volumes db, wal on node n2, which is down");
-    let source = bench.state.node(NodeId::from_number(1)).unwrap();
-    assert!(needed_volumes(&bench.state, source).is_empty());
+    let source = world.state.node(NodeId::from_number(1)).unwrap();
+    assert!(needed_volumes(&world.state, source).is_empty());
 }
 
 #[test]
 fn move_is_stored_as_long_as_tasks_follow_it() {
-    let mut bench = Bench::stopped();
+    let mut world = World::stopped();
+    let finish_move = |world: &mut World, from: u128, to: u128| {
+        world.report(to, MoveStep::Verified);
+        world.set_volumes(from, &[]);
+        world.set_volumes(to, &["db", "wal"]);
+        world.report(from, MoveStep::Finished);
+        world.report(to, MoveStep::Finished);
+    };
     // The volumes move from node 1 to node 2, and then to node 3. Only task 1 stays stored.
-    for (from, to) in [(1, 2), (2, 3)] {
-        if to == 3 {
-            bench.start_move_to(3).unwrap();
-            bench.report(3, MoveStep::CaughtUp);
-            let successor = store::ObjectId::Task(TaskId::from_number(2));
-            bench.apply(vec![Action::Remove { id: successor, version: None }]);
-        }
-        bench.report(to, MoveStep::Verified);
-        bench.set_volumes(from, &[]);
-        bench.set_volumes(to, &["db", "wal"]);
-        bench.report(from, MoveStep::Finished);
-        bench.report(to, MoveStep::Finished);
-    }
-    bench.plan_at(AFTER_ALL_TIMEOUTS_SECS);
-    let oldest_task = bench.task(1);
-    assert_eq!(current_node(&bench.state, oldest_task, "db"), Some(NodeId::from_number(3)));
-    let id = store::ObjectId::Task(oldest_task.id);
-    bench.apply(vec![Action::Remove { id, version: None }]);
-    bench.plan_at(AFTER_ALL_TIMEOUTS_SECS);
-    assert!(bench.state.volume_moves().is_empty());
+    finish_move(&mut world, 1, 2);
+    world.start_move_to(3).unwrap();
+    world.report(3, MoveStep::CaughtUp);
+    world.remove_task(2);
+    finish_move(&mut world, 2, 3);
+    world.plan_at(AFTER_ALL_TIMEOUTS_SECS);
+    assert_eq!(current_node(&world.state, world.task(1), "db"), Some(NodeId::from_number(3)));
+    world.remove_task(1);
+    world.plan_at(AFTER_ALL_TIMEOUTS_SECS);
+    assert!(world.state.volume_moves().is_empty());
 }
 
 #[test]
 fn task_runs_until_the_target_has_its_image() {
     for (has_arrived, expected) in [(true, MovePhase::Stopping), (false, MovePhase::Canceled)] {
-        let mut bench = Bench::new();
-        bench.add_image(1);
-        bench.start_move_to(2).unwrap();
-        bench.report(2, MoveStep::CaughtUp);
-        assert_eq!(bench.latest_move().phase, MovePhase::Copying);
+        let mut world = World::new();
+        world.add_image(1);
+        world.start_move_to(2).unwrap();
+        world.report(2, MoveStep::CaughtUp);
+        assert_eq!(world.latest_move().phase, MovePhase::Copying);
         if has_arrived {
-            bench.add_image(2);
+            world.add_image(2);
         }
-        // By now, the move has waited longer for the image than it may.
-        bench.plan_at(NOW_SECS + 1000);
-        assert_eq!(bench.latest_move().phase, expected);
+        // By now, the move has waited longer than the 15 minutes that it may wait for an image.
+        world.plan_at(NOW_SECS + 1000);
+        assert_eq!(world.latest_move().phase, expected);
     }
 }
 
 #[test]
 fn switched_move_cannot_be_canceled() {
-    let mut bench = Bench::stopped();
-    bench.report(2, MoveStep::Verified);
-    let error = bench.cancel().unwrap_err();
+    let mut world = World::stopped();
+    world.report(2, MoveStep::Verified);
+    let error = world.cancel().unwrap_err();
     assert!(error.contains("has already switched"), "{error}");
 }
 
 #[test]
 fn partial_copy_on_a_downgraded_target_is_no_volume() {
-    let mut bench = Bench::new();
-    bench.start_move_to(2).unwrap();
-    bench.report(2, MoveStep::Failed);
+    let mut world = World::new();
+    world.start_move_to(2).unwrap();
+    world.report(2, MoveStep::Failed);
     // An older daemon lists the partial copy as a volume.
-    bench.set_volumes(2, &["db"]);
-    let target = bench.state.node(NodeId::from_number(2)).unwrap();
-    assert!(needed_volumes(&bench.state, target).is_empty());
+    world.set_volumes(2, &["db"]);
+    let target = world.state.node(NodeId::from_number(2)).unwrap();
+    assert!(needed_volumes(&world.state, target).is_empty());
 }
 
 #[test]
 fn old_copy_gets_no_task_after_an_import_has_replaced_it() {
-    let mut bench = Bench::new();
-    bench.edit_node(1, |node| node.status.state = NodeState::Down);
-    bench.replace_task();
-    bench.set_volumes(3, &["db", "wal"]);
-    bench.edit_node(3, |node| {
+    let mut world = World::new();
+    world.edit_node(1, |node| node.status.state = NodeState::Down);
+    world.replace_task();
+    world.set_volumes(3, &["db", "wal"]);
+    world.edit_node(3, |node| {
         for volume in &mut node.description.as_mut().unwrap().volumes {
             volume.imported_at = Timestamp::from_secs(NOW_SECS + 1);
         }
     });
     // The first plan assigns the task, the second records the move, and the third must add none.
-    (0..3).for_each(|_| bench.plan_at(NOW_SECS + 2));
-    assert_eq!(bench.successor_node(), Some(NodeId::from_number(3)));
-    assert_eq!(bench.state.volume_moves().len(), 1);
-    assert_eq!(Vec::from_iter(&bench.latest_move().volumes), ["db", "wal"]);
+    for _ in 0..3 {
+        world.plan_at(NOW_SECS + 2);
+    }
+    assert_eq!(world.successor_node(), Some(NodeId::from_number(3)));
+    assert_eq!(world.state.volume_moves().len(), 1);
+    assert_eq!(Vec::from_iter(&world.latest_move().volumes), ["db", "wal"]);
 
-    // The service is created again, and the old node returns with its description.
-    bench.edit_node(1, |node| node.status.state = NodeState::Ready);
-    let spec = Arc::clone(&bench.task(2).spec);
-    bench.apply(vec![Action::Create(task(3, 2, &spec).into())]);
-    bench.plan_at(NOW_SECS + 4000);
-    let recreated = bench.task(3);
-    assert_eq!(recreated.node_id, Some(NodeId::from_number(3)));
+    // The service is created again, and the old node returns, still listing its old volumes.
+    world.edit_node(1, |node| node.status.state = NodeState::Ready);
+    let spec = Arc::clone(&world.task(2).spec);
+    world.apply(vec![Action::Create(task(3, 2, &spec).into())]);
+    world.plan_at(NOW_SECS + 4000); // Later than the end of the time for reading the result.
+    assert_eq!(world.task(3).node_id, Some(NodeId::from_number(3)));
 }
 
 #[test]
 fn move_is_refused_while_a_job_runs_that_must_not_restart() {
-    let mut bench = Bench::new();
-    let mut run = bench.task(1).clone();
-    run.job_iteration = Some(types::service::JobIteration::default());
-    Arc::make_mut(&mut run.spec).restart_policy.condition = types::task::RestartCondition::None;
-    bench.apply(vec![Action::Update(run.into())]);
-    let error = bench.start_move_to(2).unwrap_err();
+    let mut world = World::new();
+    let mut job_task = world.task(1).clone();
+    job_task.job_iteration = Some(types::service::JobIteration::default());
+    Arc::make_mut(&mut job_task.spec).restart_policy.condition =
+        types::task::RestartCondition::None;
+    world.apply(vec![Action::Update(job_task.into())]);
+    let error = world.start_move_to(2).unwrap_err();
     assert!(error.contains("must not restart"), "{error}");
 }
 
 #[test]
 fn rollback_needs_a_node_with_the_volume() {
-    let mut bench = Bench::new();
-    let obstacle = |bench: &Bench, constraint: &str| {
-        let service = bench.state.service(ServiceId::from_number(1)).unwrap();
+    let mut world = World::new();
+    let obstacle = |world: &World, constraint: &str| {
+        let service = world.state.service(ServiceId::from_number(1)).unwrap();
         let mut earlier = service.spec.clone();
         let task = Arc::make_mut(&mut earlier.task);
         task.container.image = "db:0".into();
         task.placement.constraints = vec![constraint.into()];
-        crate::rollback_obstacle(&bench.state, service, &earlier)
+        crate::rollback_obstacle(&world.state, service, &earlier)
     };
-    assert_eq!(obstacle(&bench, "node.hostname==n1"), None);
-    let reason = obstacle(&bench, "node.hostname==n2").unwrap();
+    assert_eq!(obstacle(&world, "node.hostname==n1"), None);
+    let reason = obstacle(&world, "node.hostname==n2").unwrap();
     assert!(reason.contains("db"), "{reason}");
 
-    // A task that is down has nothing to lose, so it may wait for its node.
-    bench.edit_node(1, |node| node.status.state = NodeState::Down);
-    assert_eq!(obstacle(&bench, "node.hostname==n1"), None);
+    // A task whose node is down has nothing to lose, so it may wait for that node.
+    world.edit_node(1, |node| node.status.state = NodeState::Down);
+    assert_eq!(obstacle(&world, "node.hostname==n1"), None);
 }
 
 #[test]
-fn task_waits_until_that_of_a_removed_service_has_left_its_volume() {
-    let mut bench = Bench::new();
-    let old = bench.task(1).clone();
+fn task_waits_for_a_volume_that_a_removed_service_still_uses() {
+    let mut world = World::new();
+    let old = world.task(1).clone();
+    // The user has replaced the service by one with another name and the same volumes.
     let mut renamed = types::testing::service(2);
     renamed.spec.name = "renamed".into();
     renamed.spec.task = old.spec.clone();
-    let id = old.id;
-    let desired = TaskState::Remove;
-    bench.apply(vec![
-        Action::TaskDesired { task: id, desired },
+    world.apply(vec![
+        Action::TaskDesired { task: old.id, desired: TaskState::Remove },
         Action::Create(renamed.into()),
         Action::Create(task(2, 2, &old.spec).into()),
     ]);
-    bench.plan_at(NOW_SECS);
-    assert_eq!(bench.successor_node(), None);
+    world.plan_at(NOW_SECS);
+    assert_eq!(world.successor_node(), None);
 
-    let mut status = old.status;
-    status.state = TaskState::Shutdown;
-    bench.apply(vec![Action::TaskStatus { task: id, status }]);
-    bench.plan_at(NOW_SECS);
-    assert_eq!(bench.successor_node(), old.node_id);
+    let status = TaskStatus { state: TaskState::Shutdown, ..old.status.clone() };
+    world.apply(vec![Action::TaskStatus { task: old.id, status }]);
+    world.plan_at(NOW_SECS);
+    assert_eq!(world.successor_node(), old.node_id);
 }

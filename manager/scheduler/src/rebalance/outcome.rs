@@ -8,12 +8,13 @@ use types::rebalance::TaskMove;
 use types::{Node, Service, Task, TaskState, Timestamp};
 
 use crate::failures::has_failed;
+use crate::holders::hostname;
 
-/// Time within which the replacement of a task must be running, or the move fails.
-const START_MAX: Duration = Duration::from_mins(10);
+/// Time within which the replacement of a task must run. The error below names it too.
+const START_TIMEOUT: Duration = Duration::from_mins(10);
 
 pub(super) enum Outcome {
-    Open {
+    InProgress {
         /// Whether it counts toward the parallelism of updates; false once the new task is only
         /// monitored.
         is_busy: bool,
@@ -21,57 +22,59 @@ pub(super) enum Outcome {
         until: Timestamp,
     },
     Done,
+    /// Contains the message for users.
     Failed(String),
 }
 
 pub(super) fn outcome(
     state: &State,
     service: &Service,
-    moving: &TaskMove,
+    task_move: &TaskMove,
     now: Timestamp,
 ) -> Outcome {
-    let tasks = || state.tasks_in_slot(service.id, moving.slot);
-    let other_tasks = || tasks().filter(|task| task.id != moving.task);
-    let node = state.node(moving.to);
+    let other_tasks =
+        || state.tasks_in_slot(service.id, task_move.slot).filter(|task| task.id != task_move.task);
     let failed = |reason: &str| {
-        let to = node.map_or_else(|| moving.to.to_string(), |node| node.hostname());
-        Outcome::Failed(format!(
-            "{}.{} failed to move to {to}: {reason}",
-            service.spec.name, moving.slot
-        ))
+        let target = hostname(state, task_move.to);
+        let name = &service.spec.name;
+        Outcome::Failed(format!("{name}.{} failed to move to {target}: {reason}", task_move.slot))
     };
-    let is_old_task_retired = !state.task(moving.task).is_some_and(|old| old.is_runnable());
+    // A task is *runnable* while the orchestrator wants it to run, and *retired* afterwards.
+    let is_old_task_retired = state.task(task_move.task).is_none_or(|old| !old.is_runnable());
     let replacement = other_tasks().find(|task| task.is_runnable());
     if is_old_task_retired && replacement.is_none() {
-        // The service was scaled down.
+        // A slot that no longer needs a task was removed by scaling the service down.
         return Outcome::Done;
     }
+    // The replacements that were created for this move, including those that have ended.
     let mut attempts = other_tasks()
-        .filter(|task| task.is_runnable() || task.meta.created_at >= moving.started_at);
+        .filter(|task| task.is_runnable() || task.meta.created_at >= task_move.started_at);
+    // The scheduler only sets an error in an unassigned task if no node suits it.
     let finds_no_node =
         |task: &Task| task.status.state < TaskState::Assigned && !task.status.err.is_empty();
     if let Some(task) = attempts.find(|task| has_failed(task) || finds_no_node(task)) {
         return failed(&task.status.err);
     }
-    if !node.is_some_and(|node| keeps_tasks(node)) {
+    if state.node(task_move.to).is_none_or(|target| !is_available_target(target)) {
         return failed("the node is no longer available");
     }
     let config = &service.spec.update_config;
     match replacement.map(|task| &task.status) {
         Some(status) if status.state.is_terminal() => failed("its replacement has ended"),
         Some(status) if status.state == TaskState::Running && is_old_task_retired => {
+            // From its start, the task is first awaited for the update delay, and then monitored.
             let is_busy = now.since(status.applied_at) < config.delay;
             let until = status.applied_at.plus(if is_busy { config.delay } else { config.monitor });
-            if now < until { Outcome::Open { is_busy, until } } else { Outcome::Done }
+            if now < until { Outcome::InProgress { is_busy, until } } else { Outcome::Done }
         }
-        _ if now.since(moving.started_at) >= START_MAX => {
+        _ if now.since(task_move.started_at) >= START_TIMEOUT => {
             failed("its replacement did not run within ten minutes")
         }
-        _ => Outcome::Open { is_busy: true, until: moving.started_at.plus(START_MAX) },
+        _ => Outcome::InProgress { is_busy: true, until: task_move.started_at.plus(START_TIMEOUT) },
     }
 }
 
-fn keeps_tasks(node: &Node) -> bool {
+fn is_available_target(node: &Node) -> bool {
     node.status.state != NodeState::Down
         && !node.status.is_unreachable
         && node.spec.availability != Availability::Drain

@@ -1,30 +1,31 @@
 //! Selects tasks that have a better node than their own.
 //!
 //! Nodes compare as in the scheduler: by the service's tasks in each of their branches, then by its
-//! tasks on the node, then by all tasks on the node. A branch is a set of nodes with equal values
-//! for the first spread preferences, such as a zone. A task only moves to a node that ranks
+//! tasks on the node, then by all tasks on the node. With the preferences zone and rack, a node's
+//! *branches* are its zone, and its rack in that zone. A task only moves to a node that ranks
 //! strictly better than its own would without it, so tasks never move back and forth.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use store::State;
 use types::container_spec::MountKind;
 use types::rebalance::TaskMove;
 use types::{Node, NodeId, Service, Task, TaskState};
 
-use crate::filter::{Requirements, is_ready};
+use crate::filter::{Requirements, is_ready, trusted_keys};
 use crate::load::{Loads, PlannedNode};
 
-/// Maximum number of rounds in [`expected_moves`]. Each has at most one move per service.
+/// Limits the time of [`expected_moves`]. Each round has at most one move per service.
 const ROUNDS_MAX: usize = 1000;
 
-/// The reason why no task of the service can move.
+/// The reason why no task of the service can move, or `None` if they can.
 #[must_use]
 pub fn rebalancing_obstacle(service: &Service) -> Option<String> {
     let spec = &service.spec;
     if spec.mode.replicas().is_none() {
         return Some(format!("its mode is {}", spec.mode.as_str()));
     }
+    // Data that outlives a task is in a named volume or in a writable bind mount.
     match spec.task.lasting_data() {
         Some(mount) if mount.kind == MountKind::Volume => {
             Some(format!("its data is in volume {}", mount.source))
@@ -43,12 +44,12 @@ pub fn expected_moves<'s>(state: &'s State, services: &[&'s Service]) -> Vec<(&'
         .map(|service| Movable::new(state, service, &service.rebalancing.moves))
         .collect();
     let started = services.iter().flat_map(|service| &service.rebalancing.moves);
-    let mut moves: Vec<_> =
-        started.filter_map(|moving| Some((&**state.task(moving.task)?, moving.to))).collect();
+    let with_task = |task_move: &TaskMove| Some((&**state.task(task_move.task)?, task_move.to));
+    let mut moves: Vec<(&Task, NodeId)> = started.filter_map(with_task).collect();
+    let any_node = |_: &Node| true;
     for _ in 0..ROUNDS_MAX {
         unfinished.retain_mut(|movable| {
-            let next = movable.take_next(&projection, &|_| true);
-            let Some((task, to)) = next else { return false };
+            let Some((task, to)) = movable.take_next(&projection, &any_node) else { return false };
             projection.add_move(task, to);
             moves.push((task, to));
             true
@@ -61,6 +62,7 @@ pub fn expected_moves<'s>(state: &'s State, services: &[&'s Service]) -> Vec<(&'
 pub(super) struct Projection<'s> {
     state: &'s State,
     loads: Loads,
+    /// Number of tasks that are moving to each node.
     arrivals: HashMap<NodeId, usize>,
 }
 
@@ -69,18 +71,18 @@ impl<'s> Projection<'s> {
         let mut this = Self { state, loads: Loads::default(), arrivals: HashMap::new() };
         state.tasks().for_each(|task| this.loads.add(task));
         for service in state.services() {
-            for moving in &service.rebalancing.moves {
-                let runnable =
-                    state.tasks_in_slot(service.id, moving.slot).filter(|task| task.is_runnable());
+            for task_move in &service.rebalancing.moves {
+                let in_slot = state.tasks_in_slot(service.id, task_move.slot);
+                let runnable = in_slot.filter(|task| task.is_runnable());
                 let (old, new): (Vec<_>, Vec<_>) =
-                    runnable.partition(|task| task.id == moving.task);
+                    runnable.partition(|task| task.id == task_move.task);
                 // While the old task runs, the move counts as one task on the target, whether its
                 // replacement exists or not. Afterwards it is an arrival until the new task runs.
                 if let Some(old) = old.first() {
                     new.iter().for_each(|task| this.loads.remove(task));
-                    this.add_move(old, moving.to);
+                    this.add_move(old, task_move.to);
                 } else if new.iter().any(|task| task.status.state < TaskState::Running) {
-                    *this.arrivals.entry(moving.to).or_default() += 1;
+                    *this.arrivals.entry(task_move.to).or_default() += 1;
                 }
             }
         }
@@ -92,17 +94,16 @@ impl<'s> Projection<'s> {
         self.loads.remove(task);
         // The old task keeps its resources and ports until it has stopped.
         self.loads.add(&Task { desired_state: TaskState::Shutdown, ..task.clone() });
-        self.loads.claim(to, task);
+        self.loads.add_on(to, task);
         *self.arrivals.entry(to).or_default() += 1;
     }
 
-    /// Number of tasks that are moving to a node.
     pub(super) fn arrivals(&self, node: NodeId) -> usize {
         self.arrivals.get(&node).copied().unwrap_or_default()
     }
 }
 
-/// The tasks of a service that can move.
+/// The tasks of a service that can move: they run on a ready node, and are alone in their slot.
 pub(super) struct Movable<'s> {
     service: &'s Service,
     by_node: BTreeMap<NodeId, Vec<&'s Task>>,
@@ -114,8 +115,8 @@ impl<'s> Movable<'s> {
         for task in state.tasks_of_service(service.id).filter(|task| task.is_runnable()) {
             slots.entry(task.slot).or_default().push(task);
         }
-        for moving in started {
-            slots.remove(&moving.slot);
+        for task_move in started {
+            slots.remove(&task_move.slot);
         }
         let mut by_node: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for tasks in slots.values() {
@@ -144,17 +145,17 @@ impl<'s> Movable<'s> {
             .iter()
             .filter_map(|(id, tasks)| Some((state.node(*id)?, *tasks.last()?)))
             .collect();
+        // The busiest node comes first, ranked as it would be without one of its tasks.
         sources.sort_by_cached_key(|(node, _)| std::cmp::Reverse(ranking.rank(node, node)));
         let spec = &self.service.spec.task;
-        let keys = state.cluster().map_or(&[][..], |cluster| &cluster.spec.trusted_keys);
-        let mut tried_branches = std::collections::HashSet::new();
+        let mut tried_branches = HashSet::new();
         for (from, task) in sources {
-            // The other nodes of a branch have even less to gain than its busiest one.
+            // If no task can leave the busiest node of a branch, none can leave the others.
             if !tried_branches.insert(ranking.preference_values(from)) {
                 continue;
             }
             let requirements = Requirements::new(task.service_id, spec, &task.host_ports)
-                .with_trusted_keys(keys, spec);
+                .with_trusted_keys(trusted_keys(state), spec);
             let mut best_rank = ranking.rank(from, from);
             let mut best = from.id;
             for node in state.nodes() {
@@ -168,7 +169,8 @@ impl<'s> Movable<'s> {
                 }
             }
             if best != from.id {
-                return Some((self.by_node.get_mut(&from.id)?.pop()?, best));
+                self.by_node.get_mut(&from.id)?.pop();
+                return Some((task, best));
             }
         }
         None
@@ -179,7 +181,7 @@ impl<'s> Movable<'s> {
 struct Ranking<'a> {
     service: &'a Service,
     loads: &'a Loads,
-    /// The number of the service's tasks in each branch, by the values that lead to the branch.
+    /// The number of the service's tasks in each branch, by its *path*: the values of the labels.
     branches: HashMap<Vec<&'a str>, u64>,
 }
 
@@ -208,7 +210,8 @@ impl<'a> Ranking<'a> {
         let source_path = self.preference_values(from);
         let branches = (1..=path.len()).map(|depth| {
             let count = self.branches.get(&path[..depth]).copied().unwrap_or_default();
-            count.saturating_sub(u64::from(path[..depth] == source_path[..depth]))
+            let is_source_branch = path[..depth] == source_path[..depth];
+            count.saturating_sub(u64::from(is_source_branch))
         });
         let leaving = u64::from(node.id == from.id);
         (

@@ -1,4 +1,4 @@
-//! Retries after relevant changes, and consistency of the incremental load.
+//! Assignments, retries, preassigned and canceled tasks, failures, ports and the incremental load.
 //!
 //! The arguments of `task` are the numbers of the task and its service, and the spec. `placed` also
 //! takes the number of the node and the state. Each node has 4 CPUs.
@@ -14,23 +14,25 @@ use crate::fixture::{node, placed, task};
 mod order;
 mod volumes;
 
-struct Bench {
+const CPU: u64 = 1_000_000_000;
+
+struct World {
     state: State,
     scheduler: Scheduler,
     now: Timestamp,
 }
 
-impl Bench {
+impl World {
     fn with_nodes(count: u128) -> Self {
-        let mut bench = Self {
+        let mut world = Self {
             state: State::default(),
             scheduler: Scheduler::default(),
             now: Timestamp::from_secs(1000),
         };
         for number in 1..=count {
-            bench.apply(vec![Action::Create(node(number).into())]);
+            world.apply(vec![Action::Create(node(number).into())]);
         }
-        bench
+        world
     }
 
     fn apply(&mut self, actions: Vec<Action>) {
@@ -63,140 +65,146 @@ impl Bench {
         self.apply(vec![Action::Update(node.into())]);
     }
 
+    fn task(&self, number: u128) -> &Task {
+        self.state.task(TaskId::from_number(number)).unwrap()
+    }
+
     fn state_of(&self, number: u128) -> TaskState {
-        self.state.task(TaskId::from_number(number)).unwrap().status.state
+        self.task(number).status.state
     }
 
-    /// The reason why a task waits.
-    fn reason_of(&self, number: u128) -> String {
-        self.state.task(TaskId::from_number(number)).unwrap().status.err.clone()
+    /// The reason why a task waits; empty if it does not.
+    fn reason_of(&self, number: u128) -> &str {
+        &self.task(number).status.err
     }
 
-    fn status(&self, number: u128) -> (TaskState, String) {
+    fn state_and_reason(&self, number: u128) -> (TaskState, &str) {
         (self.state_of(number), self.reason_of(number))
     }
 }
 
-fn spec(edit: impl FnOnce(&mut TaskSpec)) -> Arc<TaskSpec> {
+fn spec_with(edit: impl FnOnce(&mut TaskSpec)) -> Arc<TaskSpec> {
     let mut spec = TaskSpec::default();
     edit(&mut spec);
     Arc::new(spec)
 }
 
+fn reserving_cpus(cpus: u64) -> Arc<TaskSpec> {
+    spec_with(|spec| spec.resources.reservations.nano_cpus = cpus * CPU)
+}
+
 #[test]
 fn task_is_assigned_once() {
-    let mut bench = Bench::with_nodes(2);
-    bench.create(vec![task(1, 1, &spec(|_| {}))]);
-    assert_eq!(bench.step().len(), 1);
-    assert_eq!(bench.status(1), (TaskState::Assigned, String::new()));
-    assert_eq!(bench.plan(), []);
+    let mut world = World::with_nodes(2);
+    world.create(vec![task(1, 1, &spec_with(|_| {}))]);
+    assert_eq!(world.step().len(), 1);
+    assert_eq!(world.state_and_reason(1), (TaskState::Assigned, ""));
+    assert_eq!(world.plan(), []);
 }
 
 #[test]
 fn ignored_assignment_is_planned_again() {
-    let mut bench = Bench::with_nodes(2);
-    bench.create(vec![task(1, 1, &spec(|_| {}))]);
-    let decided = bench.plan();
+    let mut world = World::with_nodes(2);
+    world.create(vec![task(1, 1, &spec_with(|_| {}))]);
+    let decided = world.plan();
     let [Action::TaskAssign { node, .. }] = decided.as_slice() else { panic!("{decided:?}") };
     let failed_node = *node;
-    bench.apply(vec![Action::NodeStatus {
+    world.apply(vec![Action::NodeStatus {
         node: failed_node,
         status: types::node::NodeStatus { state: NodeState::Down, ..Default::default() },
         description: None,
     }]);
-    bench.apply(decided);
-    assert_eq!(bench.state_of(1), TaskState::Pending);
-    bench.step();
-    assert_eq!(bench.state_of(1), TaskState::Assigned);
-    assert_ne!(bench.state.task(TaskId::from_number(1)).unwrap().node_id, Some(failed_node));
+    world.apply(decided);
+    assert_eq!(world.state_of(1), TaskState::Pending);
+    world.step();
+    assert_eq!(world.state_of(1), TaskState::Assigned);
+    assert_ne!(world.task(1).node_id, Some(failed_node));
 }
 
 #[test]
 fn unschedulable_task_reports_reason_once() {
-    let mut bench = Bench::with_nodes(1);
-    let big = spec(|spec| spec.resources.reservations.nano_cpus = 8_000_000_000);
-    bench.create(vec![task(1, 1, &big)]);
-    bench.step();
-    let why = "no suitable node (insufficient resources on 1 node)".to_owned();
-    assert_eq!(bench.status(1), (TaskState::Pending, why));
-    assert_eq!(bench.plan(), []);
+    let mut world = World::with_nodes(1);
+    world.create(vec![task(1, 1, &reserving_cpus(8))]);
+    world.step();
+    let reason = "no suitable node (insufficient resources on 1 node)";
+    assert_eq!(world.state_and_reason(1), (TaskState::Pending, reason));
+    assert_eq!(world.plan(), []);
     // A change that does not affect the result does not repeat the message.
-    bench.edit_node(1, |node| drop(node.spec.labels.insert("a".into(), "b".into())));
-    assert_eq!(bench.plan(), []);
-    bench.edit_node(1, |node| {
-        node.description.as_mut().unwrap().resources.nano_cpus = 8_000_000_000;
-    });
-    bench.step();
-    assert_eq!(bench.status(1), (TaskState::Assigned, String::new()));
+    world.edit_node(1, |node| node.spec.labels.extend([("a".to_owned(), "b".to_owned())]));
+    assert_eq!(world.plan(), []);
+    world.edit_node(1, |node| node.description.as_mut().unwrap().resources.nano_cpus = 8 * CPU);
+    world.step();
+    assert_eq!(world.state_and_reason(1), (TaskState::Assigned, ""));
 }
 
 #[test]
 fn released_resources_are_reused() {
-    let mut bench = Bench::with_nodes(1);
-    let big = spec(|spec| spec.resources.reservations.nano_cpus = 3_000_000_000);
-    bench.create(vec![task(1, 1, &big), task(2, 1, &big)]);
-    bench.step();
-    assert_eq!(bench.state_of(2), TaskState::Pending);
+    let mut world = World::with_nodes(1);
+    let big = reserving_cpus(3);
+    world.create(vec![task(1, 1, &big), task(2, 1, &big)]);
+    world.step();
+    assert_eq!(world.state_of(2), TaskState::Pending);
     let ended = TaskStatus { state: TaskState::Failed, ..TaskStatus::default() };
-    bench.apply(vec![Action::TaskStatus { task: TaskId::from_number(1), status: ended }]);
-    bench.step();
-    assert_eq!(bench.state_of(2), TaskState::Assigned);
+    world.apply(vec![Action::TaskStatus { task: TaskId::from_number(1), status: ended }]);
+    world.step();
+    assert_eq!(world.state_of(2), TaskState::Assigned);
 }
 
 #[test]
 fn preassigned_tasks_run_only_on_their_node() {
-    let mut bench = Bench::with_nodes(2);
+    let mut world = World::with_nodes(2);
     let preassigned = |number, node_number, spec: &Arc<TaskSpec>| {
         placed(number, 1, spec, node_number, TaskState::Pending)
     };
-    let big = spec(|spec| spec.resources.reservations.nano_cpus = 8_000_000_000);
-    let small = spec(|_| {});
+    let big = reserving_cpus(8);
+    let small = spec_with(|_| {});
     let unknown_node = 9;
-    bench.create(vec![
+    world.create(vec![
         preassigned(1, 2, &small),
         preassigned(2, 1, &big),
         preassigned(3, unknown_node, &small),
     ]);
-    bench.step();
-    let confirmed = bench.state.task(TaskId::from_number(1)).unwrap();
+    world.step();
+    let confirmed = world.task(1);
     assert_eq!(confirmed.node_id, Some(NodeId::from_number(2)));
     assert_eq!(confirmed.status.message, "scheduler confirmed task can run on preassigned node");
-    let why = "no suitable node (insufficient resources on 1 node)".to_owned();
-    assert_eq!(bench.status(2), (TaskState::Pending, why));
-    assert_eq!(bench.status(3), (TaskState::Pending, "no suitable node".to_owned()));
+    let reason = "no suitable node (insufficient resources on 1 node)";
+    assert_eq!(world.state_and_reason(2), (TaskState::Pending, reason));
+    assert_eq!(world.state_and_reason(3), (TaskState::Pending, "no suitable node"));
 }
 
 #[test]
 fn canceled_unassigned_tasks_are_shut_down() {
-    let mut bench = Bench::with_nodes(0);
-    let spec = spec(|_| {});
+    let mut world = World::with_nodes(0);
+    let spec = spec_with(|_| {});
     let desiring = |number, desired_state| Task { desired_state, ..task(number, 1, &spec) };
-    bench.create(vec![desiring(1, TaskState::Shutdown), desiring(2, TaskState::Remove)]);
-    bench.step();
-    assert_eq!(bench.state_of(1), TaskState::Shutdown);
-    assert_eq!(bench.state_of(2), TaskState::Pending, "another loop deletes the task as it is");
-    assert_eq!(bench.plan(), []);
+    world.create(vec![desiring(1, TaskState::Shutdown), desiring(2, TaskState::Remove)]);
+    world.step();
+    assert_eq!(world.state_of(1), TaskState::Shutdown);
+    assert_eq!(world.state_of(2), TaskState::Pending, "it is deleted without a change of state");
+    assert_eq!(world.plan(), []);
 }
 
 #[test]
 fn new_leader_makes_same_plan() {
-    let mut bench = Bench::with_nodes(3);
-    let spec = spec(|spec| spec.resources.reservations.nano_cpus = 1_000_000_000);
-    (1..=8).for_each(|number| bench.create(vec![task(number, number % 3, &spec)]));
-    bench.step();
-    (9..=20).for_each(|number| bench.create(vec![task(number, number % 3, &spec)]));
+    let mut world = World::with_nodes(3);
+    let spec = reserving_cpus(1);
+    let of_three_services = |number: u128| task(number, number % 3, &spec);
+    world.create((1..=8).map(of_three_services).collect());
+    world.step();
+    world.create((9..=20).map(of_three_services).collect());
     let mut new_leader = Scheduler::default();
-    new_leader.resync(&bench.state);
-    let mut context = PlanContext { state: &bench.state, now: bench.now, ids: &mut OsRandom };
+    new_leader.resync(&world.state);
+    let mut context = PlanContext { state: &world.state, now: world.now, ids: &mut OsRandom };
     let decided = new_leader.plan(&mut context).transactions.concat();
-    assert_eq!(decided, bench.plan());
+    assert_eq!(decided, world.plan());
     assert!(!decided.is_empty());
 }
 
 #[test]
 fn incremental_load_equals_restored_load() {
-    let mut bench = Bench::with_nodes(3);
-    let spec = spec(|spec| spec.resources.reservations.memory_bytes = 1 << 20);
+    let mut world = World::with_nodes(3);
+    let spec = spec_with(|spec| spec.resources.reservations.memory_bytes = 1 << 20);
     let states = [
         TaskState::Assigned,
         TaskState::Running,
@@ -210,12 +218,13 @@ fn incremental_load_equals_restored_load() {
         dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (dice >> 33) % sides
     };
+    // A random action creates an extra task (from 1001) in one of 4 services, or changes a task.
     for number in 1..=300_u128 {
         let id = TaskId::from_number(u128::from(roll(u64::try_from(number).unwrap())) + 1);
         let action = match roll(5) {
             0 | 1 => Action::Create(task(number + 1000, u128::from(roll(4)), &spec).into()),
             2 => Action::TaskDesired { task: id, desired: TaskState::Shutdown },
-            3 if bench.state.task(id).is_some() => {
+            3 if world.state.task(id).is_some() => {
                 Action::Remove { id: store::ObjectId::Task(id), version: None }
             }
             _ => {
@@ -226,55 +235,55 @@ fn incremental_load_equals_restored_load() {
         };
         // Each round also creates task `number`, so that the random `id` refers to a created task.
         let create = Action::Create(task(number, u128::from(roll(4)), &spec).into());
-        bench.apply(vec![create, action]);
+        world.apply(vec![create, action]);
         if roll(3) == 0 {
-            bench.step();
+            world.step();
         }
         if roll(20) == 0 {
-            bench.edit_node(1, |node| node.spec.availability = Availability::Drain);
+            world.edit_node(1, |node| node.spec.availability = Availability::Drain);
         }
         let mut restored = Scheduler::default();
-        restored.resync(&bench.state);
-        assert_eq!(bench.scheduler.loads, restored.loads, "after step {number}");
-        assert_eq!(bench.scheduler.canceled, restored.canceled, "after step {number}");
-        let groups = &bench.scheduler.queue.groups;
+        restored.resync(&world.state);
+        assert_eq!(world.scheduler.loads, restored.loads, "after step {number}");
+        assert_eq!(world.scheduler.canceled, restored.canceled, "after step {number}");
+        let groups = &world.scheduler.queue.groups;
         assert_eq!(*groups, restored.queue.groups, "after step {number}");
     }
-    assert!(bench.scheduler.loads != Loads::default(), "at least one task was assigned");
+    assert_ne!(world.scheduler.loads, Loads::default(), "at least one task was assigned");
 }
 
 #[test]
 fn five_failures_within_five_minutes_count() {
-    let spec = spec(|_| {});
+    let spec = spec_with(|_| {});
     let failed = |secs| {
         let mut task = placed(1, 1, &spec, 1, TaskState::Failed);
         task.status.applied_at = Timestamp::from_secs(secs);
         task
     };
     let first = failed(0);
-    let weight = |failures: &Failures| {
-        failures.weight(NodeId::from_number(1), first.service_id, first.spec_version)
+    let penalty = |failures: &Failures| {
+        failures.penalty(NodeId::from_number(1), first.service_id, first.spec_version)
     };
     let mut failures = Failures::default();
     for secs in [40, 10, 30, 20] {
-        failures.note(&failed(secs));
+        failures.record(&failed(secs));
     }
-    assert_eq!(weight(&failures), 0);
-    failures.note(&failed(50));
-    assert_eq!(weight(&failures), 5);
+    assert_eq!(penalty(&failures), 0, "four failures are too few");
+    failures.record(&failed(50));
+    assert_eq!(penalty(&failures), 5);
     failures.forget_expired(Timestamp::from_secs(309));
-    assert_eq!(weight(&failures), 5);
+    assert_eq!(penalty(&failures), 5);
     failures.forget_expired(Timestamp::from_secs(310));
-    assert_eq!(weight(&failures), 0, "the first failure has expired");
-    failures.note(&placed(2, 1, &spec, 1, TaskState::Complete));
-    failures.note(&failed(311));
-    assert_eq!(weight(&failures), 5, "a completed task is not a failure");
+    assert_eq!(penalty(&failures), 0, "the failure at second 10 is five minutes old");
+    failures.record(&placed(2, 1, &spec, 1, TaskState::Complete));
+    failures.record(&failed(311));
+    assert_eq!(penalty(&failures), 5, "a completed task is not a failure");
 }
 
 #[test]
 fn host_port_is_used_by_one_task_per_node() {
-    let mut bench = Bench::with_nodes(2);
-    let spec = spec(|_| {});
+    let mut world = World::with_nodes(2);
+    let spec = spec_with(|_| {});
     let published = |number: u128, service: u128, port: u16| {
         let mut task = task(number, service, &spec);
         task.host_ports = vec![types::network::PublishedPort {
@@ -286,28 +295,22 @@ fn host_port_is_used_by_one_task_per_node() {
         task
     };
     // Two services and three tasks in total need the same port, but there are only two nodes.
-    let tasks = [published(1, 1, 8080), published(2, 1, 8080), published(3, 2, 8080)];
-    bench.create(tasks.to_vec());
-    bench.step();
-    assert_eq!(bench.state_of(1), TaskState::Assigned);
-    assert_eq!(bench.state_of(2), TaskState::Assigned);
-    let nodes = [1, 2].map(|id| bench.state.task(TaskId::from_number(id)).unwrap().node_id);
-    assert_ne!(nodes[0], nodes[1]);
-    bench.step();
-    let (state, err) = bench.status(3);
-    assert_eq!(state, TaskState::Pending);
-    assert_eq!(err, "no suitable node (host-mode port already in use on 2 nodes)");
+    world.create(vec![published(1, 1, 8080), published(2, 1, 8080), published(3, 2, 8080)]);
+    world.step();
+    assert_eq!(world.state_of(1), TaskState::Assigned);
+    assert_eq!(world.state_of(2), TaskState::Assigned);
+    assert_ne!(world.task(1).node_id, world.task(2).node_id);
+    world.step(); // Another plan does not find a node for the third task either.
+    let reason = "no suitable node (host-mode port already in use on 2 nodes)";
+    assert_eq!(world.state_and_reason(3), (TaskState::Pending, reason));
     // Other ports, and ports that the node chooses (0), do not conflict.
-    let others = [published(4, 3, 8081), published(5, 4, 0), published(6, 4, 0)];
-    bench.create(others.to_vec());
-    bench.step();
+    world.create(vec![published(4, 3, 8081), published(5, 4, 0), published(6, 4, 0)]);
+    world.step();
     for id in 4..=6 {
-        assert_eq!(bench.state_of(id), TaskState::Assigned, "{id}");
+        assert_eq!(world.state_of(id), TaskState::Assigned, "{id}");
     }
-    bench.apply(vec![Action::TaskStatus {
-        task: TaskId::from_number(1),
-        status: TaskStatus { state: TaskState::Failed, ..TaskStatus::default() },
-    }]);
-    bench.step();
-    assert_eq!(bench.state_of(3), TaskState::Assigned, "the port is free again");
+    let status = TaskStatus { state: TaskState::Failed, ..TaskStatus::default() };
+    world.apply(vec![Action::TaskStatus { task: TaskId::from_number(1), status }]);
+    world.step();
+    assert_eq!(world.state_of(3), TaskState::Assigned, "the port is free again");
 }

@@ -1,5 +1,6 @@
-//! Distribution of tasks over nodes and branches. Nodes are numbered from 1, and the expected
-//! arrays have the number of new tasks on each node.
+//! Distribution of tasks over nodes and *branches*: nodes with the same value of a preferred label.
+//! Nodes are numbered from 1, and have 4 CPUs. `with_tasks` and `with_failures` take the number of
+//! a node first and a count last. The expected arrays have the number of new tasks on each node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use store::{Action, Transaction};
 use types::{Node, ServiceId, TaskSpec, TaskState, Timestamp, Version};
 
 use super::*;
-use crate::fixture::{labeled, node, placed, task};
+use crate::fixture::{labeled_node, node, placed, task};
 use crate::order::Orders;
 
 const SERVICE: u128 = 1;
@@ -19,7 +20,7 @@ struct Case {
     spec: TaskSpec,
     loads: Loads,
     failures: BTreeMap<NodeId, usize>,
-    task_count: u128,
+    last_task_number: u128,
 }
 
 impl Case {
@@ -29,20 +30,22 @@ impl Case {
             spec: TaskSpec::default(),
             loads: Loads::default(),
             failures: BTreeMap::new(),
-            task_count: 0,
+            last_task_number: 0,
         }
     }
 
     /// Adds running tasks of a service to a node.
     fn with_tasks(mut self, node: u128, service: u128, count: u128) -> Self {
         for _ in 0..count {
-            self.task_count += 1;
+            self.last_task_number += 1;
             let spec = Arc::new(TaskSpec::default());
-            self.loads.add(&placed(self.task_count, service, &spec, node, TaskState::Running));
+            let running = placed(self.last_task_number, service, &spec, node, TaskState::Running);
+            self.loads.add(&running);
         }
         self
     }
 
+    /// Sets the penalty of a node. The scheduler counts no fewer than 5 failures.
     fn with_failures(mut self, node: u128, failures: usize) -> Self {
         self.failures.insert(NodeId::from_number(node), failures);
         self
@@ -67,17 +70,17 @@ impl Case {
         state.apply(Version { index: 1 }, &transaction).unwrap();
         let mut orders = Orders::default();
         let mut loads = self.loads.clone();
-        let order = orders.of(&self.spec.placement, &state, &loads);
+        let order = orders.get(&self.spec.placement, &state, &loads);
         let inputs = SelectionInputs {
             state: &state,
             loads: &mut loads,
             requirements: &requirements,
-            failures: &|node| self.failures.get(&node).copied().unwrap_or(0),
+            penalty: &|node| self.failures.get(&node).copied().unwrap_or(0),
         };
         let mut spread = Spread::new(order, inputs);
-        let task = task(0, SERVICE, &Arc::new(self.spec.clone()));
+        let new_task = task(0, SERVICE, &Arc::new(self.spec.clone()));
         let mut distributed: BTreeMap<NodeId, usize> = BTreeMap::new();
-        for node in (0..count).filter_map(|_| spread.place(&task)) {
+        for node in (0..count).filter_map(|_| spread.place(&new_task)) {
             *distributed.entry(node).or_default() += 1;
         }
         self.nodes.iter().map(|node| distributed.get(&node.id).copied().unwrap_or(0)).collect()
@@ -99,10 +102,8 @@ fn equal_nodes_get_equal_numbers_of_tasks() {
 #[test]
 fn existing_differences_are_balanced() {
     assert_eq!(equal_nodes(3).with_tasks(1, SERVICE, 3).distribute(3), [0, 2, 1]);
-    assert_eq!(
-        equal_nodes(3).with_tasks(1, SERVICE, 2).with_tasks(2, SERVICE, 1).distribute(6),
-        [1, 2, 3]
-    );
+    let uneven = equal_nodes(3).with_tasks(1, SERVICE, 2).with_tasks(2, SERVICE, 1);
+    assert_eq!(uneven.distribute(6), [1, 2, 3]);
 }
 
 #[test]
@@ -130,43 +131,42 @@ fn filters_apply_after_each_assignment() {
     assert_eq!(reserving.distribute(9), [2, 2], "two times 1.5 of 4 processors");
 }
 
-fn zones() -> Vec<Node> {
+fn nodes_in_zones() -> Vec<Node> {
     vec![
-        labeled(1, &[("zone", "a"), ("rack", "1")]),
-        labeled(2, &[("zone", "a"), ("rack", "1")]),
-        labeled(3, &[("zone", "a"), ("rack", "2")]),
-        labeled(4, &[("zone", "b"), ("rack", "1")]),
+        labeled_node(1, &[("zone", "a"), ("rack", "1")]),
+        labeled_node(2, &[("zone", "a"), ("rack", "1")]),
+        labeled_node(3, &[("zone", "a"), ("rack", "2")]),
+        labeled_node(4, &[("zone", "b"), ("rack", "1")]),
     ]
 }
 
 #[test]
 fn zones_get_equal_numbers_of_tasks() {
-    let case = || Case::new(zones()).spread_over(&["node.labels.zone"]);
+    let case = || Case::new(nodes_in_zones()).spread_over(&["node.labels.zone"]);
     assert_eq!(case().distribute(6), [1, 1, 1, 3]);
     assert_eq!(case().distribute(7), [2, 1, 1, 3], "the remainder goes to the first branch");
-    assert_eq!(
-        case().with_tasks(4, SERVICE, 4).distribute(4),
-        [2, 1, 1, 0],
-        "existing tasks are counted"
-    );
+    assert_eq!(case().with_tasks(4, SERVICE, 4).distribute(4), [2, 1, 1, 0], "old tasks count");
 }
 
 #[test]
 fn preferences_are_nested() {
-    let case = Case::new(zones()).spread_over(&["node.labels.zone", "node.labels.rack"]);
+    let case = Case::new(nodes_in_zones()).spread_over(&["node.labels.zone", "node.labels.rack"]);
     assert_eq!(case.distribute(8), [1, 1, 2, 4]);
-    let unlabeled = Case::new(zones().into_iter().chain([node(5)]));
-    // Nodes without the label form a branch of their own.
+}
+
+#[test]
+fn unlabeled_nodes_form_a_branch() {
+    let unlabeled = Case::new(nodes_in_zones().into_iter().chain([node(5)]));
     assert_eq!(unlabeled.spread_over(&["node.labels.zone"]).distribute(6), [1, 1, 0, 2, 2]);
 }
 
 #[test]
 fn full_branches_are_skipped() {
-    let case = Case::new(zones())
+    let case = Case::new(nodes_in_zones())
         .spread_over(&["node.labels.zone"])
         .with_spec(|spec| spec.placement.max_replicas = 1);
     assert_eq!(case.distribute(6), [1, 1, 1, 1]);
-    let constrained = Case::new(zones())
+    let constrained = Case::new(nodes_in_zones())
         .spread_over(&["node.labels.zone"])
         .with_spec(|spec| spec.placement.constraints = vec!["node.labels.zone==a".into()]);
     assert_eq!(constrained.distribute(4), [2, 1, 1, 0]);
@@ -179,15 +179,10 @@ fn engine_labels_are_supported_and_others_ignored() {
         let description = node.description.as_mut().unwrap();
         description.engine_labels.insert("disk".into(), disk.into());
     }
-    assert_eq!(
-        Case::new(nodes.clone()).spread_over(&["engine.labels.disk"]).distribute(4),
-        [1, 1, 2]
-    );
+    let spread_over = |preference: &str| Case::new(nodes.clone()).spread_over(&[preference]);
+    assert_eq!(spread_over("engine.labels.disk").distribute(4), [1, 1, 2]);
+    // These are not a label, lack its name, or lack its prefix.
     for other in ["node.hostname", "node.labels.", "disk"] {
-        assert_eq!(
-            Case::new(nodes.clone()).spread_over(&[other]).distribute(3),
-            [1, 1, 1],
-            "{other}"
-        );
+        assert_eq!(spread_over(other).distribute(3), [1, 1, 1], "{other}");
     }
 }

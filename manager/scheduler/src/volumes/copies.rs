@@ -1,5 +1,6 @@
-//! Selects among the copies of a volume when no stored move says which one is valid. If the reports
-//! of the nodes leave a doubt, the task waits, and its reason tells how the user decides.
+//! Selects among the copies of a volume, which imports and restored backups can leave on several
+//! nodes. If no stored move and no report shows which one is valid, the task waits. Its reason then
+//! names the commands with which the user decides, such as removing the outdated copies.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,7 +18,7 @@ const RECOVERY_EFFECT_MAX: Duration = Duration::from_secs(600);
 /// Maximum number of nodes that a reason names.
 const NAMES_MAX: usize = 5;
 
-/// The copies of a volume that no other slot of a service uses.
+/// The `nodes` that have a copy of the volume `name`, except where another slot uses it.
 pub(super) struct Copies<'a> {
     pub(super) state: &'a State,
     pub(super) name: &'a str,
@@ -30,17 +31,17 @@ impl Copies<'_> {
     pub(super) fn latest_import(&self, waits_since: Timestamp) -> Option<NodeId> {
         // After a recovery, the user may import a volume before its lost node is detected and the
         // task begins to wait. Imports then count from the recovery on.
-        let recovered_at = Some(self.recovered_at())
-            .filter(|at| at.is_set() && waits_since.since(*at) < RECOVERY_EFFECT_MAX);
-        let since = recovered_at.map_or(waits_since, |at| at.min(waits_since));
+        let has_caused_wait = |time: &Timestamp| waits_since.since(*time) < RECOVERY_EFFECT_MAX;
+        let recovered_at = self.recovered_at().filter(has_caused_wait);
+        let since = recovered_at.map_or(waits_since, |time| time.min(waits_since));
         let imports = self.reported_copies().map(|(node, copy)| (copy.imported_at, node.id));
-        let latest = imports.filter(|(at, _)| *at > since).max();
+        let latest = imports.filter(|(imported_at, _)| *imported_at > since).max();
         latest.map(|(_, node)| node)
     }
 
-    /// Whether the task `earlier`, which predates the recovery, had the volume on a node that now
-    /// reports that it has none.
-    pub(super) fn has_left_since_backup(&self, earlier: &Task, node: &Node) -> bool {
+    /// Whether the volume has left `node` since the restored backup: the `predecessor` predates the
+    /// recovery and had the volume there, but the node now reports that it has none.
+    pub(super) fn has_left_since_backup(&self, predecessor: &Task, node: &Node) -> bool {
         let Some(description) = &node.description else { return false };
         // During the switch of a move, the source no longer reports the volume either. The volume
         // has not left unnoticed then: the stored move names the node that has it.
@@ -48,18 +49,18 @@ impl Copies<'_> {
             .pending_phases(node.id)
             .any(|phase| matches!(phase, MovePhase::Stopping | MovePhase::Switched));
         let volumes = &description.volumes;
-        earlier.meta.created_at < self.recovered_at()
+        // An older daemon may report no volumes, and a full list may be truncated.
+        let is_report_complete =
+            supports(node, VOLUME_MOVE_LEVEL) && volumes.len() < NODE_VOLUMES_MAX;
+        self.recovered_at().is_some_and(|time| predecessor.meta.created_at < time)
             && node.status.state == NodeState::Ready
-            && supports(node, VOLUME_MOVE_LEVEL)
-            && volumes.len() < NODE_VOLUMES_MAX
+            && is_report_complete
             && !volumes.iter().any(|volume| volume.name == self.name)
             && !is_switching
     }
 
-    /// The node to which the volume has gone after [`Self::has_left_since_backup`].
-    ///
-    /// # Errors
-    /// The reason to wait, unless there is a new import, or a single copy that was not imported.
+    /// The node to which the volume has gone after [`Self::has_left_since_backup`]: that with a new
+    /// import, or with the only copy if it was not imported. The error is the reason to wait.
     pub(super) fn find_moved(
         &self,
         source: &Node,
@@ -68,7 +69,7 @@ impl Copies<'_> {
         if let Some(node) = self.latest_import(waits_since) {
             return Ok(node);
         }
-        // The description of a node is that of the backup until it connects.
+        // A node's description is that of the backup until it connects, and lags behind a move.
         let mut nodes = self.state.nodes();
         let are_reports_current = nodes.all(|node| node.status.state != NodeState::Unknown)
             && self.pending_phases(source.id).next().is_none();
@@ -81,37 +82,39 @@ impl Copies<'_> {
         }
         let name = self.name;
         let source = source.hostname();
-        let found = match hostnames(&copies).as_str() {
-            "" => "no other node reports it".to_owned(),
-            names => format!("it is on {names}"),
+        let names = hostnames(&copies);
+        let found = if names.is_empty() {
+            "no other node reports it".to_owned()
+        } else {
+            format!("it is on {names}")
         };
         Err(format!(
-            "waiting for volume {name}, which node {source} had in the restored backup but no longer has ({found}): \
-             import the valid data with `swarmctl volume import --node NODE --replace {name} FILE`, or start \
-             without it after `swarmctl volume create --node {source} {name}`"
+            "waiting for volume {name}, which node {source} had in the restored backup but no \
+             longer has ({found}): import the valid data with `swarmctl volume import --node NODE \
+             --replace {name} FILE`, or start without it after `swarmctl volume create --node \
+             {source} {name}`"
         ))
     }
 
-    /// The nodes for a task without a predecessor.
-    ///
-    /// # Errors
-    /// The reason to wait, if an import has left more copies than there are tasks for them.
+    /// The nodes for a task without a predecessor. Fails with the reason to wait if an import has
+    /// left more copies than there are tasks for them.
     pub(super) fn for_first_task(&self, task: &Task) -> Result<BTreeSet<NodeId>, String> {
         let constraints = &task.spec.placement.constraints;
         let mut copies: Vec<_> = self.reported_copies().collect();
         copies.retain(|(node, _)| all_match(constraints, node));
-        let latest = copies.iter().map(|(_, copy)| copy.imported_at).max();
-        let Some(imported_at) = latest.filter(|at| at.is_set()) else {
+        let last_import_at = copies.iter().map(|(_, copy)| copy.imported_at).max();
+        let Some(imported_at) = last_import_at.filter(|time| time.is_set()) else {
             return Ok(self.nodes.clone());
         };
         // A node that was already down or drained before the import has an outdated copy, which the
-        // import replaces.
+        // import replaces. The last change of the node stands for the time at which that began.
         copies.retain(|(node, _)| {
             let is_unusable = node.status.state == NodeState::Down
                 || node.spec.availability == Availability::Drain;
             !is_unusable || node.meta.updated_at >= imported_at
         });
-        if copies.len() <= self.waiting_tasks(task).max(1) {
+        // A single copy is never in doubt, even if no task counts as waiting.
+        if copies.len() <= self.waiting_task_count(task).max(1) {
             return Ok(self.nodes.clone());
         }
         if let Some(node) = self.latest_import(task.meta.created_at) {
@@ -120,15 +123,16 @@ impl Copies<'_> {
         let name = self.name;
         let nodes = hostnames(&copies);
         Err(format!(
-            "waiting for volume {name}, which has different copies on {nodes} since an import: remove the outdated \
-             ones with `swarmctl volume rm --node NODE {name}`, or select one with a constraint"
+            "waiting for volume {name}, which has different copies on {nodes} since an import: \
+             remove the outdated ones with `swarmctl volume rm --node NODE {name}`, or select one \
+             with a constraint"
         ))
     }
 
     /// The number of tasks of a service that still need a node with this volume.
-    fn waiting_tasks(&self, task: &Task) -> usize {
+    fn waiting_task_count(&self, task: &Task) -> usize {
         let mut mounts = task.spec.container.mounts.iter();
-        // A name with placeholders belongs to one slot.
+        // If no mount has this very name, it was expanded from a template, and belongs to one slot.
         if !mounts.any(|mount| mount.source == self.name) {
             return 1;
         }
@@ -154,9 +158,9 @@ impl Copies<'_> {
             .map(|moving| moving.phase)
     }
 
-    fn recovered_at(&self) -> Timestamp {
-        let cluster = self.state.cluster();
-        cluster.map_or(Timestamp::default(), |cluster| cluster.access.recovered_at)
+    fn recovered_at(&self) -> Option<Timestamp> {
+        let time = self.state.cluster()?.access.recovered_at;
+        time.is_set().then_some(time)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Nodes that have just lost their session. Their load balancers keep the last endpoint table and
 //! still send clients to a task that must stop. The stop therefore waits until they have a session
-//! again.
+//! again. It waits at most [`ABSENCE_MAX`], and only while their machines answer gossip.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -39,25 +39,21 @@ impl Absences {
     }
 
     /// Whether a node on one of these networks is expected to connect soon: it has lost its session
-    /// recently, and its machine still answers gossip.
-    pub(crate) fn delay_stops_on(&self, networks: &BTreeSet<NetworkId>) -> bool {
+    /// recently, and its machine still answers gossip. Also forgets the absences that have expired.
+    pub(crate) fn is_node_awaited_on(&self, networks: &BTreeSet<NetworkId>) -> bool {
         let state = self.store.state();
         let mut since = self.since.lock();
         let now = Instant::now();
-        let is_any_awaited = since.iter().any(|(node, absent_since)| {
-            now < *absent_since + ABSENCE_MAX
-                && (self.answers_gossip)(*node) == Some(true)
+        since.retain(|_, absent_since| now < *absent_since + ABSENCE_MAX);
+        since.keys().any(|node| {
+            (self.answers_gossip)(*node) == Some(true)
                 && !endpoints::networks_of_node(&state, *node).is_disjoint(networks)
-        });
-        if !is_any_awaited {
-            since.retain(|_, absent_since| now < *absent_since + ABSENCE_MAX);
-        }
-        is_any_awaited
+        })
     }
 
     /// Waits until no absent node delays stops on these networks.
     pub(crate) async fn wait(&self, networks: &BTreeSet<NetworkId>) {
-        while self.delay_stops_on(networks) {
+        while self.is_node_awaited_on(networks) {
             tokio::time::sleep(POLL_PERIOD).await;
         }
     }

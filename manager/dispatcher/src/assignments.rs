@@ -18,7 +18,9 @@ use proto::dispatcher::{self as wire, assignment_change::Change, assignments::Ki
 use store::State;
 use types::{NodeId, Task, TaskId, TaskState};
 
-use crate::content::{self, Difference};
+use crate::content::{self, ContentDiff};
+
+type Changes = Vec<wire::AssignmentChange>;
 
 /// Tasks that were sent in a session.
 #[derive(Debug)]
@@ -33,19 +35,19 @@ impl Assignments {
         Self { node, sent: BTreeMap::new(), last_set_number: 0 }
     }
 
-    /// Returns the complete set. The `held` tasks have a stop that must still wait for other nodes,
-    /// so they are sent as they were before the stop, in place of the stored versions.
-    pub(crate) fn complete(
+    /// Returns the complete set, with the secrets and configs in `contents`. The `held` tasks still
+    /// receive clients from other nodes, so they are sent as they were before their stop.
+    pub(crate) fn complete_set(
         &mut self,
         state: &State,
         held: Vec<Task>,
-        contents: Difference,
+        contents: ContentDiff,
     ) -> wire::Assignments {
         let tasks = state.tasks_on_node(self.node).filter(|task| is_assigned(task, self.node));
         self.sent = tasks.map(|task| (task.id, task.clone())).collect();
         self.sent.extend(held.into_iter().map(|task| (task.id, Arc::new(task))));
         let mut changes = contents.updates;
-        changes.extend(self.sent.values().map(|task| update(task)));
+        changes.extend(self.sent.values().map(|task| update_of(task)));
         self.next_set(Kind::Complete, state, changes)
     }
 
@@ -54,16 +56,14 @@ impl Assignments {
         self.sent.get(&task).map(Arc::as_ref)
     }
 
-    /// Returns the changes for these tasks; `None` if there are none, unless the set is needed to
-    /// carry changes of the endpoint table (`has_endpoints`).
-    pub(crate) fn incremental(
+    /// Returns the changes of the `dirty` tasks, between those of their secrets and configs
+    /// (`contents`). Records them as sent, so they must be passed to [`Self::incremental_set`].
+    pub(crate) fn changes_for(
         &mut self,
         state: &State,
         dirty: &BTreeSet<TaskId>,
-        contents: Difference,
-        has_endpoints: bool,
-    ) -> Option<wire::Assignments> {
-        // Secrets and configs are added before their tasks and removed after them.
+        contents: ContentDiff,
+    ) -> Changes {
         let mut changes = contents.updates;
         for id in dirty {
             let current = state.task(*id).filter(|task| is_assigned(task, self.node));
@@ -73,29 +73,25 @@ impl Assignments {
                     self.sent.insert(*id, current.clone());
                 }
                 (Some(current), _) => {
-                    changes.push(update(current));
+                    changes.push(update_of(current));
                     self.sent.insert(*id, current.clone());
                 }
                 (None, Some(_)) => {
-                    changes.push(remove(*id));
+                    changes.push(removal_of(*id));
                     self.sent.remove(id);
                 }
                 (None, None) => {}
             }
         }
         changes.extend(contents.removals);
-        if changes.is_empty() && !has_endpoints {
-            return None;
-        }
-        Some(self.next_set(Kind::Incremental, state, changes))
+        changes
     }
 
-    fn next_set(
-        &mut self,
-        kind: Kind,
-        state: &State,
-        changes: Vec<wire::AssignmentChange>,
-    ) -> wire::Assignments {
+    pub(crate) fn incremental_set(&mut self, state: &State, changes: Changes) -> wire::Assignments {
+        self.next_set(Kind::Incremental, state, changes)
+    }
+
+    fn next_set(&mut self, kind: Kind, state: &State, changes: Changes) -> wire::Assignments {
         let applies_to = self.last_set_number;
         self.last_set_number += 1;
         wire::Assignments {
@@ -104,7 +100,7 @@ impl Assignments {
             results_in: self.last_set_number,
             changes,
             version: state.version().index,
-            // The session adds them when it sends the set.
+            // The session adds the traces when it sends the set.
             traces: BTreeMap::new(),
         }
     }
@@ -112,7 +108,8 @@ impl Assignments {
 
 /// Whether a change from `old` to `new` may be relevant for the node.
 pub(crate) fn may_affect_node(old: &Task, new: &Task) -> bool {
-    (old.status.state >= TaskState::Assigned) != (new.status.state >= TaskState::Assigned)
+    let has_reached_assigned = |task: &Task| task.status.state >= TaskState::Assigned;
+    has_reached_assigned(old) != has_reached_assigned(new)
         || !is_same_assignment(old, new)
         || content::may_affect_contents(old, new)
 }
@@ -123,25 +120,25 @@ fn is_assigned(task: &Task, node: NodeId) -> bool {
     task.node_id == Some(node) && task.status.state >= TaskState::Assigned && !task.is_local()
 }
 
-/// Whether two versions differ only in status and metadata. The agent's own reports are not sent
-/// back to it.
-fn is_same_assignment(a: &Task, b: &Task) -> bool {
-    a.desired_state == b.desired_state
-        && a.node_id == b.node_id
-        && a.spec_version == b.spec_version
-        && a.slot == b.slot
-        && a.service_id == b.service_id
-        && a.service_name == b.service_name
-        && a.attachments == b.attachments
-        && (Arc::ptr_eq(&a.spec, &b.spec) || a.spec == b.spec)
+/// Whether two versions of a task give the node the same work. The status is left out, so that the
+/// agent's own reports are not sent back to it.
+fn is_same_assignment(old: &Task, new: &Task) -> bool {
+    old.desired_state == new.desired_state
+        && old.node_id == new.node_id
+        && old.spec_version == new.spec_version
+        && old.slot == new.slot
+        && old.service_id == new.service_id
+        && old.service_name == new.service_name
+        && old.attachments == new.attachments
+        && (Arc::ptr_eq(&old.spec, &new.spec) || old.spec == new.spec)
         // Unlike other statuses, `Orphaned` is set by the managers, so the agent must receive it.
-        && (a.status.state == TaskState::Orphaned) == (b.status.state == TaskState::Orphaned)
+        && (old.status.state == TaskState::Orphaned) == (new.status.state == TaskState::Orphaned)
 }
 
-fn update(task: &Task) -> wire::AssignmentChange {
+fn update_of(task: &Task) -> wire::AssignmentChange {
     wire::AssignmentChange { change: Some(Change::UpdateTask(Box::new(task.into()))) }
 }
 
-fn remove(task: TaskId) -> wire::AssignmentChange {
+fn removal_of(task: TaskId) -> wire::AssignmentChange {
     wire::AssignmentChange { change: Some(Change::RemoveTask(task.to_string())) }
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 use store::State;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
+use types::address_conflict;
 use types::network_check::NodeCheck;
 use types::node::NodeState;
-use types::{Node, address_conflict};
 
 use crate::Dispatcher;
 use crate::network_check::CheckResult;
@@ -45,7 +45,7 @@ impl Dispatcher {
             let result = match response {
                 Ok(response) => {
                     let waiting = await_result(response, deadline);
-                    leadership.token.run_until_cancelled(waiting).await?
+                    leadership.ended.run_until_cancelled(waiting).await?
                 }
                 Err(problem) => CheckResult::problem(problem),
             };
@@ -59,7 +59,7 @@ impl Dispatcher {
         if with_hosts {
             add_address_conflicts(&mut checks, &leadership.store.state());
         }
-        checks.sort_by(|a, b| (&a.hostname, a.node).cmp(&(&b.hostname, b.node)));
+        checks.sort_by_cached_key(|check| (check.hostname.clone(), check.node));
         Some(checks)
     }
 }
@@ -67,7 +67,7 @@ impl Dispatcher {
 /// Adds the conflicts between the subnets of networks and those of each machine.
 fn add_address_conflicts(checks: &mut [NodeCheck], state: &State) {
     for check in checks {
-        let node = state.node(check.node).map(|node| -> &Node { node });
+        let node = state.node(check.node).map(Arc::as_ref);
         let conflicts = state.networks().filter_map(|network| {
             Some(address_conflict::network_conflict(network, node)?.finding(network))
         });

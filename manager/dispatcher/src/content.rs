@@ -1,4 +1,5 @@
-//! The contents (secrets and configs) that a node must have, and their changes.
+//! The contents (secrets and configs) that a node must have, and their changes. A [`ContentKey`]
+//! only identifies a version of a content; a [`SealKey`] and a [`StoreKey`] encrypt.
 
 use std::collections::BTreeSet;
 
@@ -8,66 +9,66 @@ use store::State;
 use types::secret::{ContentId, ContentKey};
 use types::{NodeId, Secret, Task, TaskId, TaskState};
 
-use crate::fetch::{Fetch, Fetches};
+use crate::fetch::{Fetch, FetchResult, Fetches};
 use crate::secret_driver::Request;
 
 /// Secrets and configs that were sent in a session.
 #[derive(Debug)]
-pub(crate) struct Contents {
+pub(crate) struct SentContents {
     node: NodeId,
     /// Public key of the agent; without one it receives no secrets.
     seal_key: Option<SealKey>,
     sent: BTreeSet<ContentKey>,
     /// Tasks of the node that use secrets or configs.
-    using_tasks: BTreeSet<TaskId>,
-    /// Calls of secret drivers, the programs that provide secrets which are not stored.
+    consumers: BTreeSet<TaskId>,
+    /// Fetches the secrets that are not stored, but provided by programs (secret drivers).
     fetches: Fetches,
 }
 
-/// Changes to send before the tasks, and after them.
+/// A node needs the `updates` before the tasks that use them, and the `removals` after the tasks.
 #[derive(Debug, Default)]
-pub(crate) struct Difference {
+pub(crate) struct ContentDiff {
     pub(crate) updates: Vec<wire::AssignmentChange>,
     pub(crate) removals: Vec<wire::AssignmentChange>,
 }
 
-impl Contents {
+impl SentContents {
     pub(crate) fn new(node: NodeId, seal_key: Option<SealKey>, fetches: Fetches) -> Self {
-        Self { node, seal_key, sent: BTreeSet::new(), using_tasks: BTreeSet::new(), fetches }
+        Self { node, seal_key, sent: BTreeSet::new(), consumers: BTreeSet::new(), fetches }
     }
 
     pub(crate) fn seal_key(&self) -> Option<&SealKey> {
         self.seal_key.as_ref()
     }
 
-    /// Returns all secrets and configs of the node.
-    pub(crate) fn complete(&mut self, state: &State) -> Difference {
+    /// Returns all secrets and configs of the node, and records them as sent.
+    pub(crate) fn all_changes(&mut self, state: &State) -> ContentDiff {
         self.sent.clear();
-        // Forgets all calls, so that the drivers provide their secrets again.
+        // No fetch is retained, so that the drivers provide their secrets again.
         self.fetches.retain(&BTreeSet::new());
-        self.difference(state)
+        self.reconcile(state)
     }
 
-    /// Returns the changes for these tasks.
-    pub(crate) fn incremental(&mut self, state: &State, dirty: &BTreeSet<TaskId>) -> Difference {
+    /// Returns the changes that the `dirty` tasks cause, and records them as sent.
+    pub(crate) fn changes_for(&mut self, state: &State, dirty: &BTreeSet<TaskId>) -> ContentDiff {
         let is_affected = |id: &TaskId| {
             let current = state.task(*id);
-            self.using_tasks.contains(id) || current.is_some_and(|task| uses_contents(task))
+            self.consumers.contains(id) || current.is_some_and(|task| uses_contents(task))
         };
         if !dirty.iter().any(is_affected) {
-            return Difference::default();
+            return ContentDiff::default();
         }
-        self.difference(state)
+        self.reconcile(state)
     }
 
     /// Compares the contents that the tasks of the node need with those that were sent.
-    fn difference(&mut self, state: &State) -> Difference {
+    fn reconcile(&mut self, state: &State) -> ContentDiff {
         let mut needed = BTreeSet::new();
-        self.using_tasks.clear();
+        self.consumers.clear();
         let tasks = state.tasks_on_node(self.node);
-        for task in tasks.filter(|task| needs_contents(task)) {
+        for task in tasks.filter(|task| is_active(task)) {
             for used in task.spec.container.contents() {
-                self.using_tasks.insert(task.id);
+                self.consumers.insert(task.id);
                 let key = key_for(state, task, used.key());
                 // `key.task` marks a secret from a driver, which is only needed until the start.
                 if key.task.is_none() || task.status.state < TaskState::Running {
@@ -76,15 +77,12 @@ impl Contents {
             }
         }
         self.fetches.retain(&needed);
-        let mut difference = Difference::default();
-        for key in self.sent.difference(&needed) {
-            difference.removals.push(removal(key));
-        }
+        let removals = self.sent.difference(&needed).map(removal).collect();
+        let mut updates = Vec::new();
         self.sent.retain(|key| needed.contains(key));
-        let store_key = state.cluster().and_then(|cluster| {
-            let bytes = cluster.content_key.bytes();
-            StoreKey::try_from(bytes).ok()
-        });
+        // Without a valid key, the agent receives an error in place of each stored secret.
+        let key_bytes = state.cluster().map(|cluster| cluster.content_key.bytes());
+        let store_key = key_bytes.and_then(|bytes| StoreKey::try_from(bytes).ok());
         for key in needed {
             let update = match key.task {
                 Some(task) => self.driver_secret_update(state, key, task),
@@ -93,10 +91,10 @@ impl Contents {
             };
             if let Some(update) = update {
                 self.sent.insert(key);
-                difference.updates.push(update);
+                updates.push(update);
             }
         }
-        difference
+        ContentDiff { updates, removals }
     }
 
     /// Returns a new result of a secret driver for a task, and calls the driver if that has not
@@ -105,30 +103,21 @@ impl Contents {
         &mut self,
         state: &State,
         key: ContentKey,
-        task: TaskId,
+        task_id: TaskId,
     ) -> Option<wire::AssignmentChange> {
         let ContentId::Secret(id) = key.id else { return None };
         let secret = state.secret(id)?;
-        let task = state.task(task)?;
+        let task = state.task(task_id)?;
         let seal_key = self.seal_key?;
         let service = state.service(task.service_id).map(|service| &**service);
-        let driver = secret.spec.driver.as_ref();
+        let driver = secret.spec.driver.as_ref()?;
         self.fetches.begin(key, || Fetch {
-            key,
             task: task.id,
-            driver: driver.map(|driver| driver.name.clone()).unwrap_or_default(),
+            driver: driver.name.clone(),
             request: Request::new(secret, service, task),
             seal_key,
         });
-        let mut content = wire::SecretContent {
-            key: Some(to_wire(&key)),
-            spec: Some((&secret.spec).into()),
-            ..wire::SecretContent::default()
-        };
-        match self.fetches.take(&key)? {
-            Ok(sealed) => content.data = sealed,
-            Err(problem) => content.error = problem,
-        }
+        let content = secret_message(secret, &key, self.fetches.take_result(&key)?);
         Some(wire::AssignmentChange { change: Some(Change::UpdateSecret(content)) })
     }
 
@@ -156,7 +145,7 @@ impl Contents {
         Some(wire::AssignmentChange { change: Some(change) })
     }
 
-    /// Encrypts the secret for the agent. If that fails, the agent receives the reason.
+    /// Encrypts the secret for the agent, or gives it the reason. `None` if the agent has no key.
     fn seal_secret(
         &self,
         secret: &Secret,
@@ -164,11 +153,6 @@ impl Contents {
         key: ContentKey,
     ) -> Option<wire::SecretContent> {
         let seal_key = self.seal_key?;
-        let mut content = wire::SecretContent {
-            key: Some(to_wire(&key)),
-            spec: Some((&secret.spec).into()),
-            ..wire::SecretContent::default()
-        };
         let stored_version = secret.version(key.version);
         let sealed = match (stored_version, store_key) {
             (Some(version), Some(store_key)) => store_key
@@ -178,12 +162,21 @@ impl Contents {
             (None, _) => Err("this version no longer exists".to_owned()),
             (Some(_), None) => Err("the cluster has no key for secrets".to_owned()),
         };
-        match sealed {
-            Ok(sealed) => content.data = sealed,
-            Err(problem) => content.error = problem,
-        }
-        Some(content)
+        Some(secret_message(secret, &key, sealed))
     }
+}
+
+fn secret_message(secret: &Secret, key: &ContentKey, sealed: FetchResult) -> wire::SecretContent {
+    let mut content = wire::SecretContent {
+        key: Some(to_wire(key)),
+        spec: Some((&secret.spec).into()),
+        ..wire::SecretContent::default()
+    };
+    match sealed {
+        Ok(data) => content.data = data,
+        Err(problem) => content.error = problem,
+    }
+    content
 }
 
 /// Adds the task to the key of a secret from a driver, which may return another value per task.
@@ -196,11 +189,11 @@ fn key_for(state: &State, task: &Task, key: ContentKey) -> ContentKey {
 /// Whether a change from `old` to `new` may change the contents on the node: a secret or config is
 /// removed with the last task that uses it.
 pub(crate) fn may_affect_contents(old: &Task, new: &Task) -> bool {
-    uses_contents(new) && needs_contents(old) != needs_contents(new)
+    uses_contents(new) && is_active(old) != is_active(new)
 }
 
-/// Whether a task needs its secrets and configs: from its assignment until it has ended.
-fn needs_contents(task: &Task) -> bool {
+/// Whether a task is assigned and has not ended. Only then does it need its secrets and configs.
+fn is_active(task: &Task) -> bool {
     task.status.state >= TaskState::Assigned && !task.status.state.is_terminal()
 }
 

@@ -2,8 +2,8 @@
 //!
 //! Every manager keeps them, so that each can make a backup. Workers are added until [`COPIES`]
 //! nodes have a copy; drained nodes are selected last, and a node with [`NODE_COPIES_MAX`] copies
-//! gets no more. The plan follows from the specs and the descriptions of the nodes, so a new leader
-//! needs nothing from the previous one. A *holder* has an image now; a *keeper* must have it.
+//! gets no more. The copies follow from the specs and the descriptions of the nodes, so a new
+//! leader selects the same nodes. A *holder* has an image now; a *keeper* must have it.
 //!
 //! The target of a volume move also gets the images of the tasks that follow the volumes, even if a
 //! registry has these images.
@@ -27,7 +27,7 @@ const SOURCES_MAX: usize = 3;
 /// Maximum number of hostnames that are remembered for an image.
 const HOSTNAMES_MAX: usize = 8;
 
-/// A node and the digest of an image.
+/// The node that must keep a copy, and the digest of the image.
 pub(crate) type CopyKey = (NodeId, String);
 
 #[derive(Clone, Debug, Default)]
@@ -35,12 +35,13 @@ pub(crate) struct CopyPlan {
     /// The images that each node must keep, starting with those of current specs.
     pub(crate) copies: BTreeMap<NodeId, Vec<ImageCopy>>,
     /// Hostnames of the nodes that have or had an image, by its digest. A node that finds no source
-    /// for the image receives them; the store only knows the nodes that still have it.
+    /// names them in its error message; the store only knows the nodes that still have the image.
     pub(crate) hostnames: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl CopyPlan {
-    /// Plans all copies. The `overdue` ones are late, so other nodes get a copy in addition.
+    /// Plans all copies; `previous` only supplies the hostnames of former holders. The download of
+    /// the `overdue` copies has taken too long, so further nodes get these images.
     pub(crate) fn new(state: &State, previous: &Self, overdue: &BTreeSet<CopyKey>) -> Self {
         let mut plan = Self::default();
         let nodes = state.nodes().map(|node| &**node);
@@ -53,11 +54,12 @@ impl CopyPlan {
             else {
                 continue;
             };
-            let Ok(name) = name.clone().with_digest(digest) else { continue };
+            // The digest comes from a parsed name, so it is valid.
+            let Ok(pinned) = name.clone().with_digest(digest) else { continue };
             let is_overdue = |node: &Node| overdue.contains(&(node.id, digest.to_owned()));
             let keepers = candidates.keepers(digest, &holders, is_overdue);
             for node in keepers.into_values() {
-                let copy = ImageCopy { name: name.clone(), sources: sources(&holders, node) };
+                let copy = ImageCopy { name: pinned.clone(), sources: sources_for(&holders, node) };
                 let copies = plan.copies.entry(node.id).or_default();
                 copies.push(copy);
                 if copies.len() == NODE_COPIES_MAX {
@@ -81,14 +83,14 @@ impl CopyPlan {
     /// Puts the images for moves of volumes first, because the moves wait for them.
     fn add_moves(&mut self, state: &State) {
         for moving in state.volume_moves() {
-            let has_target_finished = !moving.pending.contains(&moving.to);
-            if moving.phase == MovePhase::Canceled || has_target_finished {
+            let has_target_confirmed_end = !moving.pending.contains(&moving.to);
+            if moving.phase == MovePhase::Canceled || has_target_confirmed_end {
                 continue;
             }
             let Some(target) = state.node(moving.to) else { continue };
             for name in state.images_of_move(moving) {
                 let holders = Holders::of(&name, state.nodes().map(|node| &**node));
-                let sources = sources(&holders, target);
+                let sources = sources_for(&holders, target);
                 let copies = self.copies.entry(moving.to).or_default();
                 copies.retain(|copy| copy.name.digest() != name.digest());
                 copies.insert(0, ImageCopy { name, sources });
@@ -96,14 +98,14 @@ impl CopyPlan {
         }
     }
 
-    /// The images that a node must keep.
-    pub(crate) fn of(&self, node: NodeId) -> &[ImageCopy] {
+    pub(crate) fn copies_of(&self, node: NodeId) -> &[ImageCopy] {
         self.copies.get(&node).map_or(&[], Vec::as_slice)
     }
 
     /// The copies that nodes must download, with their sources.
     pub(crate) fn downloads(&self) -> impl Iterator<Item = (CopyKey, &ImageCopy)> {
         self.copies.iter().flat_map(|(node, copies)| {
+            // Only a node that lacks the image or its signatures is given sources.
             let missing = copies.iter().filter(|copy| !copy.sources.is_empty());
             missing.filter_map(move |copy| Some(((*node, copy.name.digest()?.to_owned()), copy)))
         })
@@ -154,24 +156,26 @@ impl<'a> Candidates<'a> {
         holders: &Holders<'a>,
         is_overdue: impl Fn(&Node) -> bool,
     ) -> BTreeMap<NodeId, &'a Node> {
-        let mut nodes: Vec<&'a Node> = holders.available().collect();
-        nodes.sort_by_cached_key(|node| hash((node.id, digest)));
-        if !nodes.is_empty() {
+        let mut ranked: Vec<&'a Node> = holders.available().collect();
+        // Each image has its own order of holders, which spreads the copies.
+        ranked.sort_by_cached_key(|node| hash((node.id, digest)));
+        // Without an available holder, no other node can get the image.
+        if !ranked.is_empty() {
             let managers = self.managers.values().copied();
-            nodes.extend(managers.filter(|node| holders.can_supply(node)));
+            ranked.extend(managers.filter(|node| holders.can_supply(node)));
             for ring in [&self.workers, &self.drained_workers] {
-                nodes.extend(next_workers(ring, digest, holders, &is_overdue));
+                ranked.extend(next_workers(ring, digest, holders, &is_overdue));
             }
         }
-        nodes.retain(|node| !self.full.contains(&node.id));
+        ranked.retain(|node| !self.full.contains(&node.id));
         // The sort is stable, so among equally suitable nodes those that have the image stay first.
-        nodes.sort_by_key(|node| (is_drained(node), is_worker(node)));
+        ranked.sort_by_key(|node| (is_drained(node), is_worker(node)));
         let mut keepers = BTreeMap::new();
         // `expected` counts the copies that exist or are still awaited. `existing` only counts
         // those that exist on nodes that are not drained.
         let mut expected = 0;
         let mut existing = 0;
-        for node in nodes {
+        for node in ranked {
             if expected < COPIES || !is_worker(node) {
                 keepers.insert(node.id, node);
                 expected += usize::from(holders.contains(node) || !is_overdue(node));
@@ -187,7 +191,7 @@ impl<'a> Candidates<'a> {
     }
 }
 
-/// The next workers in the ring that can get the image, until there are enough for all copies.
+/// The next workers in the ring that can get the image. Ends when they alone could keep all copies.
 fn next_workers<'a>(
     ring: &Ring<'a>,
     digest: &str,
@@ -217,16 +221,17 @@ fn is_drained(node: &Node) -> bool {
     node.spec.availability == Availability::Drain
 }
 
-/// The nodes from which `node` can get the image, or signatures that it lacks.
-fn sources(holders: &Holders<'_>, node: &Node) -> Vec<(NodeId, IpAddr)> {
+/// The nodes from which `node` can get the image or, if it has the image, more signatures of it.
+fn sources_for(holders: &Holders<'_>, node: &Node) -> Vec<(NodeId, IpAddr)> {
     if !is_available(node) || !supports(node, IMAGE_COPIES_LEVEL) {
         return vec![];
     }
-    let own_signatures = holders.0.get(&node.id).map(|(_, image)| image.signatures);
-    let mut others: Vec<_> = holders.0.values().copied().collect();
+    let Holders(images_by_node) = holders;
+    let own_signature_count = images_by_node.get(&node.id).map(|(_, image)| image.signatures);
+    let mut others: Vec<_> = images_by_node.values().copied().collect();
     others.retain(|(other, image)| {
-        let is_useful = match own_signatures {
-            Some(signatures) => image.signatures > signatures,
+        let is_useful = match own_signature_count {
+            Some(own_count) => image.signatures > own_count,
             None => has_same_platform(other, node),
         };
         is_useful && other.status.state == NodeState::Ready

@@ -9,15 +9,15 @@ pub(crate) const DESCRIPTION_BYTES_MAX: usize = 128 << 10;
 /// Longest hostname on Linux, in bytes (`HOST_NAME_MAX`).
 const HOSTNAME_BYTES_MAX: usize = 64;
 
-/// Converts a description that a node has sent, and limits its size.
-pub(crate) fn description_of(
-    description: proto::objects::NodeDescription,
+/// Converts a description that a node has sent. Rejects a large one, and truncates the hostname.
+pub(crate) fn checked_description(
+    message: proto::objects::NodeDescription,
 ) -> Result<NodeDescription, Status> {
-    if description.encoded_len() > DESCRIPTION_BYTES_MAX {
+    if message.encoded_len() > DESCRIPTION_BYTES_MAX {
         return Err(Status::invalid_argument("the node description is too large"));
     }
-    let mut description = NodeDescription::try_from(description)
-        .map_err(|e| Status::invalid_argument(format!("invalid node description: {e}")))?;
+    let mut description = NodeDescription::try_from(message)
+        .map_err(|error| Status::invalid_argument(format!("invalid node description: {error}")))?;
     // Clients print columns as wide as the longest hostname, which could make a table unreadable.
     let hostname = &mut description.hostname;
     hostname.truncate(hostname.floor_char_boundary(HOSTNAME_BYTES_MAX));
@@ -30,11 +30,12 @@ mod tests {
 
     #[test]
     fn long_hostnames_are_truncated() {
-        let hostname = |hostname: String| {
+        let stored_hostname = |hostname: String| {
             let description = proto::objects::NodeDescription { hostname, ..Default::default() };
-            description_of(description).unwrap().hostname
+            checked_description(description).unwrap().hostname
         };
-        assert_eq!(hostname("a".repeat(64)), "a".repeat(64));
-        assert_eq!(hostname("ü".repeat(9999)), "ü".repeat(32));
+        assert_eq!(stored_hostname("a".repeat(HOSTNAME_BYTES_MAX)).len(), HOSTNAME_BYTES_MAX);
+        // "ü" has two bytes.
+        assert_eq!(stored_hostname("ü".repeat(9999)), "ü".repeat(HOSTNAME_BYTES_MAX / 2));
     }
 }

@@ -1,4 +1,4 @@
-//! Handle of the dispatcher, and its tasks on the leader.
+//! Handle of the dispatcher, and its background loops on the leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,9 +15,9 @@ use types::autoscale::TaskLoad;
 use types::route::RequestReport;
 
 use crate::Options;
-use crate::image_copies::Copier;
+use crate::image_copies::CopyPlanner;
 use crate::leadership::Leadership;
-use crate::orphans::Orphans;
+use crate::orphans::OrphanPlanner;
 use crate::writer::Writer;
 
 /// Interval for marking tasks as orphaned, if their node has been down for long.
@@ -30,11 +30,11 @@ const INHERIT_PAUSE_MAX: Duration = Duration::from_secs(1);
 const EVALUATION_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// If a timer fires at least this late, the process of this manager counts as suspended.
 const SUSPENSION_MIN: Duration = Duration::from_millis(200);
-/// Time for which [`lead`] sleeps if no expiry or evaluation is due.
+/// Time for which [`lead`] sleeps if no expiry or evaluation is due. Any event ends it earlier.
 const IDLE_PERIOD: Duration = Duration::from_secs(3600);
 
-/// The dispatcher of a manager. Clones share all state. Unless this manager is the leader, it
-/// redirects agents to the leader.
+/// The dispatcher of a manager. Clones share all state. On a follower, it only redirects agents to
+/// the leader.
 #[derive(Clone)]
 pub struct Dispatcher {
     pub(crate) options: Arc<Options>,
@@ -52,36 +52,37 @@ impl Dispatcher {
     #[boxed::future]
     pub async fn run(&self, shutdown: CancellationToken, monitor: LoopMonitor) {
         let (writer, queue) = Writer::new();
-        let (event_writer, writing_events) = EventWriter::new(self.options.proposer.clone());
+        let (event_writer, event_writer_loop) = EventWriter::new(self.options.proposer.clone());
         let leadership = Arc::new(Leadership::new(&self.options, writer, event_writer));
         let guard = LeadershipGuard { dispatcher: self, leadership: leadership.clone() };
-        let mut tasks = JoinSet::new();
-        tasks.spawn(writing_events);
+        let mut loops = JoinSet::new();
+        loops.spawn(event_writer_loop);
         let options = &self.options;
-        tasks.spawn(queue.commit_all(
+        loops.spawn(queue.commit_all(
             options.proposer.clone(),
             options.system.clone(),
             monitor.clone(),
         ));
         // The watch starts before the state is read, so that no change is missed.
         let watch = options.store.watch();
-        let copy_watch = options.store.watch();
+        let planner_watch = options.store.watch();
         if shutdown.run_until_cancelled(inherit_nodes(&leadership)).await.is_some() {
             // The plan for copies of images must exist before the first session. Nodes that
             // received an empty plan would release their copies for a moment.
-            let mut copier = Copier::default();
-            copier.plan(&leadership);
+            let mut copy_planner = CopyPlanner::default();
+            copy_planner.plan(&leadership);
             self.set_leadership(Some(leadership.clone()));
-            tasks.spawn(copier.run(leadership.clone(), copy_watch));
+            loops.spawn(copy_planner.run(leadership.clone(), planner_watch));
             let leading = lead(&leadership, watch, &monitor);
             shutdown.run_until_cancelled(leading).await;
         }
+        // Dropping the guard ends all sessions. The writer must run until they have finished.
         drop(guard);
         leadership.sessions.close();
         leadership.sessions.wait().await;
         drop(leadership);
-        // Aborts the background tasks. The writer's current transaction may still be committed.
-        tasks.shutdown().await;
+        // Aborts the background loops. The writer's current transaction may still be committed.
+        loops.shutdown().await;
     }
 
     /// Number of nodes with a session.
@@ -98,15 +99,14 @@ impl Dispatcher {
 
     /// The processor use of tasks that nodes have reported since the last call.
     pub fn take_loads(&self) -> Vec<TaskLoad> {
-        self.leadership().map_or(vec![], |leadership| leadership.loads.take())
+        self.leadership().map_or(vec![], |leadership| leadership.loads.take_task_loads())
     }
 
-    /// The requests that proxies have reported since the last call.
+    /// The counts of requests that proxies have reported since the last call.
     pub fn take_requests(&self) -> Vec<(NodeId, RequestReport)> {
         self.leadership().map_or(vec![], |leadership| leadership.loads.take_requests())
     }
 
-    /// The current leadership, if this manager is the leader.
     pub(crate) fn leadership(&self) -> Option<Arc<Leadership>> {
         self.leadership.lock().clone()
     }
@@ -126,11 +126,11 @@ struct LeadershipGuard<'a> {
 impl Drop for LeadershipGuard<'_> {
     fn drop(&mut self) {
         self.dispatcher.set_leadership(None);
-        self.leadership.token.cancel();
+        self.leadership.ended.cancel();
     }
 }
 
-/// Marks the nodes of the previous leader as unknown before any of them registers.
+/// Sessions end with their leader, so a new one marks ready nodes as unknown until they register.
 async fn inherit_nodes(leadership: &Leadership) {
     let mut backoff = Backoff::new(INHERIT_PAUSE_MIN, INHERIT_PAUSE_MAX);
     loop {
@@ -150,35 +150,36 @@ async fn inherit_nodes(leadership: &Leadership) {
     }
 }
 
-/// Forwards commits to the sessions and expires nodes, until dropped. `monitor` reports a step of
-/// this loop as long as the guard `step` lives.
+/// Forwards commits to the sessions and expires nodes, until dropped. While a guard `step` lives,
+/// `monitor` sees this loop as busy, so that it can detect a hang.
 async fn lead(leadership: &Leadership, mut watch: store::Watch, monitor: &LoopMonitor) {
-    let mut orphans = Orphans::default();
-    let mut look_for_orphans = tokio::time::interval(ORPHANS_PERIOD);
-    look_for_orphans.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut orphans = OrphanPlanner::default();
+    let mut orphan_timer = tokio::time::interval(ORPHANS_PERIOD);
+    orphan_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut version = leadership.store.state().version();
     leadership.resync(&leadership.store.state());
-    let mut evaluate_at = Instant::now();
-    let mut may_evaluate_at = evaluate_at;
+    let mut next_evaluation = Instant::now();
+    // Dead peers are evaluated at `next_evaluation`, which reports can advance to this limit.
+    let mut earliest_evaluation = next_evaluation;
     loop {
         let step = monitor.activity().begin();
         // The sessions have been notified of all changes up to `version`.
         monitor.record_run(leadership.system.now(), version, leadership.writer.queue_length());
-        if evaluate_at <= Instant::now() {
+        if next_evaluation <= Instant::now() {
             let again_at =
                 leadership.evaluate_dead_peers(&leadership.store.state(), Instant::now());
-            evaluate_at = again_at.unwrap_or_else(|| Instant::now() + IDLE_PERIOD);
-            may_evaluate_at = Instant::now() + EVALUATION_INTERVAL_MIN;
+            next_evaluation = again_at.unwrap_or_else(|| Instant::now() + IDLE_PERIOD);
+            earliest_evaluation = Instant::now() + EVALUATION_INTERVAL_MIN;
         }
         let expiry =
-            leadership.liveness().next_expiry().unwrap_or_else(|| Instant::now() + IDLE_PERIOD);
+            leadership.liveness().next_check().unwrap_or_else(|| Instant::now() + IDLE_PERIOD);
         drop(step);
         let actions = tokio::select! {
             event = watch.next() => {
                 let _step = monitor.activity().begin();
                 match event {
                     Event::Commit(commit) => {
-                        leadership.mark_sessions(&commit, Instant::now());
+                        leadership.handle_commit(&commit, Instant::now());
                         version = commit.version;
                     }
                     Event::Resync => {
@@ -188,23 +189,24 @@ async fn lead(leadership: &Leadership, mut watch: store::Watch, monitor: &LoopMo
                 }
                 continue;
             }
+            // New reports of dead peers, and ended sessions, also notify `expiry_changed`.
             () = leadership.expiry_changed.notified() => {
-                evaluate_at = evaluate_at.min(may_evaluate_at);
+                next_evaluation = next_evaluation.min(earliest_evaluation);
                 continue;
             }
-            () = tokio::time::sleep_until(evaluate_at) => {
+            () = tokio::time::sleep_until(next_evaluation) => {
                 // After a suspension of this manager, nodes that seem not to have responded may
                 // have a heartbeat waiting to be read.
-                if evaluate_at.elapsed() >= SUSPENSION_MIN {
+                if next_evaluation.elapsed() >= SUSPENSION_MIN {
                     leadership.failure_detector().postpone(Instant::now());
                 }
                 continue;
             }
             () = tokio::time::sleep_until(expiry) => {
-                leadership.extend_after_pause(expiry.elapsed());
+                leadership.extend_after_suspension(expiry.elapsed());
                 leadership.expire(&leadership.store.state(), Instant::now())
             }
-            _ = look_for_orphans.tick() => {
+            _ = orphan_timer.tick() => {
                 orphans.plan(&leadership.store.state(), leadership.system.now())
             },
         };

@@ -4,6 +4,7 @@
 //! port there. It receives these networks, the tasks and services on them, and the nodes of those
 //! tasks. For gossip, managers also receive all other nodes, and all nodes receive the managers.
 //! Each record is a function of the state; a commit only marks which to derive again (dirty).
+//! [`SharedRecords`] caches the derived records for all sessions.
 //!
 //! ```text
 //! commit                task web.2 on the network "front" becomes running
@@ -25,17 +26,20 @@ use types::{NetworkId, NodeId, ServiceId, TaskId};
 
 pub(crate) use audit::Stale;
 pub(crate) use derive::{is_peer, networks_of_node};
-pub(crate) use dirty::{DirtyRecord, dirty_records};
+pub(crate) use dirty::{DirtyRecord, Recipients, dirty_records};
 pub(crate) use records::SharedRecords;
 
 use self::records::Record;
 use crate::outgoing::EncodedChange;
 
+/// A hash of an encoded record.
+type Fingerprint = u64;
+
 /// Records to derive again.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct DirtyEndpoints {
     /// Whether the node may have joined or left a network.
-    pub(crate) network_set: bool,
+    pub(crate) has_joined_or_left: bool,
     /// Whether the network settings may have changed, such as the gossip keys or the node's proxy.
     pub(crate) settings: bool,
     pub(crate) networks: BTreeSet<NetworkId>,
@@ -48,11 +52,11 @@ pub(crate) struct DirtyEndpoints {
 /// of the ingress network per session.
 #[derive(Debug, Default)]
 pub(crate) struct SentEndpoints {
-    settings: Option<u64>,
-    networks: BTreeMap<NetworkId, u64>,
-    services: BTreeMap<ServiceId, u64>,
-    tasks: BTreeMap<TaskId, u64>,
-    nodes: BTreeMap<NodeId, u64>,
+    settings: Option<Fingerprint>,
+    networks: BTreeMap<NetworkId, Fingerprint>,
+    services: BTreeMap<ServiceId, Fingerprint>,
+    tasks: BTreeMap<TaskId, Fingerprint>,
+    nodes: BTreeMap<NodeId, Fingerprint>,
     /// Networks of the node when these records were sent.
     own_networks: BTreeSet<NetworkId>,
 }
@@ -62,38 +66,38 @@ impl SentEndpoints {
         &self.own_networks
     }
 
-    /// Returns the complete table.
+    /// Forgets what was sent, and returns the complete table.
     pub(crate) fn complete(
         &mut self,
         state: &State,
         node: NodeId,
-        own_networks: BTreeSet<NetworkId>,
+        own_networks: &BTreeSet<NetworkId>,
         shared: &mut SharedRecords,
     ) -> Vec<EncodedChange> {
         *self = Self::default();
+        // All networks now count as joined, which marks every record except the settings.
         let dirty = DirtyEndpoints { settings: true, ..DirtyEndpoints::default() };
         self.incremental(state, node, own_networks, dirty, shared)
     }
 
-    /// Returns the changes for a node on the networks `own_networks`.
     pub(crate) fn incremental(
         &mut self,
         state: &State,
         node: NodeId,
-        own_networks: BTreeSet<NetworkId>,
+        own_networks: &BTreeSet<NetworkId>,
         mut dirty: DirtyEndpoints,
         shared: &mut SharedRecords,
     ) -> Vec<EncodedChange> {
         shared.reset_if_outdated(state);
-        self.mark_joined_and_left(state, &own_networks, &mut dirty, shared);
+        self.mark_joined_and_left(state, own_networks, &mut dirty, shared);
         let mut changes = vec![];
         if dirty.settings {
             // A change of the node's role also marks the settings, and gives the node other peers.
             dirty.nodes.extend(self.nodes.keys());
             if derive::is_manager(state, node) {
-                dirty.nodes.extend(state.nodes().map(|other| other.id))
+                dirty.nodes.extend(state.nodes().map(|other| other.id));
             } else {
-                dirty.nodes.extend(state.managers().map(|other| other.id))
+                dirty.nodes.extend(state.managers().map(|other| other.id));
             }
             let settings = Change::NetworkSettings((&derive::settings(state, node)).into());
             let Record { fingerprint, encoded } = Record::new(settings);
@@ -101,25 +105,23 @@ impl SentEndpoints {
                 changes.push(encoded);
             }
         }
-        let own_networks = &own_networks;
-        let update = |id| {
-            derive::network(state, id, own_networks)
-                .map(|network| Record::new(Change::UpdateNetwork(network)))
+        let network_record = |id| {
+            Some(Record::new(Change::UpdateNetwork(derive::network(state, id, own_networks)?)))
         };
-        let remove = |id: NetworkId| Change::RemoveNetwork(id.to_string());
-        append_changes(&mut self.networks, dirty.networks, &mut changes, update, remove);
-        let update = shared.peers(state, node, own_networks);
-        let remove = |id: NodeId| Change::RemovePeer(id.to_string());
-        append_changes(&mut self.nodes, dirty.nodes, &mut changes, update, remove);
-        let update = |id| shared.task(state, id, own_networks);
-        let remove = |id: TaskId| Change::RemoveEndpoint(id.to_string());
-        append_changes(&mut self.tasks, dirty.tasks, &mut changes, update, remove);
-        let update = |id| {
-            let service = derive::service(state, id, own_networks)?;
+        let removal = |id: NetworkId| Change::RemoveNetwork(id.to_string());
+        append_changes(&mut self.networks, dirty.networks, &mut changes, network_record, removal);
+        let peer_record = shared.peer_lookup(state, node, own_networks);
+        let removal = |id: NodeId| Change::RemovePeer(id.to_string());
+        append_changes(&mut self.nodes, dirty.nodes, &mut changes, peer_record, removal);
+        let task_record = |id| shared.task(state, id, own_networks);
+        let removal = |id: TaskId| Change::RemoveEndpoint(id.to_string());
+        append_changes(&mut self.tasks, dirty.tasks, &mut changes, task_record, removal);
+        let service_record = |id| {
+            let service = derive::service_endpoint(state, id, own_networks)?;
             Some(Record::new(Change::UpdateService((&service).into())))
         };
-        let remove = |id: ServiceId| Change::RemoveService(id.to_string());
-        append_changes(&mut self.services, dirty.services, &mut changes, update, remove);
+        let removal = |id: ServiceId| Change::RemoveService(id.to_string());
+        append_changes(&mut self.services, dirty.services, &mut changes, service_record, removal);
         changes
     }
 
@@ -133,16 +135,17 @@ impl SentEndpoints {
     ) {
         for joined in own_networks.difference(&self.own_networks) {
             dirty.networks.insert(*joined);
-            let (mut tasks, mut nodes) = shared.attached(state, *joined).clone();
-            dirty.tasks.append(&mut tasks);
-            dirty.nodes.append(&mut nodes);
+            let mut attached = shared.attached(state, *joined).clone();
+            dirty.tasks.append(&mut attached.tasks);
+            dirty.nodes.append(&mut attached.nodes);
             let services = state.services_on_network(*joined);
             dirty.services.extend(services.map(|service| service.id));
             if derive::is_ingress(state, *joined) {
                 dirty.nodes.extend(state.nodes().map(|node| node.id));
             }
         }
-        if self.own_networks.difference(own_networks).next().is_some() {
+        let has_left = !self.own_networks.is_subset(own_networks);
+        if has_left {
             // All sent records may belong to a network that the node has left.
             dirty.networks.extend(self.networks.keys());
             dirty.tasks.extend(self.tasks.keys());
@@ -153,24 +156,24 @@ impl SentEndpoints {
     }
 }
 
-/// Appends the changes for the dirty records: `update` returns the current record, if it exists,
-/// and `remove` creates its removal.
+/// Appends the changes for the dirty records: `record_of` returns the current record, if it exists,
+/// and `removal` creates its removal.
 fn append_changes<I: Ord + Copy>(
-    sent: &mut BTreeMap<I, u64>,
+    sent: &mut BTreeMap<I, Fingerprint>,
     dirty: BTreeSet<I>,
     changes: &mut Vec<EncodedChange>,
-    mut update: impl FnMut(I) -> Option<Record>,
-    remove: impl Fn(I) -> Change,
+    mut record_of: impl FnMut(I) -> Option<Record>,
+    removal: impl Fn(I) -> Change,
 ) {
     let mut updated = Vec::with_capacity(dirty.len());
     for id in dirty {
-        if let Some(record) = update(id) {
+        if let Some(record) = record_of(id) {
             if sent.get(&id) != Some(&record.fingerprint) {
                 updated.push((id, record.fingerprint));
                 changes.push(record.encoded);
             }
         } else if sent.remove(&id).is_some() {
-            changes.push(remove(id).into());
+            changes.push(removal(id).into());
         }
     }
     if updated.len() > sent.len() {

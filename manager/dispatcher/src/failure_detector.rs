@@ -17,9 +17,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 use types::NodeId;
 
-use crate::liveness::SessionKey;
+use crate::liveness::SessionNumber;
 
-/// Maximum number of peers in a report.
+/// Maximum number of peers in a report. A session that receives more ends with an error.
 pub(crate) const PEERS_MAX: usize = 4096;
 /// Time limit for the response to a probe.
 pub(crate) const RESPONSE_TIME_MAX: Duration = Duration::from_secs(1);
@@ -32,7 +32,7 @@ const REPORTS_WITHOUT_SESSION_MIN: usize = 2;
 #[derive(Debug, Default)]
 pub(crate) struct FailureDetector {
     /// The dead peers that each node has reported, with the session of the report.
-    reports: BTreeMap<NodeId, (SessionKey, BTreeSet<NodeId>)>,
+    reports: BTreeMap<NodeId, (SessionNumber, BTreeSet<NodeId>)>,
     probes: BTreeMap<NodeId, Probe>,
 }
 
@@ -47,7 +47,7 @@ impl Probe {
         Self { sent_at, is_answered: false }
     }
 
-    /// Time of the next evaluation.
+    /// When the probe has failed or, if it was answered, when the next one is due.
     fn due(&self) -> Instant {
         let delay = if self.is_answered { PROBE_PERIOD } else { RESPONSE_TIME_MAX };
         self.sent_at + delay
@@ -57,7 +57,7 @@ impl Probe {
 /// Information about nodes in addition to the reports.
 pub(crate) trait NodeLookup {
     /// Whether the node exists and is not down.
-    fn is_in_use(&self, node: NodeId) -> bool;
+    fn is_up(&self, node: NodeId) -> bool;
     fn has_session(&self, node: NodeId) -> bool;
     /// Whether `node` is a gossip peer of `reporter`, whose report does not count otherwise.
     fn is_peer(&self, node: NodeId, reporter: NodeId) -> bool;
@@ -73,13 +73,13 @@ pub(crate) struct Detection {
 
 impl FailureDetector {
     /// Replaces the dead peers that a node reports.
-    pub(crate) fn report(&mut self, reporter: NodeId, key: SessionKey, dead: BTreeSet<NodeId>) {
-        self.reports.insert(reporter, (key, dead));
+    pub(crate) fn report(&mut self, node: NodeId, session: SessionNumber, dead: BTreeSet<NodeId>) {
+        self.reports.insert(node, (session, dead));
     }
 
     /// Removes the reports of an ended session.
-    pub(crate) fn forget(&mut self, reporter: NodeId, key: SessionKey) {
-        if self.reports.get(&reporter).is_some_and(|(stored_key, _)| *stored_key == key) {
+    pub(crate) fn forget(&mut self, reporter: NodeId, session: SessionNumber) {
+        if self.reports.get(&reporter).is_some_and(|(stored, _)| *stored == session) {
             self.reports.remove(&reporter);
         }
     }
@@ -90,7 +90,7 @@ impl FailureDetector {
         }
     }
 
-    /// Restarts the time limit of all probes, after this manager was suspended.
+    /// Restarts the time limit of all probes, because a suspended manager has read no responses.
     pub(crate) fn postpone(&mut self, now: Instant) {
         for probe in self.probes.values_mut() {
             probe.sent_at = now;
@@ -101,10 +101,11 @@ impl FailureDetector {
     pub(crate) fn evaluate(&mut self, now: Instant, nodes: &impl NodeLookup) -> Detection {
         let mut detection = Detection::default();
         let reported = self.reports.values().flat_map(|(_, dead)| dead).copied();
-        let suspects: BTreeSet<NodeId> = reported.filter(|node| nodes.is_in_use(*node)).collect();
+        let suspects: BTreeSet<NodeId> = reported.filter(|node| nodes.is_up(*node)).collect();
         self.probes.retain(|node, _| suspects.contains(node));
         let mut silent = BTreeSet::new();
         for node in suspects {
+            // A node without a session cannot be probed.
             if !nodes.has_session(node) {
                 silent.insert(node);
                 continue;
@@ -121,19 +122,19 @@ impl FailureDetector {
                 detection.to_probe.push(node);
                 *probe = Probe::new(now);
             }
-            let due = Some(probe.due());
-            detection.again_at = [detection.again_at, due].into_iter().flatten().min();
+            let due = probe.due();
+            detection.again_at = Some(detection.again_at.map_or(due, |other| other.min(due)));
         }
-        let down = silent.iter().copied().filter(|node| self.is_down(*node, &silent, nodes));
-        detection.down = down.collect();
+        let is_down = |node: &NodeId| self.is_down(*node, &silent, nodes);
+        detection.down = silent.iter().copied().filter(is_down).collect();
         for node in &detection.down {
             self.probes.remove(node);
         }
         detection
     }
 
-    /// Whether most gossip peers of a node report it. Peers that are `silent` themselves, because
-    /// they have no session or have not answered a probe, do not count.
+    /// Whether most gossip peers of a node report it. Only peers that have sent any report count,
+    /// and not those that are `silent`, because they have no session or have not answered a probe.
     fn is_down(&self, node: NodeId, silent: &BTreeSet<NodeId>, nodes: &impl NodeLookup) -> bool {
         let mut votes = 0;
         let mut peers = 0;
@@ -143,7 +144,8 @@ impl FailureDetector {
                 votes += usize::from(dead.contains(&node));
             }
         }
-        votes * 2 > peers && (votes >= REPORTS_WITHOUT_SESSION_MIN || nodes.has_session(node))
+        let is_majority = votes * 2 > peers;
+        is_majority && (nodes.has_session(node) || votes >= REPORTS_WITHOUT_SESSION_MIN)
     }
 }
 
@@ -153,31 +155,27 @@ mod tests {
 
     /// Nodes that are peers of each other, with some exceptions.
     struct Cluster {
-        sessions: BTreeSet<u128>,
-        down: BTreeSet<u128>,
+        sessions: BTreeSet<NodeId>,
+        down: BTreeSet<NodeId>,
         /// Nodes that have no peers, so that their reports do not count.
-        without_peers: BTreeSet<u128>,
-    }
-
-    fn number(node: NodeId) -> u128 {
-        (1..100).find(|number| NodeId::from_number(*number) == node).unwrap()
+        without_peers: BTreeSet<NodeId>,
     }
 
     impl NodeLookup for Cluster {
-        fn is_in_use(&self, node: NodeId) -> bool {
-            !self.down.contains(&number(node))
+        fn is_up(&self, node: NodeId) -> bool {
+            !self.down.contains(&node)
         }
         fn has_session(&self, node: NodeId) -> bool {
-            self.sessions.contains(&number(node))
+            self.sessions.contains(&node)
         }
         fn is_peer(&self, node: NodeId, reporter: NodeId) -> bool {
-            node != reporter && !self.without_peers.contains(&number(reporter))
+            node != reporter && !self.without_peers.contains(&reporter)
         }
     }
 
     fn cluster(size: u128) -> Cluster {
         Cluster {
-            sessions: (1..=size).collect(),
+            sessions: (1..=size).map(id).collect(),
             down: BTreeSet::new(),
             without_peers: BTreeSet::new(),
         }
@@ -191,10 +189,10 @@ mod tests {
         numbers.iter().copied().map(id).collect()
     }
 
-    const SESSION: SessionKey = 1;
+    const SESSION: SessionNumber = 1;
 
     /// Each pair is a reporting node and the peers that it reports as dead.
-    fn reports(detector: &mut FailureDetector, reports: &[(u128, &[u128])]) {
+    fn report(detector: &mut FailureDetector, reports: &[(u128, &[u128])]) {
         for (reporter, dead) in reports {
             detector.report(id(*reporter), SESSION, ids(dead).into_iter().collect());
         }
@@ -212,17 +210,19 @@ mod tests {
             (vec![(1, &[5][..]), (2, &[5]), (3, &[5]), (4, &[])], true),
             (vec![(1, &[5]), (2, &[5]), (3, &[]), (4, &[])], false),
             (vec![(1, &[5]), (2, &[]), (3, &[]), (4, &[])], false),
+            // Nodes that have never reported are not counted, so one report is a majority.
             (vec![(1, &[5])], true),
         ] {
             let mut detector = FailureDetector::default();
-            reports(&mut detector, &reported);
+            report(&mut detector, &reported);
             let first = detector.evaluate(start, &five);
             assert_eq!((first.to_probe, first.down), (ids(&[5]), vec![]), "{reported:?}");
             assert_eq!(first.again_at, Some(start + RESPONSE_TIME_MAX));
-            assert_eq!(detector.evaluate(later(start, 999), &five).down, []);
-            let found = detector.evaluate(later(start, 1000), &five);
-            assert_eq!(found.down, ids(if is_down { &[5] } else { &[] }), "{reported:?}");
-            assert_eq!(found.to_probe, []);
+            let deadline = start + RESPONSE_TIME_MAX;
+            assert_eq!(detector.evaluate(deadline - Duration::from_millis(1), &five).down, []);
+            let detection = detector.evaluate(deadline, &five);
+            assert_eq!(detection.down, ids(if is_down { &[5] } else { &[] }), "{reported:?}");
+            assert_eq!(detection.to_probe, []);
         }
     }
 
@@ -231,13 +231,14 @@ mod tests {
         let start = Instant::now();
         let five = cluster(5);
         let mut detector = FailureDetector::default();
-        reports(&mut detector, &[(1, &[5]), (2, &[5]), (3, &[5]), (4, &[5])]);
+        report(&mut detector, &[(1, &[5]), (2, &[5]), (3, &[5]), (4, &[5])]);
         let mut probes = 0;
+        // Evaluates every 50 ms for 10 s.
         for step in 0..200 {
-            let found = detector.evaluate(later(start, step * 50), &five);
-            assert_eq!(found.down, []);
-            probes += found.to_probe.len();
-            if !found.to_probe.is_empty() {
+            let detection = detector.evaluate(later(start, step * 50), &five);
+            assert_eq!(detection.down, []);
+            probes += detection.to_probe.len();
+            if !detection.to_probe.is_empty() {
                 detector.responded(id(5));
             }
         }
@@ -254,19 +255,19 @@ mod tests {
         let five = cluster(5);
         let mut detector = FailureDetector::default();
         // Three nodes died after they had reported that all peers were alive.
-        reports(&mut detector, &[(1, &[3, 4, 5]), (2, &[3, 4, 5]), (3, &[]), (4, &[]), (5, &[])]);
+        report(&mut detector, &[(1, &[3, 4, 5]), (2, &[3, 4, 5]), (3, &[]), (4, &[]), (5, &[])]);
         assert_eq!(detector.evaluate(start, &five).to_probe, ids(&[3, 4, 5]));
-        let found = detector.evaluate(start + RESPONSE_TIME_MAX, &five);
-        assert_eq!(found.down, ids(&[3, 4, 5]));
+        let detection = detector.evaluate(start + RESPONSE_TIME_MAX, &five);
+        assert_eq!(detection.down, ids(&[3, 4, 5]));
     }
 
     #[test]
     fn only_reports_of_peers_count() {
         let start = Instant::now();
         let mut five = cluster(5);
-        five.without_peers = [1, 2, 3].into();
+        five.without_peers = [1, 2, 3].map(id).into();
         let mut detector = FailureDetector::default();
-        reports(&mut detector, &[(1, &[5]), (2, &[5]), (3, &[5]), (4, &[]), (5, &[5])]);
+        report(&mut detector, &[(1, &[5]), (2, &[5]), (3, &[5]), (4, &[]), (5, &[5])]);
         detector.evaluate(start, &five);
         assert_eq!(detector.evaluate(start + RESPONSE_TIME_MAX, &five).down, []);
     }
@@ -275,14 +276,14 @@ mod tests {
     fn node_without_session_requires_several_reports() {
         let start = Instant::now();
         let mut three = cluster(3);
-        three.sessions.remove(&3);
+        three.sessions.remove(&id(3));
         let mut detector = FailureDetector::default();
-        reports(&mut detector, &[(1, &[3])]);
+        report(&mut detector, &[(1, &[3])]);
         assert_eq!(detector.evaluate(start, &three), Detection::default());
-        reports(&mut detector, &[(2, &[3])]);
+        report(&mut detector, &[(2, &[3])]);
         assert_eq!(detector.evaluate(start, &three).down, ids(&[3]), "at once");
         // Once the store shows the node as down, it is not detected again.
-        three.down.insert(3);
+        three.down.insert(id(3));
         assert_eq!(detector.evaluate(start, &three), Detection::default());
     }
 
@@ -291,7 +292,7 @@ mod tests {
         let start = Instant::now();
         let three = cluster(3);
         let mut detector = FailureDetector::default();
-        reports(&mut detector, &[(1, &[3])]);
+        report(&mut detector, &[(1, &[3])]);
         detector.forget(id(1), SESSION + 1);
         assert_eq!(detector.evaluate(start, &three).to_probe, ids(&[3]));
         detector.forget(id(1), SESSION);
@@ -303,7 +304,7 @@ mod tests {
         let start = Instant::now();
         let three = cluster(3);
         let mut detector = FailureDetector::default();
-        reports(&mut detector, &[(1, &[3]), (2, &[3])]);
+        report(&mut detector, &[(1, &[3]), (2, &[3])]);
         detector.evaluate(start, &three);
         let late = later(start, 5000);
         detector.postpone(late);

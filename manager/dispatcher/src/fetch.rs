@@ -29,12 +29,12 @@ pub(crate) struct Fetches {
     results: Arc<Mutex<BTreeMap<ContentKey, FetchResult>>>,
     /// Also contains finished calls, so that [`Self::begin`] does not repeat them.
     calls: BTreeMap<ContentKey, AbortHandle>,
+    /// Owns the spawned calls, and aborts them when the session ends.
     running: JoinSet<()>,
 }
 
 /// The call of a driver for one secret of one task.
 pub(crate) struct Fetch {
-    pub(crate) key: ContentKey,
     pub(crate) task: TaskId,
     pub(crate) driver: String,
     pub(crate) request: Request,
@@ -54,36 +54,34 @@ impl Fetches {
     }
 
     /// Removes and returns the latest result of the driver for this key, if there is a new one.
-    pub(crate) fn take(&mut self, key: &ContentKey) -> Option<FetchResult> {
+    pub(crate) fn take_result(&mut self, key: &ContentKey) -> Option<FetchResult> {
         self.results.lock().remove(key)
     }
 
     /// Calls the driver until it succeeds, unless that was already started for this key. After each
     /// result, the mailbox notifies the session, which then sends it.
-    pub(crate) fn begin(&mut self, key: ContentKey, fetch: impl FnOnce() -> Fetch) {
+    pub(crate) fn begin(&mut self, key: ContentKey, make_fetch: impl FnOnce() -> Fetch) {
         if self.calls.contains_key(&key) {
             return;
         }
-        // Removes finished calls.
+        // Frees the spawned calls that have ended. They have left their results in `results`.
         while self.running.try_join_next().is_some() {}
         let drivers = self.drivers.clone();
         let mailbox = self.mailbox.clone();
         let results = self.results.clone();
-        let fetch = fetch();
+        let fetch = make_fetch();
         let handle = self.running.spawn(async move {
             let mut backoff = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
             loop {
                 let content = secret_driver::call(&drivers, &fetch.driver, &fetch.request).await;
                 let sealed = content.and_then(|plain| {
-                    let context = fetch.key.context();
-                    let sealed = fetch.seal_key.seal(&context, plain);
-                    sealed.map_err(|error| error.to_string())
+                    fetch.seal_key.seal(&key.context(), plain).map_err(|error| error.to_string())
                 });
                 let is_done = sealed.is_ok();
                 if let Err(problem) = &sealed {
                     tracing::warn!(task = %fetch.task, error = problem, "failed to fetch secret from driver");
                 }
-                results.lock().insert(fetch.key, sealed);
+                results.lock().insert(key, sealed);
                 mailbox.mark(|dirty| {
                     dirty.tasks.insert(fetch.task);
                 });
@@ -105,7 +103,6 @@ impl Fetches {
             }
             is_wanted
         });
-        let mut results = self.results.lock();
-        results.retain(|key, _| wanted.contains(key));
+        self.results.lock().retain(|key, _| wanted.contains(key));
     }
 }

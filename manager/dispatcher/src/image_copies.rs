@@ -1,5 +1,5 @@
-//! Keeps the plan current that says which nodes keep copies of images that no registry has. A node
-//! that lacks a copy (the reader) gets permission to read it from nodes that have it (sources).
+//! Plans which nodes keep copies of images that no registry has. A node that lacks a copy (the
+//! reader) gets permission to read it from nodes that have it (sources).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,15 +26,15 @@ const OVERDUE_AFTER: Duration = Duration::from_secs(90);
 
 /// Plans the copies of images, and tracks those that have not arrived on their nodes.
 #[derive(Default)]
-pub(crate) struct Copier {
-    /// When each missing copy was first planned.
+pub(crate) struct CopyPlanner {
+    /// When each missing copy (a reader and a digest) was first planned.
     missing_since: BTreeMap<CopyKey, Instant>,
     /// When a source (the `NodeId`) was last sent the permission for the reader of a copy.
     permitted_at: BTreeMap<(CopyKey, NodeId), Instant>,
 }
 
-impl Copier {
-    /// Plans after each change of services, stacks, nodes or the cluster, until dropped.
+impl CopyPlanner {
+    /// Plans after each commit that [`affects_copies`], until dropped.
     pub(crate) async fn run(mut self, leadership: Arc<Leadership>, mut watch: Watch) {
         loop {
             tokio::select! {
@@ -53,31 +53,32 @@ impl Copier {
     pub(crate) fn plan(&mut self, leadership: &Leadership) {
         let state = leadership.store.state();
         let previous = leadership.copy_plan();
-        let late = self.missing_since.iter().filter(|(_, since)| since.elapsed() >= OVERDUE_AFTER);
-        let overdue: BTreeSet<CopyKey> = late.map(|(key, _)| key.clone()).collect();
+        let slow = self.missing_since.iter().filter(|(_, since)| since.elapsed() >= OVERDUE_AFTER);
+        let overdue: BTreeSet<CopyKey> = slow.map(|(key, _)| key.clone()).collect();
         let image_count = state.images_without_registry().count();
-        let plan =
-            without_delaying_raft(image_count, || CopyPlan::new(&state, &previous, &overdue));
-        let plan = Arc::new(plan);
+        let make_plan = || Arc::new(CopyPlan::new(&state, &previous, &overdue));
+        // With many images, planning leaves the async thread, which Raft also needs.
+        let plan = without_delaying_raft(image_count, make_plan);
         leadership.set_copy_plan(Arc::clone(&plan));
         self.permit(leadership, &state, &plan);
         for node in plan.copies.keys().chain(previous.copies.keys()) {
-            if plan.of(*node) != previous.of(*node)
+            if plan.copies_of(*node) != previous.copies_of(*node)
                 && let Some(mailbox) = leadership.liveness().session(*node)
             {
-                mailbox.mark(|dirty| dirty.notice = true);
+                // A node learns its copies from its notice.
+                mailbox.mark(|dirty| dirty.needs_notice = true);
             }
         }
     }
 
     /// Allows the nodes to read their missing copies from the sources, and notes since when each
-    /// copy is missing.
+    /// copy is missing. Forgets the other copies. A disconnected source is tried again next time.
     fn permit(&mut self, leadership: &Leadership, state: &State, plan: &CopyPlan) {
         let previous = std::mem::take(self);
         let now = Instant::now();
         for (key, copy) in plan.downloads() {
             let (reader, digest) = &key;
-            for &(source, _) in &copy.sources {
+            for &(source, _address) in &copy.sources {
                 let permission = (key.clone(), source);
                 let last = previous.permitted_at.get(&permission).copied();
                 if let Some(time) = last.filter(|time| time.elapsed() < PERMISSION_INTERVAL) {
@@ -102,6 +103,7 @@ async fn wait_for_change(watch: &mut Watch) {
     }
 }
 
+/// Whether a change causes a new plan. Tasks, networks and contents cause none.
 fn affects_copies(change: &Change) -> bool {
     matches!(
         change.new.as_ref().or(change.old.as_ref()),

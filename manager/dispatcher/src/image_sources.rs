@@ -25,7 +25,7 @@ pub(crate) struct ImageSources {
 struct Download {
     /// `None` for a download from the registry.
     parent: Option<NodeId>,
-    since: Instant,
+    started_at: Instant,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,55 +35,53 @@ pub(crate) enum Source {
 }
 
 impl ImageSources {
-    /// Selects a source for `node`. The `holders` have the complete image. The `failed` nodes could
-    /// not provide it, and are skipped.
+    /// Selects a source for `node`. The `holders` have the complete image. The `failed_sources`
+    /// could not provide it, and are skipped.
     pub(crate) fn select(
         &mut self,
-        image: &str,
+        digest: &str,
         node: NodeId,
-        failed: &BTreeSet<NodeId>,
+        failed_sources: &BTreeSet<NodeId>,
         holders: &BTreeSet<NodeId>,
         now: Instant,
     ) -> Source {
-        let downloads = self.downloads.entry(image.to_owned()).or_default();
+        let downloads = self.downloads.entry(digest.to_owned()).or_default();
+        // Forgets finished and expired downloads, and the earlier attempt of this node.
         downloads.retain(|id, download| {
-            !holders.contains(id) && now.duration_since(download.since) < DOWNLOAD_TIMEOUT
+            !holders.contains(id) && now.duration_since(download.started_at) < DOWNLOAD_TIMEOUT
         });
         downloads.remove(&node);
-        let children = |parent_id: NodeId| {
-            let children = downloads.values().filter(|download| download.parent == Some(parent_id));
-            children.count()
+        let child_count = |parent: NodeId| {
+            downloads.values().filter(|download| download.parent == Some(parent)).count()
         };
         let candidates = holders
             .iter()
             .chain(downloads.keys())
             .copied()
-            .filter(|id| *id != node && !failed.contains(id));
-        // Prefers nodes with room for a child, then those nearest to the root of the tree.
-        let best = candidates.filter_map(|id| Some((depth(downloads, id, node)?, id))).min_by_key(
-            |&(depth, id)| {
-                let children = children(id);
-                (children >= CHILDREN_MAX, depth, children, id)
-            },
-        );
-        let parent = best.map(|(_, id)| id);
-        downloads.insert(node, Download { parent, since: now });
+            .filter(|id| *id != node && !failed_sources.contains(id));
+        // Prefers nodes with room for a child, then those near the root, then the least busy ones.
+        let rank = |id: NodeId| {
+            let children = child_count(id);
+            Some((children >= CHILDREN_MAX, depth(downloads, id, node)?, children, id))
+        };
+        let parent = candidates.filter_map(rank).min().map(|(.., id)| id);
+        downloads.insert(node, Download { parent, started_at: now });
         parent.map_or(Source::Registry, Source::Node)
     }
 
     /// Forgets the download of `node`, which has failed.
-    pub(crate) fn failed(&mut self, image: &str, node: NodeId) {
-        if let Some(downloads) = self.downloads.get_mut(image) {
+    pub(crate) fn forget_download(&mut self, digest: &str, node: NodeId) {
+        if let Some(downloads) = self.downloads.get_mut(digest) {
             downloads.remove(&node);
             if downloads.is_empty() {
-                self.downloads.remove(image);
+                self.downloads.remove(digest);
             }
         }
     }
 }
 
-/// Number of nodes between `candidate` and the source of its data. `None` if `candidate` reads from
-/// `node`, which therefore cannot read from `candidate`.
+/// Number of hops from `candidate` to a node that reads from no other node. `None` if `candidate`
+/// reads from `node`, which therefore cannot read from `candidate`.
 fn depth(downloads: &BTreeMap<NodeId, Download>, candidate: NodeId, node: NodeId) -> Option<usize> {
     let mut next = candidate;
     // Parents are selected before their children, so there is no cycle. The limit only protects
@@ -115,8 +113,8 @@ mod tests {
         let mut sources = ImageSources::default();
         let now = Instant::now();
         let none = nodes(&[]);
-        let mut select = |number| sources.select("web", node(number), &none, &none, now);
-        let selected: Vec<Source> = (1..=7).map(&mut select).collect();
+        let select = |number| sources.select("web", node(number), &none, &none, now);
+        let selected: Vec<Source> = (1..=7).map(select).collect();
         let from = |number| Source::Node(node(number));
         assert_eq!(
             selected,
@@ -138,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn sources_have_no_cycles() {
+    fn sources_have_no_cycles_and_skip_failed_nodes() {
         let mut sources = ImageSources::default();
         let now = Instant::now();
         let none = nodes(&[]);
@@ -148,7 +146,7 @@ mod tests {
         // Node 1 requests a source again, but all others read from it, directly or not.
         let source = sources.select("web", node(1), &none, &none, now);
         assert_eq!(source, Source::Registry);
-        sources.failed("web", node(1));
+        sources.forget_download("web", node(1));
         let source = sources.select("web", node(2), &nodes(&[1]), &none, now);
         assert_eq!(source, Source::Node(node(3)), "node 3 still downloads, and has not failed");
     }

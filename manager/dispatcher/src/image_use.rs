@@ -20,16 +20,16 @@ pub(crate) fn removable(
     images: &[NodeImage],
     copies: &[ImageCopy],
 ) -> Vec<u32> {
-    let mut by_key = BTreeMap::new();
+    let mut positions = BTreeMap::new();
     for (position, image) in images.iter().enumerate() {
-        for key in image.digests.iter().chain(&image.names).chain([&image.id]) {
-            by_key.insert(key.as_str(), position);
+        for identifier in image.digests.iter().chain(&image.names).chain([&image.id]) {
+            positions.insert(identifier.as_str(), position);
         }
     }
-    let position_of = |name: &Text<ImageName>| by_key.get(key(name).as_str()).copied();
+    let position_of = |name: &Text<ImageName>| positions.get(identifier_of(name).as_str()).copied();
     let mut is_needed = vec![false; images.len()];
     for digest in copies.iter().filter_map(|copy| copy.name.digest()) {
-        if let Some(&position) = by_key.get(digest) {
+        if let Some(&position) = positions.get(digest) {
             is_needed[position] = true;
         }
     }
@@ -53,7 +53,7 @@ pub(crate) fn removable(
 }
 
 /// The digest or complete name that identifies an image.
-fn key(image: &Text<ImageName>) -> String {
+fn identifier_of(image: &Text<ImageName>) -> String {
     match image.value() {
         Ok(ImageName::Id(id)) => id.clone(),
         Ok(ImageName::Reference(name)) => match name.digest() {

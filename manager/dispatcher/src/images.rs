@@ -21,11 +21,11 @@ use crate::leadership::Leadership;
 const SIGNATURE_SOURCES_MAX: usize = 4;
 
 impl Leadership {
-    /// Selects a source for the image of a task, and allows the node to read it there. A request
-    /// can instead list unused images to free disk space, report an abandoned download, or request
-    /// only signatures. `seal_key` is the agent's public key, for registry credentials. `None` if
-    /// the node has no such task, needs no response, or would need that key and has none.
-    pub(crate) fn image_source(
+    /// Answers a request that lists unused images to free disk space, reports an abandoned
+    /// download, requests only signatures, or else needs a source for a download. `None` if the
+    /// node has no such task, needs no response, or lacks the `seal_key` with which registry
+    /// credentials are encrypted for it. In the response, empty credentials mean none.
+    pub(crate) fn answer_image_request(
         &self,
         node: NodeId,
         request: &wire::ImageRequest,
@@ -36,64 +36,60 @@ impl Leadership {
         if task.node_id != Some(node) {
             return None;
         }
-        let mut source =
+        let mut response =
             wire::ImageSource { task_id: request.task_id.clone(), ..wire::ImageSource::default() };
         if !request.unused_images.is_empty() {
             let unused = request.unused_images.iter().take(NODE_IMAGES_MAX);
             let images: Vec<NodeImage> = unused.cloned().map(Into::into).collect();
             let plan = self.copy_plan();
-            source.removable_images = image_use::removable(&state, node, &images, plan.of(node));
-            return Some(source);
+            let copies_to_keep = plan.copies_of(node);
+            response.removable_images = image_use::removable(&state, node, &images, copies_to_keep);
+            return Some(response);
         }
         let Ok(ImageName::Reference(image)) = task.spec.container.image.value() else {
             return None;
         };
         if request.is_abandoned {
             if let Some(digest) = image.digest() {
-                self.image_sources().failed(digest, node);
+                self.image_sources().forget_download(digest, node);
             }
             return None;
         }
         if request.needs_signatures {
             if let Some(digest) = image.digest() {
-                source.holders = self.signature_sources(&state, digest, node);
+                response.holders = self.signature_sources(&state, digest, node);
             }
-            source.credentials = credentials(&state, task, image, seal_key?).unwrap_or_default();
-            return Some(source);
+            response.credentials = credentials(&state, task, image, seal_key?).unwrap_or_default();
+            return Some(response);
         }
+        // An invalid ID names no source, so it can be ignored.
         let failed: BTreeSet<NodeId> =
             request.failed_node_ids.iter().filter_map(|id| id.parse().ok()).collect();
         // Only an image with a digest is read from nodes: a tag can mean different images on them.
         let source_node =
             image.digest().and_then(|digest| self.select_source_node(&state, digest, node, failed));
-        match source_node {
-            Some((id, addr)) => {
-                source.node_id = id.to_string();
-                source.addr = addr;
-            }
-            None => {
-                let credentials = credentials(&state, task, image, seal_key?);
-                source.credentials = credentials.unwrap_or_default();
-                // If no registry has the image either, the node learns where it used to be.
-                let pinned = task.spec.image_without_registry();
-                if let Some(digest) = pinned.and_then(Reference::digest) {
-                    source.lost_on = self.former_holders(&state, digest);
-                }
-            }
+        if let Some(holder) = source_node {
+            response.node_id = holder.node_id;
+            response.addr = holder.addr;
+            return Some(response);
         }
-        Some(source)
+        response.credentials = credentials(&state, task, image, seal_key?).unwrap_or_default();
+        // If no registry has the image either, the node learns where it used to be.
+        if let Some(digest) = task.spec.image_without_registry().and_then(Reference::digest) {
+            response.lost_on = self.former_holders(&state, digest);
+        }
+        Some(response)
     }
 
     /// The hostnames of the nodes that had an image, including removed ones.
     fn former_holders(&self, state: &State, digest: &str) -> Vec<String> {
-        let planned = self.copy_plan().hostnames.get(digest).cloned();
-        let mut hostnames = planned.unwrap_or_default();
-        let lost = state
+        let mut hostnames = self.copy_plan().hostnames.get(digest).cloned().unwrap_or_default();
+        let losses = state
             .cluster()
             .into_iter()
             .flat_map(|cluster| &cluster.lost_images)
-            .filter(|lost| lost.digest == digest);
-        hostnames.extend(lost.map(|lost| lost.hostname.clone()));
+            .filter(|loss| loss.digest == digest);
+        hostnames.extend(losses.map(|loss| loss.hostname.clone()));
         hostnames.into_iter().collect()
     }
 
@@ -104,15 +100,16 @@ impl Leadership {
         digest: &str,
         node: NodeId,
         mut failed: BTreeSet<NodeId>,
-    ) -> Option<(NodeId, String)> {
-        let holders: BTreeSet<NodeId> = holders(state, digest).map(|(id, _)| id).collect();
+    ) -> Option<wire::ImageHolder> {
+        let holder_ids: BTreeSet<NodeId> = holders(state, digest).map(|(id, _)| id).collect();
         loop {
             let now = Instant::now();
-            let selected = self.image_sources().select(digest, node, &failed, &holders, now);
+            let selected = self.image_sources().select(digest, node, &failed, &holder_ids, now);
             let Source::Node(id) = selected else { return None };
             if let Some(addr) = self.permit_reader(state, id, digest, node) {
-                return Some((id, addr));
+                return Some(wire::ImageHolder { node_id: id.to_string(), addr });
             }
+            // The node is not connected. It is not selected again, so the loop ends.
             failed.insert(id);
         }
     }
@@ -135,8 +132,8 @@ impl Leadership {
         permitted.take(SIGNATURE_SOURCES_MAX).collect()
     }
 
-    /// Allows `reader` to read an image from `holder`. Returns the address of the holder; `None` if
-    /// it is not connected.
+    /// Allows `reader` to read an image from `holder`, whose session sends it the permission.
+    /// Returns the address of the holder; `None` if it is not connected.
     pub(crate) fn permit_reader(
         &self,
         state: &State,
@@ -164,7 +161,7 @@ fn holders<'a>(state: &'a State, digest: &'a str) -> impl Iterator<Item = (NodeI
 }
 
 /// Credentials for the registry of an image, encrypted for the node: those of the service, or those
-/// of the cluster.
+/// of the cluster. `None` if there are none, or the cluster has no valid key to decrypt them.
 fn credentials(
     state: &State,
     task: &Task,
@@ -174,24 +171,24 @@ fn credentials(
     let cluster = state.cluster()?;
     // During a trial, the credentials of the service belong to the registry of its candidates, and
     // must not be sent to another registry from which a stable task pulls.
-    let service = state.service(task.service_id).filter(|service| {
+    let is_for_same_registry = |service: &Service| {
         let new_image = service.spec.task.container.image.value();
         service.trial.is_none()
             || matches!(new_image, Ok(ImageName::Reference(new)) if new.domain() == image.domain())
-    });
+    };
+    let service = state.service(task.service_id).filter(|service| is_for_same_registry(service));
     let auth = service.map(|service| &service.registry_auth);
-    let (sealed, context): (&SecretBytes, _) = match auth.filter(|sealed| !sealed.is_empty()) {
-        Some(sealed) => (sealed, Service::registry_context(task.service_id)),
+    let (stored, context): (&SecretBytes, _) = match auth.filter(|stored| !stored.is_empty()) {
+        Some(stored) => (stored, Service::registry_context(task.service_id)),
         None => {
             let login = cluster.access.registries.get(image.domain())?;
             (&login.credentials, RegistryLogin::context(image.domain()))
         }
     };
     let store_key = StoreKey::try_from(cluster.content_key.bytes()).ok()?;
-    let plain = store_key.open(&context, sealed.bytes());
-    let sealed =
-        plain.and_then(|plain| seal_key.seal(&RegistryLogin::task_context(task.id), plain));
-    sealed
+    store_key
+        .open(&context, stored.bytes())
+        .and_then(|plain| seal_key.seal(&RegistryLogin::task_context(task.id), plain))
         .inspect_err(|error| tracing::error!(%image, %error, "failed to read registry credentials"))
         .ok()
 }

@@ -20,7 +20,7 @@ use types::{Node, NodeId, System, Task};
 use crate::absences::Absences;
 use crate::audiences::Audiences;
 use crate::copy_plan::CopyPlan;
-use crate::endpoints::{self, DirtyRecord, SharedRecords};
+use crate::endpoints::{self, DirtyRecord, Recipients, SharedRecords};
 use crate::failure_detector::{FailureDetector, NodeLookup};
 use crate::image_sources::ImageSources;
 use crate::liveness::{Limits, Liveness, Loss};
@@ -43,6 +43,7 @@ pub(crate) struct Leadership {
     /// Proposes changes that the store can refuse. They bypass the writer, where a refusal would
     /// also fail the other changes of the same transaction.
     pub(crate) proposer: Arc<dyn Propose>,
+    /// The stored events of nodes, to which `event_writer` adds.
     pub(crate) events: EventLog,
     pub(crate) event_writer: EventWriter,
     pub(crate) secret_drivers: Arc<SecretDrivers>,
@@ -50,16 +51,18 @@ pub(crate) struct Leadership {
     pub(crate) loads: Loads,
     /// Nodes that have just lost their session.
     pub(crate) absences: Arc<Absences>,
+    /// A callback that returns whether the machine of a node answers gossip.
     answers_gossip: Answers,
     pub(crate) sessions: TaskTracker,
-    /// Notified when the next expiry time may be earlier.
+    /// Notified when a node may expire earlier, or the reports of dead peers have changed.
     pub(crate) expiry_changed: Notify,
     /// Canceled when this manager loses leadership; all sessions end with it.
-    pub(crate) token: CancellationToken,
+    pub(crate) ended: CancellationToken,
     liveness: Mutex<Liveness<Arc<Mailbox>>>,
-    /// Never locked while `liveness` is locked.
+    /// Locks `liveness` through [`LeaderView`], so it is never locked while `liveness` is locked.
     failure_detector: Mutex<FailureDetector>,
     image_sources: Mutex<ImageSources>,
+    /// Which nodes keep copies of the images that no registry has.
     copy_plan: Mutex<Arc<CopyPlan>>,
     /// The sessions on each network.
     audiences: Mutex<Audiences>,
@@ -81,7 +84,7 @@ impl Leadership {
             answers_gossip: options.answers.clone(),
             sessions: TaskTracker::new(),
             expiry_changed: Notify::new(),
-            token: CancellationToken::new(),
+            ended: CancellationToken::new(),
             liveness: Mutex::new(Liveness::new()),
             failure_detector: Mutex::default(),
             image_sources: Mutex::default(),
@@ -120,7 +123,6 @@ impl Leadership {
         self.endpoint_records.lock()
     }
 
-    /// The cluster's settings for unreachable nodes.
     pub(crate) fn limits(&self) -> Limits {
         let state = self.store.state();
         let default = ClusterSpec::default();
@@ -128,6 +130,7 @@ impl Leadership {
         Limits {
             heartbeat_period: spec.heartbeat_period,
             disconnect_grace: spec.disconnect_grace,
+            // After the grace period the node is down, which replaces its tasks anyway.
             replace_after: spec.replace_after.filter(|time| *time < spec.disconnect_grace),
         }
     }
@@ -143,23 +146,23 @@ impl Leadership {
                 NodeState::Unknown | NodeState::Disconnected => {}
                 NodeState::Ready => {
                     let message = "node moved to \"unknown\" state due to leadership change";
-                    actions.push(set_state(node, NodeState::Unknown, message));
+                    actions.push(state_action(node, NodeState::Unknown, message));
                 }
             }
             self.absences.begin(node.id, now);
-            self.liveness().expect(node.id, now, limits);
+            self.liveness().await_registration(node.id, now, limits);
         }
         actions
     }
 
-    /// Marks dirty records in the sessions that a commit affects.
-    pub(crate) fn mark_sessions(&self, commit: &Commit, now: Instant) {
+    /// Marks the changes of a commit, ends the sessions of removed nodes, and awaits new nodes.
+    pub(crate) fn handle_commit(&self, commit: &Commit, now: Instant) {
         if commit.changes.iter().any(|change| route_keys::may_affect_keys(change, &commit.state)) {
-            commit.state.proxy_nodes().for_each(|node| self.mark_notice(node.id));
+            commit.state.proxy_nodes().for_each(|node| self.mark_notice_and_keys(node.id));
         }
         for change in &commit.changes {
-            for marked in endpoints::dirty_records(change, &commit.state) {
-                self.mark_endpoints(&marked);
+            for record in endpoints::dirty_records(change, &commit.state) {
+                self.mark_endpoints(&record);
             }
             match (&change.old, &change.new) {
                 (Some(Object::Task(old)), Some(Object::Task(new))) => {
@@ -176,8 +179,8 @@ impl Leadership {
                 (None, Some(Object::Node(node))) => self.handle_new_node(node, now),
                 (Some(Object::Cluster(old)), Some(Object::Cluster(new))) => {
                     self.mark_moves(&old.volume_moves, &new.volume_moves);
-                    if old.root_ca.bundle_pem() != new.root_ca.bundle_pem() || old.spec != new.spec
-                    {
+                    let has_other_roots = old.root_ca.bundle_pem() != new.root_ca.bundle_pem();
+                    if has_other_roots || old.spec != new.spec {
                         self.mark_all_notices();
                     }
                 }
@@ -199,7 +202,7 @@ impl Leadership {
         let gone: Vec<NodeId> = {
             let liveness = self.liveness();
             for mailbox in liveness.sessions() {
-                mailbox.mark(|dirty| dirty.all = true);
+                mailbox.mark(|dirty| dirty.needs_everything = true);
             }
             liveness.nodes().filter(|id| state.node(*id).is_none()).collect()
         };
@@ -208,9 +211,9 @@ impl Leadership {
         }
     }
 
-    /// Extends the expiry times after this manager was suspended. Otherwise it would consider all
-    /// nodes down, although their heartbeats are waiting to be read.
-    pub(crate) fn extend_after_pause(&self, late: Duration) {
+    /// Extends the expiry times if a timer is a whole heartbeat period `late`. This manager was
+    /// then suspended, and would consider all nodes down although their heartbeats are unread.
+    pub(crate) fn extend_after_suspension(&self, late: Duration) {
         if late >= self.limits().heartbeat_period {
             tracing::warn!(?late, "manager was suspended, extending heartbeat deadlines");
             self.liveness().postpone(late);
@@ -224,26 +227,26 @@ impl Leadership {
         let expired_nodes = self.liveness().expire(now, limits, &*self.answers_gossip);
         let mut actions = vec![];
         for expired in expired_nodes {
-            let (new_state, reason) = match expired.loss {
+            let (new_state, message) = match expired.loss {
                 Loss::Contact => (NodeState::Unknown, CONTACT_LOST),
                 Loss::Daemon => (NodeState::Disconnected, DAEMON_LOST),
                 Loss::Machine => (NodeState::Down, expired.reason.message()),
             };
             if let Some(session) = expired.session {
-                session.end(Status::unavailable(reason));
+                session.end(Status::unavailable(message));
             }
             match state.node(expired.node) {
                 Some(node) if expired.loss == Loss::Contact => {
                     tracing::warn!(node = %node.id, "node is unreachable");
-                    let status =
-                        NodeStatus { is_unreachable: true, ..status(node, new_state, reason) };
+                    let unknown = status_of(node, new_state, message);
+                    let status = NodeStatus { is_unreachable: true, ..unknown };
                     actions.push(Action::NodeStatus { node: node.id, status, description: None });
                 }
                 Some(node) if node.status.state != new_state => {
                     if !expired.is_repeated {
-                        tracing::warn!(node = %node.id, reason, "node is {new_state}");
+                        tracing::warn!(node = %node.id, reason = message, "node is {new_state}");
                     }
-                    actions.push(set_state(node, new_state, reason));
+                    actions.push(state_action(node, new_state, message));
                 }
                 // The store already has the new state. A disconnected node is still checked,
                 // because its machine may fail later; other nodes need no further checks.
@@ -254,16 +257,16 @@ impl Leadership {
         actions
     }
 
-    /// Evaluates what nodes report of each other: requests a heartbeat from reported nodes, and
-    /// expires unreachable ones after the grace period. Returns when to evaluate again.
+    /// Evaluates which gossip peers the nodes report as dead: requests a heartbeat from those, and
+    /// expires the ones that are down after the grace period. Returns when to evaluate again.
     pub(crate) fn evaluate_dead_peers(&self, state: &State, now: Instant) -> Option<Instant> {
-        let nodes = NodeTable { leadership: self, state };
+        let nodes = LeaderView { leadership: self, state };
         let detection = self.failure_detector().evaluate(now, &nodes);
         let limits = self.limits();
         let mut liveness = self.liveness();
         for node in &detection.to_probe {
             if let Some(mailbox) = liveness.session(*node) {
-                mailbox.mark(|dirty| dirty.probe = true);
+                mailbox.mark(|dirty| dirty.needs_probe = true);
             }
         }
         for node in &detection.down {
@@ -272,16 +275,15 @@ impl Leadership {
         detection.again_at
     }
 
-    fn mark_endpoints(&self, marked: &DirtyRecord) {
-        let mark = |mailbox: &Arc<Mailbox>| mailbox.mark(|dirty| marked.mark(&mut dirty.endpoints));
-        if let Some(node) = marked.node {
-            self.liveness().session(node).into_iter().for_each(mark);
-        } else if marked.all_nodes {
-            self.liveness().sessions().for_each(mark);
-        } else {
-            let audiences = self.audiences();
-            let networks = marked.networks.iter();
-            networks.flat_map(|network| audiences.of(*network)).for_each(mark);
+    fn mark_endpoints(&self, record: &DirtyRecord) {
+        let mark = |mailbox: &Arc<Mailbox>| mailbox.mark(|dirty| record.mark(&mut dirty.endpoints));
+        match &record.recipients {
+            Recipients::Node(node) => self.liveness().session(*node).into_iter().for_each(mark),
+            Recipients::All => self.liveness().sessions().for_each(mark),
+            Recipients::OnNetworks(networks) => {
+                let audiences = self.audiences();
+                networks.iter().flat_map(|network| audiences.of(*network)).for_each(mark);
+            }
         }
     }
 
@@ -294,31 +296,32 @@ impl Leadership {
         }
     }
 
+    /// Every notice lists the managers. Other changes of a node only concern its own notice.
     fn mark_node(&self, old: &Node, new: &Node) {
         if old.manager_status != new.manager_status {
             self.mark_all_notices();
         } else {
-            self.mark_notice(new.id);
+            self.mark_notice_and_keys(new.id);
         }
     }
 
     /// Marks the notice that a node receives about itself and the managers, and its route keys.
-    fn mark_notice(&self, node: NodeId) {
+    fn mark_notice_and_keys(&self, node: NodeId) {
         if let Some(mailbox) = self.liveness().session(node) {
-            mailbox.mark(|dirty| dirty.notice = true);
+            mailbox.mark(|dirty| dirty.needs_notice = true);
         }
     }
 
-    /// Notifies the nodes that take part in a volume move, or have just finished their part.
+    /// Notifies the nodes that must still confirm a volume move (`pending`), or have just done so.
     fn mark_moves(&self, old: &[VolumeMove], new: &[VolumeMove]) {
         for node in old.iter().chain(new).flat_map(|moving| &moving.pending) {
-            self.mark_notice(*node);
+            self.mark_notice_and_keys(*node);
         }
     }
 
     fn mark_all_notices(&self) {
         for mailbox in self.liveness().sessions() {
-            mailbox.mark(|dirty| dirty.notice = true);
+            mailbox.mark(|dirty| dirty.needs_notice = true);
         }
     }
 
@@ -326,7 +329,7 @@ impl Leadership {
     fn handle_new_node(&self, node: &Node, now: Instant) {
         if node.status.state == NodeState::Unknown {
             let limits = self.limits();
-            self.liveness().expect(node.id, now, limits);
+            self.liveness().await_registration(node.id, now, limits);
             self.expiry_changed.notify_one();
         }
         if node.manager_status.is_some() {
@@ -350,13 +353,13 @@ impl Leadership {
 }
 
 /// Information about nodes from the store and the sessions.
-struct NodeTable<'a> {
+struct LeaderView<'a> {
     leadership: &'a Leadership,
     state: &'a State,
 }
 
-impl NodeLookup for NodeTable<'_> {
-    fn is_in_use(&self, node: NodeId) -> bool {
+impl NodeLookup for LeaderView<'_> {
+    fn is_up(&self, node: NodeId) -> bool {
         self.state.node(node).is_some_and(|node| node.status.state != NodeState::Down)
     }
 
@@ -377,11 +380,11 @@ pub(crate) fn not_registered(node: NodeId) -> Status {
     Status::not_found(format!("node {node} is not registered with the swarm"))
 }
 
-fn set_state(node: &Node, state: NodeState, message: &str) -> Action {
-    Action::NodeStatus { node: node.id, status: status(node, state, message), description: None }
+fn state_action(node: &Node, state: NodeState, message: &str) -> Action {
+    Action::NodeStatus { node: node.id, status: status_of(node, state, message), description: None }
 }
 
 /// The status of a node in a new state; its address stays.
-fn status(node: &Node, state: NodeState, message: &str) -> NodeStatus {
+fn status_of(node: &Node, state: NodeState, message: &str) -> NodeStatus {
     NodeStatus { state, message: message.to_owned(), addr: node.status.addr, is_unreachable: false }
 }

@@ -10,7 +10,7 @@ use types::autoscale::TaskLoad;
 use types::route::RequestReport;
 use types::{NodeId, ServiceId, Task, TaskId, Timestamp};
 
-/// The last load of each task and the request counts of each proxy, until they are taken.
+/// The last load of each task and the request counts of each proxy, until planners take them.
 #[derive(Debug, Default)]
 pub(crate) struct Loads {
     tasks: Mutex<HashMap<TaskId, TaskLoad>>,
@@ -20,7 +20,7 @@ pub(crate) struct Loads {
 impl Loads {
     /// Records the load of tasks. Ignores the tasks that the node was not requested to measure,
     /// such as those of other nodes.
-    pub(crate) fn add(
+    pub(crate) fn record_task_loads(
         &self,
         report: &wire::LoadReport,
         measured: &MeasuredTasks,
@@ -34,29 +34,30 @@ impl Loads {
         }
     }
 
-    pub(crate) fn take(&self) -> Vec<TaskLoad> {
+    pub(crate) fn take_task_loads(&self) -> Vec<TaskLoad> {
         std::mem::take(&mut *self.tasks.lock()).into_values().collect()
     }
 
     /// Adds up the requests that a proxy reports. Ignores nodes without a proxy, which must not be
     /// able to end trials or to scale services.
     pub(crate) fn add_requests(&self, state: &State, node: NodeId, message: wire::RequestReports) {
-        if !state.node(node).is_some_and(|node| state.has_proxy(node)) {
+        if !state.node(node).is_some_and(|reporter| state.has_proxy(reporter)) {
             return;
         }
         let mut sums = self.requests.lock();
+        // Invalid reports are skipped.
         for mut report in message.reports.into_iter().flat_map(RequestReport::try_from) {
-            // `counted_since` identifies the step of a trial. Skips reports from an earlier step,
-            // and those of services whose requests are no longer counted.
-            if state.service(report.service).and_then(|service| service.counted_since())
-                != Some(report.counted_since)
-            {
+            // Each step of a trial has its own start, and autoscaling alone has the start zero.
+            let service = state.service(report.service);
+            let current_start = service.and_then(|service| service.counted_since());
+            if current_start != Some(report.counted_since) {
                 continue;
             }
             if let Some(sum) = sums.get(&(node, report.service))
                 && sum.counted_since == report.counted_since
             {
                 report.elapsed = report.elapsed.saturating_add(sum.elapsed);
+                // Adds each counter to the same counter of the earlier reports.
                 report.counts = report.counts.zip(sum.counts, u64::saturating_add);
             }
             sums.insert((node, report.service), report);
@@ -74,13 +75,13 @@ impl Loads {
 pub(crate) struct MeasuredTasks(BTreeSet<TaskId>);
 
 impl MeasuredTasks {
-    /// Returns the request for the node if the set of tasks to measure has changed. Only the
-    /// `dirty` tasks can have changed; `None` means that any task can have.
+    /// Returns the request for the node if the set of tasks to measure has changed. If the caller
+    /// knows that only some tasks can have changed, it passes them as `only_changed`.
     pub(crate) fn update(
         &mut self,
         state: &State,
         node: NodeId,
-        dirty: Option<&BTreeSet<TaskId>>,
+        only_changed: Option<&BTreeSet<TaskId>>,
     ) -> Option<wire::MeasureTasks> {
         let is_measured = |task: &Task| {
             let service = state.service(task.service_id);
@@ -88,10 +89,10 @@ impl MeasuredTasks {
                 && task.is_runnable()
                 && service.is_some_and(|service| service.scaling.is_some())
         };
-        let is_changed = |id: &TaskId| {
-            self.0.contains(id) != state.task(*id).is_some_and(|task| is_measured(task))
+        let is_unchanged = |id: &TaskId| {
+            self.0.contains(id) == state.task(*id).is_some_and(|task| is_measured(task))
         };
-        if dirty.is_some_and(|tasks| !tasks.iter().any(is_changed)) {
+        if only_changed.is_some_and(|tasks| tasks.iter().all(is_unchanged)) {
             return None;
         }
         let tasks = state.tasks_on_node(node).filter(|task| is_measured(task));
@@ -106,11 +107,11 @@ impl MeasuredTasks {
 mod tests {
     use store::{Action, Transaction};
     use types::service::labels::AUTOSCALE;
-    use types::{Service, ServiceId, ServiceSpec, Version};
+    use types::{Service, ServiceSpec, Version};
 
     use super::*;
 
-    /// A service with this autoscaling label (empty for off), and a task N on node N for 1 and 2.
+    /// A service with this autoscaling label (empty: off), and tasks 1 and 2 on nodes 1 and 2.
     fn state(autoscale: &str) -> State {
         let labels = [(AUTOSCALE.to_owned(), autoscale.to_owned())].into();
         let service = Service::new(
@@ -141,8 +142,9 @@ mod tests {
         assert_eq!(request.unwrap().task_ids, [tasks[0].to_string()]);
 
         let nano_cpus = tasks.map(|task| (task.to_string(), 7)).into();
-        loads.add(&wire::LoadReport { nano_cpus }, &measured, Timestamp(1));
-        assert_eq!(loads.take().iter().map(|load| load.task).collect::<Vec<_>>(), [tasks[0]]);
+        loads.record_task_loads(&wire::LoadReport { nano_cpus }, &measured, Timestamp(1));
+        let recorded: Vec<_> = loads.take_task_loads().iter().map(|load| load.task).collect();
+        assert_eq!(recorded, [tasks[0]]);
         let request = measured.update(&state(""), node, Some(&dirty));
         assert_eq!(request, Some(wire::MeasureTasks::default()), "no task is measured now");
     }

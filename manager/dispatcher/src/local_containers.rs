@@ -15,22 +15,22 @@ use types::feature_level::{LOCAL_CONTAINER_LEVEL, unsupporting_manager};
 use types::local::{ConnectedContainer, ContainerAttachments, NetworkEndpoint};
 use types::network::NetworkAttachment;
 use types::{
-    Cluster, Labels, Meta, Network, NetworkId, Node, NodeId, ServiceId, Task, TaskId, TaskState,
+    Cluster, Labels, Meta, Network, NetworkId, NodeId, ServiceId, Task, TaskId, TaskState,
     TaskStatus, Version,
 };
 
 use crate::leadership::Leadership;
 use crate::mailbox::Mailbox;
 use crate::outgoing::Outgoing;
-use crate::writer::write_failure;
+use crate::writer::write_failure_status;
 
 /// Maximum number of containers of a node.
 const CONTAINERS_MAX: usize = 1000;
 /// Maximum number of networks of a container, and of its names on each of them.
-const NAMES_MAX: usize = 128;
+const NETWORKS_OR_ALIASES_MAX: usize = 128;
 /// Longest name in DNS.
 const NAME_BYTES_MAX: usize = 253;
-/// Maximum number of plans for a container; another node can take its addresses meanwhile.
+/// Maximum number of attempts to store a container; another node can take its addresses meanwhile.
 const TRIES_MAX: usize = 16;
 
 /// Stores all local containers of a node that are on networks of the swarm, and sends the response.
@@ -47,7 +47,7 @@ pub(crate) async fn attach_and_respond(
             // The session may have ended.
             drop(outgoing.send(Ok(message.into())).await);
         }
-        // This manager is losing its leadership. The node sends its containers to the next leader.
+        // The message is invalid, or this manager is losing its leadership.
         Err(status) => mailbox.end(status),
     }
 }
@@ -70,13 +70,13 @@ async fn attach_all(
             Ok(()) => attach(leadership, node, container).await?,
             Err(problem) => Err(problem),
         };
-        let (attachments, problem) = match result {
-            Ok(attachments) => (attachments, String::new()),
-            Err(problem) => (vec![], problem),
-        };
-        let id = container.id;
-        let container = ContainerAttachments { id, attachments, problem };
-        attached.push((&container).into());
+        let mut response =
+            ContainerAttachments { id: container.id, attachments: vec![], problem: String::new() };
+        match result {
+            Ok(attachments) => response.attachments = attachments,
+            Err(problem) => response.problem = problem,
+        }
+        attached.push((&response).into());
     }
     Ok(wire::ContainersAttached { containers: attached })
 }
@@ -90,14 +90,13 @@ pub(crate) async fn remove_unlisted_tasks(
     let listed: BTreeSet<TaskId> = containers.iter().map(|container| container.id).collect();
     loop {
         let state = leadership.store.state();
-        let tasks = state.tasks_on_node(node);
-        let mut ended = tasks.filter(|task| task.is_local() && !listed.contains(&task.id));
-        let Some(task) = ended.next() else { return Ok(()) };
+        let is_unlisted = |task: &&Arc<Task>| task.is_local() && !listed.contains(&task.id);
+        let Some(task) = state.tasks_on_node(node).find(is_unlisted) else { return Ok(()) };
         let remove = Action::Remove { id: ObjectId::Task(task.id), version: None };
         match leadership.proposer.propose(vec![remove]).await {
             // A refusal means that the task was removed at the same time.
             Ok(_) | Err(ProposeError::Refused(_)) => {}
-            Err(error) => return Err(write_failure(error)),
+            Err(error) => return Err(write_failure_status(error)),
         }
     }
 }
@@ -109,15 +108,16 @@ fn check_limits(index: usize, container: &ConnectedContainer) -> Result<(), Stri
             "the node already has {CONTAINERS_MAX} containers on networks of the swarm"
         ));
     }
-    let networks = container.networks.iter();
-    let mut names = networks.flat_map(|network| &network.aliases).chain([&container.name]);
-    let most_aliases = container.networks.iter().map(|network| network.aliases.len()).max();
-    if most_aliases.unwrap_or_default().max(container.networks.len()) > NAMES_MAX {
-        return Err(format!("it has more than {NAMES_MAX} networks or aliases"));
+    let networks = &container.networks;
+    let mut alias_counts = networks.iter().map(|network| network.aliases.len());
+    let has_too_many_aliases = alias_counts.any(|count| count > NETWORKS_OR_ALIASES_MAX);
+    if has_too_many_aliases || networks.len() > NETWORKS_OR_ALIASES_MAX {
+        return Err(format!("it has more than {NETWORKS_OR_ALIASES_MAX} networks or aliases"));
     }
     let is_invalid = |name: &&String| {
         name.is_empty() || name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control)
     };
+    let mut names = networks.iter().flat_map(|network| &network.aliases).chain([&container.name]);
     match names.find(is_invalid) {
         Some(name) => Err(format!("{name:?} is not a valid name of a container")),
         None => Ok(()),
@@ -130,38 +130,39 @@ async fn attach(
     node: NodeId,
     container: &ConnectedContainer,
 ) -> Result<Result<Vec<NetworkAttachment>, String>, Status> {
-    let mut problem = String::new();
+    let mut last_refusal = String::new();
     for _ in 0..TRIES_MAX {
         let state = leadership.store.state();
         let actions = match plan(&state, node, container) {
-            Ok(Plan::Attached(attachments)) => return Ok(Ok(attachments)),
-            Ok(Plan::Change(actions)) => actions,
+            Ok(Step::Attached(attachments)) => return Ok(Ok(attachments)),
+            Ok(Step::Change(actions)) => actions,
             Err(problem) => return Ok(Err(problem)),
         };
         match leadership.proposer.propose(actions).await {
+            // The next round reads the stored attachments.
             Ok(_) => {}
             Err(ProposeError::Refused(refusal)) => match refusal.reason {
                 // The state has changed since the plan, which is therefore made again.
-                RefusalReason::Stale => problem = refusal.to_string(),
+                RefusalReason::Stale => last_refusal = refusal.to_string(),
                 // For a conflict, `object` is the complete message for the user.
                 RefusalReason::Conflict => return Ok(Err(refusal.object)),
                 _ => return Ok(Err(refusal.to_string())),
             },
-            Err(error) => return Err(write_failure(error)),
+            Err(error) => return Err(write_failure_status(error)),
         }
     }
-    Ok(Err(problem))
+    Ok(Err(last_refusal))
 }
 
 /// The next step for a container.
 #[derive(Debug, PartialEq)]
-enum Plan {
+enum Step {
     /// It is already stored, with these attachments, in the order of the request.
     Attached(Vec<NetworkAttachment>),
     Change(Vec<Action>),
 }
 
-fn plan(state: &State, node: NodeId, container: &ConnectedContainer) -> Result<Plan, String> {
+fn plan(state: &State, node: NodeId, container: &ConnectedContainer) -> Result<Step, String> {
     let id = container.id;
     let stored = state.task(id);
     if stored.is_some_and(|task| !task.is_local() || task.node_id != Some(node)) {
@@ -169,39 +170,40 @@ fn plan(state: &State, node: NodeId, container: &ConnectedContainer) -> Result<P
     }
     let mut actions = vec![];
     match stored {
+        // `service_name` holds the name of the container, which a user can change.
         Some(task) if task.service_name == container.name => {}
         Some(task) => actions.push(Action::Update(
             Task { service_name: container.name.clone(), ..Task::clone(task) }.into(),
         )),
         None => {
             actions.extend(raise_level(state)?);
-            actions.push(Action::Create(task(node, container).into()));
+            actions.push(Action::Create(new_task(node, container).into()));
         }
     }
-    let existing_attachments = stored.map_or(&[][..], |task| &task.attachments);
+    let attachments = stored.map_or(&[][..], |task| &task.attachments);
     let mut kept = vec![];
     let mut new = vec![];
     for requested in &container.networks {
         let network = find_network(state, &requested.network)?;
-        match existing_attachments.iter().find(|old| fulfills(old, network.id, requested)) {
+        match attachments.iter().find(|existing| fulfills(existing, network.id, requested)) {
             Some(attachment) => kept.push(attachment.clone()),
             None => new.push(new_attachment(state, network, id, requested)?),
         }
     }
-    let obsolete = existing_attachments.iter().filter(|existing| !kept.contains(existing));
+    let obsolete = attachments.iter().filter(|existing| !kept.contains(existing));
     actions.extend(
         obsolete.map(|existing| Action::TaskDisconnect { task: id, network: existing.network }),
     );
     actions.extend(new.into_iter().map(|attachment| Action::TaskConnect { task: id, attachment }));
-    Ok(if actions.is_empty() { Plan::Attached(kept) } else { Plan::Change(actions) })
+    Ok(if actions.is_empty() { Step::Attached(kept) } else { Step::Change(actions) })
 }
 
 /// Whether an attachment already is what the container requests on this network.
 fn fulfills(existing: &NetworkAttachment, network: NetworkId, requested: &NetworkEndpoint) -> bool {
-    let has = |ip| existing.addresses.iter().any(|address| address.addr() == ip);
+    let has_address = |ip| existing.addresses.iter().any(|address| address.addr() == ip);
     existing.network == network
         && existing.aliases == requested.aliases
-        && requested.ips.iter().copied().all(has)
+        && requested.ips.iter().copied().all(has_address)
 }
 
 fn new_attachment(
@@ -227,7 +229,7 @@ fn new_attachment(
     };
     Ok(NetworkAttachment {
         network: network.id,
-        addresses: addresses.map_err(|(_, problem)| problem)?,
+        addresses: addresses.map_err(|(_reason, problem)| problem)?,
         aliases: requested.aliases.clone(),
     })
 }
@@ -251,7 +253,7 @@ fn find_network<'a>(state: &'a State, key: &str) -> Result<&'a Network, String> 
 fn raise_level(state: &State) -> Result<Option<Action>, String> {
     let cluster = state.cluster().filter(|cluster| cluster.feature_level < LOCAL_CONTAINER_LEVEL);
     let Some(cluster) = cluster else { return Ok(None) };
-    let nodes = state.nodes().map(|node| -> &Node { node });
+    let nodes = state.nodes().map(Arc::as_ref);
     if let Some(manager) = unsupporting_manager(nodes, LOCAL_CONTAINER_LEVEL) {
         return Err(format!(
             "manager {} has an earlier version, which does not support containers without a service on \
@@ -264,7 +266,7 @@ fn raise_level(state: &State) -> Result<Option<Action>, String> {
 }
 
 /// The task that represents a local container in the store.
-fn task(node: NodeId, container: &ConnectedContainer) -> Task {
+fn new_task(node: NodeId, container: &ConnectedContainer) -> Task {
     Task {
         id: container.id,
         meta: Meta::default(),

@@ -20,23 +20,23 @@ const PERMISSIONS_MAX: usize = 1000;
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Dirty {
     pub(crate) tasks: BTreeSet<TaskId>,
-    /// The notice for the node (its object, image copies, managers, root CAs), or its route keys.
-    pub(crate) notice: bool,
+    /// The node's object, image copies, managers, root CAs or route keys may have changed.
+    pub(crate) needs_notice: bool,
     /// A network check was requested.
-    pub(crate) check: bool,
-    /// The complete state, because commits were missed.
-    pub(crate) all: bool,
-    /// Request an immediate heartbeat.
-    pub(crate) probe: bool,
+    pub(crate) needs_check: bool,
+    /// The complete state must be read again, because commits were missed.
+    pub(crate) needs_everything: bool,
+    /// The node must send a heartbeat at once.
+    pub(crate) needs_probe: bool,
     /// Records of the endpoint table.
     pub(crate) endpoints: DirtyEndpoints,
-    /// Nodes that may read an image from this one, by its digest.
+    /// Pairs of another node and the digest of an image that it may read from this node.
     pub(crate) image_readers: BTreeSet<(NodeId, String)>,
-    /// Requests that managers may send to containers of the node.
+    /// Permissions for requests that managers will send to containers of the node.
     pub(crate) permissions: Vec<ContainerPermission>,
-    /// Stops that wait until the node has applied `endpoints`.
+    /// Each hold delays the stop of a task until this node has removed it from load balancing.
     pub(crate) holds: Vec<Hold>,
-    /// Tasks of the node whose stop was held back, and can now be sent.
+    /// Tasks of this node that no hold delays any longer, so that their stop can be sent.
     pub(crate) released: BTreeSet<TaskId>,
 }
 
@@ -46,7 +46,7 @@ pub(crate) struct Mailbox {
     dirty: Mutex<Dirty>,
     wake: Notify,
     end_status: Mutex<Option<tonic::Status>>,
-    token: CancellationToken,
+    session_end: CancellationToken,
     /// Networks of the node, as last read by its session.
     own_networks: Mutex<BTreeSet<NetworkId>>,
     /// Callers that wait for a network check.
@@ -60,7 +60,7 @@ impl Mailbox {
             dirty: Mutex::default(),
             wake: Notify::new(),
             end_status: Mutex::default(),
-            token: leadership.child_token(),
+            session_end: leadership.child_token(),
             own_networks: Mutex::default(),
             checks: Mutex::default(),
         }
@@ -84,7 +84,7 @@ impl Mailbox {
         is_queued
     }
 
-    /// Requests a network check, `with_host` also of the machine. `None` if too many are waiting.
+    /// Requests a check of the networks, or also of the host. `None` if too many are waiting.
     pub(crate) fn request_check(
         &self,
         with_host: bool,
@@ -97,7 +97,7 @@ impl Mailbox {
             }
             checks.push(network_check::Caller { reply, with_host });
         }
-        self.mark(|dirty| dirty.check = true);
+        self.mark(|dirty| dirty.needs_check = true);
         Some(response)
     }
 
@@ -105,7 +105,7 @@ impl Mailbox {
         std::mem::take(&mut *self.checks.lock())
     }
 
-    /// Only `Audiences` calls this, because its index of sessions by network must stay in step.
+    /// Only [`crate::audiences::Audiences`] calls this, whose index of sessions must stay in step.
     pub(crate) fn set_own_networks(&self, own_networks: BTreeSet<NetworkId>) {
         *self.own_networks.lock() = own_networks;
     }
@@ -129,12 +129,12 @@ impl Mailbox {
     pub(crate) fn end(&self, status: tonic::Status) {
         let mut end_status = self.end_status.lock();
         end_status.get_or_insert(status);
-        self.token.cancel();
+        self.session_end.cancel();
     }
 
     /// Waits for the end of the session. Cancel safe.
     pub(crate) async fn ended(&self) -> tonic::Status {
-        self.token.cancelled().await;
+        self.session_end.cancelled().await;
         let end_status = self.end_status.lock().clone();
         end_status.unwrap_or_else(|| tonic::Status::unavailable("the manager lost leadership"))
     }

@@ -1,14 +1,14 @@
 //! Network checks: compares the networks of a node with its endpoint table, and the endpoint table
-//! with the store.
+//! with the store. On request, the node also checks its host: its connections and its clock.
 //!
 //! A session first audits the table: it derives all records again, and compares them with the sent
-//! ones. Recent commits may still be in transit, so a difference only counts if a second audit
-//! finds it again. Then the node compares its networks. Its response contains a fingerprint of its
-//! records, which must match those that were sent.
+//! ones. The session may not have processed the latest commits yet, so a record only counts as
+//! *stale* if a second audit finds the difference again. Then the node compares its networks. Its
+//! response contains a fingerprint of its records, which must match those that were sent.
 //!
 //! ```text
 //! Idle      a caller waits: audit       no difference: Sent; otherwise Audited
-//! Audited   after 300 ms: audit again   send the records that still differ, then Sent
+//! Audited   after 300 ms: audit again   send the stale records, then Sent
 //! Sent      the node responds           answer the callers, then Idle
 //! ```
 
@@ -27,34 +27,34 @@ use types::{Node, NodeId, Timestamp};
 
 use crate::endpoints::{SentEndpoints, Stale};
 
-/// Time between the two audits, in which an update in transit arrives.
+/// Time between the two audits, in which the session processes the commits that it lacked.
 const SECOND_AUDIT_DELAY: Duration = Duration::from_millis(300);
-/// Maximum number of waiting requests per node.
+/// Maximum number of waiting callers per node, which the mailbox enforces.
 pub(crate) const WAITING_MAX: usize = 16;
 
 /// A caller that waits for the result of a node.
 #[derive(Debug)]
 pub(crate) struct Caller {
     pub(crate) reply: oneshot::Sender<CheckResult>,
-    /// Whether to check the machine, too.
+    /// Whether to check the host, too.
     pub(crate) with_host: bool,
 }
 
-/// A [`NodeCheck`] without the node's ID and hostname. `problem` is empty on success, and `stale`
-/// describes the records that had to be sent again.
+/// A [`NodeCheck`] without the node's ID and hostname. As there, `problem` is empty on success,
+/// `stale` describes the records that were sent again, and `host` is empty unless it was checked.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CheckResult {
     problem: String,
     stale: Vec<String>,
-    records: u64,
+    record_count: u64,
     fingerprint: u64,
-    check: NetworkCheck,
+    networks: NetworkCheck,
     host: HostCheck,
 }
 
 impl CheckResult {
-    pub(crate) fn problem(why: &str) -> Self {
-        Self { problem: why.to_owned(), ..Self::default() }
+    pub(crate) fn problem(message: &str) -> Self {
+        Self { problem: message.to_owned(), ..Self::default() }
     }
 
     pub(crate) fn into_node_check(self, node: NodeId, hostname: String) -> NodeCheck {
@@ -63,15 +63,14 @@ impl CheckResult {
             hostname,
             problem: self.problem,
             stale: self.stale,
-            records: self.records,
+            records: self.record_count,
             fingerprint: self.fingerprint,
-            check: self.check,
+            check: self.networks,
             host: self.host,
         }
     }
 }
 
-/// Network checks of a session.
 #[derive(Debug, Default)]
 pub(crate) struct Checks {
     waiting: Vec<Caller>,
@@ -90,10 +89,10 @@ enum Stage {
 }
 
 #[derive(Debug)]
-pub(crate) enum Next {
+pub(crate) enum Step {
     Wait,
-    /// Send these missed records.
-    SendMissed(Stale),
+    /// Send these records again, and then call [`Checks::start_check`].
+    SendStale(Stale),
     /// Send the check with this ID to the node.
     SendCheck {
         id: u64,
@@ -102,7 +101,7 @@ pub(crate) enum Next {
 }
 
 impl Checks {
-    pub(crate) fn wait_for(&mut self, callers: Vec<Caller>) {
+    pub(crate) fn add_callers(&mut self, callers: Vec<Caller>) {
         self.waiting.extend(callers);
     }
 
@@ -116,70 +115,71 @@ impl Checks {
     }
 
     /// Audits the endpoint table, and returns what the session must do next.
-    pub(crate) fn evaluate(&mut self, sent: &SentEndpoints, state: &State, node: NodeId) -> Next {
+    pub(crate) fn evaluate(&mut self, sent: &SentEndpoints, state: &State, node: NodeId) -> Step {
         let found = Stale::find(sent, state, node);
         match std::mem::take(&mut self.stage) {
             Stage::Idle if found.is_empty() => self.start_check(Stale::default(), sent),
             Stage::Idle => {
                 let again_at = Instant::now() + SECOND_AUDIT_DELAY;
                 self.stage = Stage::Audited { again_at, first_audit: found };
-                Next::Wait
+                Step::Wait
             }
             Stage::Audited { first_audit, .. } => {
-                let missed = found.persisting(&first_audit);
-                if missed.is_empty() {
-                    return self.start_check(missed, sent);
+                let stale = found.persisting(&first_audit);
+                if stale.is_empty() {
+                    return self.start_check(stale, sent);
                 }
-                // Missed records are sent before the check.
+                // The caller sends the stale records, and then calls `start_check`.
                 self.stage = Stage::Idle;
-                Next::SendMissed(missed)
+                Step::SendStale(stale)
             }
             stage @ Stage::Sent { .. } => {
                 self.stage = stage;
-                Next::Wait
+                Step::Wait
             }
         }
     }
 
-    /// Creates the check, after missed records were sent.
-    pub(crate) fn start_check(&mut self, missed: Stale, sent: &SentEndpoints) -> Next {
-        let (records, fingerprint) = sent.count_and_checksum();
+    /// Creates the check, after the stale records were sent.
+    pub(crate) fn start_check(&mut self, stale: Stale, sent: &SentEndpoints) -> Step {
+        let (record_count, fingerprint) = sent.count_and_fingerprint();
         self.last_id += 1;
         self.stage = Stage::Sent {
             id: self.last_id,
             caller_count: self.waiting.len(),
             result: CheckResult {
-                stale: missed.texts(),
-                records,
+                stale: stale.descriptions(),
+                record_count,
                 fingerprint,
                 ..CheckResult::default()
             },
         };
-        Next::SendCheck {
+        Step::SendCheck {
             id: self.last_id,
             with_host: self.waiting.iter().any(|caller| caller.with_host),
         }
     }
 
-    /// Passes the node's response to the callers. Returns false if its records differ from the sent
-    /// ones, so that the session must send all of them again.
+    /// Passes the node's response to the callers. Returns whether the session must send all records
+    /// again, because those of the node differ from the sent ones.
     pub(crate) fn on_response(&mut self, response: wire::NetworksChecked, now: Timestamp) -> bool {
         let (caller_count, mut result) = match std::mem::take(&mut self.stage) {
             Stage::Sent { id, caller_count, result } if id == response.id => (caller_count, result),
             // A response to no current check is ignored.
             other => {
                 self.stage = other;
-                return true;
+                return false;
             }
         };
-        let records_match = response.fingerprint == result.fingerprint;
-        if !records_match {
+        let has_other_records = response.fingerprint != result.fingerprint;
+        if has_other_records {
             let mismatch = "its records do not match: all records are sent again";
             result.stale.push(mismatch.to_owned());
         }
         result.problem = response.error;
+        // A node that reports an error may send no result, which counts as an empty one.
         match response.check.unwrap_or_default().try_into() {
-            Ok(check) => result.check = check,
+            Ok(check) => result.networks = check,
             Err(error) => result.problem = format!("invalid response from the node: {error}"),
         }
         match response.host.map(HostCheck::try_from) {
@@ -194,19 +194,18 @@ impl Checks {
             // The caller may have dropped the receiver.
             drop(caller.reply.send(result.clone()));
         }
-        records_match
+        has_other_records
     }
 }
 
 /// Milliseconds by which the clock of a node is ahead of that of this manager.
-fn offset_ms(node: Timestamp, now: Timestamp) -> i64 {
-    let ms =
-        |late: Timestamp, early| i64::try_from(late.since(early).as_millis()).unwrap_or(i64::MAX);
-    if node < now { -ms(now, node) } else { ms(node, now) }
+fn offset_ms(node_time: Timestamp, now: Timestamp) -> i64 {
+    let millis = |offset: Duration| i64::try_from(offset.as_millis()).unwrap_or(i64::MAX);
+    if node_time < now { -millis(now.since(node_time)) } else { millis(node_time.since(now)) }
 }
 
-/// The order to check a machine, with the nodes to which it must test its connections.
-pub(crate) fn host_check(state: &State) -> HostCheckOrder {
+/// The order to check a host, with the nodes to which it must test its connections.
+pub(crate) fn host_check_order(state: &State) -> HostCheckOrder {
     let nodes = state.nodes().filter(|node| node.status.state != NodeState::Down);
     let checked = |node: &Arc<Node>| {
         let description = node.description.as_ref();
@@ -215,6 +214,7 @@ pub(crate) fn host_check(state: &State) -> HostCheckOrder {
             node: node.id,
             data_path: description
                 .map_or_else(Vec::new, |description| description.network.data_path.clone()),
+            // An address that is not `ip:port` cannot be tested.
             manager: manager.and_then(|manager| manager.addr.parse().ok()),
         }
     };

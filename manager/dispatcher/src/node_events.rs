@@ -1,4 +1,4 @@
-//! Events that nodes report: limits their size and rate, and adds the node before they are stored.
+//! Events that nodes report: limits their size and rate, and labels them with their node.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use types::docker_names::TASK_ID_LABEL;
 use types::{Event, EventKind, NodeId};
 
 use crate::leadership::Leadership;
-use crate::writer::write_failure;
+use crate::writer::write_failure_status;
 
 /// Maximum size of an event. Larger ones lose their labels.
 const EVENT_BYTES_MAX: usize = 8 << 10;
@@ -24,20 +24,21 @@ const ESSENTIAL_ATTRIBUTES: [&str; 5] = ["name", "image", "user", "exitCode", TA
 pub(crate) struct PendingEvents {
     /// Sequence number of their message, which the acknowledgment repeats.
     sequence: u64,
+    /// Receives the result of the write. Its sender is dropped when the leadership ends.
     written: Written,
-    /// Time at which the node may send the next ones.
-    due: Instant,
+    /// The node only sends more events after the acknowledgment, so delaying it limits the rate.
+    acknowledge_at: Instant,
 }
 
 impl Leadership {
-    /// Stores events of a node.
     pub(crate) async fn record_events(
         &self,
         node: NodeId,
         message: wire::NodeEvents,
     ) -> PendingEvents {
         let state = self.store.state();
-        let hostname = state.node(node).map(|node| node.hostname()).unwrap_or_default();
+        // The hostname is empty if the node was just removed.
+        let hostname = state.node(node).map(|stored| stored.hostname()).unwrap_or_default();
         let count = u32::try_from(message.events.len()).unwrap_or(u32::MAX);
         // Events that cannot be converted are skipped: newer nodes can send unknown kinds.
         let mut events: Vec<Event> = message
@@ -51,22 +52,22 @@ impl Leadership {
         PendingEvents {
             sequence: message.sequence,
             written: self.event_writer.write(events).await,
-            due: Instant::now() + EVENT_INTERVAL_MIN * count,
+            acknowledge_at: Instant::now() + EVENT_INTERVAL_MIN * count,
         }
     }
 }
 
-/// Waits until the events are stored, forever if there are none. Returns the number of their
-/// message. Cancel safe.
-pub(crate) async fn stored(events: &mut Option<PendingEvents>) -> Result<u64, Status> {
+/// Waits until the events are stored and may be acknowledged, forever if there are none. Then
+/// clears them and returns the number of their message. Cancel safe.
+pub(crate) async fn events_stored(events: &mut Option<PendingEvents>) -> Result<u64, Status> {
     let Some(pending) = events else { return std::future::pending().await };
-    tokio::time::sleep_until(pending.due).await;
+    tokio::time::sleep_until(pending.acknowledge_at).await;
     let written = (&mut pending.written).await;
     let sequence = pending.sequence;
     *events = None;
     match written {
         Ok(Ok(())) => Ok(sequence),
-        Ok(Err(error)) => Err(write_failure(error)),
+        Ok(Err(error)) => Err(write_failure_status(error)),
         Err(_) => Err(Status::unavailable("the manager lost leadership")),
     }
 }
@@ -89,7 +90,7 @@ fn sanitize_event(mut event: Event, node: NodeId, hostname: &str) -> Option<Even
         | EventKind::Task => return None,
     }
     if event.bytes() > EVENT_BYTES_MAX {
-        event.attributes.retain(|name, _| ESSENTIAL_ATTRIBUTES.contains(&&**name));
+        event.attributes.retain(|name, _| ESSENTIAL_ATTRIBUTES.contains(&name.as_str()));
     }
     if event.bytes() > EVENT_BYTES_MAX {
         return None;
@@ -104,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_only_report_their_own_objects() {
+    fn events_are_limited_in_kind_origin_and_size() {
         let node = NodeId::from_number(3);
         let event = |kind| Event::of_cluster(Timestamp(1), kind, "update", "x").with("name", "web");
         let sanitize = |event| sanitize_event(event, node, "n3");

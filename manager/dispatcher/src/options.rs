@@ -11,8 +11,8 @@ use crate::SecretDrivers;
 /// Returns the leader's address as `host:port`, if known.
 pub type LeaderAddr = Arc<dyn Fn() -> Option<String> + Send + Sync>;
 
-/// Whether the machine of a node answers gossip, which continues without the daemon. `None` if
-/// gossip has never reached it.
+/// A callback that returns whether the machine of a node answers gossip. Its datapath process does
+/// so also while its daemon is down. Returns `None` if gossip has never reached the machine.
 pub type Answers = Arc<dyn Fn(NodeId) -> Option<bool> + Send + Sync>;
 
 /// Options of a dispatcher.
@@ -23,8 +23,9 @@ pub struct Options {
     pub proposer: Arc<dyn Propose>,
     /// Address to which agents are redirected.
     pub leader_addr: LeaderAddr,
-    /// Distinguishes a failed machine from a failed daemon.
+    /// Whether machines answer gossip, which distinguishes a failed machine from a failed daemon.
     pub answers: Answers,
+    /// The programs that provide the values of secrets which are not stored.
     pub secret_drivers: Arc<SecretDrivers>,
     /// Contains the events that nodes have reported.
     pub events: EventLog,

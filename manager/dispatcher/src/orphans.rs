@@ -1,4 +1,4 @@
-//! Marks tasks as orphaned if their node has been down for too long.
+//! Marks the tasks of a node that is down for too long as orphaned, which frees their resources.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,16 +7,16 @@ use store::{Action, State};
 use types::node::NodeState;
 use types::{NodeId, TaskState, TaskStatus, Timestamp};
 
-/// Time after which the tasks of a node that is down are orphaned.
-const ORPHANED_AFTER: Duration = Duration::from_secs(24 * 3600);
+/// Time after which the tasks of a node that is down are orphaned. Their error text repeats it.
+const ORPHANED_AFTER: Duration = Duration::from_hours(24);
 
-/// Time since which nodes are down, as known to this leader.
 #[derive(Debug, Default)]
-pub(crate) struct Orphans {
+pub(crate) struct OrphanPlanner {
+    /// Time since which nodes are down, as known to this leader.
     down_since: BTreeMap<NodeId, Timestamp>,
 }
 
-impl Orphans {
+impl OrphanPlanner {
     /// Returns the status changes for the tasks that become orphaned now.
     pub(crate) fn plan(&mut self, state: &State, now: Timestamp) -> Vec<Action> {
         let is_down =
@@ -30,8 +30,8 @@ impl Orphans {
             if now.since(since) < ORPHANED_AFTER {
                 continue;
             }
-            let held = state.tasks_on_node(node.id).filter(|task| task.holds_resources());
-            actions.extend(held.map(|task| Action::TaskStatus {
+            let unfinished = state.tasks_on_node(node.id).filter(|task| task.holds_resources());
+            actions.extend(unfinished.map(|task| Action::TaskStatus {
                 task: task.id,
                 status: TaskStatus {
                     state: TaskState::Orphaned,
@@ -57,10 +57,10 @@ mod tests {
     #[test]
     fn tasks_are_orphaned_after_node_is_down_for_a_day() {
         let start = Timestamp::from_secs(1_000_000);
-        let hours = |n: u64| start.plus(Duration::from_secs(n * 3600));
+        let after_hours = |hours| start.plus(Duration::from_hours(hours));
         let mut state = State::default();
-        let apply = |state: &mut State, index, now, actions| {
-            let version = Version { index };
+        let apply = |state: &mut State, now, actions| {
+            let version = Version { index: state.version().index + 1 };
             state.apply(version, &Transaction { now, actions }).unwrap();
         };
         // Node 1 is down with a running and a failed task; task 3 runs on node 2.
@@ -71,19 +71,19 @@ mod tests {
             Action::Create(Object::from(task(2, 1, TaskState::Failed))),
             Action::Create(Object::from(task(3, 2, TaskState::Running))),
         ];
-        apply(&mut state, 1, start, create);
-        let mut orphans = Orphans::default();
-        assert!(orphans.plan(&state, hours(23)).is_empty());
-        // Setting a label does not extend the time.
+        apply(&mut state, start, create);
+        let mut orphans = OrphanPlanner::default();
+        assert!(orphans.plan(&state, after_hours(23)).is_empty());
+        // Setting a label does not restart the 24 hours.
         let mut labeled = types::Node::clone(state.node(NodeId::from_number(1)).unwrap());
         labeled.spec.labels.insert("a".to_owned(), "b".to_owned());
-        apply(&mut state, 2, hours(23), vec![Action::Update(labeled.into())]);
-        let actions = orphans.plan(&state, hours(24));
-        let [Action::TaskStatus { task, status }] = actions.as_slice() else {
+        apply(&mut state, after_hours(23), vec![Action::Update(labeled.into())]);
+        let actions = orphans.plan(&state, after_hours(24));
+        let [Action::TaskStatus { task: task_id, status }] = actions.as_slice() else {
             panic!("expected one orphaned task, got {actions:?}");
         };
-        assert_eq!((*task, status.state), (TaskId::from_number(1), TaskState::Orphaned));
-        apply(&mut state, 3, hours(24), actions.clone());
-        assert!(orphans.plan(&state, hours(25)).is_empty(), "a task is only orphaned once");
+        assert_eq!((*task_id, status.state), (TaskId::from_number(1), TaskState::Orphaned));
+        apply(&mut state, after_hours(24), actions.clone());
+        assert!(orphans.plan(&state, after_hours(25)).is_empty(), "a task is only orphaned once");
     }
 }

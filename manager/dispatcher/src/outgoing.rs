@@ -11,14 +11,14 @@ use tonic::codec::EncodeBuf;
 
 /// Number of the field `assignments` in `ManagerMessage`.
 const ASSIGNMENTS_FIELD: u32 = 2;
-/// Largest size of the number and length of a field.
+/// Largest size of the key and the length prefix of a field.
 const HEADER_BYTES_MAX: usize = 16;
 
 /// The content of a `ManagerMessage`.
 pub(crate) struct Outgoing {
     pub(crate) message: Message,
-    /// Changes of the endpoint table. Only sent with a set of assignments, before its own changes.
-    pub(crate) endpoints: Vec<EncodedChange>,
+    /// Precede the changes of a set of assignments, and are ignored with any other `message`.
+    pub(crate) endpoint_changes: Vec<EncodedChange>,
 }
 
 /// An encoded `Assignments` message with a single change. Concatenating Protocol Buffers messages
@@ -28,9 +28,8 @@ pub(crate) struct EncodedChange(Arc<[u8]>);
 
 impl From<Change> for EncodedChange {
     fn from(change: Change) -> Self {
-        let change = Some(change);
         let set = wire::Assignments {
-            changes: vec![wire::AssignmentChange { change }],
+            changes: vec![wire::AssignmentChange { change: Some(change) }],
             ..wire::Assignments::default()
         };
         Self(set.encode_to_vec().into())
@@ -39,21 +38,22 @@ impl From<Change> for EncodedChange {
 
 impl From<Message> for Outgoing {
     fn from(message: Message) -> Self {
-        Self { message, endpoints: vec![] }
+        Self { message, endpoint_changes: vec![] }
     }
 }
 
+/// Writes the bytes that `ManagerMessage` would encode, but copies the changes that are encoded.
 impl Encode for Outgoing {
     fn encode_to(&self, buffer: &mut EncodeBuf<'_>) {
         let Message::Assignments(set) = &self.message else {
             self.message.encode(buffer);
             return;
         };
-        let parts = self.endpoints.iter().map(|endpoint| &*endpoint.0);
-        let bytes = parts.clone().map(<[u8]>::len).sum::<usize>() + set.encoded_len();
-        buffer.reserve(HEADER_BYTES_MAX + bytes);
+        let parts = self.endpoint_changes.iter().map(|change| &*change.0);
+        let length = parts.clone().map(<[u8]>::len).sum::<usize>() + set.encoded_len();
+        buffer.reserve(HEADER_BYTES_MAX + length);
         encode_key(ASSIGNMENTS_FIELD, WireType::LengthDelimited, buffer);
-        encode_varint(bytes as u64, buffer);
+        encode_varint(length as u64, buffer);
         parts.for_each(|part| buffer.put_slice(part));
         set.encode_to(buffer);
     }
@@ -97,13 +97,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn encoded_changes_arrive_in_their_set_before_the_others() {
+    async fn pre_encoded_changes_precede_the_changes_of_the_set() {
         let changes: Vec<EncodedChange> =
             (0..100).map(|number| Change::RemovePeer(number.to_string()).into()).collect();
         let set = |changes: &[EncodedChange]| {
             Message::Assignments(wire::Assignments {
                 kind: wire::assignments::Kind::Incremental.into(),
-                results_in: 7,
+                results_in: 7, // Any value other than the default.
                 changes: changes.iter().map(EncodedChange::decoded).collect(),
                 ..wire::Assignments::default()
             })
@@ -112,8 +112,9 @@ mod tests {
         for encoded_count in [0, 1, 100] {
             let sent = tokio_stream::once(Ok(Outgoing {
                 message: set(&changes[encoded_count..]),
-                endpoints: changes[..encoded_count].to_vec(),
+                endpoint_changes: changes[..encoded_count].to_vec(),
             }));
+            // Neither side uses compression or a size limit.
             let body = EncodeBody::new_client(ServerEncoder, sent, None, None);
             let mut received = Streaming::new_request(AgentDecoder, body, None, None);
             assert_eq!(received.message().await.unwrap(), Some(set(&changes)));

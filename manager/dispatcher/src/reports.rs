@@ -6,14 +6,13 @@ use tonic::Status;
 use types::network::PublishedPort;
 use types::task::ContainerStatus;
 use types::task_state::Owner;
-use types::{NodeId, TaskId, TaskStatus};
+use types::{NodeId, Task, TaskId, TaskStatus};
 
-/// Maximum number of reports in a batch; agents send at most 1024.
+/// Maximum number of reports in a batch. It leaves a margin, because agents send at most 1024.
 const REPORTS_MAX: usize = 4096;
 /// Maximum length of texts from a node, which are stored on every manager.
 const TEXT_BYTES_MAX: usize = 2048;
 
-/// Result of validating a batch.
 #[derive(Debug, Default)]
 pub(crate) struct Checked {
     /// Changes for the store, without statuses that it already has.
@@ -34,41 +33,25 @@ pub(crate) fn check(
     let mut actions = Vec::with_capacity(batch.len());
     let mut foreign = 0;
     for report in batch {
-        let id: TaskId = report.task_id.parse().map_err(|e| {
-            Status::invalid_argument(format!("invalid task ID in a status report: {e}"))
+        let id: TaskId = report.task_id.parse().map_err(|error| {
+            Status::invalid_argument(format!("invalid task ID in a status report: {error}"))
         })?;
-        let status = TaskStatus::try_from(report.status.unwrap_or_default()).map_err(|e| {
-            Status::invalid_argument(format!("invalid status report for task {id}: {e}"))
-        })?;
-        // The task was deleted; the node will be notified.
+        let reported =
+            TaskStatus::try_from(report.status.unwrap_or_default()).map_err(|error| {
+                Status::invalid_argument(format!("invalid status report for task {id}: {error}"))
+            })?;
+        // The task was deleted, which the node learns from its next assignments.
         let Some(task) = state.task(id) else { continue };
         if task.node_id != Some(node) {
             foreign += 1;
             continue;
         }
-        if status.state.owner() != Owner::Agent {
-            let why = format!("nodes cannot report task {id} as {}", status.state);
-            return Err(Status::invalid_argument(why));
+        // Only managers set the states up to `Assigned`, and `Orphaned`.
+        if reported.state.owner() != Owner::Agent {
+            let message = format!("nodes cannot report task {id} as {}", reported.state);
+            return Err(Status::invalid_argument(message));
         }
-        let status = TaskStatus {
-            message: bounded(status.message),
-            err: bounded(status.err),
-            container_status: status.container_status.map(|container| ContainerStatus {
-                container_id: bounded(container.container_id),
-                ports: bounded_ports(container.ports, task.host_ports.len()),
-                ..container
-            }),
-            applied_at: task.status.applied_at,
-            // An ended task keeps the time of its end, from which its restart delay counts. An
-            // agent rejects an unsupported task again after every change, which would otherwise
-            // keep postponing the restart.
-            timestamp: if status.state == task.status.state && status.state.is_terminal() {
-                task.status.timestamp
-            } else {
-                status.timestamp
-            },
-            ..status
-        };
+        let status = status_to_store(reported, task);
         // The state of a task only advances, so a report of an earlier state is outdated.
         if status.state >= task.status.state && status != task.status {
             actions.push(Action::TaskStatus { task: id, status });
@@ -77,18 +60,36 @@ pub(crate) fn check(
     Ok(Checked { actions, foreign })
 }
 
-/// Limits the reported ports to the requested number.
-fn bounded_ports(ports: Vec<PublishedPort>, requested_count: usize) -> Vec<PublishedPort> {
-    let ports = ports.into_iter().take(requested_count);
-    let bounded = ports.map(|port| PublishedPort {
-        name: bounded(port.name),
-        interface: bounded(port.interface),
-        ..port
-    });
-    bounded.collect()
+fn status_to_store(reported: TaskStatus, task: &Task) -> TaskStatus {
+    // An ended task keeps the time of its end, from which its restart delay counts. Otherwise an
+    // agent that rejects the task each time it receives it would keep postponing the restart.
+    let repeats_end = reported.state == task.status.state && reported.state.is_terminal();
+    TaskStatus {
+        message: truncated(reported.message),
+        err: truncated(reported.err),
+        container_status: reported.container_status.map(|container| ContainerStatus {
+            container_id: truncated(container.container_id),
+            ports: bounded_ports(container.ports, task.host_ports.len()),
+            ..container
+        }),
+        // The store sets this time, so it must not make a repeated report look like a change.
+        applied_at: task.status.applied_at,
+        timestamp: if repeats_end { task.status.timestamp } else { reported.timestamp },
+        ..reported
+    }
 }
 
-fn bounded(mut text: String) -> String {
+/// Limits the reported ports to the requested number.
+fn bounded_ports(ports: Vec<PublishedPort>, requested_count: usize) -> Vec<PublishedPort> {
+    let with_short_texts = |port: PublishedPort| PublishedPort {
+        name: truncated(port.name),
+        interface: truncated(port.interface),
+        ..port
+    };
+    ports.into_iter().take(requested_count).map(with_short_texts).collect()
+}
+
+fn truncated(mut text: String) -> String {
     if text.len() > TEXT_BYTES_MAX {
         text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
         text.push('…');

@@ -14,13 +14,13 @@ use types::{NodeId, Version};
 /// Maximum number of hosts in a message. With the largest certificate chains, that is 2 MiB.
 const HOSTS_PER_MESSAGE: usize = 64;
 
-/// The keys that a session has sent.
+/// The keys that a session has sent to its node.
 #[derive(Debug, Default)]
 pub(crate) struct SentRouteKeys {
-    /// Thumbprint of the ACME account key, with which the proxy answers challenges. `None` before
-    /// the first message, which is always sent because it replaces the keys of earlier sessions.
+    /// Thumbprint of the ACME account key, with which the proxy answers challenges; empty if there
+    /// is none. `None` before the first message, which replaces the keys of earlier sessions.
     thumbprint: Option<String>,
-    /// The version and encryption context of the chain that was sent for each host.
+    /// The version of the chain that was sent for each host, and its associated data (AEAD).
     hosts: BTreeMap<String, (Version, Vec<u8>)>,
 }
 
@@ -33,6 +33,7 @@ impl SentRouteKeys {
         node: NodeId,
         seal_key: Option<&SealKey>,
     ) -> Vec<wire::RouteKeys> {
+        // A cluster below this level has no routes, and an agent without a key can decrypt nothing.
         let cluster = state.cluster().filter(|cluster| cluster.feature_level >= ROUTE_LEVEL);
         let (Some(cluster), Some(seal_key)) = (cluster, seal_key) else { return vec![] };
         let has_proxy = state.node(node).is_some_and(|node| cluster.has_proxy(node));
@@ -43,21 +44,23 @@ impl SentRouteKeys {
             BTreeMap::new()
         };
         let removed = self.hosts.extract_if(.., |host, _| !chains.contains_key(host));
-        // An empty certificate removes the host.
+        // In the message, an empty certificate removes the host.
         let mut changes: Vec<_> = removed.map(|(host, _)| (host, vec![])).collect();
         for (host, chain) in chains {
-            let source = (chain.version, chain.context);
-            if self.hosts.get(host) == Some(&source) {
+            let sent = (chain.version, chain.context.clone());
+            if self.hosts.get(host) == Some(&sent) {
                 continue;
             }
-            let (_, context) = &source;
-            let plain = StoreKey::try_from(cluster.content_key.bytes())
-                .and_then(|key| key.open(context, chain.sealed));
-            match plain.and_then(|plain| seal_key.seal(&key_context(host), plain)) {
+            // Decrypts the chain with the cluster's key, and encrypts it for the agent.
+            let for_agent = StoreKey::try_from(cluster.content_key.bytes())
+                .and_then(|store_key| store_key.open(&chain.context, chain.sealed))
+                .and_then(|plain| seal_key.seal(&key_context(host), plain));
+            match for_agent {
                 Ok(sealed) => changes.push((host.clone(), sealed)),
                 Err(error) => tracing::error!(host, %node, %error, "failed to send a certificate"),
             }
-            self.hosts.insert(host.clone(), source);
+            // A chain that has failed would fail again, so it is also recorded.
+            self.hosts.insert(host.clone(), sent);
         }
         let account = if has_proxy { cluster.acme_account.as_ref() } else { None };
         let thumbprint = account.map(|account| account.thumbprint.clone()).unwrap_or_default();
@@ -65,12 +68,12 @@ impl SentRouteKeys {
             return vec![];
         }
         self.thumbprint = Some(thumbprint.clone());
-        let parts = changes.chunks(HOSTS_PER_MESSAGE).map(|part| wire::RouteKeys {
-            certificates: part.iter().cloned().collect(),
+        let messages = changes.chunks(HOSTS_PER_MESSAGE).map(|chunk| wire::RouteKeys {
+            certificates: chunk.iter().cloned().collect(),
             has_more: true,
             ..Default::default()
         });
-        parts.chain([wire::RouteKeys { thumbprint, ..Default::default() }]).collect()
+        messages.chain([wire::RouteKeys { thumbprint, ..Default::default() }]).collect()
     }
 }
 
@@ -80,9 +83,8 @@ pub(crate) fn may_affect_keys(change: &Change, state: &State) -> bool {
         Object::Certificate(_) | Object::Cluster(_) => true,
         Object::Secret(secret) => state.routes_with(secret.id.into()).next().is_some(),
         Object::Service(_) => {
-            let [old, new] = [&change.old, &change.new]
-                .map(|object| object.as_ref()?.as_service()?.spec.labels.get(ROUTE));
-            old != new
+            let label = |object: &Object| object.as_service()?.spec.labels.get(ROUTE).cloned();
+            change.old.as_ref().and_then(label) != change.new.as_ref().and_then(label)
         }
         _ => false,
     }

@@ -18,7 +18,6 @@ use tokio::process::Command;
 use types::secret::SECRET_BYTES_MAX;
 use types::{Labels, Secret, Service, Task};
 
-/// Time limit for a driver.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum length of a response in bytes: the largest secret in base64 and some text.
 const RESPONSE_BYTES_MAX: usize = SECRET_BYTES_MAX / 3 * 4 + 4096;
@@ -28,7 +27,6 @@ const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 /// Drivers by name.
 pub type SecretDrivers = BTreeMap<String, PathBuf>;
 
-/// Input of a driver.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Request {
@@ -54,7 +52,7 @@ pub(crate) struct Request {
 struct Response {
     /// Content in base64.
     value: String,
-    /// Empty on success.
+    /// Empty on success, as in Docker's format.
     err: String,
 }
 
@@ -76,6 +74,7 @@ impl Request {
     }
 }
 
+/// Runs a driver and returns the secret, in a buffer that is wiped on drop.
 pub(crate) async fn call(
     drivers: &SecretDrivers,
     driver: &str,
@@ -84,16 +83,18 @@ pub(crate) async fn call(
     let program = drivers
         .get(driver)
         .ok_or_else(|| format!("secret driver {driver:?} is not configured on this manager"))?;
+    let with_name = |problem: String| format!("secret driver {driver}: {problem}");
     let response = tokio::time::timeout(RESPONSE_TIMEOUT, run(program, request))
         .await
         .map_err(|_| {
             let seconds = RESPONSE_TIMEOUT.as_secs();
             format!("secret driver {driver} did not respond within {seconds} s")
         })?
-        .map_err(|problem| format!("secret driver {driver}: {problem}"))?;
-    parse_response(&response).map_err(|problem| format!("secret driver {driver}: {problem}"))
+        .map_err(with_name)?;
+    parse_response(&response).map_err(with_name)
 }
 
+/// Returns the JSON response of the program. Its error output is discarded: it could quote secrets.
 async fn run(program: &Path, request: &Request) -> Result<Plain, String> {
     let mut child = Command::new(program)
         .env_clear()
@@ -105,15 +106,12 @@ async fn run(program: &Path, request: &Request) -> Result<Plain, String> {
         .kill_on_drop(true)
         .spawn()
         .map_err(|error| format!("failed to start {}: {error}", program.display()))?;
-    let text = serde_json::to_vec(request).map_err(|error| error.to_string())?;
-    let stdin = child.stdin.take();
-    let stdout = child.stdout.take();
-    let (Some(mut stdin), Some(mut stdout)) = (stdin, stdout) else {
-        return Err("failed to open its pipes".to_owned());
-    };
+    let request_json = serde_json::to_vec(request).map_err(|error| error.to_string())?;
+    let mut stdin = child.stdin.take().expect("stdin is piped");
+    let mut stdout = child.stdout.take().expect("stdout is piped");
     let write_request = async {
         // A driver does not have to read its input.
-        drop(stdin.write_all(&text).await);
+        drop(stdin.write_all(&request_json).await);
         drop(stdin);
     };
     // Allocated with the final size, because growing would leave copies of the secret in memory.
@@ -122,8 +120,9 @@ async fn run(program: &Path, request: &Request) -> Result<Plain, String> {
     let read_response = async {
         let mut length = 0;
         loop {
-            let count = stdout.read(&mut response[length..]).await;
-            match count.map_err(|error| format!("failed to read its response: {error}"))? {
+            // A read returns 0 at the end of the output, and also when the buffer is full.
+            let result = stdout.read(&mut response[length..]).await;
+            match result.map_err(|error| format!("failed to read its response: {error}"))? {
                 0 => return Ok::<usize, String>(length),
                 count => length += count,
             }
@@ -141,9 +140,8 @@ async fn run(program: &Path, request: &Request) -> Result<Plain, String> {
 
 fn parse_response(response: &[u8]) -> Result<Plain, String> {
     // The parser's error is discarded, because it could quote the secret.
-    let response: Response =
+    let Response { value, err } =
         serde_json::from_slice(response).map_err(|_| "its response is not valid JSON")?;
-    let Response { value, err } = response;
     let value = Zeroizing::new(value);
     if !err.is_empty() {
         return Err(err);
@@ -178,7 +176,7 @@ mod tests {
         Request::new(&secret, None, &task)
     }
 
-    async fn response(script: &str) -> Result<Vec<u8>, String> {
+    async fn call_script(script: &str) -> Result<Vec<u8>, String> {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("driver");
         std::fs::write(&path, format!("#!/bin/sh\n{script}\n")).unwrap();
@@ -192,9 +190,9 @@ mod tests {
     async fn driver_reads_request_and_returns_content() {
         // "aHVudGVyMg==" is "hunter2" in base64, and "eA==" is "x".
         let reads_input = "grep -q '\"SecretName\":\"db\"' && echo '{\"Value\":\"aHVudGVyMg==\"}'";
-        assert_eq!(response(reads_input).await.unwrap(), b"hunter2");
+        assert_eq!(call_script(reads_input).await.unwrap(), b"hunter2");
         let ignores_input = "echo '{\"Value\":\"eA==\",\"DoNotReuse\":true}'";
-        assert_eq!(response(ignores_input).await.unwrap(), b"x");
+        assert_eq!(call_script(ignores_input).await.unwrap(), b"x");
     }
 
     #[tokio::test]
@@ -207,7 +205,7 @@ mod tests {
             ("exit 3", "it failed"),
             ("yes | head -c 2000000", "longer than"),
         ] {
-            let error = response(script).await.unwrap_err();
+            let error = call_script(script).await.unwrap_err();
             assert!(error.contains(problem), "{script}: {error}");
             assert!(!error.contains("hunter2"), "{error}");
         }

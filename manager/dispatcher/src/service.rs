@@ -1,4 +1,4 @@
-//! gRPC service: accepts agents, or redirects them to the leader.
+//! gRPC service: registers agents and permits requests to containers, or redirects to the leader.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -20,13 +20,13 @@ use types::node::{NodeDescription, NodeState, NodeStatus};
 use types::{ContainerRequest, Node, NodeId};
 
 use crate::Dispatcher;
-use crate::description::description_of;
+use crate::description::checked_description;
 use crate::leadership::{Leadership, not_registered};
 use crate::liveness::{Registered, TooManyRegistrations};
 use crate::mailbox::Mailbox;
 use crate::session::Session;
 use crate::wireguard_keys;
-use crate::writer::write_failure;
+use crate::writer::write_failure_status;
 
 /// Largest message from an agent: a full batch of reports with long texts.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
@@ -45,8 +45,8 @@ impl Dispatcher {
         status
     }
 
-    /// Creates the gRPC service. Requests need an origin in their extensions
-    /// ([`transport::authorize`]).
+    /// Creates the gRPC service. The extensions of each request must contain the caller's identity
+    /// and address ([`transport::authorize`]).
     #[must_use]
     pub fn into_service(self) -> DispatcherServer {
         DispatcherServer::new(self).max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -63,31 +63,34 @@ impl Rpc for Dispatcher {
         let node = peer.node_id;
         let addr = transport::authorize::origin(&request)?
             .remote_addr
-            .map(|addr| addr.ip().to_canonical());
+            .map(|socket| socket.ip().to_canonical());
         let Some(leadership) = self.leadership() else { return Err(self.not_leader()) };
         let mut incoming = request.into_inner();
         let Registration { description, seal_key, own_addresses } =
-            registration(&mut incoming).await?;
-        let mailbox = Arc::new(Mailbox::new(&leadership.token));
+            read_registration(&mut incoming).await?;
+        let mailbox = Arc::new(Mailbox::new(&leadership.ended));
         let registered = register(&leadership, node, &mailbox)?;
-        let key = registered.key;
+        let number = registered.number;
         if let Err(status) =
             mark_ready(&leadership, node, addr, &own_addresses, description, &registered).await
         {
-            leadership.liveness().connection_lost(node, key, Instant::now(), leadership.limits());
+            // The node is registered but gets no session, so its grace period must start.
+            let limits = leadership.limits();
+            leadership.liveness().connection_lost(node, number, Instant::now(), limits);
             leadership.expiry_changed.notify_one();
             return Err(status);
         }
         tracing::info!(%node, resumed = registered.is_resumed, "node registered");
         let (outgoing, stream) = mpsc::channel(OUTGOING_MAX);
         let session =
-            Session::new(leadership.clone(), node, key, mailbox, outgoing, seal_key, peer.role);
+            Session::new(leadership.clone(), node, number, mailbox, outgoing, seal_key, peer.role);
         leadership.sessions.spawn(session.run(incoming));
         let messages =
             ReceiverStream::new(stream).map(|message| Ok(Box::new(message?) as Box<dyn Encode>));
         Ok(streamed(messages))
     }
 
+    /// Allows the calling manager to forward a request, such as exec, to a container on a node.
     async fn permit_container(
         &self,
         request: Request<wire::PermitContainerRequest>,
@@ -97,9 +100,9 @@ impl Rpc for Dispatcher {
         let invalid = |problem: String| Status::invalid_argument(problem);
         let node =
             message.node_id.parse().map_err(|error: ParseIdError| invalid(error.to_string()))?;
-        let request = ContainerRequest::try_from(message.request.unwrap_or_default())
+        let forwarded = ContainerRequest::try_from(message.request.unwrap_or_default())
             .map_err(|error| invalid(error.to_string()))?;
-        let permitted = self.permit(manager, node, &request);
+        let permitted = self.permit(manager, node, &forwarded);
         let permission_id = permitted.ok_or_else(|| self.not_leader())??;
         Ok(Response::new(wire::PermitContainerResponse { permission_id }))
     }
@@ -115,7 +118,7 @@ struct Registration {
 }
 
 /// Reads the first message of a session.
-async fn registration(
+async fn read_registration(
     incoming: &mut Streaming<wire::AgentMessage>,
 ) -> Result<Registration, Status> {
     let first = tokio::time::timeout(REGISTER_TIMEOUT, incoming.message())
@@ -127,8 +130,9 @@ async fn registration(
             seal_key,
             own_addresses,
         })) => {
+            // Both the addresses and the key are optional, so invalid ones count as absent.
             let own = own_addresses.iter().filter_map(|address| address.parse().ok());
-            let description = description_of(description.unwrap_or_default())?;
+            let description = checked_description(description.unwrap_or_default())?;
             let seal_key = SealKey::try_from(&seal_key[..]).ok();
             Ok(Registration { description, seal_key, own_addresses: own.collect() })
         }
@@ -163,10 +167,8 @@ fn register(
     Ok(registered)
 }
 
-/// Marks the node as ready. If it returns unchanged within the grace period, an empty write still
-/// lets a quorum confirm the state: a leader that was replaced without noticing would send old
-/// assignments. `source_addr` is the source address of the connection, and `own_addresses` are the
-/// addresses that the node reports.
+/// Marks the node as ready. `source_addr` is the source address of the connection, and
+/// `own_addresses` are the addresses that the node reports.
 async fn mark_ready(
     leadership: &Leadership,
     node: NodeId,
@@ -177,10 +179,11 @@ async fn mark_ready(
 ) -> Result<(), Status> {
     let state = leadership.store.state();
     let stored = state.node(node).ok_or_else(|| not_registered(node))?;
-    let foreign_keys = wireguard_keys::keep_own(&mut description, node, &state);
-    if foreign_keys > 0 {
-        tracing::warn!(%node, foreign_keys, "dropped WireGuard keys of other nodes");
+    let dropped = wireguard_keys::keep_own_keys(&mut description, node, &state);
+    if dropped > 0 {
+        tracing::warn!(%node, foreign_keys = dropped, "dropped WireGuard keys of other nodes");
     }
+    // Sets `description.missing_volumes`.
     scheduler::note_missing_volumes(
         &state,
         stored,
@@ -189,16 +192,17 @@ async fn mark_ready(
     );
     let mut actions = vec![];
     if !description.missing_volumes.is_empty() {
-        tracing::warn!(%node, volumes = ?description.missing_volumes, "a node has returned without volumes");
+        let volumes = &description.missing_volumes;
+        tracing::warn!(%node, ?volumes, "a node has returned without volumes");
         let returned = Node { description: Some(description.clone()), ..Node::clone(stored) };
         actions = scheduler::reject_without_volumes(&state, &returned, leadership.system.now());
     }
-    let addr = address(stored, source_addr).map(|addr| {
-        let managers = state.managers().filter_map(|manager| advertised_ip(manager));
-        let is_translated = is_translated(addr, own_addresses, stored, managers);
+    let addr = observed_address(stored, source_addr).map(|observed| {
+        let manager_ips = state.managers().filter_map(|manager| advertised_ip(manager));
+        let prefers_reported = is_translated(observed, own_addresses, stored, manager_ips);
         match description.network.data_path.first() {
-            Some(reported) if is_translated => *reported,
-            Some(_) | None => addr,
+            Some(reported) if prefers_reported => *reported,
+            Some(_) | None => observed,
         }
     });
     let is_already_stored = registered.is_resumed
@@ -209,7 +213,9 @@ async fn mark_ready(
         let status = NodeStatus { state: NodeState::Ready, addr, ..NodeStatus::default() };
         actions.push(Action::NodeStatus { node, status, description: Some(description) });
     }
-    leadership.writer.commit(actions).await.map_err(write_failure)
+    // Even without actions, this lets a quorum confirm that the state is current. A leader that was
+    // replaced without noticing would otherwise send old assignments.
+    leadership.writer.commit(actions).await.map_err(write_failure_status)
 }
 
 fn advertised_ip(node: &Node) -> Option<IpAddr> {
@@ -225,17 +231,18 @@ fn is_translated(
     addr: IpAddr,
     own_addresses: &[IpAddr],
     node: &Node,
-    mut managers: impl Iterator<Item = IpAddr>,
+    mut manager_ips: impl Iterator<Item = IpAddr>,
 ) -> bool {
+    // If the agent reports no addresses, no source counts as foreign.
     let is_foreign =
         !own_addresses.is_empty() && !addr.is_loopback() && !own_addresses.contains(&addr);
     is_foreign
-        && (node.spec.role == types::NodeRole::Manager || managers.any(|known| known == addr))
+        && (node.spec.role == types::NodeRole::Manager || manager_ips.any(|known| known == addr))
 }
 
 /// Address of the node: the source of its connection. A manager's own agent may connect over
 /// loopback, in which case the manager's advertised address is preferred.
-fn address(node: &Node, source_addr: Option<IpAddr>) -> Option<IpAddr> {
+fn observed_address(node: &Node, source_addr: Option<IpAddr>) -> Option<IpAddr> {
     match source_addr {
         Some(ip) if !ip.is_loopback() => Some(ip),
         Some(_) | None => advertised_ip(node).or(source_addr).or(node.status.addr),

@@ -1,10 +1,10 @@
 //! Session of an agent: stores its reports and sends its assignments.
 //!
-//! `service` accepts the registration and starts one task for the session. The leader does not
-//! queue changes for it: it notes in the mailbox which objects have changed (*dirty* marks), and
+//! The module `service` accepts the registration and spawns the session. The leader queues no
+//! changes for a session: it notes in the mailbox which objects have changed (*dirty* marks), and
 //! the session sends the difference between the current state and what it has sent before. The
 //! agent has at most one batch of statuses and one of events in transit, and each is acknowledged
-//! when it is stored.
+//! by its sequence number (7 below) when it is stored. A *notice* describes the node and managers.
 //!
 //! ```text
 //! agent  -> leader   Register(description, key for secrets)
@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::dispatcher::{self as wire, agent_message, manager_message};
+use proto::dispatcher::{self as wire, agent_message::Message as FromAgent, manager_message};
 use proto::rpc::Streaming;
 use seal::SealKey;
 use store::{Action, State};
@@ -28,21 +28,21 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tonic::Status;
 use types::id::RandomSource;
-use types::{NodeId, NodeRole, Task, TaskId};
+use types::{NetworkId, NodeId, NodeRole, Task, TaskId};
 
 use crate::assignments::Assignments;
-use crate::content::Contents;
-use crate::description::description_of;
+use crate::content::SentContents;
+use crate::description::checked_description;
 use crate::endpoints::{self, DirtyEndpoints, SentEndpoints};
 use crate::failure_detector::PEERS_MAX;
 use crate::fetch::Fetches;
 use crate::leadership::Leadership;
-use crate::liveness::SessionKey;
+use crate::liveness::SessionNumber;
 use crate::loads::MeasuredTasks;
 use crate::local_containers::{attach_and_respond, remove_unlisted_tasks};
 use crate::mailbox::{Dirty, Mailbox};
-use crate::network_check::{self, Checks, Next};
-use crate::node_events::{self, PendingEvents};
+use crate::network_check::{self, Checks, Step};
+use crate::node_events::{PendingEvents, events_stored};
 use crate::node_notice::SentNotice;
 use crate::outgoing::{EncodedChange, Outgoing};
 use crate::reports;
@@ -50,7 +50,7 @@ use crate::route_keys::SentRouteKeys;
 use crate::stops::{self, Confirmations, HeldStops};
 use crate::traces;
 use crate::wireguard_keys;
-use crate::writer::{Written, write_failure};
+use crate::writer::{Written, write_failure_status};
 
 /// Minimum average interval between the descriptions of a node, because each is written to every
 /// manager's log.
@@ -59,16 +59,16 @@ const DESCRIPTION_INTERVAL_MIN: Duration = Duration::from_millis(250);
 /// description in quick succession, and the moved tasks wait for them.
 const DESCRIPTION_LEAD_MAX: Duration = Duration::from_millis(500);
 
+/// The connection to one agent, with a record of everything that was sent to it.
 pub(crate) struct Session {
     leadership: Arc<Leadership>,
     node: NodeId,
-    key: SessionKey,
+    number: SessionNumber,
     mailbox: Arc<Mailbox>,
     outgoing: mpsc::Sender<Result<Outgoing, Status>>,
     assignments: Assignments,
     endpoints: SentEndpoints,
-    /// The secrets and configs that were sent.
-    contents: Contents,
+    contents: SentContents,
     network_checks: Checks,
     /// Stops of this node's tasks, held back until other nodes no longer send clients to them.
     stops: HeldStops,
@@ -78,15 +78,14 @@ pub(crate) struct Session {
     route_keys: SentRouteKeys,
     measured_tasks: MeasuredTasks,
     /// The sequence number of the statuses that are being stored, and the result of the write.
-    batch: Option<(u64, Written)>,
-    /// Connects the node's latest list of local containers to networks of the swarm.
+    statuses: Option<(u64, Written)>,
+    /// Holds at most one job, which connects the node's local containers to networks of the swarm.
     attaching: JoinSet<()>,
-    /// The events that are being stored, with the number of their message.
     events: Option<PendingEvents>,
     /// Number of reports about tasks of other nodes.
     foreign_reports: u64,
     /// Time from which the next description is within the rate limit.
-    describe_at: Instant,
+    next_description_at: Instant,
 }
 
 /// Reason for the end of a session.
@@ -109,7 +108,7 @@ impl Session {
     pub(crate) fn new(
         leadership: Arc<Leadership>,
         node: NodeId,
-        key: SessionKey,
+        number: SessionNumber,
         mailbox: Arc<Mailbox>,
         outgoing: mpsc::Sender<Result<Outgoing, Status>>,
         seal_key: Option<SealKey>,
@@ -121,23 +120,23 @@ impl Session {
         Self {
             leadership,
             node,
-            key,
+            number,
             mailbox,
             outgoing,
             assignments,
             endpoints: SentEndpoints::default(),
-            contents: Contents::new(node, seal_key, fetches),
+            contents: SentContents::new(node, seal_key, fetches),
             network_checks: Checks::default(),
             stops: HeldStops::default(),
             confirmations: Confirmations::default(),
             sent_notice,
             measured_tasks: MeasuredTasks::default(),
             route_keys: SentRouteKeys::default(),
-            batch: None,
+            statuses: None,
             attaching: JoinSet::new(),
             events: None,
             foreign_reports: 0,
-            describe_at: Instant::now(),
+            next_description_at: Instant::now(),
         }
     }
 
@@ -159,27 +158,29 @@ impl Session {
                     // Removes the tasks of its local containers. If that fails, they are removed
                     // with the node.
                     drop(remove_unlisted_tasks(&self.leadership, self.node, &[]).await);
-                    self.leadership.liveness().left(self.node, self.key, now);
+                    self.leadership.liveness().left(self.node, self.number, now);
                 } else {
-                    self.leadership.liveness().daemon_stopped(self.node, self.key, now, limits);
+                    self.leadership.liveness().daemon_stopped(self.node, self.number, now, limits);
                 }
             }
             End::ConnectionLost => {
                 tracing::info!(node = %self.node, "connection to node lost");
-                self.leadership.liveness().connection_lost(self.node, self.key, now, limits);
+                self.leadership.liveness().connection_lost(self.node, self.number, now, limits);
             }
             End::Closed(status) => {
                 tracing::info!(node = %self.node, reason = status.message(), "session ended");
-                self.leadership.liveness().connection_lost(self.node, self.key, now, limits);
+                self.leadership.liveness().connection_lost(self.node, self.number, now, limits);
                 // If the queue is full, the agent gets no reason and only sees the stream end.
                 drop(self.outgoing.try_send(Err(status)));
             }
         }
+        // Its load balancer keeps the last table, so stops of tasks briefly wait for its return.
         if may_return && self.leadership.liveness().session(self.node).is_none() {
             self.leadership.absences.begin(self.node, now);
         }
-        self.leadership.failure_detector().forget(self.node, self.key);
-        self.leadership.audiences().set(self.key, &self.mailbox, BTreeSet::new());
+        self.leadership.failure_detector().forget(self.node, self.number);
+        // Unsubscribes from the changes of all networks.
+        self.leadership.audiences().set(self.number, &self.mailbox, BTreeSet::new());
         self.leadership.expiry_changed.notify_one();
     }
 
@@ -199,8 +200,8 @@ impl Session {
                     self.send_changes(Dirty { released, ..Dirty::default() }).await
                 }
                 () = self.network_checks.due() => self.continue_check().await,
-                ack = stored(&mut self.batch) => self.acknowledge_statuses(ack).await,
-                ack = node_events::stored(&mut self.events) => self.acknowledge_events(ack).await,
+                done = statuses_stored(&mut self.statuses) => self.acknowledge_statuses(done).await,
+                done = events_stored(&mut self.events) => self.acknowledge_events(done).await,
             };
             if let Err(end) = result {
                 return end;
@@ -209,55 +210,49 @@ impl Session {
     }
 
     async fn start(&mut self) -> Result<(), End> {
+        let state = self.leadership.store.state();
         let started = wire::SessionStarted {
             session_id: session_id(&mut self.leadership.system.random()),
             heartbeat_period: nanos(self.leadership.limits().heartbeat_period),
             // Zero if the cluster was never recovered from a backup or a loss of quorum.
-            recovered_at: {
-                let state = self.leadership.store.state();
-                state.cluster().map_or(0, |cluster| cluster.access.recovered_at.0)
-            },
+            recovered_at: state.cluster().map_or(0, |cluster| cluster.access.recovered_at.0),
         };
+        drop(state);
         self.send(manager_message::Message::Started(started)).await?;
-        self.send_changes(Dirty { all: true, ..Dirty::default() }).await
+        self.send_changes(Dirty { needs_everything: true, ..Dirty::default() }).await
     }
 
+    /// Performs the next step of a check that a user has requested (see [`network_check`]).
     async fn continue_check(&mut self) -> Result<(), End> {
         let state = self.leadership.store.state();
-        let next = match self.network_checks.evaluate(&self.endpoints, &state, self.node) {
-            Next::SendMissed(missed) => {
-                let texts = missed.texts();
-                tracing::error!(node = %self.node, ?texts, "node missed network updates, resending");
-                let mut dirty = Dirty::default();
-                missed.mark(&mut dirty.endpoints);
-                self.send_changes(dirty).await?;
-                self.network_checks.start_check(missed, &self.endpoints)
-            }
-            next => next,
-        };
-        match next {
-            Next::SendCheck { id, with_host } => {
-                let host = with_host.then(|| (&network_check::host_check(&state)).into());
-                let order = wire::CheckNetworks { id, host };
-                self.send(manager_message::Message::CheckNetworks(order)).await
-            }
-            Next::Wait | Next::SendMissed(_) => Ok(()),
+        let mut next = self.network_checks.evaluate(&self.endpoints, &state, self.node);
+        if let Step::SendStale(stale) = next {
+            let texts = stale.descriptions();
+            tracing::error!(node = %self.node, ?texts, "node missed network updates, resending");
+            let mut dirty = Dirty::default();
+            stale.mark(&mut dirty.endpoints);
+            self.send_changes(dirty).await?;
+            next = self.network_checks.start_check(stale, &self.endpoints);
         }
+        let Step::SendCheck { id, with_host } = next else { return Ok(()) };
+        let host_order = with_host.then(|| network_check::host_check_order(&state));
+        let order = wire::CheckNetworks { id, host: host_order.as_ref().map(Into::into) };
+        self.send(manager_message::Message::CheckNetworks(order)).await
     }
 
     async fn handle_check_response(&mut self, response: wire::NetworksChecked) -> Result<(), End> {
-        let records_match = self.network_checks.on_response(response, self.leadership.system.now());
-        if records_match {
+        let must_resend = self.network_checks.on_response(response, self.leadership.system.now());
+        if !must_resend {
             return Ok(());
         }
         tracing::error!(node = %self.node, "node network records do not match, resending all records");
-        self.send_changes(Dirty { all: true, ..Dirty::default() }).await
+        self.send_changes(Dirty { needs_everything: true, ..Dirty::default() }).await
     }
 
     /// Sends everything that has changed. Reads the current state, so one message includes all
     /// changes so far.
     async fn send_changes(&mut self, dirty: Dirty) -> Result<(), End> {
-        if dirty.probe {
+        if dirty.needs_probe {
             self.send(manager_message::Message::Probe(wire::HeartbeatProbe {})).await?;
         }
         for (node, image_digest) in dirty.image_readers {
@@ -267,40 +262,49 @@ impl Session {
         for permission in dirty.permissions {
             self.send(manager_message::Message::ContainerPermission(permission)).await?;
         }
-        if dirty.check {
-            self.network_checks.wait_for(self.mailbox.take_checks());
+        if dirty.needs_check {
+            self.network_checks.add_callers(self.mailbox.take_checks());
         }
         let state = self.leadership.store.state();
-        let plan = self.leadership.copy_plan();
-        if dirty.notice || dirty.all {
-            if let Some(notice) = self.sent_notice.update(&state, self.node, plan.of(self.node)) {
+        let copy_plan = self.leadership.copy_plan();
+        if dirty.needs_notice || dirty.needs_everything {
+            let copies = copy_plan.copies_of(self.node);
+            if let Some(notice) = self.sent_notice.update(&state, self.node, copies) {
                 self.send(manager_message::Message::Node(notice)).await?;
             }
             for keys in self.route_keys.update(&state, self.node, self.contents.seal_key()) {
                 self.send(manager_message::Message::RouteKeys(keys)).await?;
             }
         }
-        let endpoints = self.endpoint_changes(&state, dirty.all, dirty.endpoints);
-        let set = if dirty.all {
-            let contents = self.contents.complete(&state);
+        let endpoint_changes = if dirty.needs_everything {
+            self.complete_endpoints(&state)
+        } else {
+            self.changed_endpoints(&state, dirty.endpoints)
+        };
+        let assignments = if dirty.needs_everything {
+            let contents = self.contents.all_changes(&state);
+            // This node has a session again, so stops no longer wait for it.
+            self.leadership.absences.end(self.node);
             let held = self.hold_recent_stops(&state);
-            Some(self.assignments.complete(&state, held, contents))
+            Some(self.assignments.complete_set(&state, held, contents))
         } else {
             let tasks = self.hold_stops(&state, &dirty.tasks, dirty.released);
-            let contents = self.contents.incremental(&state, &tasks);
-            self.assignments.incremental(&state, &tasks, contents, !endpoints.is_empty())
+            let contents = self.contents.changes_for(&state, &tasks);
+            let changes = self.assignments.changes_for(&state, &tasks, contents);
+            let has_changes = !changes.is_empty() || !endpoint_changes.is_empty();
+            has_changes.then(|| self.assignments.incremental_set(&state, changes))
         };
-        if let Some(mut set) = set {
+        if let Some(mut set) = assignments {
             set.traces = traces::record(&set, &state, self.leadership.system.now());
             let message = manager_message::Message::Assignments(set);
-            self.send(Outgoing { message, endpoints }).await?;
+            self.send(Outgoing { message, endpoint_changes }).await?;
         }
-        let changed = (!dirty.all).then_some(&dirty.tasks);
-        if let Some(request) = self.measured_tasks.update(&state, self.node, changed) {
+        let only_changed = (!dirty.needs_everything).then_some(&dirty.tasks);
+        if let Some(request) = self.measured_tasks.update(&state, self.node, only_changed) {
             self.send(manager_message::Message::Measure(request)).await?;
         }
         self.confirmations.add(dirty.holds, Instant::now());
-        self.request_confirmation().await
+        self.request_due_confirmation().await
     }
 
     /// Holds back the stops among the `dirty` tasks until other nodes have removed their endpoints.
@@ -330,12 +334,11 @@ impl Session {
         tasks
     }
 
-    /// Holds back recent stops that must wait for nodes that have just lost their session. Returns
-    /// these tasks as they were before the stop, for the complete set.
+    /// A complete set must not reveal recent stops that still wait for nodes that have just lost
+    /// their session. Holds them back, and returns their tasks as they were before the stop.
     fn hold_recent_stops(&mut self, state: &State) -> Vec<Task> {
         let absences = self.leadership.absences.clone();
         let now = self.leadership.system.now();
-        absences.end(self.node);
         let tasks = state.tasks_on_node(self.node).filter(|task| !task.is_local());
         let held: Vec<Task> =
             tasks.filter_map(|task| stops::before_recent_stop(task, &absences, now)).collect();
@@ -343,67 +346,70 @@ impl Session {
         held
     }
 
-    async fn request_confirmation(&mut self) -> Result<(), End> {
-        if !self.confirmations.request(Instant::now()) {
+    async fn request_due_confirmation(&mut self) -> Result<(), End> {
+        if !self.confirmations.begin_request_if_due(Instant::now()) {
             return Ok(());
         }
         let request = wire::ConfirmEndpoints {};
         self.send(manager_message::Message::ConfirmEndpoints(request)).await
     }
 
-    fn endpoint_changes(
-        &mut self,
-        earlier_state: &State,
-        is_complete: bool,
-        dirty: DirtyEndpoints,
-    ) -> Vec<EncodedChange> {
-        if is_complete || dirty.network_set {
-            let own_networks = endpoints::networks_of_node(earlier_state, self.node);
-            self.leadership.audiences().set(self.key, &self.mailbox, own_networks.clone());
-            // The state must be read after the networks are set: earlier commits on a new network
-            // have set no marks in this session.
-            let state = self.leadership.store.state();
-            let shared = &mut self.leadership.endpoint_records();
-            if is_complete {
-                return self.endpoints.complete(&state, self.node, own_networks, shared);
-            }
-            return self.endpoints.incremental(&state, self.node, own_networks, dirty, shared);
+    /// Subscribes to the changes of the networks that the node is on in `state`, and returns them.
+    /// The caller must read the state again: earlier commits on a new network have set no marks.
+    fn subscribe_to_networks(&self, state: &State) -> BTreeSet<NetworkId> {
+        let networks = endpoints::networks_of_node(state, self.node);
+        self.leadership.audiences().set(self.number, &self.mailbox, networks.clone());
+        networks
+    }
+
+    fn complete_endpoints(&mut self, state: &State) -> Vec<EncodedChange> {
+        let networks = self.subscribe_to_networks(state);
+        let latest_state = self.leadership.store.state();
+        let cache = &mut self.leadership.endpoint_records();
+        self.endpoints.complete(&latest_state, self.node, &networks, cache)
+    }
+
+    fn changed_endpoints(&mut self, state: &State, dirty: DirtyEndpoints) -> Vec<EncodedChange> {
+        if dirty.has_joined_or_left {
+            let networks = self.subscribe_to_networks(state);
+            let latest_state = self.leadership.store.state();
+            let cache = &mut self.leadership.endpoint_records();
+            return self.endpoints.incremental(&latest_state, self.node, &networks, dirty, cache);
         }
-        let own_networks = self.endpoints.own_networks().clone();
-        let shared = &mut self.leadership.endpoint_records();
-        self.endpoints.incremental(earlier_state, self.node, own_networks, dirty, shared)
+        let networks = self.endpoints.own_networks().clone();
+        let cache = &mut self.leadership.endpoint_records();
+        self.endpoints.incremental(state, self.node, &networks, dirty, cache)
     }
 
     async fn handle_message(&mut self, message: wire::AgentMessage) -> Result<(), End> {
         match message.message {
-            Some(agent_message::Message::Heartbeat(wire::Heartbeat {})) => self.heartbeat().await,
-            Some(agent_message::Message::Statuses(batch)) => self.store_statuses(batch).await,
-            Some(agent_message::Message::Description(description)) => {
-                self.update_description(description).await
-            }
-            Some(agent_message::Message::DeadPeers(lost)) => self.record_dead_peers(&lost),
-            Some(agent_message::Message::Disconnect(wire::Disconnect { leaving })) => {
+            Some(FromAgent::Heartbeat(wire::Heartbeat {})) => self.heartbeat().await,
+            Some(FromAgent::Statuses(batch)) => self.store_statuses(batch).await,
+            Some(FromAgent::Description(description)) => self.update_description(description).await,
+            Some(FromAgent::DeadPeers(report)) => self.record_dead_peers(&report),
+            Some(FromAgent::Disconnect(wire::Disconnect { leaving })) => {
                 Err(End::Disconnected { leaving })
             }
-            Some(agent_message::Message::NetworksChecked(response)) => {
+            Some(FromAgent::NetworksChecked(response)) => {
                 self.handle_check_response(response).await
             }
-            Some(agent_message::Message::ImageRequest(request)) => {
+            Some(FromAgent::ImageRequest(request)) => {
                 let seal_key = self.contents.seal_key();
-                match self.leadership.image_source(self.node, &request, seal_key) {
+                match self.leadership.answer_image_request(self.node, &request, seal_key) {
                     Some(source) => self.send(manager_message::Message::ImageSource(source)).await,
+                    // The request needs no response, or its task is no longer on this node.
                     None => Ok(()),
                 }
             }
-            Some(agent_message::Message::Events(batch)) => {
+            Some(FromAgent::Events(batch)) => {
                 if self.events.is_some() {
-                    let why = "received events before the previous ones were acknowledged";
-                    return Err(Status::invalid_argument(why).into());
+                    let message = "received events before the previous ones were acknowledged";
+                    return Err(Status::invalid_argument(message).into());
                 }
                 self.events = Some(self.leadership.record_events(self.node, batch).await);
                 Ok(())
             }
-            Some(agent_message::Message::ConnectedContainers(containers)) => {
+            Some(FromAgent::ConnectedContainers(containers)) => {
                 let leadership = self.leadership.clone();
                 let outgoing = self.outgoing.clone();
                 // Replacing the set cancels the response to the previous message.
@@ -414,21 +420,21 @@ impl Session {
                 self.attaching.spawn(responding);
                 Ok(())
             }
-            Some(agent_message::Message::EndpointsApplied(wire::EndpointsApplied {})) => {
+            Some(FromAgent::EndpointsApplied(wire::EndpointsApplied {})) => {
                 self.confirmations.confirm();
-                self.request_confirmation().await
+                self.request_due_confirmation().await
             }
-            Some(agent_message::Message::Load(report)) => {
+            Some(FromAgent::Load(report)) => {
                 let now = self.leadership.system.now();
-                self.leadership.loads.add(&report, &self.measured_tasks, now);
+                self.leadership.loads.record_task_loads(&report, &self.measured_tasks, now);
                 Ok(())
             }
-            Some(agent_message::Message::Requests(reports)) => {
+            Some(FromAgent::Requests(reports)) => {
                 let state = self.leadership.store.state();
                 self.leadership.loads.add_requests(&state, self.node, reports);
                 Ok(())
             }
-            Some(agent_message::Message::Register(_)) => {
+            Some(FromAgent::Register(_)) => {
                 Err(Status::invalid_argument("the session is already registered").into())
             }
             // A message of a newer daemon.
@@ -439,7 +445,7 @@ impl Session {
     async fn heartbeat(&mut self) -> Result<(), End> {
         let limits = self.leadership.limits();
         let is_current =
-            self.leadership.liveness().heartbeat(self.node, self.key, Instant::now(), limits);
+            self.leadership.liveness().heartbeat(self.node, self.number, Instant::now(), limits);
         if !is_current {
             return Err(Status::invalid_argument("session invalid").into());
         }
@@ -449,25 +455,24 @@ impl Session {
     }
 
     /// Records the dead peers that the node reports. Unknown nodes are ignored during evaluation.
-    fn record_dead_peers(&self, lost: &wire::DeadPeers) -> Result<(), End> {
-        if lost.node_ids.len() > PEERS_MAX {
+    fn record_dead_peers(&self, report: &wire::DeadPeers) -> Result<(), End> {
+        if report.node_ids.len() > PEERS_MAX {
             return Err(Status::invalid_argument("too many dead peers in one report").into());
         }
-        let ids: BTreeSet<NodeId> = lost
-            .node_ids
-            .iter()
-            .map(|id| id.parse::<NodeId>())
-            .collect::<Result<_, _>>()
-            .map_err(|e| Status::invalid_argument(format!("invalid ID of a dead peer: {e}")))?;
-        self.leadership.failure_detector().report(self.node, self.key, ids);
+        let parsed: Result<BTreeSet<NodeId>, _> =
+            report.node_ids.iter().map(|id| id.parse::<NodeId>()).collect();
+        let ids = parsed.map_err(|error| {
+            Status::invalid_argument(format!("invalid ID of a dead peer: {error}"))
+        })?;
+        self.leadership.failure_detector().report(self.node, self.number, ids);
         self.leadership.expiry_changed.notify_one();
         Ok(())
     }
 
     async fn store_statuses(&mut self, batch: wire::StatusBatch) -> Result<(), End> {
-        if self.batch.is_some() {
-            let why = "received a batch before the previous one was acknowledged";
-            return Err(Status::invalid_argument(why).into());
+        if self.statuses.is_some() {
+            let message = "received a batch before the previous one was acknowledged";
+            return Err(Status::invalid_argument(message).into());
         }
         let reports::Checked { actions, foreign } =
             reports::check(&self.leadership.store.state(), self.node, batch.reports)?;
@@ -475,7 +480,7 @@ impl Session {
         if actions.is_empty() {
             return self.acknowledge_statuses(Ok(batch.sequence)).await;
         }
-        self.batch = Some((batch.sequence, self.leadership.writer.write(actions).await));
+        self.statuses = Some((batch.sequence, self.leadership.writer.write(actions).await));
         Ok(())
     }
 
@@ -493,13 +498,13 @@ impl Session {
         }
     }
 
-    async fn acknowledge_statuses(&mut self, ack: Result<u64, Status>) -> Result<(), End> {
-        let sequence = ack?;
+    async fn acknowledge_statuses(&mut self, stored: Result<u64, Status>) -> Result<(), End> {
+        let sequence = stored?;
         self.send(manager_message::Message::Ack(wire::StatusAck { sequence })).await
     }
 
-    async fn acknowledge_events(&mut self, ack: Result<u64, Status>) -> Result<(), End> {
-        let ack = wire::NodeEventsAck { sequence: ack? };
+    async fn acknowledge_events(&mut self, stored: Result<u64, Status>) -> Result<(), End> {
+        let ack = wire::NodeEventsAck { sequence: stored? };
         self.send(manager_message::Message::EventsAck(ack)).await
     }
 
@@ -507,14 +512,15 @@ impl Session {
         &mut self,
         description: proto::objects::NodeDescription,
     ) -> Result<(), End> {
-        let mut description = description_of(description)?;
+        let mut description = checked_description(description)?;
         // Limits the rate of descriptions. A node that sends more only delays its own session.
         let now = Instant::now();
-        let lead = self.describe_at.saturating_duration_since(now);
+        let lead = self.next_description_at.saturating_duration_since(now);
         tokio::time::sleep(lead.saturating_sub(DESCRIPTION_LEAD_MAX)).await;
-        self.describe_at = now + lead + DESCRIPTION_INTERVAL_MIN;
+        self.next_description_at = now + lead + DESCRIPTION_INTERVAL_MIN;
         let state = self.leadership.store.state();
-        wireguard_keys::keep_own(&mut description, self.node, &state);
+        wireguard_keys::keep_own_keys(&mut description, self.node, &state);
+        // The session of a removed node is about to end.
         let Some(node) = state.node(self.node) else { return Ok(()) };
         scheduler::note_missing_volumes(
             &state,
@@ -526,7 +532,7 @@ impl Session {
             let status = node.status.clone();
             let action =
                 Action::NodeStatus { node: self.node, status, description: Some(description) };
-            // If this fails, leadership is being lost and the node registers elsewhere.
+            // The result is not awaited: if leadership is lost, the node registers elsewhere.
             drop(self.leadership.writer.write(vec![action]).await);
         }
         Ok(())
@@ -541,21 +547,21 @@ impl Session {
 }
 
 /// Waits until the batch is stored, forever if there is none. Cancel safe.
-async fn stored(batch: &mut Option<(u64, Written)>) -> Result<u64, Status> {
+async fn statuses_stored(batch: &mut Option<(u64, Written)>) -> Result<u64, Status> {
     let Some((sequence, written)) = batch else { return std::future::pending().await };
     let result = written.await;
     let sequence = *sequence;
     *batch = None;
     match result {
         Ok(Ok(())) => Ok(sequence),
-        Ok(Err(error)) => Err(write_failure(error)),
+        Ok(Err(error)) => Err(write_failure_status(error)),
         Err(_) => Err(Status::unavailable("the manager lost leadership")),
     }
 }
 
 /// A session ID for comparing the logs of both sides.
-fn session_id(ids: &mut dyn RandomSource) -> String {
-    format!("{:032x}", u128::from_be_bytes(ids.bytes()))
+fn session_id(random: &mut dyn RandomSource) -> String {
+    format!("{:032x}", u128::from_be_bytes(random.bytes()))
 }
 
 fn nanos(duration: Duration) -> u64 {

@@ -41,7 +41,7 @@ impl PartialEq for Hold {
 impl Eq for Hold {}
 
 /// Whether the change from `sent` to `current` stops a task to which other nodes may still send
-/// clients, so that the stop must wait for them.
+/// clients, so that the stop must wait for them. With a stop delay of zero, the user has opted out.
 pub(crate) fn must_wait(sent: &Task, current: &Task) -> bool {
     let mut attachments = current.attachments.iter();
     sent.is_runnable()
@@ -59,7 +59,8 @@ pub(crate) fn before_recent_stop(task: &Task, absences: &Absences, now: Timestam
         return None;
     }
     let before = Task { desired_state: TaskState::Running, ..task.clone() };
-    let is_held = must_wait(&before, task) && absences.delay_stops_on(&networks_of(task).collect());
+    let is_held =
+        must_wait(&before, task) && absences.is_node_awaited_on(&networks_of(task).collect());
     is_held.then_some(before)
 }
 
@@ -116,6 +117,7 @@ impl HeldStops {
 
     /// Waits for tasks that may stop now. Cancel safe.
     pub(crate) async fn released(&mut self) -> BTreeSet<TaskId> {
+        // The waits neither panic nor are aborted, so each one returns its tasks.
         let Some(tasks) = self.waits.join_next().await else { return std::future::pending().await };
         let tasks = tasks.unwrap_or_default().into_iter();
         tasks.filter(|task| self.tasks.remove(task)).collect()
@@ -126,7 +128,7 @@ impl HeldStops {
 /// confirmation is outstanding; later holds are queued for the next.
 #[derive(Debug, Default)]
 pub(crate) struct Confirmations {
-    /// Set by the first confirmation. Older daemons never confirm, and delay no stop.
+    /// Set by the confirmation with which newer agents start a session. Others delay no stop.
     is_supported: bool,
     /// The time of the outstanding request, and the holds that its confirmation drops.
     requested: Option<(Instant, Vec<Hold>)>,
@@ -150,7 +152,7 @@ impl Confirmations {
     }
 
     /// Returns whether the session must send a request now.
-    pub(crate) fn request(&mut self, now: Instant) -> bool {
+    pub(crate) fn begin_request_if_due(&mut self, now: Instant) -> bool {
         let is_due = self.requested.is_none() && !self.queued.is_empty();
         if is_due {
             self.requested = Some((now, std::mem::take(&mut self.queued)));

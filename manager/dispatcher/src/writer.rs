@@ -1,8 +1,8 @@
 //! Combines the writes of many sessions into few transactions.
 //!
-//! One transaction is in progress at a time, and all writes that arrive meanwhile form the next
-//! one. A single report is therefore not delayed, and a thousand nodes need no more transactions
-//! than the Raft group can commit.
+//! One transaction is in progress at a time. Writes that arrive meanwhile are combined, in
+//! transactions of at most [`TRANSACTION_ACTIONS_MAX`] actions. A single report is therefore not
+//! delayed, and a thousand nodes need no more transactions than the Raft group can commit.
 
 use std::sync::Arc;
 
@@ -24,11 +24,13 @@ struct Write {
     done: oneshot::Sender<Result<(), ProposeError>>,
 }
 
+/// The sending end of the queue of writes.
 #[derive(Clone)]
 pub(crate) struct Writer {
-    queue: mpsc::Sender<Write>,
+    sender: mpsc::Sender<Write>,
 }
 
+/// The receiving end, which commits the writes.
 pub(crate) struct Queue(mpsc::Receiver<Write>);
 
 /// Receives the result of a write.
@@ -36,20 +38,20 @@ pub(crate) type Written = oneshot::Receiver<Result<(), ProposeError>>;
 
 impl Writer {
     pub(crate) fn new() -> (Self, Queue) {
-        let (queue, receiver) = mpsc::channel(WRITES_MAX);
-        (Self { queue }, Queue(receiver))
+        let (sender, receiver) = mpsc::channel(WRITES_MAX);
+        (Self { sender }, Queue(receiver))
     }
 
     /// Queues actions. The order of all queued actions is kept.
     pub(crate) async fn write(&self, actions: Vec<Action>) -> Written {
         let (done, written) = oneshot::channel();
         // If the queue is closed, `done` is dropped, so awaiting the result returns an error.
-        drop(self.queue.send(Write { actions, done }).await);
+        drop(self.sender.send(Write { actions, done }).await);
         written
     }
 
     pub(crate) fn queue_length(&self) -> usize {
-        self.queue.max_capacity() - self.queue.capacity()
+        self.sender.max_capacity() - self.sender.capacity()
     }
 
     /// Queues actions and waits for their commit. Without actions, this still confirms that the
@@ -77,36 +79,37 @@ impl Queue {
                 actions.extend(next.actions);
                 waiting.push(next.done);
             }
-            let result = propose(&*proposer, actions).await;
+            let result = propose_all(&*proposer, actions).await;
             if let Err(error) = &result {
                 tracing::warn!(%error, "failed to store node reports");
                 monitor.record_error(system.now(), error);
             }
             for done in waiting {
                 // The session may have ended meanwhile.
-                let _ = done.send(result.clone());
+                drop(done.send(result.clone()));
             }
         }
     }
 }
 
 /// Status for an agent whose report could not be stored: it registers again.
-pub(crate) fn write_failure(error: ProposeError) -> Status {
+pub(crate) fn write_failure_status(error: ProposeError) -> Status {
     Status::unavailable(error.to_string())
 }
 
-async fn propose(proposer: &dyn Propose, actions: Vec<Action>) -> Result<(), ProposeError> {
+/// Splits the actions into transactions. Without actions, only waits for a read barrier.
+async fn propose_all(proposer: &dyn Propose, actions: Vec<Action>) -> Result<(), ProposeError> {
     if actions.is_empty() {
         return proposer.read_barrier().await;
     }
     let mut rest = actions.into_iter().peekable();
     while rest.peek().is_some() {
         let mut transaction = vec![];
-        let mut used = 0;
+        let mut used_weight = 0;
         while let Some(action) =
-            rest.next_if(|action| used + weight(action) <= TRANSACTION_ACTIONS_MAX)
+            rest.next_if(|action| used_weight + weight(action) <= TRANSACTION_ACTIONS_MAX)
         {
-            used += weight(&action);
+            used_weight += weight(&action);
             transaction.push(action);
         }
         proposer.propose(transaction).await?;

@@ -1,5 +1,7 @@
-//! The autoscaler: a control loop that adds up the reported load of each service, and sets its
-//! replicas.
+//! The autoscaler: a control loop that sets the replicas of a service from its reported load.
+//!
+//! A *target* is the load that each task should have: with `cpu=0.5`, 2 CPUs in use need 4 tasks.
+//! Tasks are added for the mean over [`WINDOW`], and only removed after a longer time (*cooldown*).
 
 mod demand;
 mod requests;
@@ -29,7 +31,7 @@ pub struct Autoscaler {
     planned_at: Timestamp,
 }
 
-/// The measurements of a service for its two possible targets: CPU usage and request rate.
+/// The load history of a service for each possible target, and the `rates` that proxies report.
 #[derive(Debug, Default)]
 struct Demands {
     cpu: Demand,
@@ -87,6 +89,7 @@ impl Planner for Autoscaler {
             let actions = self.services.iter_mut().filter_map(|(id, demands)| {
                 scale(state, state.service(*id)?, &self.tasks, &proxies, demands, now)
             });
+            // With many tasks, the work leaves the async thread, which Raft also needs.
             plan.add_independent(without_delaying_raft(self.tasks.len(), || actions.collect()));
         }
         plan.wake_at_latest(self.planned_at.plus(REPORT_PERIOD));
@@ -103,18 +106,13 @@ impl Autoscaler {
         report: &RequestReport,
         now: Timestamp,
     ) {
-        if let Some((demands, service)) =
-            self.services.get_mut(&report.service).zip(state.service(report.service))
-        {
-            // In a shadow step of a trial, the new tasks (candidates) only get copies of requests.
-            let candidate = if service.shadow_share() == 0 { report.counts.candidate } else { 0 };
-            demands.rates.add(
-                node,
-                report.counts.stable.saturating_add(candidate),
-                report.elapsed,
-                now,
-            );
-        }
+        let Some(demands) = self.services.get_mut(&report.service) else { return };
+        let Some(service) = state.service(report.service) else { return };
+        // In a shadow step of a trial, the new tasks (candidates) only get copies of requests.
+        let is_shadow_step = service.shadow_share() > 0;
+        let candidate_count = if is_shadow_step { 0 } else { report.counts.candidate };
+        let request_count = report.counts.stable.saturating_add(candidate_count);
+        demands.rates.add(node, request_count, report.elapsed, now);
     }
 
     /// Records the CPU usage of tasks, as their nodes report it, for the next plan.
@@ -146,22 +144,23 @@ fn scale(
     let stored_scaling = service.scaling.as_ref()?;
     let current = service.spec.mode.replicas()?;
     let (cpu, cpu_problem) = cpu_load(state, service, &settings, measured, now);
-    let (rate, proxy_problem) =
-        demands.rates.sum(proxies, current.saturating_mul(settings.nano_rps), now);
+    // `nano_rps` is the target in billionths of a request per second; only it needs the proxies.
+    let capacity = current.saturating_mul(settings.nano_rps);
+    let (rate, proxy_problem) = demands.rates.sum(proxies, capacity, now);
     let problem = if settings.nano_rps > 0 { cpu_problem.or(proxy_problem) } else { cpu_problem };
     let may_shrink = !service.is_changing();
     let mut per_target = vec![];
-    for (demand, load, target, unit) in [
+    for (demand, load, nano_units, unit) in [
         (&mut demands.cpu, cpu, settings.nano_cpus, "CPUs in use"),
         (&mut demands.requests, rate, settings.nano_rps, "requests per second"),
     ] {
         // A target of 0 is not set.
-        if target == 0 {
+        if nano_units == 0 {
             *demand = Demand::default();
             continue;
         }
         demand.add(load, settings.cooldown, now);
-        let target = Target { nanos: target, unit };
+        let target = Target { nano_units, unit };
         per_target.push(demand.decide(&settings, target, current, may_shrink, now));
     }
     // There is no decision until the measurements of every target cover the window.
@@ -201,7 +200,7 @@ fn cpu_load(
             measured.get(&task.id).filter(|known| now.since(known.last_load.received_at) <= WINDOW);
         let Some(MeasuredTask { running_since, last_load }) = recent else {
             // Without a recent report, the task can be anywhere between idle and its target.
-            load.add(0, settings.nano_cpus);
+            load.add(Load { least: 0, most: settings.nano_cpus });
             let is_overdue = now.since(task.status.applied_at) > WINDOW;
             if is_overdue && let Some(node) = task.node_id.and_then(|id| state.node(id)) {
                 problem.get_or_insert_with(|| format!("node {} reports no load", node.hostname()));
@@ -213,12 +212,12 @@ fn cpu_load(
         } else {
             last_load.nano_cpus
         };
-        load.add(used, used);
+        load.add(Load { least: used, most: used });
     }
     (load, problem)
 }
 
-/// Whether a task receives connections. A trial gives a percentage of them to the new version.
+/// Whether a task receives connections. In a trial, the candidates get 0 to 100 percent of them.
 fn has_share(service: &Service, task: &Task) -> bool {
     match service.side(task) {
         Side::Stable => service.candidate_share() != Some(100),

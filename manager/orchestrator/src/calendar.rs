@@ -10,6 +10,7 @@ use jiff::ZonedDateTime;
 use jiff::tz::TimeZone;
 use types::{Schedule, Timestamp};
 
+/// Some editors start a file with this invisible character.
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// The parsed schedule of a job.
@@ -28,6 +29,8 @@ pub struct InvalidSchedule {
 }
 
 impl Calendar {
+    /// Parses a schedule.
+    ///
     /// # Errors
     /// Fails if the expression or the time zone is invalid, or if the expression matches no date.
     pub fn new(schedule: &Schedule) -> Result<Self, InvalidSchedule> {
@@ -36,12 +39,13 @@ impl Calendar {
         let parser = CronParser::builder()
             .seconds(Seconds::Disallowed)
             .year(Year::Disallowed)
+            // A time without a wildcard counts as fixed, and starts once in a repeated hour.
             .fixed_time_rule(FixedTimeRule::NoWildcard)
             .build();
         let cron = parser.parse(text).map_err(|error| {
             let problem = format!(
-                "{:?} is not a cron expression such as \"0 3 * * *\" (minute, hour, day of month, month, \
-                 day of week): {error}",
+                "{:?} is not a cron expression such as \"0 3 * * *\" (minute, hour, day of month, \
+                 month, day of week): {error}",
                 schedule.expression
             );
             invalid("Expression", problem)
@@ -54,6 +58,7 @@ impl Calendar {
             })?,
         };
         let calendar = Self { cron, zone };
+        // This finds dates that never occur, such as February 30.
         if calendar.after(Timestamp::from_secs(0)).is_none() {
             let problem = format!("{:?} matches no date", schedule.expression);
             return Err(invalid("Expression", problem));
@@ -61,22 +66,23 @@ impl Calendar {
         Ok(calendar)
     }
 
-    /// The first scheduled time after `time`.
+    /// The first scheduled time after `time`; `None` if there is none in the representable range.
     #[must_use]
     pub fn after(&self, time: Timestamp) -> Option<Timestamp> {
-        let nanos = i128::from(time.0);
-        let time = jiff::Timestamp::from_nanosecond(nanos).ok()?;
-        let time = ZonedDateTime::new(time, self.zone.clone());
-        let inclusive = false;
-        let next = self.cron.find_next_occurrence(&time, inclusive).ok()?;
-        let nanos = next.timestamp().as_nanosecond();
-        u64::try_from(nanos).ok().map(Timestamp)
+        let instant = jiff::Timestamp::from_nanosecond(i128::from(time.0)).ok()?;
+        let local_time = ZonedDateTime::new(instant, self.zone.clone());
+        let includes_start = false;
+        let next = self.cron.find_next_occurrence(&local_time, includes_start).ok()?;
+        u64::try_from(next.timestamp().as_nanosecond()).ok().map(Timestamp)
+    }
+
+    fn times_after(&self, start: Timestamp) -> impl Iterator<Item = Timestamp> {
+        std::iter::successors(self.after(start), move |last| self.after(*last))
     }
 
     /// The last scheduled time after `from`, up to and including `to`.
     pub(crate) fn last_between(&self, from: Timestamp, to: Timestamp) -> Option<Timestamp> {
-        let times = std::iter::successors(self.after(from), |time| self.after(*time));
-        times.take_while(|time| *time <= to).last()
+        self.times_after(from).take_while(|time| *time <= to).last()
     }
 }
 
@@ -130,30 +136,27 @@ mod tests {
         ];
         for (expression, from, expected) in table {
             let calendar = Calendar::new(&schedule(expression, "Europe/Berlin")).unwrap();
-            let times =
-                std::iter::successors(calendar.after(time(from)), |time| calendar.after(*time));
-            let times: Vec<_> = times.take(3).collect();
+            let times: Vec<_> = calendar.times_after(time(from)).take(3).collect();
             assert_eq!(times, expected.map(time), "{expression} after {from}");
         }
     }
 
     #[test]
-    fn fields_for_days_are_alternatives_unless_joined() {
+    fn day_of_month_or_weekday_suffices_without_plus() {
         // Odd days or Mondays; with `+`, odd days that are Mondays. 2026-01-12 is a Monday.
         for (expression, days) in [
             ("0 0 */2 * 1", ["01-09", "01-11", "01-12"]),
             ("0 0 */2 * +1", ["01-19", "02-09", "02-23"]),
         ] {
             let calendar = Calendar::new(&schedule(expression, "")).unwrap();
-            let first = calendar.after(time("2026-01-08T00:00:00Z"));
-            let times = std::iter::successors(first, |last| calendar.after(*last));
+            let times = calendar.times_after(time("2026-01-08T00:00:00Z"));
             let expected = days.map(|day| time(&format!("2026-{day}T00:00:00Z")));
             assert_eq!(times.take(3).collect::<Vec<_>>(), expected, "{expression}");
         }
     }
 
     #[test]
-    fn invalid_schedules_name_the_field() {
+    fn invalid_schedules_name_the_field_and_valid_ones_are_accepted() {
         for (expression, timezone, field, problem_part) in [
             ("", "", "Expression", "0 3 * * *"),
             ("60 3 * * *", "", "Expression", "out of bounds"),

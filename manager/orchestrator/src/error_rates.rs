@@ -26,16 +26,17 @@ impl ErrorRates {
         if let Some((start, sum)) = self.steps.get_mut(&report.service)
             && *start == report.counted_since
         {
+            // Adds each counter of the report to the same counter of the sum.
             *sum = sum.zip(report.counts, u64::saturating_add);
         }
     }
 
     /// Starts a new sum when the trial of a service has reached a step whose error rate counts.
     fn track_step(&mut self, service: &Service) {
-        // The time is not set if requests are only counted for the autoscaler.
-        if let Some(start) = service.counted_since().filter(|start| start.is_set())
-            && self.steps.get(&service.id).is_none_or(|(tracked_start, _)| *tracked_start != start)
-        {
+        // A start of zero means that requests are only counted for the autoscaler.
+        let Some(start) = service.counted_since().filter(|start| start.is_set()) else { return };
+        let is_tracked = self.steps.get(&service.id).is_some_and(|(known, _)| *known == start);
+        if !is_tracked {
             self.steps.insert(service.id, (start, RequestCounts::default()));
         }
     }
@@ -55,18 +56,15 @@ impl Planner for ErrorRates {
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
         let state = context.state;
         let mut plan = Plan::default();
-        self.steps.retain(|id, (start, sum)| {
-            let Some(service) =
-                state.service(*id).filter(|service| service.counted_since() == Some(*start))
-            else {
-                return false;
-            };
-            if let Some(changed) = with_new_verdict(service, *sum) {
-                plan.transactions.push(vec![Action::Update(changed.into())]);
+        let current_start = |id: ServiceId| state.service(id)?.counted_since();
+        self.steps.retain(|id, (start, _)| current_start(*id) == Some(*start));
+        for (id, (_, sum)) in &self.steps {
+            let changed = state.service(*id).and_then(|service| with_new_verdict(service, *sum));
+            if let Some(service) = changed {
+                plan.transactions.push(vec![Action::Update(service.into())]);
             }
             plan.wake_at_latest(context.now.plus(PERIOD));
-            true
-        });
+        }
         plan
     }
 }
@@ -77,6 +75,6 @@ fn with_new_verdict(service: &Service, requests: RequestCounts) -> Option<Servic
     let trial = service.trial?;
     let limit = service.spec.max_error_rate()?;
     let verdict = requests.verdict(limit);
-    (verdict != Verdict::TooFewRequests && verdict != trial.requests.verdict(limit))
-        .then(|| Service { trial: Some(Trial { requests, ..trial }), ..service.clone() })
+    let is_new = verdict != Verdict::TooFewRequests && verdict != trial.requests.verdict(limit);
+    is_new.then(|| Service { trial: Some(Trial { requests, ..trial }), ..service.clone() })
 }

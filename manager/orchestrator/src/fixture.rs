@@ -14,9 +14,10 @@ use types::{
 };
 
 pub(crate) const SERVICE: ServiceId = ServiceId::MAX;
+pub(crate) const NO_ACTIONS: [&str; 0] = [];
 
 /// Start time of tests in seconds since the epoch.
-pub(crate) const START: u64 = 1000;
+pub(crate) const START_SECS: u64 = 1000;
 
 /// A test state and its current time.
 pub(crate) struct Fixture {
@@ -37,7 +38,7 @@ impl RandomSource for FreshIds {
 
 /// Time in seconds after the start.
 pub(crate) fn at(secs: u64) -> Timestamp {
-    Timestamp::from_secs(START + secs)
+    Timestamp::from_secs(START_SECS + secs)
 }
 
 /// Builder for tasks. Times are in seconds after the start.
@@ -47,10 +48,10 @@ pub(crate) struct TaskBuilder {
     node: Option<u128>,
     state: TaskState,
     desired: TaskState,
-    created: u64,
-    reached: u64,
-    /// The spec version and the spec; `None` uses those of the service.
-    version: Option<u64>,
+    created_secs: u64,
+    reached_secs: u64,
+    /// For this and for `spec`, `None` uses the value of the service.
+    spec_version: Option<u64>,
     spec: Option<TaskSpec>,
 }
 
@@ -61,9 +62,9 @@ pub(crate) fn slot(slot: u64) -> TaskBuilder {
         node: Some(1),
         state: TaskState::Running,
         desired: TaskState::Running,
-        created: 0,
-        reached: 0,
-        version: None,
+        created_secs: 0,
+        reached_secs: 0,
+        spec_version: None,
         spec: None,
     }
 }
@@ -81,24 +82,28 @@ impl TaskBuilder {
     pub(crate) fn desired(self, desired: TaskState) -> Self {
         Self { desired, ..self }
     }
-    pub(crate) fn created(self, created: u64) -> Self {
-        Self { created, reached: self.reached.max(created), ..self }
+    /// The task has ended in this state, and the orchestrator has noticed that.
+    pub(crate) fn ended(self, state: TaskState) -> Self {
+        self.is(state).desired(TaskState::Shutdown)
+    }
+    pub(crate) fn created(self, secs: u64) -> Self {
+        Self { created_secs: secs, reached_secs: self.reached_secs.max(secs), ..self }
     }
     /// Time at which the task reached its state.
-    pub(crate) fn reached(self, reached: u64) -> Self {
-        Self { reached, ..self }
+    pub(crate) fn reached(self, secs: u64) -> Self {
+        Self { reached_secs: secs, ..self }
     }
     /// Uses a previous spec with another image.
     pub(crate) fn outdated(self) -> Self {
         let mut spec = TaskSpec::default();
         spec.container.image = "old".into();
-        Self { version: Some(1), spec: Some(spec), ..self }
+        Self { spec_version: Some(1), spec: Some(spec), ..self }
     }
     pub(crate) fn spec(self, spec: TaskSpec) -> Self {
         Self { spec: Some(spec), ..self }
     }
     pub(crate) fn version(self, version: u64) -> Self {
-        Self { version: Some(version), ..self }
+        Self { spec_version: Some(version), ..self }
     }
 }
 
@@ -120,9 +125,9 @@ impl Fixture {
         let spec = ServiceSpec { name: "web".into(), mode, ..ServiceSpec::default() };
         let service = Service::new(SERVICE, spec);
         // This becomes the spec version of the service, so outdated tasks can use lower ones.
-        let index = Version { index: 100 };
+        let spec_version = Version { index: 100 };
         let transaction = Transaction { now: at(0), actions: vec![Action::Create(service.into())] };
-        fixture.state.apply(index, &transaction).unwrap();
+        fixture.state.apply(spec_version, &transaction).unwrap();
         fixture
     }
 
@@ -189,7 +194,8 @@ impl Fixture {
     pub(crate) fn task(mut self, builder: TaskBuilder) -> Self {
         self.task_count += 1;
         let service = self.state.service(SERVICE).unwrap();
-        let spec_version = builder.version.map_or(service.spec_version, |index| Version { index });
+        let spec_version =
+            builder.spec_version.map_or(service.spec_version, |index| Version { index });
         let spec = builder.spec.map_or_else(|| service.spec.task.clone(), Arc::new);
         let task = Task {
             service_id: SERVICE,
@@ -200,15 +206,19 @@ impl Fixture {
             job_iteration: service.job_status.map(|_| JobIteration::default()),
             status: TaskStatus {
                 state: builder.state,
-                timestamp: at(builder.reached),
-                applied_at: at(builder.reached),
+                timestamp: at(builder.reached_secs),
+                applied_at: at(builder.reached_secs),
                 ..TaskStatus::default()
             },
             desired_state: builder.desired,
             ..types::testing::task(self.task_count)
         };
-        self.apply(at(builder.created), vec![Action::Create(task.into())]);
+        self.apply(at(builder.created_secs), vec![Action::Create(task.into())]);
         self
+    }
+
+    pub(crate) fn tasks(self, builders: impl IntoIterator<Item = TaskBuilder>) -> Self {
+        builders.into_iter().fold(self, Self::task)
     }
 
     pub(crate) fn task_id(number: u128) -> TaskId {
@@ -216,7 +226,7 @@ impl Fixture {
     }
 
     pub(crate) fn plan_with(&self, planner: &mut dyn Planner) -> Plan {
-        let mut ids = FreshIds(1 << 64);
+        let mut ids = FreshIds(1 << 64); // Above all numbers that tests give their tasks.
         planner.plan(&mut PlanContext { state: &self.state, now: self.now, ids: &mut ids })
     }
 
@@ -225,7 +235,7 @@ impl Fixture {
         planner.resync(&self.state);
         let plan = self.plan_with(&mut planner);
         let lines = plan.transactions.iter().flatten().map(describe).collect();
-        (lines, plan.wake_at.map(|time| time.0 / 1_000_000_000 - START))
+        (lines, plan.wake_at.map(|time| time.0 / 1_000_000_000 - START_SECS))
     }
 
     pub(crate) fn actions_of(&self, planner: impl Planner) -> Vec<String> {
@@ -238,8 +248,8 @@ impl Fixture {
     }
 }
 
-/// Formats an action: "create SLOT [IMAGE] DESIRED" (slot `n1` is that of node 1), "TASK DESIRED",
-/// "TASK is STATE", "delete TASK", or an update status.
+/// Formats an action: "create SLOT [IMAGE] DESIRED" (a global task on node 1 has the slot `n1`),
+/// "TASK DESIRED", "TASK is STATE", "delete TASK", or an update status.
 fn describe(action: &Action) -> String {
     let short = |id: TaskId| id.as_str().trim_start_matches('0').to_owned();
     match action {
@@ -249,8 +259,8 @@ fn describe(action: &Action) -> String {
                 (slot, _) => slot.to_string(),
             };
             let image = &task.spec.container.image;
-            let image = if image.is_empty() { String::new() } else { format!(" {image}") };
-            format!("create {location}{image} {}", task.desired_state)
+            let suffix = if image.is_empty() { String::new() } else { format!(" {image}") };
+            format!("create {location}{suffix} {}", task.desired_state)
         }
         Action::TaskDesired { task, desired } => format!("{} {desired}", short(*task)),
         Action::TaskStatus { task, status } => format!("{} is {}", short(*task), status.state),

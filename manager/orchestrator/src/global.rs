@@ -1,26 +1,22 @@
 //! Global services: one task on every eligible node.
 
-use std::collections::BTreeMap;
-
 use types::constraint::all_match;
 use types::node::{Availability, NodeState};
 use types::{Node, Service};
 
 use crate::held::Contexts;
-use crate::replicated::{fill, remove};
+use crate::replicated::{fill, removal_of};
 use crate::service_context::{ServiceContext, SlotState, can_keep_tasks};
 use crate::service_plan::{ServicePlan, SlotKey};
-use crate::slot::Slot;
+use crate::slot::{Slot, Slots};
 use crate::supervise::{Replacement, supervise};
 
-/// Fills, keeps or stops the slot of each node, and then plans the update of the filled slots.
-pub(crate) fn plan(
-    contexts: Contexts<'_, '_>,
-    mut slots: BTreeMap<SlotKey, Slot<'_>>,
-    plan: &mut ServicePlan<'_>,
-) {
+/// Fills, keeps or stops the slot of each node, and then plans the update of the filled slots. The
+/// stored (`deployed`) spec selects the nodes. `for_slot` selects the spec for new tasks, which
+/// during a paused deployment can be the last one that worked.
+pub(crate) fn plan(contexts: Contexts<'_, '_>, mut slots: Slots<'_>, plan: &mut ServicePlan<'_>) {
     let context = contexts.deployed;
-    let mut updatable = BTreeMap::new();
+    let mut updatable = Slots::new();
     for node in context.state.nodes() {
         let key = SlotKey::Node(node.id);
         let slot = slots.remove(&key).unwrap_or_default();
@@ -38,14 +34,13 @@ pub(crate) fn plan(
         }
     }
     for (key, slot) in &slots {
-        match key {
-            // The remaining slots belong to removed nodes. Their history is deleted, as in Swarm.
-            SlotKey::Node(node) if context.state.node(*node).is_none() => plan.add(remove(slot)),
-            SlotKey::Node(_) | SlotKey::Number(_) => {}
+        // The remaining slots of nodes are of removed ones. Their history is deleted, as in Swarm.
+        if matches!(key, SlotKey::Node(node) if context.state.node(*node).is_none()) {
+            plan.add(removal_of(slot));
         }
     }
 
-    contexts.plan(&updatable, plan);
+    contexts.plan_updates(&updatable, plan);
 }
 
 /// Eligibility of a node for the service's tasks, as in Swarm.
@@ -69,12 +64,12 @@ pub(crate) fn eligibility(context: &ServiceContext<'_>, node: &Node) -> Eligibil
     if !has_slot_on(context.service, node) {
         return Eligibility::Unfit;
     }
-    match node.spec.availability {
-        // A node without a daemon cannot start a task, but its containers still run.
-        Availability::Active if node.status.state == NodeState::Disconnected => Eligibility::Paused,
-        Availability::Active => Eligibility::Fit,
-        Availability::Pause => Eligibility::Paused,
-        Availability::Drain => Eligibility::Unfit,
+    // A node without a daemon cannot start a task, but its containers still run.
+    let is_disconnected = node.status.state == NodeState::Disconnected;
+    if is_disconnected || node.spec.availability == Availability::Pause {
+        Eligibility::Paused
+    } else {
+        Eligibility::Fit
     }
 }
 

@@ -1,5 +1,5 @@
-//! Held slots, which no update replaces now: those of a paused deployment, and those of a trial (a
-//! canary or blue-green deployment, which runs the old and the new version side by side).
+//! Held slots, whose tasks an update must not replace at the moment: those of a paused deployment,
+//! and those of a trial (canary or blue-green), whose old and new version are its two *sides*.
 //!
 //! New tasks in these slots get the *working* spec, which is the last one known to work. For that,
 //! [`working_side`] makes a copy of the service with this spec, which is planned like any service.
@@ -12,20 +12,20 @@
 //! web.3  web:2 failed    but it has started on a named volume: its replacement gets web:2
 //! ```
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use types::deployment::Working;
 use types::rebalance::Rebalancing;
 use types::{Service, ServiceSpec, Task, TaskState, Version};
 
 use crate::revision::is_on_ingress;
 use crate::service_context::ServiceContext;
 use crate::service_plan::{ServicePlan, SlotKey};
-use crate::slot::{Slot, has_ended_badly, has_no_node};
+use crate::slot::{Slot, Slots, has_ended_badly, is_unschedulable};
 use crate::supervise::{Replacement, supervise};
 use crate::update::{self, RunningSince};
 
-/// A copy of the service with the working `spec`, and a spec version of at most `max_version`.
+/// A copy of the service with the working `spec`. Its spec version is the newest one up to
+/// `max_version` under which `tasks` have this spec, or else an unused one if that exists.
 pub(crate) fn working_side(
     service: &Service,
     spec: ServiceSpec,
@@ -33,7 +33,7 @@ pub(crate) fn working_side(
     tasks: &[&Task],
 ) -> Service {
     // Tasks with the same spec version must have the same spec, but the working spec can have
-    // received a new secret. If no task has this spec, it gets a version that no task uses.
+    // received a new secret. It can also need the ingress network, which older tasks lack.
     let routes = spec.routes();
     let tasks_with_spec = tasks.iter().filter(|task| {
         task.spec_version <= max_version
@@ -46,6 +46,7 @@ pub(crate) fn working_side(
         let index = (0..=max_version.index).rfind(|index| !used.contains(index));
         index.map_or(max_version, |index| Version { index })
     });
+    // The copy is not being deployed, so nothing in it starts an update, trial or move.
     Service {
         spec,
         spec_version,
@@ -57,17 +58,18 @@ pub(crate) fn working_side(
     }
 }
 
-fn has_started(task: &Task) -> bool {
+/// A READY task only has a prepared container, which has not run.
+pub(crate) fn has_started(task: &Task) -> bool {
     task.desired_state != TaskState::Ready && task.status.container_status.is_some()
 }
 
 /// Whether the task has started with a named volume or a writable bind mount.
-pub(crate) fn has_started_on_data(task: &Task) -> bool {
+pub(crate) fn has_started_with_data(task: &Task) -> bool {
     has_started(task) && task.spec.lasting_data().is_some()
 }
 
-/// Two contexts of a service: `deployed` has its stored spec, and `held` the working spec, for new
-/// tasks. They only differ while a deployment is paused.
+/// Two contexts of a service: `deployed` has its stored spec, and `held` the spec for held slots,
+/// which during a paused deployment is the working one.
 #[derive(Clone, Copy)]
 pub(crate) struct Contexts<'v, 's> {
     pub(crate) deployed: &'v ServiceContext<'s>,
@@ -85,16 +87,17 @@ impl<'v, 's> Contexts<'v, 's> {
     /// Only a rollback returns such a slot to the working version.
     pub(crate) fn for_slot(self, slot: &Slot<'_>) -> &'v ServiceContext<'s> {
         let is_other_version = |task: &Task| self.held.is_other_version(task);
-        let has_written = match slot.tasks.iter().rfind(|task| has_started(task)) {
-            Some(last) => has_started_on_data(last) && is_other_version(last),
-            // No task of the slot has started, but a removed slot with this key may have left data.
+        let may_hold_data = match slot.tasks.iter().rfind(|task| has_started(task)) {
+            Some(last) => has_started_with_data(last) && is_other_version(last),
+            // No task has started here, but the failed version may have left data in any slot.
             None => self.deployed.service.rollout().has_touched_data,
         };
-        if has_written && slot.live().all(is_other_version) { self.deployed } else { self.held }
+        // A slot that already has a live task of the working version keeps that version.
+        if may_hold_data && slot.live().all(is_other_version) { self.deployed } else { self.held }
     }
 
-    /// Plans the filled slots of a service without a trial.
-    pub(crate) fn plan(self, filled: &BTreeMap<SlotKey, Slot<'_>>, plan: &mut ServicePlan<'_>) {
+    /// Plans the slots that have a task, for a service without a trial.
+    pub(crate) fn plan_updates(self, filled: &Slots<'_>, plan: &mut ServicePlan<'_>) {
         if self.deployed.service.is_paused() {
             self.maintain(filled, plan);
         } else {
@@ -103,50 +106,41 @@ impl<'v, 's> Contexts<'v, 's> {
     }
 
     /// Keeps these slots running without an update, but with refreshes.
-    pub(crate) fn maintain(self, slots: &BTreeMap<SlotKey, Slot<'_>>, plan: &mut ServicePlan<'_>) {
-        let refreshed = self.slots_to_refresh(slots, plan);
-        let postponed = update::postponed_stops(self.held, slots);
+    pub(crate) fn maintain(self, slots: &Slots<'_>, plan: &mut ServicePlan<'_>) {
+        let to_refresh = self.slots_to_refresh(slots, plan);
+        let must_keep_old_task = update::postponed_stops(self.held, slots);
         for (key, slot) in slots {
             let context = self.for_slot(slot);
-            // A task of the failed version that has not started yet must not start.
-            let is_unwanted = |task: &Task| {
-                context.working == Working::Spec
-                    && task.status.state < TaskState::Starting
-                    && context.is_other_version(task)
+            let has_failed_version =
+                |task: &Task| context.is_spec_proven() && context.is_other_version(task);
+            // A task of the failed version must not start. If one has failed, the slot gets the
+            // working version even if the restart policy allows no restart.
+            let returns_to_working_spec = if slot.live().next().is_some() {
+                slot.live()
+                    .all(|task| task.status.state < TaskState::Starting && has_failed_version(task))
+            } else {
+                slot.newest().is_some_and(|task| has_ended_badly(task) && has_failed_version(task))
             };
-            // If the failed version is not restarted, the slot still gets the version that works.
-            let is_given_up = |task: &Task| {
-                context.working == Working::Spec
-                    && has_ended_badly(task)
-                    && context.is_other_version(task)
-            };
-            let returns_to_working_spec = match slot.live().next() {
-                Some(_) => slot.live().all(is_unwanted),
-                None => slot.newest().is_some_and(is_given_up),
-            };
-            if refreshed.contains(key) || returns_to_working_spec {
+            if to_refresh.contains(key) || returns_to_working_spec {
                 update::replace(context, *key, slot, plan);
-            } else if !postponed.contains(key) {
+            } else if !must_keep_old_task.contains(key) {
                 supervise(context, *key, slot, Replacement::Allowed, plan);
             }
         }
     }
 
-    /// Whether a task predates a forced restart, a new secret or the need for the ingress network.
+    /// Whether a task predates the need for the ingress network, or a forced restart or a new
+    /// secret of its own version, which is the working or the deployed one.
     fn needs_refresh(self, task: &Task) -> bool {
         let is_behind =
             |context: &ServiceContext<'_>| task.spec.is_behind(&context.service.spec.task);
-        self.held.revision.lacks_ingress(task)
+        self.held.comparison.lacks_ingress(task)
             || is_behind(self.held)
             || (is_behind(self.deployed) && self.held.is_other_version(task))
     }
 
-    /// The slots whose tasks are refreshed now, within the parallelism of the spec that works.
-    fn slots_to_refresh(
-        self,
-        slots: &BTreeMap<SlotKey, Slot<'_>>,
-        plan: &mut ServicePlan<'_>,
-    ) -> BTreeSet<SlotKey> {
+    /// The slots to refresh now, within the parallelism. Sets a timer if a failure delays them.
+    fn slots_to_refresh(self, slots: &Slots<'_>, plan: &mut ServicePlan<'_>) -> BTreeSet<SlotKey> {
         let is_due = |slot: &Slot<'_>| {
             let context = self.for_slot(slot);
             let mut live = slot.live().peekable();
@@ -154,8 +148,8 @@ impl<'v, 's> Contexts<'v, 's> {
                 && live.all(|task| self.needs_refresh(task) && context.is_outdated(task))
         };
         // If a paused update has no working version, old tasks wait for it and are not refreshed.
-        let is_held = self.held.working == Working::Spec || self.held.service.trial.is_some();
-        if !is_held || !slots.values().any(is_due) || self.held.has_restart_obstacle() {
+        let may_refresh = self.held.is_spec_proven() || self.held.service.trial.is_some();
+        if !may_refresh || !slots.values().any(is_due) || self.held.has_restart_obstacle() {
             return BTreeSet::new();
         }
         let mut due = vec![];
@@ -168,11 +162,11 @@ impl<'v, 's> Contexts<'v, 's> {
                 !context.is_outdated(task) && update::has_failed(context, task, self.running_since)
             };
             if slot.tasks.iter().any(has_failed) {
-                let Some(at) = update::monitoring_ends_at(context, slot, self.running_since) else {
-                    return BTreeSet::new();
-                };
-                if at > context.now {
-                    plan.wake(at);
+                let monitoring_end = update::monitoring_ends_at(context, slot, self.running_since);
+                // There is no such time until the successor runs.
+                let Some(end) = monitoring_end else { return BTreeSet::new() };
+                if end > context.now {
+                    plan.wake(end);
                     return BTreeSet::new();
                 }
             }
@@ -182,9 +176,10 @@ impl<'v, 's> Contexts<'v, 's> {
             } else {
                 // A task that finds no node only counts as busy if it is part of a refresh.
                 // Otherwise no running task was stopped for it.
-                let refreshes = slot.tasks.iter().any(|task| self.needs_refresh(task));
-                let starts = |task: &Task| !context.runs(task) && (refreshes || !has_no_node(task));
-                busy_slots += usize::from(slot.live().any(starts));
+                let is_in_refresh = slot.tasks.iter().any(|task| self.needs_refresh(task));
+                let is_starting =
+                    |task: &Task| !context.runs(task) && (is_in_refresh || !is_unschedulable(task));
+                busy_slots += usize::from(slot.live().any(is_starting));
             }
         }
         // Slots without a running task come first.

@@ -1,9 +1,9 @@
 //! Jobs: each slot runs a task until one has completed.
 //!
 //! A *run* is one execution of the job, and has its own tasks; `job_iteration` is its number. The
-//! next run waits until those tasks have stopped, unless the schedule allows runs to overlap.
+//! next run waits until the tasks of the previous one have stopped, unless runs may overlap.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use store::State;
 use types::schedule::Overlap;
@@ -11,12 +11,12 @@ use types::service::{JobStatus, ServiceMode};
 use types::{Service, Task, TaskState, Timestamp};
 
 use crate::global::{Eligibility, eligibility, stop};
-use crate::replicated::{fill, remove};
+use crate::replicated::{fill, removal_of};
+use crate::restart;
 use crate::service_context::{ServiceContext, SlotState};
-use crate::service_plan::{ServicePlan, SlotKey, desire};
-use crate::slot::{Slot, has_ended, has_ended_on_its_own};
+use crate::service_plan::{ServicePlan, SlotKey, set_desired};
+use crate::slot::{Slot, Slots, group_by_slot, has_ended, has_ended_on_its_own};
 use crate::supervise::{Replacement, supervise};
-use crate::{restart, slot};
 
 /// Maximum number of tasks to create in a plan. The next plan follows at once.
 const NEW_TASKS_MAX: usize = 10_000;
@@ -30,14 +30,16 @@ struct Run<'s> {
     tasks: Vec<&'s Task>,
 }
 
-/// The runs that may be active, oldest first: earlier ones if they may overlap, and the last one.
-fn runs<'s>(service: &Service, tasks: &[&'s Task]) -> impl Iterator<Item = Run<'s>> {
-    let status = service.job_status.unwrap_or_default();
-    (0..=status.earlier_runs).rev().map(move |age| {
-        let tasks = tasks.iter().copied().filter(|task| service.active_run(task) == age);
-        let mut run = Run { service: service.clone(), tasks: tasks.collect() };
+/// The runs that may be active, oldest first. The latest one has the age 0, and also gets the tasks
+/// of runs that are no longer active.
+fn possible_runs<'s>(service: &Service, tasks: &[&'s Task]) -> impl Iterator<Item = Run<'s>> {
+    let earlier_runs = service.job_status.unwrap_or_default().earlier_runs;
+    (0..=earlier_runs).rev().map(move |age| {
+        let own_tasks = tasks.iter().copied().filter(|task| service.active_run(task) == age);
+        let mut run = Run { service: service.clone(), tasks: own_tasks.collect() };
         if let Some(status) = &mut run.service.job_status {
-            status.job_iteration.index -= age.min(status.job_iteration.index);
+            // In its copy of the service, each run is the latest and only one.
+            status.job_iteration.index = status.job_iteration.index.saturating_sub(age);
             status.earlier_runs = 0;
         }
         run
@@ -55,11 +57,11 @@ pub(crate) fn plan(
     if service.awaits_first_run() {
         return;
     }
-    for run in runs(service, tasks) {
+    for run in possible_runs(service, tasks) {
         let context = ServiceContext::new(state, &run.service, &run.tasks, now);
-        let slots = slot::group(&run.tasks);
-        let is_last = run.service.job_iteration() == service.job_iteration();
-        let empty_slots = if is_last { EmptySlots::Fill } else { EmptySlots::Skip };
+        let slots = group_by_slot(&run.tasks);
+        let is_latest = run.service.job_iteration() == service.job_iteration();
+        let empty_slots = if is_latest { EmptySlots::Fill } else { EmptySlots::Skip };
         match service.spec.mode {
             ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
                 plan_replicated(&context, max_concurrent, total_completions, slots, plan)
@@ -76,6 +78,7 @@ pub(crate) fn plan(
 pub fn next_run(state: &State, service: &Service, now: Timestamp) -> Option<JobStatus> {
     let next = service.job_status?.next(now);
     let schedule = service.spec.schedule.as_ref();
+    // Without a schedule, only a user starts a run, and that run replaces the active one.
     let overlap = schedule.map_or(Overlap::Replace, |schedule| schedule.overlap);
     match (overlap, active_runs(state, service, now)) {
         (Overlap::Replace, _) | (_, 0) => Some(next),
@@ -86,42 +89,42 @@ pub fn next_run(state: &State, service: &Service, now: Timestamp) -> Option<JobS
     }
 }
 
-/// Number of runs from the oldest active one to the last one, inclusive; 0 if none is active.
+/// Number of runs from the oldest active one to the latest one, inclusive; 0 if none is active.
 #[must_use]
 pub fn active_runs(state: &State, service: &Service, now: Timestamp) -> u64 {
     if service.job_status.is_none() || service.awaits_first_run() {
         return 0;
     }
     let tasks: Vec<&Task> = state.tasks_of_service(service.id).map(|task| &**task).collect();
-    let last_index = service.job_iteration().unwrap_or_default().index;
-    let mut runs = runs(service, &tasks);
-    let active = runs.find(|run| is_active(state, run, now));
-    let oldest_active = active.and_then(|run| run.service.job_iteration());
-    oldest_active.map_or(0, |oldest_active| last_index - oldest_active.index + 1)
+    let latest_index = service.job_iteration().unwrap_or_default().index;
+    let oldest_active = possible_runs(service, &tasks).find(|run| is_active(state, run, now));
+    let iteration = oldest_active.and_then(|run| run.service.job_iteration());
+    iteration.map_or(0, |oldest| latest_index - oldest.index + 1)
 }
 
-/// Whether a task of the last run has failed and may not be repeated.
+/// Whether a task of the latest run has failed and may not be repeated.
 #[must_use]
 pub fn has_failed(state: &State, service: &Service) -> bool {
     let tasks = state.tasks_of_service(service.id).map(|task| &**task);
-    let last_run_tasks: Vec<&Task> =
+    let latest_tasks: Vec<&Task> =
         tasks.filter(|task| task.job_iteration == service.job_iteration()).collect();
-    let slots = slot::group(&last_run_tasks);
+    let slots = group_by_slot(&latest_tasks);
     let mut settled = slots.values().filter(|slot| has_settled(slot));
     settled.any(|slot| slot.newest().is_some_and(|task| task.status.state != TaskState::Complete))
 }
 
 fn is_active(state: &State, run: &Run<'_>, now: Timestamp) -> bool {
     let context = ServiceContext::new(state, &run.service, &run.tasks, now);
-    // Tasks of the previous run remain until the orchestrator has planned the new run.
+    // The latest run also has the tasks of runs that are no longer active, which do not count.
     let mut tasks = run.tasks.clone();
     tasks.retain(|task| task.job_iteration == run.service.job_iteration());
-    let slots = slot::group(&tasks);
+    let slots = group_by_slot(&tasks);
     let is_unfinished = |key| !slots.get(&key).is_some_and(has_settled);
     match run.service.spec.mode {
         ServiceMode::ReplicatedJob { total_completions, .. } => {
             (1..=total_completions).map(SlotKey::Number).any(is_unfinished)
         }
+        // The only other mode of a job is the global one.
         _ => state.nodes().any(|node| {
             let key = SlotKey::Node(node.id);
             matches!(eligibility(&context, node), Eligibility::Fit) && is_unfinished(key)
@@ -129,23 +132,24 @@ fn is_active(state: &State, run: &Run<'_>, now: Timestamp) -> bool {
     }
 }
 
-/// Whether the task of a slot has completed, or may not be repeated.
+/// Whether the newest task of a slot has ended on its own, and is not restarted.
 fn has_settled(slot: &Slot<'_>) -> bool {
     let is_settled = |task: &Task| has_ended_on_its_own(task) && !restart::is_allowed(slot, task);
     slot.newest().is_some_and(is_settled)
 }
 
-/// Plans a job with a number of tasks, of which some run at the same time.
+/// Plans a job that needs `total_completions` tasks, of which `max_concurrent` run at a time.
 fn plan_replicated(
     context: &ServiceContext<'_>,
     max_concurrent: u64,
     total_completions: u64,
-    mut slots: BTreeMap<SlotKey, Slot<'_>>,
+    mut slots: Slots<'_>,
     plan: &mut ServicePlan<'_>,
 ) {
     // Slots above `total_completions` remain from an earlier run with a higher number.
-    for slot in slots.split_off(&SlotKey::Number(total_completions.saturating_add(1))).values() {
-        plan.add(remove(slot));
+    let surplus = slots.split_off(&SlotKey::Number(total_completions.saturating_add(1)));
+    for slot in surplus.values() {
+        plan.add(removal_of(slot));
     }
     let mut busy_slots = 0;
     let mut stopping_keys = BTreeSet::new();
@@ -162,8 +166,8 @@ fn plan_replicated(
         let is_vacant = slot.is_none_or(|slot| context.slot_state(slot) == SlotState::Vacant);
         is_vacant && !stopping_keys.contains(key)
     });
-    let openings = usize::try_from(max_concurrent.saturating_sub(busy_slots)).unwrap_or(usize::MAX);
-    let keys_to_fill: Vec<SlotKey> = vacant.take(openings.min(NEW_TASKS_MAX)).collect();
+    let room = usize::try_from(max_concurrent.saturating_sub(busy_slots)).unwrap_or(usize::MAX);
+    let keys_to_fill: Vec<SlotKey> = vacant.take(room.min(NEW_TASKS_MAX)).collect();
     if keys_to_fill.len() == NEW_TASKS_MAX {
         // New tasks only trigger plans of their own slots, so the remaining slots need a timer.
         plan.wake(context.now);
@@ -174,7 +178,7 @@ fn plan_replicated(
     }
 }
 
-/// Whether nodes without a task get one. Only the last run includes nodes that join later.
+/// Whether nodes without a task get one. An earlier run must not spread to nodes that join later.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum EmptySlots {
     Fill,
@@ -185,7 +189,7 @@ enum EmptySlots {
 fn plan_global(
     context: &ServiceContext<'_>,
     empty_slots: EmptySlots,
-    mut slots: BTreeMap<SlotKey, Slot<'_>>,
+    mut slots: Slots<'_>,
     plan: &mut ServicePlan<'_>,
 ) {
     for node in context.state.nodes() {
@@ -208,7 +212,7 @@ fn plan_global(
     }
     // The remaining slots belong to removed nodes.
     for slot in slots.values() {
-        plan.add(remove(slot));
+        plan.add(removal_of(slot));
     }
 }
 
@@ -223,12 +227,12 @@ fn stop_earlier_runs(
     let current = context.service.job_iteration();
     let is_earlier = |task: &Task| task.job_iteration != current && !has_ended(task);
     let running = slot.live().filter(|task| is_earlier(task));
-    let stopped: Vec<_> = running.map(|task| desire(task, TaskState::Shutdown)).collect();
-    let has_stopped = !stopped.is_empty();
-    plan.add(stopped);
+    let stops: Vec<_> = running.map(|task| set_desired(task, TaskState::Shutdown)).collect();
+    let has_stops = !stops.is_empty();
+    plan.add(stops);
     let is_stopping = |task: &Task| is_earlier(task) && !task.is_runnable();
     slot.tasks.retain(|task| task.job_iteration == current || is_stopping(task));
-    has_stopped
+    has_stops
 }
 
 #[cfg(test)]

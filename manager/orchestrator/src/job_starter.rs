@@ -42,23 +42,22 @@ impl Planner for JobStarter {
         let due = self.due_at.iter().filter(|(_, at)| **at <= now);
         self.dirty.extend(due.map(|(id, _)| *id));
         let mut plan = Plan::default();
-        self.dirty.retain(|id| {
-            self.due_at.remove(id);
-            let Some(service) = state.service(*id) else { return false };
-            match step(state, service, now) {
-                // The job stays marked until the state shows that the run was stored.
-                Step::Store(job_status) => {
-                    let service =
-                        Service { job_status: Some(job_status), ..Service::clone(service) };
-                    plan.transactions.push(vec![Action::Update(service.into())]);
-                    true
+        for id in std::mem::take(&mut self.dirty) {
+            self.due_at.remove(&id);
+            let Some(service) = state.service(id) else { continue };
+            match decide(state, service, now) {
+                Decision::Store(status) => {
+                    let updated = Service { job_status: Some(status), ..Service::clone(service) };
+                    plan.transactions.push(vec![Action::Update(updated.into())]);
+                    // The job stays marked until the state shows that the run was stored.
+                    self.dirty.insert(id);
                 }
-                Step::Wait(next) => {
-                    self.due_at.extend(next.map(|at| (*id, at)));
-                    false
+                Decision::Wait(Some(next)) => {
+                    self.due_at.insert(id, next);
                 }
+                Decision::Wait(None) => {}
             }
-        });
+        }
         plan.wake_at = self.due_at.values().min().copied();
         plan
     }
@@ -72,34 +71,33 @@ impl JobStarter {
     }
 }
 
-enum Step {
+enum Decision {
     /// A time of the schedule is due: store this status, which starts or skips its run.
     Store(JobStatus),
     /// Nothing is due before this time, or ever if it is `None`.
     Wait(Option<Timestamp>),
 }
 
-/// Starts or skips the latest time of the schedule that is due. Earlier due times, and those that
-/// are older than the window of the schedule, are missed.
-fn step(state: &State, service: &Service, now: Timestamp) -> Step {
+/// Decides on the latest time of the schedule that is due. Earlier due times are missed, and so are
+/// those beyond the `window`, which says how late a run may start.
+fn decide(state: &State, service: &Service, now: Timestamp) -> Decision {
     let (Some(schedule), Some(status)) = (&service.spec.schedule, service.job_status) else {
-        return Step::Wait(None);
+        return Decision::Wait(None);
     };
     // The control API accepts only valid schedules.
-    let Ok(calendar) = Calendar::new(schedule) else { return Step::Wait(None) };
-    let earliest = Timestamp(now.0.saturating_sub(nanos(schedule.window)));
+    let Ok(calendar) = Calendar::new(schedule) else { return Decision::Wait(None) };
+    let window_nanos = u64::try_from(schedule.window.as_nanos()).unwrap_or(u64::MAX);
+    let earliest = Timestamp(now.0.saturating_sub(window_nanos));
     let from = status.scheduled_at.max(earliest);
     match calendar.last_between(from, now) {
-        Some(time) => Step::Store(JobStatus {
+        Some(time) => Decision::Store(JobStatus {
             scheduled_at: time,
+            // If an earlier run is still active and forbids another, the time is skipped.
             ..job::next_run(state, service, now).unwrap_or(status)
         }),
-        None => Step::Wait(calendar.after(now.max(status.scheduled_at))),
+        // The clock of a new leader can be behind the last scheduled time.
+        None => Decision::Wait(calendar.after(now.max(status.scheduled_at))),
     }
-}
-
-fn nanos(duration: std::time::Duration) -> u64 {
-    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
@@ -111,9 +109,9 @@ mod tests {
     use types::service::{JobIteration, ServiceMode};
 
     use super::*;
-    use crate::fixture::{Fixture, START, slot};
+    use crate::fixture::{Fixture, START_SECS, slot};
 
-    /// A job that is due every hour, may start 600 s late, and has run once, at `START`.
+    /// A job on one node that is due every hour, may start 600 s late, and has run at `START_SECS`.
     fn hourly(overlap: Overlap) -> Fixture {
         let mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
         Fixture::with_mode(mode, 1).restart_delay_secs(0).service(|service| {
@@ -124,8 +122,8 @@ mod tests {
                 ..Schedule::default()
             });
             let status = service.job_status.as_mut().unwrap();
-            status.last_execution = Timestamp::from_secs(START);
-            status.scheduled_at = Timestamp::from_secs(START);
+            status.last_execution = Timestamp::from_secs(START_SECS);
+            status.scheduled_at = Timestamp::from_secs(START_SECS);
         })
     }
 
@@ -150,16 +148,16 @@ mod tests {
     #[test]
     fn runs_start_on_time_or_within_the_window() {
         let fixture = || hourly(Overlap::Forbid).task(slot(1).is(Complete));
-        // `now` counts from `START`, which is 1000, so 2600 is the first full hour.
+        // The table has seconds since the epoch. The first full hour after the start is 3600.
         let table = [
-            ("before", 2599, (None, Some(3600))),
-            ("on time", 2600, (Some((1, 0, 3600)), None)),
-            ("late", 3199, (Some((1, 0, 3600)), None)),
-            ("missed", 3200, (None, Some(7200))),
-            ("the last of several", 2600 + 36_000, (Some((1, 0, 39_600)), None)),
+            ("before", 3599, (None, Some(3600))),
+            ("on time", 3600, (Some((1, 0, 3600)), None)),
+            ("late", 4199, (Some((1, 0, 3600)), None)),
+            ("missed", 4200, (None, Some(7200))),
+            ("the last of several", 39_600, (Some((1, 0, 39_600)), None)),
         ];
-        for (what, now, expected) in table {
-            assert_eq!(plan(&fixture().now(now)), expected, "{what}");
+        for (case, now, expected) in table {
+            assert_eq!(plan(&fixture().now(now - START_SECS)), expected, "{case}");
         }
     }
 
@@ -170,7 +168,7 @@ mod tests {
             (Overlap::Replace, (1, 0, 3600)),
             (Overlap::Allow, (1, 1, 3600)),
         ] {
-            let fixture = hourly(overlap).task(slot(1)).now(2600);
+            let fixture = hourly(overlap).task(slot(1)).now(3600 - START_SECS);
             assert_eq!(plan(&fixture).0, Some(expected), "{overlap:?}");
         }
     }
@@ -183,19 +181,20 @@ mod tests {
             status.earlier_runs = 1;
         };
         let fixture = hourly(Overlap::Allow).task(slot(1)).service(second_run);
+        // `actions` returns the plan of the orchestrator, in which "create 1" fills slot 1.
         assert_eq!(fixture.actions(), ["create 1 running"]);
         let failed = hourly(Overlap::Allow).task(slot(1).is(Failed)).service(second_run);
         // The first run replaces its failed task 1, and the second run also fills slot 1.
-        let repeated = ["1 shutdown", "create 1 running", "create 1 running"];
-        assert_eq!(failed.actions(), repeated);
+        let expected = ["1 shutdown", "create 1 running", "create 1 running"];
+        assert_eq!(failed.actions(), expected);
     }
 
     #[test]
     fn job_does_not_run_before_its_first_time() {
         let fixture = hourly(Overlap::Forbid).service(|service| {
             let schedule = service.spec.schedule.as_ref();
-            service.job_status = Some(JobStatus::new(schedule, Timestamp::from_secs(START)));
+            service.job_status = Some(JobStatus::new(schedule, Timestamp::from_secs(START_SECS)));
         });
-        assert_eq!(fixture.actions(), [""; 0]);
+        assert!(fixture.actions().is_empty());
     }
 }

@@ -8,7 +8,8 @@
 //!   Then it processes each slot, either as part of an update (`update`) or by checking its current
 //!   task (`supervise`). During a paused update, or a canary or blue-green deployment (`trial`),
 //!   slots are only kept running (`held`).
-//! * [`Results`] stores the results of deployments that no rolling update monitors.
+//! * [`Results`] stores the success or failure of deployments that no rolling update monitors, such
+//!   as new services and jobs.
 //! * [`ErrorRates`] adds up the requests and errors of the new version in a trial.
 //! * [`Autoscaler`] sets the number of replicas from the load that nodes report.
 //! * [`JobStarter`] starts the runs of scheduled jobs.
@@ -17,10 +18,10 @@
 //! * [`VersionReaper`] deletes versions of secrets and configs that no task uses.
 //! * [`StackReaper`] deletes networks that a removed stack leaves behind.
 //!
-//! Apart from reported loads and requests, plans depend on the stored state. The loops keep in
-//! memory which parts to process next, so a new leader continues where the previous one stopped.
+//! Apart from reported loads and requests, plans depend only on the stored state. The loops only
+//! remember which parts to process next, so a new leader can plan everything again from the store.
 //!
-//! # Differences from Swarm
+//! # Differences from Docker's swarm mode
 //!
 //! * Tasks of nodes that are down, drained or removed are replaced without delay and regardless of
 //!   the restart condition, and do not count as restart attempts. The restart policy applies to the
@@ -29,13 +30,13 @@
 //!   replacements run.
 //! * A replacement waits for its predecessor to stop: up to a minute after the restart delay, or
 //!   longer if its stop grace period requires that.
-//! * A task that fails while it waits for an update is restarted with its previous spec. Swarm uses
-//!   the new spec, which bypasses parallelism and failure detection, even if the update is paused.
+//! * A task that fails while it waits for an update is restarted with its previous spec. Docker
+//!   uses the new one, which bypasses parallelism and failure detection, even in a paused update.
 //! * A task that completes is not a failed update if the restart condition is `none` or
 //!   `on-failure`. A failed rollback remains paused, regardless of its failure action.
 //! * If an update waits for a task, its status message contains the reason.
-//! * The tasks of a job have the desired state RUNNING instead of COMPLETE. Its slots start at 1,
-//!   its history has the same limit as that of other services, and the limit of restarts also
+//! * The tasks of a job have the desired state RUNNING instead of COMPLETE. A job's slots start at
+//!   1, its history has the same limit as that of other services, and the limit of restarts also
 //!   applies to global jobs.
 //! * A rejected task is restarted at most once per second, even if the restart delay is 0.
 

@@ -1,5 +1,6 @@
-//! The orchestrator's control loop: marks changed services, and plans each of them based on the
-//! state.
+//! The orchestrator's control loop. `observe` *marks* the services or slots that a change affects,
+//! and `plan` plans the marked ones from the current state. For example, a failed task marks its
+//! slot, whose plan creates a replacement; a new spec marks the complete service.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,23 +15,24 @@ use types::{Node, NodeId, Service, ServiceId, Task, TaskState, Timestamp, Versio
 use crate::batch;
 use crate::held::{self, Contexts};
 use crate::service_context::{ServiceContext, SlotState, can_keep_tasks, is_misplaced};
-use crate::service_plan::{ServicePlan, SlotKey, desire};
+use crate::service_plan::{ServicePlan, SlotKey, set_desired};
+use crate::slot::group_by_slot;
 use crate::supervise::{Replacement, supervise};
 use crate::update::RunningSince;
 use crate::work_queue::{Scope, WorkQueue};
-use crate::{global, job, replicated, slot, trial, update};
+use crate::{global, job, replicated, trial, update};
 
 /// Creates tasks and sets their desired state.
 #[derive(Debug, Default)]
 pub struct Orchestrator {
     queue: WorkQueue,
-    /// Slots with a task that has begun to run or reports another error. This only needs a plan
-    /// during a deployment, or if the slot has several tasks.
+    /// Slots with a task that has begun to run or whose error text has changed. This only needs a
+    /// plan during a deployment, or if the slot has several tasks.
     progressed_slots: BTreeSet<(ServiceId, SlotKey)>,
     /// Nodes whose tasks may have to be rescheduled.
-    nodes: BTreeSet<NodeId>,
+    changed_nodes: BTreeSet<NodeId>,
     /// Global services, which are affected by every change of a node.
-    globals: BTreeSet<ServiceId>,
+    global_services: BTreeSet<ServiceId>,
     /// Services whose tasks the rebalancer moves. Every change of such a task needs a plan.
     rebalancing: BTreeSet<ServiceId>,
     /// The services that depend on a service, by the lower-case name of that dependency.
@@ -51,20 +53,10 @@ impl Planner for Orchestrator {
                 self.queue.mark_service(service.id);
                 self.mark_dependents(&service.spec.name);
                 if let Some(old) = change.old.as_ref().and_then(Object::as_service) {
-                    self.remove_dependent(old);
+                    self.unindex_service(old);
                 }
                 if let Some(new) = change.new.as_ref().and_then(Object::as_service) {
-                    self.add_dependent(new);
-                }
-                if change.new.is_some() && service.rebalancing.is_active() {
-                    self.rebalancing.insert(service.id);
-                } else {
-                    self.rebalancing.remove(&service.id);
-                }
-                if change.new.is_some() && service.spec.mode.is_global() {
-                    self.globals.insert(service.id);
-                } else {
-                    self.globals.remove(&service.id);
+                    self.index_service(new);
                 }
             }
             Object::Task(task) => match (&change.old, &change.new) {
@@ -91,30 +83,23 @@ impl Planner for Orchestrator {
                 // Tasks must stop on the source node before their volumes can leave it.
                 let moves = cluster.volume_moves.iter();
                 let stopping = moves.filter(|volume_move| volume_move.phase == MovePhase::Stopping);
-                self.nodes.extend(stopping.map(|volume_move| volume_move.from));
+                self.changed_nodes.extend(stopping.map(|volume_move| volume_move.from));
             }
         }
     }
 
     fn resync(&mut self, state: &State) {
-        let running_since = std::mem::take(&mut self.running_since);
-        *self = Self::default();
-        self.running_since = running_since;
+        *self = Self { running_since: std::mem::take(&mut self.running_since), ..Self::default() };
         self.running_since.retain(|id, _| state.task(*id).is_some());
         // This includes services that no longer exist, whose tasks must be removed.
         self.unchecked.extend(state.services_of_tasks());
         for service in state.services() {
             self.unchecked.insert(service.id);
-            self.add_dependent(service);
-            if service.rebalancing.is_active() {
-                self.rebalancing.insert(service.id);
-            }
-            if service.spec.mode.is_global() {
-                self.globals.insert(service.id);
-            }
+            self.index_service(service);
         }
     }
 
+    /// Marks the services of a rejected plan, and returns true because that needs no resync.
     fn mark_last_plan(&mut self) -> bool {
         self.unchecked.extend(&self.last_planned);
         true
@@ -128,6 +113,7 @@ impl Planner for Orchestrator {
             && let Some(id) = self.unchecked.pop_first()
         {
             self.queue.mark_service(id);
+            // The service itself counts too, so that those without tasks are also limited.
             task_count += 1 + state.tasks_count_of(id);
         }
         let due = self.queue.take(context.now);
@@ -136,8 +122,10 @@ impl Planner for Orchestrator {
             Scope::Slots(keys) => keys.len(),
             Scope::Service => plan_size(state, *id),
         });
+        // Large plans leave the async thread, which Raft also needs.
         let mut plan = without_delaying_raft(sizes.sum(), || self.plan_due(due, context));
         if !self.unchecked.is_empty() {
+            // Further services are unchecked, so the next plan follows at once.
             plan.wake_at_latest(context.now);
         }
         plan
@@ -149,24 +137,25 @@ impl Orchestrator {
         let state = context.state;
         let now = context.now;
         let mut plan = Plan::default();
-        let mut groups = Vec::new();
-        for (id, scope) in due {
+        let mut action_groups = Vec::new();
+        for (id, mut scope) in due {
             let mut service_plan = ServicePlan::new(context.ids);
-            let scope = match (state.service(id), scope) {
-                (Some(service), Scope::Slots(keys))
-                    if try_supervise_slots(state, service, &keys, now, &mut service_plan) =>
-                {
-                    Scope::Slots(keys)
+            let service = state.service(id);
+            let is_done = match (service, &scope) {
+                (Some(service), Scope::Slots(keys)) => {
+                    try_supervise_slots(state, service, keys, now, &mut service_plan)
                 }
-                (service, _) => {
-                    without_delaying_raft(plan_size(state, id), || match service {
-                        Some(service) => self.reconcile(state, service, now, &mut service_plan),
-                        None => remove_tasks(state, id, &mut service_plan),
-                    });
-                    Scope::Service
-                }
+                (_, _) => false,
             };
-            groups.append(&mut service_plan.groups);
+            if !is_done {
+                // The complete service can be much larger than the marked slots.
+                without_delaying_raft(plan_size(state, id), || match service {
+                    Some(service) => self.reconcile(state, service, now, &mut service_plan),
+                    None => remove_tasks(state, id, &mut service_plan),
+                });
+                scope = Scope::Service;
+            }
+            action_groups.append(&mut service_plan.groups);
             if let Some(service) = service_plan.service {
                 // This is a separate transaction, because it requires the current version of the
                 // service. A concurrent change by a user must not cancel the changes of tasks.
@@ -174,14 +163,14 @@ impl Orchestrator {
             }
             self.queue.set_timers(id, &scope, &service_plan.timers);
         }
-        plan.transactions.extend(batch::pack(groups));
+        plan.transactions.extend(batch::pack(action_groups));
         plan.wake_at = self.queue.next_timer();
         plan
     }
 
     /// Marks the services and slots affected by changes of nodes and by the progress of tasks.
     fn mark_affected(&mut self, state: &State) {
-        for node in std::mem::take(&mut self.nodes) {
+        for node in std::mem::take(&mut self.changed_nodes) {
             for task in state.tasks_on_node(node) {
                 self.queue.mark_slot(task.service_id, SlotKey::of(task));
             }
@@ -209,11 +198,12 @@ impl Orchestrator {
         if let Some(trial) = service.trial {
             return trial::plan(&deployed, trial, &tasks, &self.running_since, plan);
         }
-        // During a pause, new tasks get the spec that works, if that spec can still run.
+        // During a pause, new tasks get the last spec that worked (`fallback`) if it can still run.
         let working_service = if service.is_paused()
             && service.fallback().is_some()
             && let Ok(spec) = update::usable_previous(state, service)
         {
+            // Its spec version must be lower than that of the deployed spec.
             let index = service.spec_version.index.saturating_sub(1);
             Some(held::working_side(service, spec, Version { index }, &tasks))
         } else {
@@ -223,7 +213,7 @@ impl Orchestrator {
             working_service.as_ref().map(|copy| ServiceContext::new(state, copy, &tasks, now));
         let held = working.as_ref().unwrap_or(&deployed);
         let contexts = Contexts { deployed: &deployed, held, running_since: &self.running_since };
-        let slots = slot::group(&tasks);
+        let slots = group_by_slot(&tasks);
         match service.spec.mode {
             ServiceMode::Replicated { replicas } => {
                 replicated::plan(contexts, replicas, slots, plan)
@@ -235,15 +225,23 @@ impl Orchestrator {
         }
     }
 
-    /// Registers a service as a dependent of each service for which it waits.
-    fn add_dependent(&mut self, service: &Service) {
+    /// Notes for which services this one waits, and whether it is global or being rebalanced.
+    fn index_service(&mut self, service: &Service) {
+        if service.rebalancing.is_active() {
+            self.rebalancing.insert(service.id);
+        }
+        if service.spec.mode.is_global() {
+            self.global_services.insert(service.id);
+        }
         for dependency in &service.spec.depends_on {
             let name = dependency.service.to_lowercase();
             self.dependents.entry(name).or_default().insert(service.id);
         }
     }
 
-    fn remove_dependent(&mut self, service: &Service) {
+    fn unindex_service(&mut self, service: &Service) {
+        self.rebalancing.remove(&service.id);
+        self.global_services.remove(&service.id);
         for dependency in &service.spec.depends_on {
             let name = dependency.service.to_lowercase();
             if let Some(dependents) = self.dependents.get_mut(&name) {
@@ -256,6 +254,7 @@ impl Orchestrator {
     }
 
     fn mark_dependents(&mut self, name: &str) {
+        // Avoids the allocation of the lower-case name for each change of a task.
         if self.dependents.is_empty() {
             return;
         }
@@ -267,20 +266,20 @@ impl Orchestrator {
     fn observe_task(&mut self, old: &Task, new: &Task) {
         let before = old.status.state;
         let after = new.status.state;
-        let service_slot = (new.service_id, SlotKey::of(new));
+        let key = SlotKey::of(new);
         if before < TaskState::Running && after == TaskState::Running {
-            self.progressed_slots.insert(service_slot);
+            self.progressed_slots.insert((new.service_id, key));
         } else if before == TaskState::Running && old.status.applied_at != new.status.applied_at {
             // The new status overwrites the time at which the task began to run.
-            let since = self.running_since.entry(new.id);
-            since.or_insert(old.status.applied_at);
+            self.running_since.entry(new.id).or_insert(old.status.applied_at);
         }
         let ended = !before.is_terminal() && after.is_terminal();
-        let continues_move = self.rebalancing.contains(&new.service_id) || is_misplaced(new);
-        if ended || continues_move || old.desired_state != new.desired_state {
-            self.queue.mark_slot(new.service_id, SlotKey::of(new));
+        // A task is misplaced if the scheduler refuses the node that the rebalancer has selected.
+        let is_rebalanced = self.rebalancing.contains(&new.service_id) || is_misplaced(new);
+        if ended || is_rebalanced || old.desired_state != new.desired_state {
+            self.queue.mark_slot(new.service_id, key);
         } else if old.status.err != new.status.err {
-            self.progressed_slots.insert(service_slot);
+            self.progressed_slots.insert((new.service_id, key));
         }
     }
 
@@ -293,9 +292,9 @@ impl Orchestrator {
     }
 
     fn observe_node(&mut self, old: &Node, new: &Node) {
-        let condition =
+        let health =
             |node: &Node| (can_keep_tasks(node), node.status.state, node.status.is_unreachable);
-        if condition(old) != condition(new) {
+        if health(old) != health(new) {
             self.mark_node(new.id);
         } else if old.spec != new.spec
             || old.role != new.role
@@ -308,12 +307,12 @@ impl Orchestrator {
     }
 
     fn mark_node(&mut self, node: NodeId) {
-        self.nodes.insert(node);
+        self.changed_nodes.insert(node);
         self.mark_globals();
     }
 
     fn mark_globals(&mut self) {
-        for service in &self.globals {
+        for service in &self.global_services {
             self.queue.mark_service(*service);
         }
     }
@@ -329,7 +328,7 @@ fn try_supervise_slots(
     plan: &mut ServicePlan<'_>,
 ) -> bool {
     let mode = service.spec.mode;
-    // Here one slot can affect others: for example, the end of a task lets a job start the next.
+    // In these services one slot can affect others: the end of a job's task can start the next.
     if mode.is_global() || mode.is_job() || service.is_changing() {
         return false;
     }
@@ -342,7 +341,8 @@ fn try_supervise_slots(
         .map(|task| &**task)
         .collect();
     let service_context = ServiceContext::new(state, service, &tasks, now);
-    let slots = slot::group(&tasks);
+    let slots = group_by_slot(&tasks);
+    // Whether a vacant slot is filled depends on the number of all other slots.
     if slots.values().any(|slot| service_context.slot_state(slot) == SlotState::Vacant) {
         return false;
     }
@@ -352,8 +352,8 @@ fn try_supervise_slots(
     true
 }
 
-/// Estimates the tasks that a plan of the complete service reads or creates. Callers only need to
-/// know whether they exceed [`TASKS_PER_PLAN`].
+/// Estimates the objects that a complete plan reads or creates: the service and its tasks. Callers
+/// only compare the estimate with [`TASKS_PER_PLAN`], so the replicas are capped just above it.
 fn plan_size(state: &State, id: ServiceId) -> usize {
     let replicas = match state.service(id).map(|service| service.spec.mode) {
         Some(ServiceMode::Replicated { replicas }) => usize::try_from(replicas).unwrap_or(0),
@@ -373,7 +373,7 @@ fn has_several_tasks(state: &State, id: ServiceId, key: SlotKey) -> bool {
 fn remove_tasks(state: &State, id: ServiceId, plan: &mut ServicePlan<'_>) {
     for task in state.tasks_of_service(id) {
         if task.desired_state < TaskState::Remove && !task.is_local() {
-            plan.add(vec![desire(task, TaskState::Remove)]);
+            plan.add(vec![set_desired(task, TaskState::Remove)]);
         }
     }
 }

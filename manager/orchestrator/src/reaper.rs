@@ -1,5 +1,5 @@
-//! The task reaper: a control loop that deletes removed tasks, and those beyond the task history
-//! limit.
+//! The task reaper: a control loop that deletes removed tasks, and those beyond the history limit.
+//! Changes *mark* tasks and slots. Marks are gathered for a moment, and then checked together.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -13,12 +13,13 @@ use types::container_spec::{Mount, MountKind};
 use types::update::UpdateState;
 use types::{ClusterSpec, NodeId, Service, ServiceId, Task, TaskId, TaskState, Timestamp};
 
+use crate::held::has_started;
 use crate::service_plan::SlotKey;
 
 /// Time in which changed tasks and slots are gathered, to delete many tasks at once, as in Swarm.
 const GATHER_DELAY: Duration = Duration::from_millis(250);
 
-/// Number of gathered tasks and slots from which they are processed immediately, as in Swarm.
+/// Number of marked tasks and slots from which they are processed immediately, as in Swarm.
 const GATHERED_MAX: usize = 1000;
 
 /// Deletes tasks that are no longer needed.
@@ -64,7 +65,7 @@ impl Planner for Reaper {
     }
 
     fn resync(&mut self, _: &State) {
-        // Processed immediately, because the tasks may have been waiting for a new leader.
+        // The earliest time means at once: the tasks may have been waiting for a new leader.
         *self = Self {
             scan_position: Some(Bound::Unbounded),
             due_at: Some(Timestamp::default()),
@@ -74,13 +75,13 @@ impl Planner for Reaper {
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
         let mut plan = Plan::default();
-        let gathered = self.slots.len() + self.tasks.len();
-        let is_idle = gathered == 0 && self.removed_nodes.is_empty() && self.services.is_empty();
+        let mark_count = self.slots.len() + self.tasks.len();
+        let is_idle = mark_count == 0 && self.removed_nodes.is_empty() && self.services.is_empty();
         if is_idle && self.scan_position.is_none() {
             return plan;
         }
         let due_at = *self.due_at.get_or_insert_with(|| context.now.plus(GATHER_DELAY));
-        if context.now < due_at && gathered < GATHERED_MAX {
+        if context.now < due_at && mark_count < GATHERED_MAX {
             plan.wake_at_latest(due_at);
             return plan;
         }
@@ -88,10 +89,11 @@ impl Planner for Reaper {
         // An unfinished scan continues at once.
         self.due_at = self.scan_position.is_some().then_some(context.now);
         plan.wake_at = self.due_at;
-        let gathered = self.slots.len() + self.tasks.len();
-        let obsolete = without_delaying_raft(gathered, || self.take_obsolete(context.state));
+        // Large batches leave the async thread, which Raft also needs.
+        let batch_size = self.slots.len() + self.tasks.len();
+        let ids = without_delaying_raft(batch_size, || self.take_deletable(context.state));
         let removals =
-            obsolete.into_iter().map(|id| Action::Remove { id: ObjectId::Task(id), version: None });
+            ids.into_iter().map(|id| Action::Remove { id: ObjectId::Task(id), version: None });
         plan.add_independent(removals.collect());
         plan
     }
@@ -110,49 +112,50 @@ impl Reaper {
         }
         let Some(scan_start) = self.scan_position.take() else { return };
         for (count, task) in (1..=TASKS_PER_PLAN).zip(state.tasks_after(scan_start)) {
-            if is_discarded(task) {
+            if is_unwanted(task) {
                 self.tasks.insert(task.id);
             }
             // Only tasks that no longer run can exceed the history limit.
-            if is_deletable(task) {
+            if is_history(task) {
                 self.slots.insert((task.service_id, SlotKey::of(task)));
             }
             self.scan_position = (count == TASKS_PER_PLAN).then_some(Bound::Excluded(task.id));
         }
     }
 
-    fn take_obsolete(&mut self, state: &State) -> BTreeSet<TaskId> {
-        let mut obsolete = std::mem::take(&mut self.tasks);
-        obsolete.retain(|id| state.task(*id).is_some_and(|task| is_obsolete(state, task)));
+    fn take_deletable(&mut self, state: &State) -> BTreeSet<TaskId> {
+        let mut ids = std::mem::take(&mut self.tasks);
+        ids.retain(|id| state.task(*id).is_some_and(|task| is_deletable_at_once(state, task)));
         for (service, key) in std::mem::take(&mut self.slots) {
             if let Some(service) = state.service(service) {
-                obsolete.extend(beyond_limit(state, service, key));
+                ids.extend(beyond_limit(state, service, key));
             }
         }
-        obsolete
+        ids
     }
 
     fn observe_task(&mut self, old: Option<&Task>, new: &Task) {
-        if is_discarded(new) {
+        if is_unwanted(new) {
             self.tasks.insert(new.id);
             return;
         }
-        let ended = |task: &Task| task.status.state.is_terminal();
-        let runs = |task: &Task| task.status.state == TaskState::Running;
-        let has_become = |test: fn(&Task) -> bool| test(new) && !old.is_some_and(test);
-        if old.is_none() || has_become(ended) || has_become(runs) {
+        let has_ended = |task: &Task| task.status.state.is_terminal();
+        let is_running = |task: &Task| task.status.state == TaskState::Running;
+        let has_become = |holds: fn(&Task) -> bool| holds(new) && !old.is_some_and(holds);
+        // Once a task runs, its predecessor is no longer needed.
+        if old.is_none() || has_become(has_ended) || has_become(is_running) {
             self.slots.insert((new.service_id, SlotKey::of(new)));
         }
     }
 }
 
 /// True if the orchestrator wants the task removed, or its node is lost.
-fn is_discarded(task: &Task) -> bool {
+fn is_unwanted(task: &Task) -> bool {
     task.desired_state == TaskState::Remove || task.status.state == TaskState::Orphaned
 }
 
 /// True if a task can be deleted regardless of the history limit, as in Swarm.
-fn is_obsolete(state: &State, task: &Task) -> bool {
+fn is_deletable_at_once(state: &State, task: &Task) -> bool {
     if task.status.state == TaskState::Orphaned && state.service(task.service_id).is_none() {
         return true;
     }
@@ -176,7 +179,7 @@ fn beyond_limit(state: &State, service: &Service, key: SlotKey) -> Vec<TaskId> {
     };
     tasks.retain(|task| task.desired_state < TaskState::Remove);
     tasks.sort_by_key(|task| (task.meta.created_at, task.id));
-    // Runs of a job that are active at the same time have separate histories.
+    // Active runs of a job have separate histories, by their age. All other tasks have the age 0.
     let mut runs: BTreeMap<u64, Vec<&Task>> = BTreeMap::new();
     for task in tasks {
         runs.entry(service.active_run(task)).or_default().push(task);
@@ -184,32 +187,31 @@ fn beyond_limit(state: &State, service: &Service, key: SlotKey) -> Vec<TaskId> {
     runs.into_values().flat_map(|tasks| surplus_of(state, service, tasks)).collect()
 }
 
+/// The oldest `tasks` of one history that exceed the limit and are not needed otherwise.
 fn surplus_of(state: &State, service: &Service, mut tasks: Vec<&Task>) -> Vec<TaskId> {
-    let Some(history_limit) = history_limit(state, service, &tasks) else { return vec![] };
-    let surplus = tasks.len().saturating_sub(history_limit);
+    let Some(limit) = history_limit(state, service, &tasks) else { return vec![] };
+    let surplus = tasks.len().saturating_sub(limit);
     // The first replacement of a live task (one that is meant to run) is kept, because its age
     // limits how long that task waits for a replacement.
-    let live = (0..tasks.len()).filter(|index| tasks[*index].is_runnable());
+    let live_indexes = (0..tasks.len()).filter(|index| tasks[*index].is_runnable());
     let first_replacement = |index: usize| {
         let later = &tasks[index + 1..];
         let newest = later.last()?;
         later.iter().find(|task| task.spec.is_same_work(&newest.spec))
     };
     let replacements: BTreeSet<TaskId> =
-        live.filter_map(first_replacement).map(|task| task.id).collect();
-    let last_start = last_start(service, &tasks);
-    // The last task of a slot without restarts shows that the slot is complete, so it is always
-    // kept.
-    let newest_if_live = tasks.pop().filter(|task| task.is_runnable());
+        live_indexes.filter_map(first_replacement).map(|task| task.id).collect();
+    let kept_start = last_start(service, &tasks);
+    // The newest task is always kept: without restarts, it shows that the slot is complete.
+    tasks.pop();
     tasks
         .into_iter()
-        .chain(newest_if_live)
-        .filter(|task| is_deletable(task) && !replacements.contains(&task.id))
+        .filter(|task| is_history(task) && !replacements.contains(&task.id))
         .take(surplus)
         .map(|task| task.id)
         // The last start is kept in addition to the limit, because the newer tasks are needed to
         // determine restart delays and attempts.
-        .filter(|id| Some(*id) != last_start)
+        .filter(|id| Some(*id) != kept_start)
         .collect()
 }
 
@@ -222,10 +224,7 @@ fn last_start(service: &Service, tasks: &[&Task]) -> Option<TaskId> {
     if !has_volumes && service.spec.depends_on.is_empty() {
         return None;
     }
-    let has_started = |task: &&&Task| {
-        task.desired_state != TaskState::Ready && task.status.container_status.is_some()
-    };
-    tasks.iter().rfind(has_started).map(|task| task.id)
+    tasks.iter().rfind(|task| has_started(task)).map(|task| task.id)
 }
 
 /// Maximum number of tasks to keep per slot; `None` means unlimited.
@@ -235,7 +234,7 @@ fn history_limit(state: &State, service: &Service, tasks: &[&Task]) -> Option<us
     // A negative limit keeps all tasks.
     let configured = usize::try_from(configured).ok()?;
     let attempts = service.spec.task.restart_policy.max_attempts;
-    // Restart attempts are counted from the stored tasks: the first task and each restart.
+    // Limited restarts are counted from the stored tasks. The maximum 0 means no limit.
     let for_attempts = match usize::try_from(attempts).unwrap_or(usize::MAX) {
         0 => 0,
         attempts => attempts.saturating_add(1),
@@ -251,8 +250,8 @@ fn history_limit(state: &State, service: &Service, tasks: &[&Task]) -> Option<us
     Some(configured.max(if service.trial.is_some() { for_trial } else { needed }))
 }
 
-/// True if the task has ended, or was canceled before it was assigned.
-fn is_deletable(task: &Task) -> bool {
+/// True if the task is only history: it has ended, or was canceled before it was assigned.
+fn is_history(task: &Task) -> bool {
     let task_state = task.status.state;
     !task.is_runnable() && (task_state.is_terminal() || task_state < TaskState::Assigned)
 }

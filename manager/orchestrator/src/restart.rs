@@ -1,7 +1,7 @@
 //! Restart policy: determines whether a task that has ended is replaced, and after which delay.
 //!
-//! The number of restarts is derived from the stored tasks of a slot, of which the reaper keeps
-//! enough. Therefore a new leader continues with the same number.
+//! The number of restarts is derived from the stored tasks of a slot, so a new leader continues
+//! with the same number. The loop that deletes old tasks (`reaper`) keeps enough of them.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::slot::{Slot, has_ended_on_its_own};
 /// would usually be rejected again, and each restart writes several Raft log entries.
 const REJECTED_DELAY_MIN: Duration = Duration::from_secs(1);
 
-/// True if the restart policy allows a replacement for `task`, which has ended on its own.
+/// True if the restart policy allows a replacement for `task`, which ended without being stopped.
 pub(crate) fn is_allowed(slot: &Slot<'_>, task: &Task) -> bool {
     let policy = &task.spec.restart_policy;
     let condition_allows = match policy.condition {
@@ -29,29 +29,29 @@ pub(crate) fn is_allowed(slot: &Slot<'_>, task: &Task) -> bool {
     condition_allows && (is_unlimited || attempts(slot, task) < policy.max_attempts)
 }
 
-/// True if the last replacement of `old` has ended, and the restart policy allows no other.
+/// True if the last replacement of `old` has ended, and the restart policy allows no other. A
+/// replacement has the spec of `old`, apart from the placement (`is_same_work`).
 pub(crate) fn has_given_up_replacing(slot: &Slot<'_>, old: &Task) -> bool {
     slot.successors(old)
-        .rfind(|task| task.spec.is_same_work(&old.spec))
-        .is_some_and(|task| has_ended_on_its_own(task) && !is_allowed(slot, task))
+        .rfind(|successor| successor.spec.is_same_work(&old.spec))
+        .is_some_and(|successor| has_ended_on_its_own(successor) && !is_allowed(slot, successor))
 }
 
-/// Number of restarts that count when `task` ends: those with the same spec version within the time
-/// window before its end (zero: no limit). Rescheduling to another node is not a restart.
+/// Number of restarts that count when `task` ends: those with the same spec version within the
+/// window before its end. A window of zero is unlimited. Moving to another node is not a restart.
 fn attempts(slot: &Slot<'_>, task: &Task) -> u64 {
     let window = task.spec.restart_policy.window;
     let ended_at = task.status.applied_at;
-    let is_counted_restart = |pair: &&[&Task]| {
-        let [predecessor, successor] = pair else { return false };
+    let is_counted_restart = |predecessor: &Task, successor: &Task| {
         successor.spec_version == task.spec_version
             && predecessor.spec_version == task.spec_version
             && is_replacement_of_ended(predecessor, successor)
             && (window.is_zero() || ended_at.since(successor.meta.created_at) < window)
     };
-    slot.tasks.windows(2).filter(is_counted_restart).count() as u64
+    slot.tasks.windows(2).filter(|pair| is_counted_restart(pair[0], pair[1])).count() as u64
 }
 
-/// True if `successor` was created because `predecessor` had ended on its own.
+/// True if `successor` was created because `predecessor` had ended without being stopped.
 fn is_replacement_of_ended(predecessor: &Task, successor: &Task) -> bool {
     has_ended_on_its_own(predecessor) && predecessor.status.applied_at <= successor.meta.created_at
 }
@@ -66,9 +66,9 @@ pub(crate) fn delay(task: &Task) -> Duration {
     }
 }
 
-/// End of the restart delay of `task`, whose desired state is READY. Only restarts have a delay,
-/// but not updates and rescheduled tasks.
-pub(crate) fn delay_ends(slot: &Slot<'_>, task: &Task) -> Timestamp {
+/// End of the restart delay of `task`, whose desired state is READY. Updates and rescheduled tasks
+/// have no delay.
+pub(crate) fn delay_end(slot: &Slot<'_>, task: &Task) -> Timestamp {
     let created_at = task.meta.created_at;
     match slot.predecessor(task) {
         Some(ended)

@@ -1,6 +1,7 @@
 //! A control loop that stores whether a deployment has succeeded or failed, in the `Rollout` of its
 //! service. It covers the deployments that no rolling update monitors: new services, jobs, updates
-//! that replace no task, and those with the failure action `continue`.
+//! that replace no task, and those with the failure action `continue`. [`Working`] says whether the
+//! current spec (`Spec`), the `Previous` one or `Neither` is proven to work.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +23,7 @@ const DELAY_PER_TASK: Duration = Duration::from_micros(100);
 #[derive(Debug, Default)]
 pub struct Results {
     /// The services without a result, and when to check them next.
-    open: BTreeMap<ServiceId, Check>,
+    unfinished: BTreeMap<ServiceId, Check>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -47,10 +48,11 @@ impl Results {
         // Except for jobs, a result also needs the proof that the current spec works.
         let has_result = rollout.outcome == Outcome::Succeeded
             && (rollout.working == Working::Spec || service.job_status.is_some());
+        // While a service changes, its rolling update or trial determines the result.
         if has_result || service.is_changing() {
-            self.open.remove(&service.id);
+            self.unfinished.remove(&service.id);
         } else {
-            self.open.entry(service.id).or_default().has_changed = true;
+            self.unfinished.entry(service.id).or_default().has_changed = true;
         }
     }
 }
@@ -58,10 +60,12 @@ impl Results {
 impl Planner for Results {
     fn observe(&mut self, change: &Change) {
         match change.object() {
-            Object::Service(service) if change.new.is_none() => drop(self.open.remove(&service.id)),
+            Object::Service(service) if change.new.is_none() => {
+                drop(self.unfinished.remove(&service.id))
+            }
             Object::Service(service) => self.track(service),
             Object::Task(task) => {
-                if let Some(check) = self.open.get_mut(&task.service_id) {
+                if let Some(check) = self.unfinished.get_mut(&task.service_id) {
                     check.has_changed = true;
                 }
             }
@@ -70,21 +74,21 @@ impl Planner for Results {
     }
 
     fn resync(&mut self, state: &State) {
-        self.open.clear();
+        self.unfinished.clear();
         state.services().for_each(|service| self.track(service));
     }
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
         let mut plan = Plan::default();
         let mut actions = vec![];
-        for (id, check) in &mut self.open {
+        for (id, check) in &mut self.unfinished {
             let Some(service) = context.state.service(*id) else { continue };
             if check.next_at().is_some_and(|at| at <= context.now) {
                 let (rollout, due) = judge(context.state, service, context.now);
-                let tasks = u32::try_from(context.state.tasks_count_of(*id)).unwrap_or(u32::MAX);
+                let count = u32::try_from(context.state.tasks_count_of(*id)).unwrap_or(u32::MAX);
                 *check = Check {
                     has_changed: false,
-                    earliest: context.now.plus(DELAY_PER_TASK * tasks),
+                    earliest: context.now.plus(DELAY_PER_TASK * count),
                     due,
                 };
                 if rollout != service.rollout() {
@@ -104,12 +108,14 @@ impl Planner for Results {
 /// The state of the deployment, and the time at which it may change although no task does.
 fn judge(state: &State, service: &Service, now: Timestamp) -> (Rollout, Option<Timestamp>) {
     let rollout = service.rollout();
+    // `has_taken_over` only matters until the deployment has a result.
     let with_outcome = |outcome| Rollout { outcome, has_taken_over: false, ..rollout };
     if service.job_status.is_some() {
         return (with_outcome(outcome_of_job(state, service, now)), None);
     }
     let tasks = || state.tasks_of_service(service.id);
     let count_runnable = || tasks().filter(|task| task.is_runnable()).count() as u64;
+    // A global service has no replicas, but one runnable task on each eligible node.
     let desired = service.spec.mode.replicas().unwrap_or_else(count_runnable);
     let current: Vec<&Task> = tasks()
         .filter(|task| {
@@ -119,16 +125,17 @@ fn judge(state: &State, service: &Service, now: Timestamp) -> (Rollout, Option<T
         .collect();
     // A program that keeps failing also runs for a moment, so a task only counts as working after
     // the monitoring period.
-    let proven_at = |task: &&Task| match task.status.state {
+    let proven_at = |task: &Task| match task.status.state {
         TaskState::Running if task.is_runnable() => {
             Some(task.status.applied_at.plus(service.spec.update_config.monitor))
         }
+        // A task that has done its work needs no monitoring.
         TaskState::Complete if has_ended_on_its_own(task) && !has_ended_badly(task) => Some(now),
         _ => None,
     };
-    let proven_times: Vec<Timestamp> = current.iter().filter_map(proven_at).collect();
+    let proven_times: Vec<Timestamp> = current.iter().copied().filter_map(proven_at).collect();
     let has_failures = current.iter().any(|task| has_ended_badly(task));
-    let (result, result_at) = match proven_times.iter().max() {
+    let (success, success_at) = match proven_times.iter().max() {
         Some(at) if proven_times.len() as u64 >= desired => (rollout.succeeded(), Some(*at)),
         // A service without tasks has succeeded at once, but its spec is not proven to work.
         None if desired == 0 && !has_failures && rollout.working != Working::Previous => {
@@ -139,17 +146,17 @@ fn judge(state: &State, service: &Service, now: Timestamp) -> (Rollout, Option<T
         }
         Some(_) | None => (rollout, None),
     };
-    match result_at {
-        Some(at) if at <= now => (result, None),
+    match success_at {
+        Some(at) if at <= now => (success, None),
         _ if has_failures && rollout.outcome == Outcome::Unfinished => {
-            (with_outcome(Outcome::Failed), result_at)
+            (with_outcome(Outcome::Failed), success_at)
         }
         // All tasks run and are only being monitored, so the next deployment may treat this spec as
-        // working. An update would record that, but none ran: the tasks already had this spec.
+        // working (`has_taken_over`). No update has recorded that, because no task was replaced.
         Some(_) if rollout.working == Working::Previous && !has_failures => {
-            (Rollout { has_taken_over: true, ..rollout }, result_at)
+            (Rollout { has_taken_over: true, ..rollout }, success_at)
         }
-        _ => (rollout, result_at),
+        _ => (rollout, success_at),
     }
 }
 

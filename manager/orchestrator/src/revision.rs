@@ -12,12 +12,12 @@ enum SpecDiff {
     Same,
     /// Only the placement settings differ.
     OtherPlacement,
-    Other,
+    Different,
 }
 
-/// The current task spec, and its comparison with each spec version that tasks use.
+/// Compares the current spec of a service with each spec version that its tasks use.
 #[derive(Debug)]
-pub(crate) struct Revision {
+pub(crate) struct SpecComparison {
     current_version: Version,
     constraints: Vec<Constraint>,
     diffs: HashMap<Version, SpecDiff>,
@@ -29,12 +29,12 @@ pub(crate) struct Revision {
     has_port_changes: bool,
 }
 
-impl Revision {
+impl SpecComparison {
     pub(crate) fn new<'t>(service: &Service, tasks: impl Iterator<Item = &'t Task>) -> Self {
         let requested = &*service.spec.task;
         let ports = service.spec.endpoint.ports.iter();
         let host_ports = ports.filter(|port| port.mode == PublishMode::Host);
-        let mut revision = Self {
+        let mut comparison = Self {
             host_ports: host_ports.cloned().collect(),
             needs_ingress: service.spec.needs_ingress(),
             has_port_changes: false,
@@ -43,18 +43,18 @@ impl Revision {
             constraints: requested.placement.constraints.clone(),
         };
         for task in tasks {
-            revision.diffs.entry(task.spec_version).or_insert_with(|| {
-                // A task that serves a route on another port or protocol must be replaced.
+            comparison.diffs.entry(task.spec_version).or_insert_with(|| {
+                // Tasks of one version share their routes, whose port or protocol must match.
                 if service.other_routes(task).is_empty() {
                     compare(&task.spec, requested)
                 } else {
-                    SpecDiff::Other
+                    SpecDiff::Different
                 }
             });
-            revision.has_port_changes |=
-                !task.status.state.is_terminal() && revision.has_other_ports(task);
+            comparison.has_port_changes |=
+                !task.status.state.is_terminal() && comparison.has_other_ports(task);
         }
-        revision
+        comparison
     }
 
     /// True if the task must be replaced because of published ports: its ports in host mode differ,
@@ -70,7 +70,7 @@ impl Revision {
         task.status.state > TaskState::New && task.spec_version != self.current_version
     }
 
-    /// True if the task is older than the first route or published port of its service.
+    /// True if the service needs the ingress network, and the task was allocated without it.
     pub(crate) fn lacks_ingress(&self, task: &Task) -> bool {
         self.needs_ingress && self.is_allocated_for_other_version(task) && !is_on_ingress(task)
     }
@@ -87,8 +87,8 @@ impl Revision {
         self.diffs.values().any(|diff| *diff != SpecDiff::Same) || self.has_port_changes
     }
 
-    /// True if the task must be replaced because of a different spec. `node` looks up its node,
-    /// which is only necessary in some cases.
+    /// True if the task must be replaced because of its spec or ports, or was not given to
+    /// [`Self::new`] and has an unknown version. `node` is only called if the placement differs.
     pub(crate) fn is_outdated<'n>(
         &self,
         task: &Task,
@@ -100,7 +100,7 @@ impl Revision {
             Some(SpecDiff::OtherPlacement) => {
                 self.has_other_ports(task) || !node().is_some_and(|node| self.fits(node))
             }
-            Some(SpecDiff::Other) | None => true,
+            Some(SpecDiff::Different) | None => true,
         }
     }
 
@@ -114,9 +114,9 @@ impl Revision {
 /// change of the replicas, or of constraints that its node meets.
 #[must_use]
 pub fn is_up_to_date(state: &store::State, service: &Service, task: &Task) -> bool {
-    let node = || Some(&**state.node(task.node_id?)?);
+    let node = || state.node(task.node_id?).map(AsRef::as_ref);
     task.spec_version == service.spec_version
-        || !Revision::new(service, std::iter::once(task)).is_outdated(task, node)
+        || !SpecComparison::new(service, std::iter::once(task)).is_outdated(task, node)
 }
 
 /// True if the task is attached to a network that is not part of its spec, which is the ingress
@@ -135,7 +135,7 @@ fn compare(task_spec: &TaskSpec, requested: &TaskSpec) -> SpecDiff {
     } else if task_spec.is_same_work(requested) {
         SpecDiff::OtherPlacement
     } else {
-        SpecDiff::Other
+        SpecDiff::Different
     }
 }
 

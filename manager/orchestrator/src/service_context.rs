@@ -7,8 +7,8 @@ use types::update::{UpdateConfig, UpdateOrder, UpdateState};
 use types::{Node, Service, Task, TaskState, Timestamp};
 
 use crate::restart;
-use crate::revision::Revision;
-use crate::service_plan::{TaskTemplate, desire};
+use crate::revision::SpecComparison;
+use crate::service_plan::{TaskTemplate, set_desired};
 use crate::slot::{Slot, has_ended, has_ended_badly, has_ended_on_its_own};
 
 /// Everything that is needed to evaluate the tasks of a service. The service can be a copy with
@@ -16,9 +16,8 @@ use crate::slot::{Slot, has_ended, has_ended_badly, has_ended_on_its_own};
 pub(crate) struct ServiceContext<'s> {
     pub(crate) state: &'s State,
     pub(crate) service: &'s Service,
-    /// Compares tasks with the spec of `service`.
-    pub(crate) revision: Revision,
-    /// Which spec of the service is known to work: its current one, its previous one, or neither.
+    pub(crate) comparison: SpecComparison,
+    /// Which spec is known to work: the current one (`Spec`), the `Previous` one, or `Neither`.
     pub(crate) working: Working,
     pub(crate) now: Timestamp,
     /// The reason why updates and first starts wait for another service.
@@ -47,25 +46,29 @@ impl<'s> ServiceContext<'s> {
         Self {
             state,
             service,
-            revision: Revision::new(service, tasks.iter().copied()),
+            comparison: SpecComparison::new(service, tasks.iter().copied()),
             working: service.rollout().working,
             now,
             unmet_dependency: state.unmet_dependency(service),
         }
     }
 
+    pub(crate) fn is_spec_proven(&self) -> bool {
+        self.working == Working::Spec
+    }
+
     /// The current spec for new tasks.
     pub(crate) fn task_template(&self) -> TaskTemplate {
-        let cluster = self.state.cluster();
-        let feature_level = cluster.map_or(0, |cluster| cluster.feature_level);
+        // Without a cluster, no optional feature is used.
+        let feature_level = self.state.cluster().map_or(0, |cluster| cluster.feature_level);
         TaskTemplate::of_service(self.service, feature_level)
     }
 
-    /// The spec for the replacement of a task. An outdated task is replaced with its own spec,
-    /// because only the update may use the new spec. But a task of a version that has failed is
-    /// replaced with the version that works.
-    pub(crate) fn template_like(&self, task: &Task) -> TaskTemplate {
-        let returns_to_working_spec = self.working == Working::Spec
+    /// The spec for the replacement of a task. An outdated task keeps its own spec, because only
+    /// the update may use the new one. But if its version has failed, as a paused deployment or its
+    /// own failure shows, it gets the version that works.
+    pub(crate) fn replacement_template(&self, task: &Task) -> TaskTemplate {
+        let returns_to_working_spec = self.is_spec_proven()
             && (self.service.is_paused() || has_ended_badly(task))
             && self.is_other_version(task);
         if self.is_outdated(task) && !returns_to_working_spec {
@@ -81,7 +84,7 @@ impl<'s> ServiceContext<'s> {
 
     /// True if the task is outdated: the spec of the service requires its replacement.
     pub(crate) fn is_outdated(&self, task: &Task) -> bool {
-        self.revision.is_outdated(task, || self.node_of(task))
+        self.comparison.is_outdated(task, || self.node_of(task))
     }
 
     /// True if the task is outdated because of a real change of the spec. It is false if the task
@@ -89,7 +92,7 @@ impl<'s> ServiceContext<'s> {
     pub(crate) fn is_other_version(&self, task: &Task) -> bool {
         self.is_outdated(task)
             && !task.spec.is_only_behind(&self.service.spec.task)
-            && !self.revision.only_lacks_ingress(task)
+            && !self.comparison.only_lacks_ingress(task)
     }
 
     /// True if the task runs, and can continue to do so.
@@ -100,19 +103,19 @@ impl<'s> ServiceContext<'s> {
     /// True if the task's node is drained, down or removed, or lost its daemon before the task
     /// started.
     pub(crate) fn has_lost_node(&self, task: &Task) -> bool {
-        let keeps_task = |node: &Node| {
-            let is_started = task.status.state >= TaskState::Starting;
-            can_keep_tasks(node) && (is_started || node.status.state != NodeState::Disconnected)
-        };
-        task.node_id.is_some() && !self.node_of(task).is_some_and(keeps_task)
+        let Some(node) = self.node_of(task) else { return task.node_id.is_some() };
+        let cannot_start =
+            task.status.state < TaskState::Starting && node.status.state == NodeState::Disconnected;
+        cannot_start || !can_keep_tasks(node)
     }
 
-    /// True if the volumes of the task are leaving its node.
+    /// True if the volumes of the task are leaving its node. Without mounts, no search is needed.
     fn has_lost_volumes(&self, task: &Task) -> bool {
         !task.spec.container.mounts.is_empty()
             && self.state.volume_moves().iter().any(|moving| moving.evicts(task.id))
     }
 
+    /// True if nothing forces the task to be replaced, apart from an update.
     pub(crate) fn can_continue(&self, task: &Task) -> bool {
         !has_ended(task)
             && !self.has_lost_node(task)
@@ -120,8 +123,8 @@ impl<'s> ServiceContext<'s> {
             && !is_misplaced(task)
     }
 
-    /// True if the task still serves on a drained node until its replacement runs. Services whose
-    /// update order is stop-first may not tolerate two tasks at a time.
+    /// True if the task still serves on a drained node until its replacement runs. That needs the
+    /// order start-first, which permits two tasks at a time, and volumes that stay on the node.
     pub(crate) fn is_draining(&self, task: &Task) -> bool {
         let is_drained = |node: &Node| {
             node.status.state != NodeState::Down && node.spec.availability == Availability::Drain
@@ -158,17 +161,16 @@ impl<'s> ServiceContext<'s> {
             && store::is_first_start(slot.tasks.iter().copied(), self.service.job_iteration())
     }
 
-    /// The reason why a rolling update waits for another service. No trial delays a rollback.
+    /// The reason why a rolling update waits: an unmet dependency, or an open trial of this service
+    /// or of a dependency with the option `restart`. A rollback does not wait for trials.
     pub(crate) fn update_obstacle(&self) -> Option<String> {
-        let in_trial =
-            if self.is_rolling_back() { None } else { self.state.trial_before(self.service) };
-        let trial =
-            in_trial.map(|dependency| format!("waiting for the trial of {}", dependency.spec.name));
-        self.unmet_dependency.clone().or(trial)
+        let on_trial = self.state.trial_before(self.service).filter(|_| !self.is_rolling_back());
+        let waiting = on_trial.map(|other| format!("waiting for the trial of {}", other.spec.name));
+        self.unmet_dependency.clone().or(waiting)
     }
 
-    /// Whether forced restarts and new secrets must wait: a dependency is unmet, or a dependency
-    /// with the option `restart` waits for a trial. A trial of this service is no obstacle.
+    /// Whether forced restarts and new secrets must wait: a dependency is unmet, or one with the
+    /// option `restart` is in a trial or waits for one. A trial of this service is no obstacle.
     pub(crate) fn has_restart_obstacle(&self) -> bool {
         let dependencies = self.service.spec.depends_on.iter();
         let mut restart_dependencies = dependencies
@@ -178,13 +180,13 @@ impl<'s> ServiceContext<'s> {
             || restart_dependencies.any(|other| self.state.trial_before(other).is_some())
     }
 
-    /// Stops a task. A task that still waits for another service is removed instead: in the history
-    /// it would count as a first start, and its successor would not wait.
+    /// Stops a task. A task that still waits for another service is removed instead. If it stayed
+    /// in the history, its successor would no longer be the first start, and would not wait.
     pub(crate) fn cancel(&self, slot: &Slot<'_>, task: &Task) -> Action {
         if self.awaits_dependency(slot) && !has_ended_on_its_own(task) {
-            desire(task, TaskState::Remove)
+            set_desired(task, TaskState::Remove)
         } else {
-            desire(task, TaskState::Shutdown)
+            set_desired(task, TaskState::Shutdown)
         }
     }
 
@@ -227,8 +229,8 @@ impl<'s> ServiceContext<'s> {
         self.update_config().order == UpdateOrder::StartFirst
     }
 
-    /// Whether this old task runs until its successor does. A forced restart or a new secret is not
-    /// proven to work, so for them start-first in the update settings applies even in a rollback.
+    /// Whether this old task runs until its successor does. A rollback can include a forced restart
+    /// or a new secret that has never worked, so for these the order of updates also applies.
     pub(crate) fn awaits_successor(&self, old: &Task) -> bool {
         let spec = &self.service.spec;
         self.starts_new_first()
@@ -242,8 +244,8 @@ pub(crate) fn can_keep_tasks(node: &Node) -> bool {
     node.status.state != NodeState::Down && node.spec.availability != Availability::Drain
 }
 
-/// True if the rebalancer has selected the node of this task, and the scheduler refuses that node.
-/// Tasks of global services, which have slot 0, also have a node from the start but do not count.
+/// True if the scheduler refuses the node that the rebalancer has selected. Apart from global
+/// tasks, which have slot 0, only the tasks of the rebalancer are pending with a node.
 pub(crate) fn is_misplaced(task: &Task) -> bool {
     let is_refused = task.status.state == TaskState::Pending && !task.status.err.is_empty();
     is_refused && task.slot != 0 && task.node_id.is_some()

@@ -1,4 +1,4 @@
-//! A service's plan while it is being built.
+//! A service's plan while it is being built, the template for its new tasks, and keys of slots.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use types::{
 
 /// The planned actions, and the times at which to process the service again.
 pub(crate) struct ServicePlan<'a> {
-    ids: &'a mut dyn RandomSource,
+    random: &'a mut dyn RandomSource,
     /// Groups of actions that are applied atomically.
     pub(crate) groups: Vec<Vec<Action>>,
-    /// The service with a new update status or spec.
+    /// The service to store, if its update status or spec changes.
     pub(crate) service: Option<Service>,
     /// Timers for processing the service again, even if nothing changes.
     pub(crate) timers: Vec<Timer>,
@@ -52,7 +52,8 @@ impl TaskTemplate {
             && feature_level >= SERVICE_LABELS_LEVEL
             && spec.task.may_use_service_labels();
         let routes = spec.routes();
-        // Only the tasks of a version that has not worked yet must prove that they listen.
+        // Only the tasks of a version that has not worked yet must prove that they listen. If no
+        // version has worked, that is only checked in an update, and not for a new service.
         let is_unproven = match service.rollout().working {
             Working::Neither => service.is_changing(),
             Working::Previous => true,
@@ -68,6 +69,7 @@ impl TaskTemplate {
         }
     }
 
+    /// The template that repeats an outdated task, which is not being deployed and needs no check.
     pub(crate) fn of_task(task: &Task) -> Self {
         Self {
             spec: task.spec.clone(),
@@ -93,6 +95,7 @@ pub(crate) enum SlotKey {
 }
 
 impl SlotKey {
+    /// The upper bound for ranges: nodes sort after numbers.
     pub(crate) const MAX: Self = Self::Node(NodeId::MAX);
 
     /// The slot of a task. Tasks of global services have the slot number 0.
@@ -105,8 +108,8 @@ impl SlotKey {
 }
 
 impl<'a> ServicePlan<'a> {
-    pub(crate) fn new(ids: &'a mut dyn RandomSource) -> Self {
-        Self { ids, groups: vec![], service: None, timers: vec![] }
+    pub(crate) fn new(random: &'a mut dyn RandomSource) -> Self {
+        Self { random, groups: vec![], service: None, timers: vec![] }
     }
 
     /// Adds a group of actions that belong together.
@@ -126,7 +129,7 @@ impl<'a> ServicePlan<'a> {
     }
 
     /// Returns the action that creates a task in this slot. The caller adds it to the plan.
-    pub(crate) fn create(
+    pub(crate) fn new_task(
         &mut self,
         service: &Service,
         key: SlotKey,
@@ -153,13 +156,13 @@ impl<'a> ServicePlan<'a> {
                 ..TaskStatus::default()
             },
             desired_state,
-            ..Task::new(TaskId::generate(self.ids), service, slot)
+            ..Task::new(TaskId::generate(self.random), service, slot)
         };
         Action::Create(task.into())
     }
 }
 
-/// Returns the action that sets a task's desired state.
-pub(crate) fn desire(task: &Task, desired: TaskState) -> Action {
+/// Returns the action that sets the desired state of a task.
+pub(crate) fn set_desired(task: &Task, desired: TaskState) -> Action {
     Action::TaskDesired { task: task.id, desired }
 }

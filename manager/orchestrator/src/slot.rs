@@ -13,8 +13,11 @@ pub(crate) struct Slot<'s> {
     pub(crate) tasks: Vec<&'s Task>,
 }
 
-pub(crate) fn group<'s>(tasks: &[&'s Task]) -> BTreeMap<SlotKey, Slot<'s>> {
-    let mut slots: BTreeMap<SlotKey, Slot<'s>> = BTreeMap::new();
+/// Slots by their key. A slot is *filled* if it has a live task, or one that is not restarted.
+pub(crate) type Slots<'s> = BTreeMap<SlotKey, Slot<'s>>;
+
+pub(crate) fn group_by_slot<'s>(tasks: &[&'s Task]) -> Slots<'s> {
+    let mut slots = Slots::new();
     for task in tasks.iter().filter(|task| task.desired_state < TaskState::Remove) {
         slots.entry(SlotKey::of(task)).or_default().tasks.push(task);
     }
@@ -25,7 +28,7 @@ pub(crate) fn group<'s>(tasks: &[&'s Task]) -> BTreeMap<SlotKey, Slot<'s>> {
 }
 
 impl<'s> Slot<'s> {
-    /// The tasks that are meant to run, now or later: their desired state is at most RUNNING.
+    /// The runnable (*live*) tasks, which are meant to run now or later.
     pub(crate) fn live(&self) -> impl Iterator<Item = &'s Task> + '_ {
         self.tasks.iter().copied().filter(|task| task.is_runnable())
     }
@@ -34,16 +37,19 @@ impl<'s> Slot<'s> {
         self.tasks.last().copied()
     }
 
-    /// The tasks that were created after `task`, including those of a version that was rolled back.
+    /// The tasks that were created after `task`, with any spec. Empty if `task` is not in the slot.
     pub(crate) fn successors(&self, task: &Task) -> impl DoubleEndedIterator<Item = &'s Task> {
-        let index = self.tasks.iter().position(|other| other.id == task.id);
-        self.tasks[index.map_or(self.tasks.len(), |index| index + 1)..].iter().copied()
+        let start = self.index_of(task).map_or(self.tasks.len(), |index| index + 1);
+        self.tasks[start..].iter().copied()
     }
 
-    /// The task that was created before `task`.
+    /// The task that was created immediately before `task`.
     pub(crate) fn predecessor(&self, task: &Task) -> Option<&'s Task> {
-        let index = self.tasks.iter().position(|other| other.id == task.id)?;
-        index.checked_sub(1).map(|before| self.tasks[before])
+        self.index_of(task)?.checked_sub(1).map(|before| self.tasks[before])
+    }
+
+    fn index_of(&self, task: &Task) -> Option<usize> {
+        self.tasks.iter().position(|other| other.id == task.id)
     }
 }
 
@@ -56,15 +62,14 @@ pub(crate) fn has_ended_on_its_own(task: &Task) -> bool {
     matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
 }
 
-/// True if the task has ended although it should still run, unless it vanished, as in a reboot.
+/// True if the task has ended although it should run, unless it was lost, for example in a reboot.
 pub(crate) fn has_ended_badly(task: &Task) -> bool {
     let may_complete = task.spec.restart_policy.condition != RestartCondition::Any;
-    has_ended_on_its_own(task)
-        && !(task.status.state == TaskState::Complete && may_complete)
-        && !task.was_lost()
+    let has_completed_as_allowed = may_complete && task.status.state == TaskState::Complete;
+    has_ended_on_its_own(task) && !has_completed_as_allowed && !task.was_lost()
 }
 
-/// True if no node has the volume, the port or the resources that the task needs.
-pub(crate) fn has_no_node(task: &Task) -> bool {
+/// True if the task is unassigned and has an error text, with which the scheduler says why.
+pub(crate) fn is_unschedulable(task: &Task) -> bool {
     task.status.state < TaskState::Assigned && !task.status.err.is_empty()
 }

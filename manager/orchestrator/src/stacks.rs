@@ -11,6 +11,7 @@ use crate::slot::has_ended;
 
 #[derive(Debug, Default)]
 pub struct StackReaper {
+    /// Whether a change may have freed a network or a stack.
     is_dirty: bool,
     /// Whether a stack can have lost its last object. Only then are all objects searched for empty
     /// stacks.
@@ -20,7 +21,7 @@ pub struct StackReaper {
 impl Planner for StackReaper {
     fn observe(&mut self, change: &Change) {
         self.is_dirty |= match (&change.old, &change.new) {
-            // A service can release its virtual IPs on a network after its tasks have ended.
+            // A changed stack can give up networks. A service can release its virtual IPs late.
             (_, Some(Object::Stack(_) | Object::Service(_))) => true,
             (Some(Object::Task(old)), Some(Object::Task(new))) => !has_ended(old) && has_ended(new),
             // The removed object may be the last one of a stack, or the last user of a network.
@@ -43,46 +44,44 @@ impl Planner for StackReaper {
         let mut plan = Plan::default();
         if std::mem::take(&mut self.is_dirty) {
             let state = context.state;
-            let used = if self.may_be_empty { Some(used_names(state)) } else { None };
-            let per_stack = state.stacks().map(|stack| {
-                let name = stack.name.as_str();
-                let is_empty = used.as_ref().is_some_and(|used| !used.contains(name));
-                clean_up(state, stack, is_empty)
-            });
+            let populated = self.may_be_empty.then(|| stacks_with_objects(state));
+            let per_stack = state.stacks().map(|stack| clean_up(state, stack, populated.as_ref()));
             plan.transactions = per_stack.filter(|actions| !actions.is_empty()).collect();
-            // A rejected transaction must be planned again.
+            // A stack that has just lost its networks may be empty, which the next plan must check.
             self.may_be_empty = !plan.transactions.is_empty();
         }
         plan
     }
 }
 
-/// Removes those networks in `stack.leaving`, which the stack no longer wants, that are unused.
-/// Also removes the stack once no such network remains, if a user removed it or it has no objects.
-fn clean_up(state: &State, stack: &Stack, is_empty: bool) -> Vec<Action> {
+/// Removes the networks that the stack has given up (`leaving`) when they are unused. After the
+/// last one, removes the stack if a user has removed it, or if it is missing from `populated`, the
+/// names of the stacks with objects (`None` if they were not searched).
+fn clean_up(state: &State, stack: &Stack, populated: Option<&BTreeSet<&str>>) -> Vec<Action> {
     let still_exists = |id: &&NetworkId| state.network(**id).is_some();
-    // A network is also in use if a service needs it for a rollback.
+    // A network is also in use if the spec to which a service may roll back (`fallback`) has it.
     let is_used = |id: &NetworkId| {
         let working_specs = state.services().filter_map(|service| service.fallback());
         let mut networks = working_specs.flat_map(|spec| &spec.task.networks);
         state.check_network_removal(*id).is_err()
             || networks.any(|network| network.target.id() == Some(*id))
     };
-    let (leaving, unused): (Vec<NetworkId>, Vec<NetworkId>) =
+    let (still_used, unused): (Vec<NetworkId>, Vec<NetworkId>) =
         stack.leaving.iter().filter(still_exists).partition(|id| is_used(id));
     let remove = |id| Action::Remove { id, version: None };
     let mut actions: Vec<_> = unused.into_iter().map(|id| remove(ObjectId::Network(id))).collect();
+    // The removal of a stack clears both of these fields.
     let is_removed = stack.previous.is_none() && stack.deployment.is_none();
-    if leaving.is_empty() && (is_removed || is_empty) {
+    let is_empty = populated.is_some_and(|names| !names.contains(stack.name.as_str()));
+    if still_used.is_empty() && (is_removed || is_empty) {
         actions.push(remove(ObjectId::Stack(stack.id)));
-    } else if leaving.len() < stack.leaving.len() {
-        actions.push(Action::Update(Object::from(Stack { leaving, ..stack.clone() })));
+    } else if still_used.len() < stack.leaving.len() {
+        actions.push(Action::Update(Object::from(Stack { leaving: still_used, ..stack.clone() })));
     }
     actions
 }
 
-/// The names of the stacks to which any object belongs.
-fn used_names(state: &State) -> BTreeSet<&str> {
+fn stacks_with_objects(state: &State) -> BTreeSet<&str> {
     let services = state.services().map(|service| &service.spec.labels);
     let networks = state.networks().map(|network| &network.spec.labels);
     let secrets = state.secrets().map(|secret| &secret.spec.labels);
@@ -113,7 +112,7 @@ mod tests {
 
     const NETWORK: NetworkId = NetworkId::MAX;
 
-    /// A stack that is to lose its network, which the service of the fixture still uses.
+    /// A stack with these `previous` objects that gives up a network, which one service still uses.
     fn fixture(previous: Option<StackObjects>) -> Fixture {
         let mut fixture = Fixture::replicated(1, 1);
         let network = Network {
@@ -147,28 +146,25 @@ mod tests {
 
     #[test]
     fn networks_are_removed_after_their_last_user() {
-        for (previous, needs_one_round) in [
+        for (previous, expected_rounds) in [
             // Without previous objects and a deployment, the stack counts as removed.
-            (None, true),
+            (None, 1),
             // This stack was not removed, so it only goes in a second round, when it is empty.
-            (Some(StackObjects::default()), false),
+            (Some(StackObjects::default()), 2),
         ] {
             let mut fixture = fixture(previous).task(slot(1));
-            assert_eq!(fixture.actions_of(StackReaper::default()), [""; 0], "in use");
-            fixture.apply(
-                at(1),
-                vec![Action::Remove { id: ObjectId::Service(SERVICE), version: None }],
-            );
-            let mut rounds = 0;
-            while fixture.state.stacks().next().is_some() {
+            assert!(fixture.actions_of(StackReaper::default()).is_empty(), "in use");
+            let removal = Action::Remove { id: ObjectId::Service(SERVICE), version: None };
+            fixture.apply(at(1), vec![removal]);
+            for _ in 0..expected_rounds {
+                assert!(fixture.state.stacks().next().is_some());
                 let mut reaper = StackReaper::default();
                 reaper.resync(&fixture.state);
                 let plan = fixture.plan_with(&mut reaper);
                 fixture.apply(at(2), plan.transactions.concat());
                 assert!(fixture.state.network(NETWORK).is_none());
-                rounds += 1;
             }
-            assert_eq!(rounds == 1, needs_one_round);
+            assert!(fixture.state.stacks().next().is_none());
         }
     }
 }

@@ -9,26 +9,26 @@
 //!        restart delay is over   b gets the desired state RUNNING
 //! ```
 //!
-//! Tasks on drained nodes (`drain`), on unreachable nodes (`unreachable`) and in a move of the
-//! rebalancer (`moving`) have their own rules.
+//! An *outdated* task does not match the spec; it has *another version* unless it only predates a
+//! forced restart or a new secret. The *working* version is the last one that is known to work.
+//! Drained nodes (`drain`), unreachable nodes (`unreachable`) and moves (`moving`) have own rules.
 
 use std::cmp::Reverse;
 use std::time::Duration;
 
 use store::Action;
-use types::deployment::Working;
 use types::{Task, TaskState};
 
 use crate::service_context::ServiceContext;
-use crate::service_plan::{ServicePlan, SlotKey, desire};
+use crate::service_plan::{ServicePlan, SlotKey, set_desired};
 use crate::slot::{Slot, has_ended, has_ended_on_its_own};
 use crate::{drain, moving, restart, unreachable};
 
-/// Time that a replacement waits for its predecessor to stop, starting after the restart delay. The
-/// same as in Swarm. It is longer if the predecessor may take longer.
+/// Time that a replacement waits for its predecessor to stop, starting after the restart delay, as
+/// in Swarm. A long stop delay or grace period of the predecessor extends it.
 const PREDECESSOR_WAIT_MIN: Duration = Duration::from_secs(60);
 /// Time in which a node kills a container after its grace period, and reports that.
-const KILL_MAX: Duration = Duration::from_secs(15);
+const KILL_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// Whether a task that has ended or lost its node gets a replacement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,38 +49,41 @@ pub(crate) fn supervise(
     if moving::continue_move(context, key, slot, plan) {
         return;
     }
-    let (draining, live): (Vec<_>, Vec<_>) =
+    let (draining, staying): (Vec<_>, Vec<_>) =
         slot.live().partition(|task| context.is_draining(task));
-    let needs_stand_in = |task: &&Task| unreachable::needs_stand_in(context, task);
-    let (on_unreachable_node, live): (Vec<_>, Vec<_>) = live.into_iter().partition(needs_stand_in);
-    // Two kinds of tasks are useless. The first is an outdated task that does not run yet, beside a
-    // current task on an unreachable node. The second is a task of another version, beside a
-    // running task of the version that works, even if the latter lacks a new secret.
+    let (on_unreachable_node, reachable): (Vec<_>, Vec<_>) =
+        staying.into_iter().partition(|task| unreachable::needs_stand_in(context, task));
+    // An outdated task that does not run yet cannot stand in for a current, unreachable one.
     let current_unreachable = on_unreachable_node.iter().rfind(|task| !context.is_outdated(task));
+    let is_bad_stand_in = |task: &Task| {
+        current_unreachable.is_some()
+            && context.is_outdated(task)
+            && task.status.state != TaskState::Running
+    };
+    // Once a task of the working version runs, tasks of other versions are not needed.
     let runs_current = |task: &&Task| context.runs(task) && !context.is_other_version(task);
-    let is_served = context.working == Working::Spec && live.iter().any(runs_current);
-    let (useless, live): (Vec<_>, Vec<_>) = live.into_iter().partition(|task| {
-        let is_running = task.status.state == TaskState::Running;
-        (current_unreachable.is_some() && context.is_outdated(task) && !is_running)
-            || (is_served && context.is_other_version(task))
-    });
+    let is_served = context.is_spec_proven() && reachable.iter().any(runs_current);
+    let (useless, live): (Vec<_>, Vec<_>) = reachable
+        .into_iter()
+        .partition(|task| is_bad_stand_in(task) || (is_served && context.is_other_version(task)));
     plan.add(useless.iter().map(|task| context.cancel(slot, task)).collect());
     let Some(kept) = best(context, &live) else {
         if let Some(old) = draining.last() {
-            drain::begin(context, key, slot, old, plan);
+            drain::start_replacement(context, key, slot, old, plan);
         } else if let Some(old) = current_unreachable.or(on_unreachable_node.last()) {
-            unreachable::begin(context, key, slot, old, plan);
+            unreachable::start_stand_in(context, key, slot, old, plan);
         }
         return;
     };
     let mut actions = vec![];
     for other in live.iter().filter(|task| task.id != kept.id) {
-        let is_needed = serves_until_successor_runs(context, other, kept);
-        if is_needed && has_ended_on_its_own(other) {
+        // A task that must serve until `kept` runs is restarted like any other, also with a delay.
+        let serves_slot = serves_until_successor_runs(context, other, kept);
+        if serves_slot && has_ended_on_its_own(other) {
             actions.extend(replace(context, key, slot, other, replacement, plan));
         } else if is_superfluous(context, other, kept) {
-            actions.push(desire(other, final_state(context, other, kept)));
-        } else if is_needed && other.desired_state == TaskState::Ready {
+            actions.push(set_desired(other, final_state(context, other, kept)));
+        } else if serves_slot && other.desired_state == TaskState::Ready {
             actions.extend(start_when_due(context, key, slot, other, plan));
         }
     }
@@ -89,9 +92,9 @@ pub(crate) fn supervise(
         .iter()
         .filter(|task| context.is_outdated(task))
         .filter(|task| is_superfluous(context, task, kept));
-    actions.extend(outdated.map(|task| desire(task, TaskState::Shutdown)));
+    actions.extend(outdated.map(|task| set_desired(task, TaskState::Shutdown)));
     for old in draining {
-        actions.extend(drain::finish(context, key, slot, old, kept, plan));
+        actions.extend(drain::stop_if_replaced(context, key, slot, old, kept, plan));
     }
     if !context.can_continue(kept) {
         actions.extend(replace(context, key, slot, kept, replacement, plan));
@@ -104,7 +107,7 @@ pub(crate) fn supervise(
 /// Selects the live task to keep. Tasks with the current spec have priority, then those that can
 /// continue to run, then the oldest running one, then the newest.
 fn best<'s>(context: &ServiceContext<'_>, live: &[&'s Task]) -> Option<&'s Task> {
-    // `max_by_key` returns the last of equal tasks, which is the newest.
+    // `live` is sorted oldest first, and `max_by_key` returns the last of equal tasks.
     let best = live.iter().enumerate().max_by_key(|(index, task)| {
         let running_rank = (task.status.state == TaskState::Running).then_some(Reverse(*index));
         (!context.is_outdated(task), context.can_continue(task), running_rank)
@@ -124,8 +127,8 @@ fn serves_until_successor_runs(context: &ServiceContext<'_>, old: &Task, success
         && working.is_some_and(|spec| old.spec.is_same_work(&spec.task))
 }
 
-/// The desired state of a superfluous task. A temporary replacement of the kept task is removed
-/// from the history, because restarts are counted from consecutive tasks.
+/// The desired state of a superfluous task. A later one that is as current as `kept` only stood in
+/// for it, and is removed from the history, because restarts are counted from consecutive tasks.
 fn final_state(context: &ServiceContext<'_>, other: &Task, kept: &Task) -> TaskState {
     let is_later = (other.meta.created_at, other.id) > (kept.meta.created_at, kept.id);
     if is_later && context.is_outdated(other) == context.is_outdated(kept) {
@@ -162,21 +165,24 @@ fn replace(
     replacement: Replacement,
     plan: &mut ServicePlan<'_>,
 ) -> Vec<Action> {
-    let on_its_own = has_ended_on_its_own(task);
-    if on_its_own && task.desired_state == TaskState::Ready {
+    let ended_on_its_own = has_ended_on_its_own(task);
+    if ended_on_its_own && task.desired_state == TaskState::Ready {
         // The task failed before the end of its restart delay. Its replacement must also wait,
         // because otherwise a task that fails immediately would be restarted without delay.
-        let due = restart::delay_ends(slot, task);
+        let due = restart::delay_end(slot, task);
         if context.now < due {
             plan.wake_slot(key, due);
             return vec![];
         }
     }
     let mut actions = vec![context.cancel(slot, task)];
-    if replacement == Replacement::Forbidden || (on_its_own && !restart::is_allowed(slot, task)) {
+    if replacement == Replacement::Forbidden
+        || (ended_on_its_own && !restart::is_allowed(slot, task))
+    {
         return actions;
     }
-    let waits = if on_its_own {
+    // The replacement waits for the restart delay, or else until this task has stopped.
+    let waits = if ended_on_its_own {
         !restart::delay(task).is_zero()
     } else {
         !has_ended(task) && context.is_stopping(task)
@@ -186,8 +192,8 @@ fn replace(
     } else {
         TaskState::Running
     };
-    let template = context.template_like(task);
-    actions.push(plan.create(context.service, key, template, desired, context.now));
+    let template = context.replacement_template(task);
+    actions.push(plan.new_task(context.service, key, template, desired, context.now));
     actions
 }
 
@@ -201,7 +207,7 @@ fn start_when_due(
     task: &Task,
     plan: &mut ServicePlan<'_>,
 ) -> Option<Action> {
-    let due = restart::delay_ends(slot, task);
+    let due = restart::delay_end(slot, task);
     if context.now < due {
         plan.wake_slot(key, due);
         return None;
@@ -213,14 +219,14 @@ fn start_when_due(
             return None;
         }
     }
-    (!context.awaits_dependency(slot)).then(|| desire(task, TaskState::Running))
+    (!context.awaits_dependency(slot)).then(|| set_desired(task, TaskState::Running))
 }
 
 /// Time after which a canceled task is considered unresponsive, for example because its node hangs.
 fn time_to_stop(task: &Task) -> Duration {
     let container = &task.spec.container;
     let delay = container.stop_delay.unwrap_or_default();
-    PREDECESSOR_WAIT_MIN.max(delay + container.stop_grace() + KILL_MAX)
+    PREDECESSOR_WAIT_MIN.max(delay + container.stop_grace() + KILL_TIME_MAX)
 }
 
 #[cfg(test)]

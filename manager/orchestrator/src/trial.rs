@@ -3,7 +3,7 @@
 //!
 //! Stable tasks have the previous spec, and candidates the new one. A candidate shares its slot
 //! with a stable task. Each side is planned like a service of its own, so failed, drained and lost
-//! tasks are replaced on their side. For four replicas and the steps `25%:10m,50%`:
+//! tasks are replaced on their side. The states of a trial for four replicas and `25%:10m,50%`:
 //!
 //! ```text
 //! Starting  1 candidate starts beside the 4 stable tasks
@@ -18,23 +18,19 @@
 
 mod steps;
 
-use std::collections::BTreeMap;
-
 use types::deployment::Rollout;
 use types::service::labels::Settings;
 use types::trial::{Side, Trial, TrialState, Verdict};
 use types::update::{UpdateOrder, UpdateState, UpdateStatus};
 use types::{Service, Task, TaskState, Timestamp, Version};
 
-use self::steps::Candidates;
+use self::steps::Summary;
 use crate::held::{self, Contexts};
 use crate::service_context::{ServiceContext, SlotState};
-use crate::service_plan::{ServicePlan, SlotKey, desire};
-use crate::slot::{self, Slot, has_ended_badly};
+use crate::service_plan::{ServicePlan, SlotKey, set_desired};
+use crate::slot::{Slot, Slots, group_by_slot, has_ended_badly};
 use crate::update::RunningSince;
 use crate::{replicated, update};
-
-type Slots<'s> = BTreeMap<SlotKey, Slot<'s>>;
 
 /// Plans a service that has a trial.
 pub(crate) fn plan(
@@ -44,22 +40,23 @@ pub(crate) fn plan(
     running_since: &RunningSince,
     plan: &mut ServicePlan<'_>,
 ) {
-    let [stable, candidates, withdrawn] =
-        [Side::Stable, Side::Candidate, Side::Withdrawn].map(|side| {
+    let [stable, candidate_tasks, withdrawn] = [Side::Stable, Side::Candidate, Side::Withdrawn]
+        .map(|side| {
             let all = tasks.iter().copied();
             all.filter(|task| trial.side(task.spec_version) == side).collect::<Vec<_>>()
         });
     // Withdrawn tasks have a spec that is neither the stable one nor still being tried.
     for task in withdrawn.iter().filter(|task| task.is_runnable()) {
-        plan.add(vec![desire(task, TaskState::Shutdown)]);
+        plan.add(vec![set_desired(task, TaskState::Shutdown)]);
     }
-    let candidates = slot::group(&candidates);
+    let candidate_slots = group_by_slot(&candidate_tasks);
+    // A trial is open until it has passed, or is rolled back or replaced.
     if !trial.is_open() {
-        return close(context, trial, &slot::group(&stable), &candidates, plan);
+        return close(context, trial, &group_by_slot(&stable), &candidate_slots, plan);
     }
     if trial.first_stable_version != Version::default() {
-        // A set `first_stable_version` means that the candidates of an earlier trial have become
-        // the stable tasks. It is cleared once all tasks below it have been ordered to stop.
+        // The candidates of an earlier trial have become stable, which has withdrawn all tasks with
+        // a lower spec version. The field is cleared once the plan has no more of them to stop.
         if plan.groups.is_empty() {
             let cleared = Trial { first_stable_version: Version::default(), ..trial };
             plan.service = Some(Service { trial: Some(cleared), ..context.service.clone() });
@@ -67,10 +64,10 @@ pub(crate) fn plan(
         return;
     }
     let replicas = context.service.spec.mode.replicas().unwrap_or_default();
-    let keys = plan_stable(context, trial, &stable, running_since, plan);
-    let Settings { update_steps: steps, max_error_rate, .. } = context.service.spec.settings();
-    let needed = steps::candidates_needed(trial, &steps, replicas);
-    let candidates = fill_candidates(context, trial, keys, needed, candidates, plan);
+    let stable_slots = plan_stable(context, trial, &stable, running_since, plan);
+    let Settings { update_steps, max_error_rate, .. } = context.service.spec.settings();
+    let needed = steps::candidates_needed(trial, &update_steps, replicas);
+    let candidates = fill_candidates(context, trial, stable_slots, needed, candidate_slots, plan);
     keep_candidates(context, &candidates, running_since, plan);
     if trial.state == TrialState::Paused {
         return;
@@ -85,25 +82,26 @@ pub(crate) fn plan(
     // The error rate only counts while the candidates have the share of the step.
     let limit = if trial.has_reached_step() { max_error_rate } else { None };
     let verdict = limit.map(|limit| trial.requests.verdict(limit));
-    let blank_status = status_with(String::new());
-    if react_to_failures(context, trial, needed, &candidates, verdict, &blank_status, plan) {
+    let template = status_with(String::new());
+    if stop_on_failure(context, trial, needed, &candidates, verdict, &template, plan) {
         return;
     }
     let summary = summarize(context, needed, max_error_rate, &candidates);
-    let next = steps::next(trial, &steps, &summary, context.now);
-    if let Some(at) = steps::end_time(next, &steps).filter(|at| *at > context.now) {
+    let next = steps::advance(trial, &update_steps, &summary, context.now);
+    if let Some(at) = steps::end_time(next, &update_steps).filter(|at| *at > context.now) {
         plan.wake(at);
     }
     let name = &context.service.spec.name;
-    let status = Some(status_with(steps::describe(next, &steps, &summary, name)));
+    let status = Some(status_with(steps::describe(next, &update_steps, &summary, name)));
     if next != trial || status != context.service.update_status {
         plan.service =
             Some(Service { trial: Some(next), ..context.service.clone().with_status(status) });
     }
 }
 
-/// Pauses the trial or rolls it back if candidates have failed. Returns false if it can continue.
-fn react_to_failures(
+/// Pauses the trial or rolls it back if candidates have failed, and returns whether it did. A new
+/// status is `status` with another state and message.
+fn stop_on_failure(
     context: &ServiceContext<'_>,
     trial: Trial,
     needed: usize,
@@ -112,14 +110,16 @@ fn react_to_failures(
     status: &UpdateStatus,
     plan: &mut ServicePlan<'_>,
 ) -> bool {
-    let failed: Vec<&Task> = candidates.values().filter_map(|slot| failure(trial, slot)).collect();
+    let failed: Vec<&Task> =
+        candidates.values().filter_map(|slot| failed_candidate(trial, slot)).collect();
     if let Some(first) = failed.first()
         && update::exceeds_ratio(context.update_config(), failed.len(), needed)
     {
-        update::fail(context, status, first, plan);
+        update::fail_for_task(context, status, first, plan);
     } else if verdict == Some(Verdict::Bad) {
         update::fail_because(context, status, &update::error_rate_cause(trial.requests), plan);
-    } else if let Some(task) = candidates.values().find_map(|slot| given_up(context, trial, slot)) {
+    } else if let Some(task) = candidates.values().find_map(|slot| abandoned(context, trial, slot))
+    {
         // A step only ends when all of its candidates run, which can no longer happen.
         let message =
             format!("update paused, because task {} has ended and will not be restarted", task.id);
@@ -134,7 +134,7 @@ fn react_to_failures(
     plan.service.is_some()
 }
 
-/// Keeps all replicas running with the stable spec. Returns their slots.
+/// Keeps all replicas running, as a copy of the service with the stable spec. Returns their slots.
 fn plan_stable(
     context: &ServiceContext<'_>,
     trial: Trial,
@@ -147,7 +147,7 @@ fn plan_stable(
     let service = held::working_side(context.service, spec, trial.stable_version, tasks);
     let context = ServiceContext::new(context.state, &service, tasks, context.now);
     let contexts = Contexts::single(&context, running_since);
-    let filled = replicated::resize(contexts, replicas, slot::group(tasks), plan);
+    let filled = replicated::resize(contexts, replicas, group_by_slot(tasks), plan);
     contexts.maintain(&filled, plan);
     filled.into_keys().collect()
 }
@@ -188,32 +188,33 @@ fn fill_candidates<'s>(
         let slot = existing.remove(&key).unwrap_or_default();
         match context.slot_state(&slot) {
             SlotState::Live => {}
-            SlotState::Dead if given_up(context, trial, &slot).is_some() => {}
+            // The slot is not filled again, because the trial pauses.
+            SlotState::Dead if abandoned(context, trial, &slot).is_some() => {}
             SlotState::Dead | SlotState::Vacant => replicated::fill(context, key, &slot, plan),
         }
         kept.insert(key, slot);
     }
     for slot in existing.values() {
-        plan.add(replicated::remove(slot));
+        plan.add(replicated::removal_of(slot));
     }
     kept
 }
 
 /// Whether the end of a candidate counts against its spec. It does not if the container was lost
 /// with its machine, or if a user has resumed the trial since.
-fn end_counts(trial: Trial, task: &Task) -> bool {
+fn is_at_fault(trial: Trial, task: &Task) -> bool {
     task.status.applied_at >= trial.resumed_at && !task.was_lost()
 }
 
 /// The last candidate of a slot, if its restart policy allows no other.
-fn given_up<'s>(context: &ServiceContext<'_>, trial: Trial, slot: &Slot<'s>) -> Option<&'s Task> {
+fn abandoned<'s>(context: &ServiceContext<'_>, trial: Trial, slot: &Slot<'s>) -> Option<&'s Task> {
     slot.newest()
-        .filter(|task| context.slot_state(slot) == SlotState::Dead && end_counts(trial, task))
+        .filter(|task| context.slot_state(slot) == SlotState::Dead && is_at_fault(trial, task))
 }
 
-fn failure<'s>(trial: Trial, slot: &Slot<'s>) -> Option<&'s Task> {
+fn failed_candidate<'s>(trial: Trial, slot: &Slot<'s>) -> Option<&'s Task> {
     let mut tasks = slot.tasks.iter().copied();
-    tasks.find(|task| has_ended_badly(task) && end_counts(trial, task))
+    tasks.find(|task| has_ended_badly(task) && is_at_fault(trial, task))
 }
 
 /// Whether a task of the slot runs on a reachable node.
@@ -229,9 +230,9 @@ fn summarize(
     needed: usize,
     max_error_rate: Option<f64>,
     slots: &Slots<'_>,
-) -> Candidates {
-    let missing: Vec<_> = slots.values().filter(|slot| !is_serving(context, slot)).collect();
-    let mut newest = missing.iter().filter_map(|slot| slot.newest());
+) -> Summary {
+    let not_serving: Vec<_> = slots.values().filter(|slot| !is_serving(context, slot)).collect();
+    let mut newest = not_serving.iter().filter_map(|slot| slot.newest());
     let obstacle = match newest.find(|task| !task.status.err.is_empty()) {
         Some(task) => Some(format!("waiting for {}: {}", task.name(), task.status.err)),
         None if context.service.spec.mode.replicas() == Some(0) => {
@@ -239,10 +240,10 @@ fn summarize(
         }
         None => context.unmet_dependency.clone(),
     };
-    Candidates {
+    Summary {
         needed,
-        are_judged: max_error_rate.is_some(),
-        are_running: slots.len() == needed && missing.is_empty(),
+        has_error_limit: max_error_rate.is_some(),
+        all_run: slots.len() == needed && not_serving.is_empty(),
         obstacle,
     }
 }
@@ -260,24 +261,26 @@ fn close(
     // candidate is missing, so that no visitor returns to the old version.
     let has_switched =
         trial.share == 100 && candidates.values().any(|slot| is_serving(context, slot));
-    for (key, replaced) in stable {
-        let stops: Vec<_> = replaced.live().map(|task| desire(task, TaskState::Shutdown)).collect();
-        match candidates.get(key) {
-            _ if has_switched => plan.add(stops),
-            Some(slot) if is_serving(context, slot) => plan.add(stops),
+    for (key, stable_slot) in stable {
+        let stop = |task: &Task| set_desired(task, TaskState::Shutdown);
+        let stops: Vec<_> = stable_slot.live().map(stop).collect();
+        let candidate = candidates.get(key);
+        if has_switched || candidate.is_some_and(|slot| is_serving(context, slot)) {
+            plan.add(stops);
+        } else if let Some(slot) = candidate.filter(|_| !stops.is_empty()) {
             // The rolling update replaces the task of this slot, within its parallelism.
-            Some(slot) if !stops.is_empty() => plan.add(replicated::remove(slot)),
-            Some(_) | None => {}
+            plan.add(replicated::removal_of(slot));
         }
     }
     if !plan.groups.is_empty() {
         return;
     }
     if trial.state == TrialState::Passed {
-        // With a new start time, the failures that the trial has tolerated do not count again.
-        update::open(context, stable, plan);
+        // Starts the rolling update. Its new start time excludes the failures tolerated so far.
+        update::store_start(context, stable, plan);
     }
     let service = plan.service.get_or_insert_with(|| context.service.clone());
+    // A version with all connections counts as working for the next deployment.
     service.rollout = Some(Rollout {
         has_taken_over: has_switched || service.rollout().has_taken_over,
         ..service.rollout()

@@ -1,5 +1,5 @@
-//! Tasks on nodes that are unreachable, but not down yet: a replacement starts, and the old task is
-//! kept in case its node returns.
+//! Tasks on nodes that are unreachable, but not down yet: another task (a *stand-in*) starts, and
+//! the old task is kept in case its node returns.
 
 use types::{Task, TaskState};
 
@@ -8,8 +8,8 @@ use crate::service_context::ServiceContext;
 use crate::service_plan::{ServicePlan, SlotKey};
 use crate::slot::Slot;
 
-/// Whether the task is on an unreachable node, and may get a replacement while it possibly still
-/// runs. That excludes tasks that are bound to their node or to its data, and those of jobs.
+/// Whether the task is on an unreachable node, has no other reason to be replaced, and may get a
+/// stand-in. Tasks that are bound to their node or to its data, and those of jobs, get none.
 pub(crate) fn needs_stand_in(context: &ServiceContext<'_>, task: &Task) -> bool {
     let mode = context.service.spec.mode;
     let mut constraints = task.spec.placement.constraints.iter();
@@ -21,8 +21,8 @@ pub(crate) fn needs_stand_in(context: &ServiceContext<'_>, task: &Task) -> bool 
         && task.spec.lasting_data().is_none()
 }
 
-/// Starts the replacement of `old`, unless the restart policy has given up an earlier one.
-pub(crate) fn begin(
+/// Starts a stand-in for `old`, unless a dependency is awaited or restarts were given up.
+pub(crate) fn start_stand_in(
     context: &ServiceContext<'_>,
     key: SlotKey,
     slot: &Slot<'_>,
@@ -30,8 +30,8 @@ pub(crate) fn begin(
     plan: &mut ServicePlan<'_>,
 ) {
     if !context.awaits_dependency(slot) && !restart::has_given_up_replacing(slot, old) {
-        let template = context.template_like(old);
-        let create = plan.create(context.service, key, template, TaskState::Running, context.now);
+        let template = context.replacement_template(old);
+        let create = plan.new_task(context.service, key, template, TaskState::Running, context.now);
         plan.add(vec![create]);
     }
 }
@@ -41,7 +41,7 @@ mod tests {
     use std::sync::Arc;
 
     use types::TaskSpec;
-    use types::TaskState::{Assigned, Failed, Ready, Running, Shutdown, Starting};
+    use types::TaskState::{Assigned, Failed, Ready, Running, Starting};
     use types::container_spec::{Mount, MountKind};
     use types::node::NodeState;
     use types::task::RestartCondition;
@@ -50,7 +50,7 @@ mod tests {
     use crate::fixture::{Fixture, at, slot};
 
     /// Makes node 1 unreachable.
-    fn partitioned(fixture: Fixture) -> Fixture {
+    fn unreachable(fixture: Fixture) -> Fixture {
         fixture.node(1, |node| {
             node.status.state = NodeState::Unknown;
             node.status.is_unreachable = true;
@@ -65,36 +65,35 @@ mod tests {
     #[test]
     fn old_task_is_kept_until_its_node_is_down() {
         let no_restarts = Fixture::replicated(1, 3).restart_condition(RestartCondition::None);
-        let failed = slot(1).on(2).is(Failed);
         // "2 shutdown" stops the second added task; "create 1 ready" prepares a task in slot 1.
         let table: [(&str, Fixture, &[&str]); 7] = [
-            ("begin", partitioned(running()), &["create 1 running"]),
-            ("both run", partitioned(running().task(slot(1).on(2))), &[]),
+            ("a stand-in starts", unreachable(running()), &["create 1 running"]),
+            ("both run", unreachable(running().task(slot(1).on(2))), &[]),
             (
-                "the replacement failed",
-                partitioned(running().task(slot(1).on(2).is(Failed))),
+                "the stand-in failed",
+                unreachable(running().task(slot(1).on(2).is(Failed))),
                 &["2 shutdown", "create 1 ready"],
             ),
             (
-                "it may not be repeated",
-                partitioned(no_restarts.task(slot(1)).task(failed.desired(Shutdown))),
+                "the restart policy allows no further stand-in",
+                unreachable(no_restarts.task(slot(1)).task(slot(1).on(2).ended(Failed))),
                 &[],
             ),
-            ("down", running().task(slot(1).on(2).is(Starting)).down(1), &["1 shutdown"]),
-            ("back", running().task(slot(1).on(2)), &["2 remove"]),
+            ("node is down", running().task(slot(1).on(2).is(Starting)).down(1), &["1 shutdown"]),
+            ("the node is back", running().task(slot(1).on(2)), &["2 remove"]),
             (
                 "back after a reboot",
                 Fixture::replicated(1, 3).task(slot(1).is(Failed)).task(slot(1).on(2)),
                 &["1 shutdown"],
             ),
         ];
-        for (what, fixture, expected) in table {
-            assert_eq!(fixture.actions(), expected, "{what}");
+        for (case, fixture, expected) in table {
+            assert_eq!(fixture.actions(), expected, "{case}");
         }
     }
 
     #[test]
-    fn outdated_task_that_does_not_run_is_no_replacement() {
+    fn outdated_task_that_does_not_run_is_no_stand_in() {
         // Task 1 is outdated and has these states. Task 2 is current, but its node is unreachable.
         for (state, desired, expected) in [
             (Ready, Ready, &["1 shutdown", "create 1 running"][..]),
@@ -103,7 +102,8 @@ mod tests {
             (Running, Running, &[]),
         ] {
             let outdated = slot(1).on(2).outdated().is(state).desired(desired);
-            let fixture = Fixture::replicated(1, 3).service(|service| {
+            // A start-first rollback lets an outdated task run beside a current one.
+            let rolling_back = Fixture::replicated(1, 3).service(|service| {
                 service.spec.rollback_config.order = UpdateOrder::StartFirst;
                 service.update_status = Some(UpdateStatus {
                     state: UpdateState::RollbackStarted,
@@ -112,8 +112,8 @@ mod tests {
                     message: String::new(),
                 });
             });
-            let fixture = fixture.task(outdated).task(slot(1).is(Assigned));
-            assert_eq!(partitioned(fixture).actions(), expected, "{state:?}");
+            let fixture = rolling_back.task(outdated).task(slot(1).is(Assigned));
+            assert_eq!(unreachable(fixture).actions(), expected, "{state:?}");
         }
     }
 
@@ -122,7 +122,7 @@ mod tests {
         let is_replaced = |edit: &dyn Fn(&mut TaskSpec)| {
             let fixture = Fixture::replicated(1, 3)
                 .service(|service| edit(Arc::make_mut(&mut service.spec.task)));
-            !partitioned(fixture.task(slot(1))).actions().is_empty()
+            !unreachable(fixture.task(slot(1))).actions().is_empty()
         };
         for (kind, source, read_only, gets_stand_in) in [
             (MountKind::Volume, "data", false, false),

@@ -1,4 +1,4 @@
-//! The version reaper: a control loop that removes unused versions of secrets and configs.
+//! The version reaper: a control loop that removes unused numbered versions of secrets and configs.
 //!
 //! The newest version is always kept. Others are kept while a service references them, now or in
 //! the history of the service or its stack, or while a task that has not ended uses them.
@@ -18,6 +18,7 @@ pub struct VersionReaper {
 
 impl Planner for VersionReaper {
     fn observe(&mut self, change: &Change) {
+        // A version can lose its last user: a spec, the previous specs of a stack, or a task.
         self.is_dirty |= match (&change.old, &change.new) {
             (_, Some(Object::Secret(_) | Object::Config(_))) => true,
             (Some(Object::Stack(_)), _) => true,
@@ -50,12 +51,11 @@ fn removals(state: &State) -> Vec<Action> {
     if !has_old_versions {
         return vec![];
     }
+    // A scan of many tasks leaves the async thread, which Raft also needs.
     let needed = store::without_delaying_raft(state.tasks_count(), || needed_versions(state));
-    let secrets =
-        state.secrets().filter_map(|secret| Some(Object::from(without_unneeded(secret, &needed)?)));
-    let configs =
-        state.configs().filter_map(|config| Some(Object::from(without_unneeded(config, &needed)?)));
-    secrets.chain(configs).map(Action::Update).collect()
+    let secrets = state.secrets().filter_map(|secret| without_unneeded(secret, &needed));
+    let configs = state.configs().filter_map(|config| without_unneeded(config, &needed));
+    secrets.map(Object::from).chain(configs.map(Object::from)).map(Action::Update).collect()
 }
 
 /// Secrets and configs, each with the number of a version that must be kept.
@@ -80,7 +80,7 @@ fn needed_versions(state: &State) -> Needed {
     for task in state.tasks().filter(|task| !has_ended(task)) {
         add_versions_of(&task.spec.container);
     }
-    // The histories of deployments also refer to versions.
+    // Users can also roll back to earlier deployments, whose specs the store keeps.
     needed.extend(state.earlier_contents());
     needed
 }
@@ -108,9 +108,9 @@ mod tests {
 
     use super::*;
 
-    /// A secret with the versions 1 to 4, and a service whose spec and previous spec use these.
-    fn state(used: Option<u64>, previous: Option<u64>) -> State {
-        let version = |number| ContentVersion {
+    /// A secret with the versions 1 to 4, and a service that has `used` one, and a `previous` one.
+    fn state_with(used: Option<u64>, previous: Option<u64>) -> State {
+        let new_version = |number| ContentVersion {
             number,
             created_at: Timestamp::default(),
             data: SecretBytes::new(vec![1]),
@@ -119,9 +119,9 @@ mod tests {
             id: SecretId::from_number(1),
             meta: Meta::default(),
             spec: SecretSpec { name: "db".into(), ..SecretSpec::default() },
-            versions: (1..=4).map(version).collect(),
+            versions: (1..=4).map(new_version).collect(),
         };
-        let spec = |number: Option<u64>| {
+        let spec_using = |number: Option<u64>| {
             let mut spec =
                 types::ServiceSpec { name: "web".into(), ..types::ServiceSpec::default() };
             let container = &mut Arc::make_mut(&mut spec.task).container;
@@ -134,8 +134,8 @@ mod tests {
             spec
         };
         let service = types::Service {
-            previous_spec: previous.map(|number| spec(Some(number))),
-            ..types::Service::new(types::ServiceId::from_number(1), spec(used))
+            previous_spec: previous.map(|number| spec_using(Some(number))),
+            ..types::Service::new(types::ServiceId::from_number(1), spec_using(used))
         };
         let mut state = State::default();
         let actions = vec![Action::Create(secret.into()), Action::Create(service.into())];
@@ -152,7 +152,7 @@ mod tests {
             (Some(4), Some(3), vec![3, 4]),
             (Some(1), Some(2), vec![1, 2, 4]),
         ] {
-            let mut state = state(used, previous);
+            let mut state = state_with(used, previous);
             let actions = removals(&state);
             assert_eq!(actions.len(), 1);
             let transaction = store::Transaction { now: Timestamp(2), actions };
@@ -160,7 +160,7 @@ mod tests {
             let secret = state.secret(SecretId::from_number(1)).unwrap();
             let numbers: Vec<_> = secret.versions.iter().map(|version| version.number).collect();
             assert_eq!(numbers, kept);
-            assert!(secret.versions.iter().all(|version| !version.data.is_empty()));
+            assert!(secret.versions.iter().all(|version| !version.data.is_empty()), "data is kept");
             assert_eq!(removals(&state), [], "nothing remains to be removed");
         }
     }

@@ -1,4 +1,4 @@
-//! The copies of an image in swarms of different nodes.
+//! Which nodes keep a copy of an image that no registry has, depending on their roles and states.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -14,8 +14,8 @@ fn digest() -> String {
     Digest::of(b"web").to_string()
 }
 
-/// A ready worker, except for the properties in `words`: `has` means that it has the image,
-/// `signed` that it also has a signature, and `old` that its daemon is too old to keep copies.
+/// A ready worker, except for the properties in `words`: `has` the image, has it `signed`, is too
+/// `old` to keep copies, or is an `arm` machine, which cannot run the image.
 fn node(number: u8, words: &str) -> Node {
     let mut node = testing::node(number.into());
     node.status.addr = Some(Ipv4Addr::new(192, 0, 2, number).into());
@@ -46,23 +46,32 @@ fn service() -> Service {
     service
 }
 
+fn service_from_registry() -> Service {
+    let mut service = service();
+    // A spec with platforms counts as resolved by a registry.
+    Arc::make_mut(&mut service.spec.task).placement.platforms =
+        vec![Platform::new("linux", "amd64")];
+    service
+}
+
+fn apply(state: &mut State, actions: Vec<Action>) {
+    let version = Version { index: state.version().index + 1 };
+    state.apply(version, &Transaction { now: Timestamp::from_secs(1), actions }).unwrap();
+}
+
 /// A state with the service and one [`node`] for each text, numbered from 1.
-fn state(service: Service, nodes: &[&str]) -> State {
+fn state_with(service: Service, nodes: &[&str]) -> State {
     let nodes = (1..).zip(nodes).map(|(number, words)| node(number, words));
     let objects = nodes.map(Object::from).chain([Object::from(service)]);
-    let transaction = Transaction {
-        now: Timestamp::from_secs(1),
-        actions: objects.map(Action::Create).collect(),
-    };
     let mut state = State::default();
-    state.apply(Version { index: 1 }, &transaction).unwrap();
+    apply(&mut state, objects.map(Action::Create).collect());
     state
 }
 
 /// One character per node: it keeps its copy (`k`), downloads one (`d`), or needs none (`-`).
 fn plan_text(state: &State, overdue: &BTreeSet<CopyKey>) -> String {
     let plan = CopyPlan::new(state, &CopyPlan::default(), overdue);
-    let characters = state.nodes().map(|node| match plan.of(node.id).first() {
+    let characters = state.nodes().map(|node| match plan.copies_of(node.id).first() {
         Some(copy) if copy.sources.is_empty() => 'k',
         Some(_) => 'd',
         None => '-',
@@ -70,6 +79,8 @@ fn plan_text(state: &State, overdue: &BTreeSet<CopyKey>) -> String {
     characters.collect()
 }
 
+/// All managers keep a copy. Workers are added until three available nodes have one, and drained
+/// nodes come last. No holder loses its copy until three available, undrained nodes have theirs.
 #[test]
 fn managers_and_enough_workers_keep_an_image() {
     let cases: [(&[&str], &str); 14] = [
@@ -79,24 +90,27 @@ fn managers_and_enough_workers_keep_an_image() {
         (&["manager", "manager", "manager", "has", ""], "dddk-"),
         (&["manager has", "manager has", "manager has", "has"], "kkk-"),
         (&["manager has", "manager has", "manager has", "manager"], "kkkd"),
+        // A holder that is down or drained is replaced; one in an unknown state is not.
         (&["manager has", "has", "has down", ""], "kkkd"),
         (&["manager has", "has", "has drained", ""], "kkkd"),
         (&["manager has", "has", "has drained", "has"], "kk-k"),
         (&["manager drained", "has", "has", "has"], "dkkk"),
         (&["manager has", "has", "has unknown", ""], "kkk-"),
         (&["manager has", "old", "arm", "drained"], "k--d"),
+        // No source is available.
         (&["manager", "has down", ""], "-k-"),
+        // The other holders download the signature.
         (&["manager has", "signed", "has"], "dkd"),
     ];
     for (nodes, expected) in cases {
-        let found = plan_text(&state(service(), nodes), &BTreeSet::new());
+        let found = plan_text(&state_with(service(), nodes), &BTreeSet::new());
         assert_eq!(found, expected, "{nodes:?}");
     }
 }
 
 #[test]
-fn another_node_replaces_an_overdue_copy() {
-    let state = state(service(), &["manager has", "manager", "has", ""]);
+fn another_node_replaces_a_download_that_takes_too_long() {
+    let state = state_with(service(), &["manager has", "manager", "has", ""]);
     assert_eq!(plan_text(&state, &BTreeSet::new()), "kdk-");
     let overdue = BTreeSet::from([(NodeId::from_number(2), digest())]);
     assert_eq!(plan_text(&state, &overdue), "kdkd");
@@ -106,51 +120,47 @@ fn another_node_replaces_an_overdue_copy() {
 fn images_of_rollbacks_are_copied() {
     let mut updated = testing::service(1);
     updated.previous_spec = Some(service().spec);
-    let state = state(updated, &["manager", "has"]);
+    let state = state_with(updated, &["manager", "has"]);
     assert_eq!(plan_text(&state, &BTreeSet::new()), "dk");
 }
 
 #[test]
 fn images_of_registries_are_not_copied() {
-    let mut service = service();
-    let task = Arc::make_mut(&mut service.spec.task);
-    // A spec with platforms counts as resolved by a registry.
-    task.placement.platforms = vec![Platform::new("linux", "amd64")];
-    let state = state(service, &["manager", "has"]);
+    let state = state_with(service_from_registry(), &["manager", "has"]);
     assert_eq!(plan_text(&state, &BTreeSet::new()), "--");
 }
 
+/// The error about a lost image names the nodes that had it, such as the removed node 2 ("n2").
 #[test]
 fn removed_holders_are_remembered() {
     let no_overdue = BTreeSet::new();
-    let with_holder = state(service(), &["manager", "has down"]);
-    let before = CopyPlan::new(&with_holder, &CopyPlan::default(), &no_overdue);
-    let after = CopyPlan::new(&state(service(), &["manager"]), &before, &no_overdue);
+    let with_second_node = state_with(service(), &["manager", "has down"]);
+    let before = CopyPlan::new(&with_second_node, &CopyPlan::default(), &no_overdue);
+    let after = CopyPlan::new(&state_with(service(), &["manager"]), &before, &no_overdue);
     assert_eq!(after.hostnames[&digest()], BTreeSet::from(["n2".to_owned()]));
 }
 
 #[test]
 fn workers_take_the_copies_for_which_a_manager_has_no_room() {
-    let mut state = state(service(), &["manager has", "", "", ""]);
+    let mut state = state_with(service(), &["manager has", "", "", ""]);
     let mut manager = Node::clone(state.node(NodeId::from_number(1)).unwrap());
     let mut actions = vec![];
     // Adds as many services as a node can keep copies, each with an image that the manager has.
     for number in (2_u128..).take(NODE_COPIES_MAX) {
-        let digest = Digest::of(&number.to_be_bytes()).to_string();
-        let mut service = testing::service_on(number, &[], &[]);
-        Arc::make_mut(&mut service.spec.task).container.image = format!("web@{digest}").into();
+        let image = Digest::of(&number.to_be_bytes()).to_string();
+        let mut service = testing::service_on(number, &[], &[]); // No networks and no ports.
+        Arc::make_mut(&mut service.spec.task).container.image = format!("web@{image}").into();
         actions.push(Action::Create(service.into()));
         let images = &mut manager.description.as_mut().unwrap().images;
-        images.push(NodeImage { digests: vec![digest], ..NodeImage::default() });
+        images.push(NodeImage { digests: vec![image], ..NodeImage::default() });
     }
     actions.push(Action::Update(manager.into()));
-    for (index, action) in (2..).zip(actions) {
-        let transaction = Transaction { now: Timestamp::from_secs(2), actions: vec![action] };
-        state.apply(Version { index }, &transaction).unwrap();
+    for action in actions {
+        apply(&mut state, vec![action]);
     }
     let plan = CopyPlan::new(&state, &CopyPlan::default(), &BTreeSet::new());
-    let longest = plan.copies.values().map(Vec::len).max();
-    assert_eq!(longest, Some(NODE_COPIES_MAX));
+    let most_copies_per_node = plan.copies.values().map(Vec::len).max();
+    assert_eq!(most_copies_per_node, Some(NODE_COPIES_MAX));
     let copies = plan.copies.values().flatten();
     let names: BTreeSet<_> = copies.map(|copy| &copy.name).collect();
     // There is one image more than the manager can keep, and each image is planned somewhere.
@@ -159,10 +169,9 @@ fn workers_take_the_copies_for_which_a_manager_has_no_room() {
 
 #[test]
 fn target_of_a_move_gets_the_image_of_its_tasks() {
-    let mut service = service();
+    // A registry has the image, so only the move needs a copy.
+    let mut service = service_from_registry();
     let task = Arc::make_mut(&mut service.spec.task);
-    // With platforms, the image counts as one of a registry, so only the move needs a copy.
-    task.placement.platforms = vec![Platform::new("linux", "amd64")];
     task.container.mounts = vec![types::container_spec::Mount {
         kind: types::container_spec::MountKind::Volume,
         source: "db".to_owned(),
@@ -174,7 +183,7 @@ fn target_of_a_move_gets_the_image_of_its_tasks() {
         ("arm", MovePhase::Copying, "---"),
         ("", MovePhase::Canceled, "---"),
     ] {
-        let mut state = state(service.clone(), &["has", target, ""]);
+        let mut state = state_with(service.clone(), &["has", target, ""]);
         let [from, to] = [1, 2].map(NodeId::from_number);
         let mut cluster = testing::cluster();
         cluster.volume_moves = vec![types::volume_move::VolumeMove {
@@ -188,11 +197,7 @@ fn target_of_a_move_gets_the_image_of_its_tasks() {
             error: String::new(),
             changed_at: Timestamp::from_secs(1),
         }];
-        let transaction = Transaction {
-            now: Timestamp::from_secs(2),
-            actions: vec![Action::Create(cluster.into())],
-        };
-        state.apply(Version { index: 2 }, &transaction).unwrap();
+        apply(&mut state, vec![Action::Create(cluster.into())]);
         assert_eq!(plan_text(&state, &BTreeSet::new()), expected, "{target} {phase:?}");
     }
 }

@@ -1,39 +1,40 @@
 //! Audit of a node's endpoint table: derives its records of networks, services, tasks and nodes
-//! again, and compares their fingerprints with those that were sent.
+//! again, and compares their fingerprints (hashes) with those that were sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use store::State;
-use types::NodeId;
+use types::{NetworkId, NodeId, ServiceId, TaskId};
 
-use super::{DirtyEndpoints, SentEndpoints, SharedRecords, networks_of_node};
+use super::{DirtyEndpoints, Fingerprint, SentEndpoints, SharedRecords, networks_of_node};
 
-/// The fingerprint of a record; `None` if the node should not have the record.
-type Fingerprint = Option<u64>;
+/// The fingerprint that a record should have; `None` if the node should not have the record.
+type Expected = Option<Fingerprint>;
 
 /// Records that differ from the store, with their correct fingerprints.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Stale {
     /// Whether the session has an outdated set of networks for its node.
-    network_set: bool,
+    has_joined_or_left: bool,
     /// The correct fingerprint of the network settings, if the sent one differs.
-    settings: Option<Fingerprint>,
-    networks: BTreeMap<types::NetworkId, Fingerprint>,
-    services: BTreeMap<types::ServiceId, Fingerprint>,
-    tasks: BTreeMap<types::TaskId, Fingerprint>,
-    nodes: BTreeMap<NodeId, Fingerprint>,
+    settings: Option<Expected>,
+    networks: BTreeMap<NetworkId, Expected>,
+    services: BTreeMap<ServiceId, Expected>,
+    tasks: BTreeMap<TaskId, Expected>,
+    nodes: BTreeMap<NodeId, Expected>,
 }
 
 impl Stale {
-    /// Returns the current differences. A recent commit may still be in transit; see
-    /// [`Stale::persisting`].
+    /// Returns the current differences. They include changes that are *in transit*: committed, but
+    /// not yet processed by the session. [`Stale::persisting`] removes those.
     pub(crate) fn find(sent: &SentEndpoints, state: &State, node: NodeId) -> Self {
         let mut fresh = SentEndpoints::default();
+        // An empty cache makes the audit independent of the records that sessions have derived.
         let unshared = &mut SharedRecords::default();
-        // This fills `fresh` with the fingerprints; the encoded records are not needed.
-        drop(fresh.complete(state, node, networks_of_node(state, node), unshared));
+        // Deriving the complete table fills `fresh` with the fingerprints; the records are unused.
+        drop(fresh.complete(state, node, &networks_of_node(state, node), unshared));
         Self {
-            network_set: sent.own_networks != fresh.own_networks,
+            has_joined_or_left: sent.own_networks != fresh.own_networks,
             settings: (sent.settings != fresh.settings).then_some(fresh.settings),
             networks: differing(&sent.networks, &fresh.networks),
             services: differing(&sent.services, &fresh.services),
@@ -50,7 +51,7 @@ impl Stale {
     /// transit.
     pub(crate) fn persisting(&self, earlier: &Self) -> Self {
         Self {
-            network_set: self.network_set && earlier.network_set,
+            has_joined_or_left: self.has_joined_or_left && earlier.has_joined_or_left,
             settings: if self.settings == earlier.settings { self.settings } else { None },
             networks: entries_in_both(&self.networks, &earlier.networks),
             services: entries_in_both(&self.services, &earlier.services),
@@ -59,9 +60,8 @@ impl Stale {
         }
     }
 
-    /// Marks the records as dirty.
     pub(crate) fn mark(&self, dirty: &mut DirtyEndpoints) {
-        dirty.network_set |= self.network_set;
+        dirty.has_joined_or_left |= self.has_joined_or_left;
         dirty.settings |= self.settings.is_some();
         dirty.networks.extend(self.networks.keys());
         dirty.services.extend(self.services.keys());
@@ -69,26 +69,25 @@ impl Stale {
         dirty.nodes.extend(self.nodes.keys());
     }
 
-    /// Descriptions of the records.
-    pub(crate) fn texts(&self) -> Vec<String> {
-        let mut texts = Vec::new();
-        if self.network_set {
-            texts.push("the networks of the node".to_owned());
+    pub(crate) fn descriptions(&self) -> Vec<String> {
+        let mut descriptions = Vec::new();
+        if self.has_joined_or_left {
+            descriptions.push("the networks of the node".to_owned());
         }
         if self.settings.is_some() {
-            texts.push("settings".to_owned());
+            descriptions.push("settings".to_owned());
         }
-        texts.extend(self.networks.keys().map(|id| format!("network {id}")));
-        texts.extend(self.services.keys().map(|id| format!("service {id}")));
-        texts.extend(self.tasks.keys().map(|id| format!("task {id}")));
-        texts.extend(self.nodes.keys().map(|id| format!("node {id}")));
-        texts
+        descriptions.extend(self.networks.keys().map(|id| format!("network {id}")));
+        descriptions.extend(self.services.keys().map(|id| format!("service {id}")));
+        descriptions.extend(self.tasks.keys().map(|id| format!("task {id}")));
+        descriptions.extend(self.nodes.keys().map(|id| format!("node {id}")));
+        descriptions
     }
 }
 
 impl SentEndpoints {
-    /// Number of sent records, and the sum of their fingerprints.
-    pub(crate) fn count_and_checksum(&self) -> (u64, u64) {
+    /// The number of sent records and the sum of their fingerprints, for a network check.
+    pub(crate) fn count_and_fingerprint(&self) -> (u64, u64) {
         let fingerprints = self
             .settings
             .iter()
@@ -102,18 +101,18 @@ impl SentEndpoints {
 }
 
 fn differing<I: Ord + Copy>(
-    sent: &BTreeMap<I, u64>,
-    fresh: &BTreeMap<I, u64>,
-) -> BTreeMap<I, Fingerprint> {
+    sent: &BTreeMap<I, Fingerprint>,
+    fresh: &BTreeMap<I, Fingerprint>,
+) -> BTreeMap<I, Expected> {
     let ids: BTreeSet<&I> = sent.keys().chain(fresh.keys()).collect();
-    let differing = ids.into_iter().filter(|id| sent.get(id) != fresh.get(id));
-    differing.map(|id| (*id, fresh.get(id).copied())).collect()
+    let changed_ids = ids.into_iter().filter(|id| sent.get(id) != fresh.get(id));
+    changed_ids.map(|id| (*id, fresh.get(id).copied())).collect()
 }
 
 fn entries_in_both<I: Ord + Copy>(
-    current: &BTreeMap<I, Fingerprint>,
-    earlier: &BTreeMap<I, Fingerprint>,
-) -> BTreeMap<I, Fingerprint> {
-    let both = current.iter().filter(|(id, fingerprint)| earlier.get(id) == Some(fingerprint));
-    both.map(|(id, fingerprint)| (*id, *fingerprint)).collect()
+    current: &BTreeMap<I, Expected>,
+    earlier: &BTreeMap<I, Expected>,
+) -> BTreeMap<I, Expected> {
+    let common = current.iter().filter(|(id, fingerprint)| earlier.get(id) == Some(fingerprint));
+    common.map(|(id, fingerprint)| (*id, *fingerprint)).collect()
 }

@@ -1,13 +1,14 @@
-//! Derives the records of a node's endpoint table. `own_networks` are the networks of that node; a
-//! function returns `None` if the node must not have the record.
+//! Derives the records of a node's endpoint table, and decides which nodes are its peers.
+//! `own_networks` are the networks of that node; `None` means that it must not have the record.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use proto::objects;
 use store::State;
 use template::task::TaskNode;
 use types::endpoint_table::{NetworkSettings, Peer, Routing, ServiceEndpoint, TaskEndpoint};
-use types::network::{NetworkAttachment, PublishMode};
+use types::network::{DATA_PATH_PORT_DEFAULT, NetworkAttachment, PublishMode};
 use types::node::{NodeDescription, NodeState};
 use types::trial::{Side, TrialState};
 use types::{Meta, Network, NetworkId, Node, NodeId, Service, ServiceId, Task, TaskId, TaskState};
@@ -15,9 +16,8 @@ use types::{Meta, Network, NetworkId, Node, NodeId, Service, ServiceId, Task, Ta
 /// Returns the networks of a node: those of its tasks with the networks from which these copy their
 /// configuration, and the ingress network while it is in use.
 pub(crate) fn networks_of_node(state: &State, node: NodeId) -> BTreeSet<NetworkId> {
-    let tasks = state.tasks_on_node(node).filter(|task| is_attached(task));
-    let attached = tasks.flat_map(|task| &task.attachments);
-    let mut networks: BTreeSet<NetworkId> = attached.map(|attachment| attachment.network).collect();
+    let attachments = attachments_on(state, node);
+    let mut networks: BTreeSet<_> = attachments.map(|attachment| attachment.network).collect();
     let config_networks: Vec<NetworkId> = networks
         .iter()
         .filter_map(|id| state.network(*id)?.spec.config_from.as_deref())
@@ -29,15 +29,18 @@ pub(crate) fn networks_of_node(state: &State, node: NodeId) -> BTreeSet<NetworkI
     networks
 }
 
+fn attachments_on(state: &State, node: NodeId) -> impl Iterator<Item = &NetworkAttachment> {
+    state.tasks_on_node(node).filter(|task| is_attached(task)).flat_map(|task| &task.attachments)
+}
+
 /// Whether the ingress network is in use: a service publishes a port there, or a task of such a
 /// service is still stopping, and its open connections still pass through all nodes.
 pub(super) fn is_ingress_used(state: &State, ingress: NetworkId) -> bool {
     state.allocations().addresses(ingress).next().is_some()
 }
 
-pub(super) fn is_ingress(state: &State, network: NetworkId) -> bool {
-    let network = state.network(network);
-    network.is_some_and(|network| network.spec.ingress)
+pub(super) fn is_ingress(state: &State, id: NetworkId) -> bool {
+    state.network(id).is_some_and(|network| network.spec.ingress)
 }
 
 /// Whether a task is attached to its networks: from its assignment, so that other nodes can reach
@@ -49,23 +52,23 @@ pub(super) fn is_attached(task: &Task) -> bool {
 }
 
 /// Whether a task receives new connections: it is running, should continue, and its node is not
-/// down. After a change of leader, a node in an unknown state still has its containers.
+/// down. A node in an unknown state, as after a change of leader, keeps serving.
 pub(super) fn is_serving(task: &Task, node: Option<&Node>) -> bool {
     task.status.state == TaskState::Running
         && task.is_runnable()
         && node.is_some_and(|node| node.status.state != NodeState::Down)
 }
 
-pub(super) fn settings(state: &State, node: NodeId) -> NetworkSettings {
+/// The settings that apply to all networks of a node. Its index is 0 until one is allocated.
+pub(super) fn settings(state: &State, id: NodeId) -> NetworkSettings {
     let cluster = state.cluster();
+    let node = state.node(id);
+    let with_proxy = cluster.filter(|cluster| node.is_some_and(|node| cluster.has_proxy(node)));
     NetworkSettings {
-        index: state.node(node).map_or(0, |node| node.network_index),
-        data_path_port: cluster.map_or(types::network::DATA_PATH_PORT_DEFAULT, |cluster| {
-            cluster.spec.network.data_path_port
-        }),
-        proxy: cluster
-            .filter(|cluster| state.node(node).is_some_and(|node| cluster.has_proxy(node)))
-            .map(|cluster| cluster.proxy_settings()),
+        index: node.map_or(0, |node| node.network_index),
+        data_path_port: cluster
+            .map_or(DATA_PATH_PORT_DEFAULT, |cluster| cluster.spec.network.data_path_port),
+        proxy: with_proxy.map(|cluster| cluster.proxy_settings()),
         gossip_keys: cluster.map_or_else(Vec::new, |cluster| cluster.gossip_keys.clone()),
     }
 }
@@ -78,19 +81,21 @@ pub(super) fn network(
     if !own_networks.contains(&id) {
         return None;
     }
-    let network = state.network(id)?;
+    let stored = state.network(id)?;
     // Without the metadata, a new version of an otherwise unchanged network is not sent again.
-    let network = Network { meta: Meta::default(), ..Network::clone(network) };
+    let network = Network { meta: Meta::default(), ..Network::clone(stored) };
     Some((&network).into())
 }
 
-pub(super) fn endpoint(
+/// The record of a task, with only its addresses on the `own_networks`.
+pub(super) fn task_endpoint(
     state: &State,
     id: TaskId,
     own_networks: &BTreeSet<NetworkId>,
 ) -> Option<TaskEndpoint> {
     let task = state.task(id).filter(|task| is_attached(task))?;
-    let node = task.node_id?;
+    let node_id = task.node_id?;
+    let node = state.node(node_id).map(Arc::as_ref);
     let attachments: Vec<NetworkAttachment> = task
         .attachments
         .iter()
@@ -108,16 +113,18 @@ pub(super) fn endpoint(
         task: id,
         service: task.service_id,
         slot: task.slot,
-        node,
+        node: node_id,
         name: task.name(),
-        hostname: hostname(task, state.node(node).map(|node| &**node)),
+        hostname: hostname(task, node),
         attachments,
-        // A withdrawn task is a candidate of a spec that is no longer tried.
-        serving: side != Side::Withdrawn && is_serving(task, state.node(node).map(|node| &**node)),
-        // During a trial, nodes compute other weights from the share of the candidates.
+        // A withdrawn task was a candidate of a spec that a later deployment has replaced.
+        serving: side != Side::Withdrawn && is_serving(task, node),
+        // All tasks are equal, except in a trial: nodes then compute weights from the shares.
         weight: 1,
+        // Without a share, as after a trial has passed, nodes treat all tasks alike.
         is_candidate: side == Side::Candidate
             && service.is_some_and(|service| service.candidate_share().is_some()),
+        // The routes for which a task of an earlier spec has another port or protocol.
         other_routes: service.map_or_else(Vec::new, |service| service.other_routes(task)),
     })
 }
@@ -131,7 +138,7 @@ fn hostname(task: &Task, node: Option<&Node>) -> String {
     template::task::hostname(task, task_node).unwrap_or_default()
 }
 
-pub(super) fn service(
+pub(super) fn service_endpoint(
     state: &State,
     id: ServiceId,
     own_networks: &BTreeSet<NetworkId>,
@@ -140,13 +147,14 @@ pub(super) fn service(
     let endpoint = &service.endpoint;
     let all_ips = endpoint.virtual_ips.iter().copied();
     let virtual_ips: Vec<_> = all_ips.filter(|vip| own_networks.contains(&vip.network)).collect();
-    let requested: Vec<_> =
-        requested_networks(service).filter(|(id, _)| own_networks.contains(id)).collect();
-    if virtual_ips.is_empty() && requested.is_empty() {
+    let aliases_by_network: Vec<_> =
+        requested_networks(service).filter(|(network, _)| own_networks.contains(network)).collect();
+    if virtual_ips.is_empty() && aliases_by_network.is_empty() {
         return None;
     }
+    // Routes and published ports lead through the ingress network, and are useless without it.
     let is_on_ingress = virtual_ips.iter().any(|vip| is_ingress(state, vip.network));
-    let ports = endpoint.ports.iter();
+    let mesh_ports = endpoint.ports.iter().filter(|port| port.mode == PublishMode::Ingress);
     Some(ServiceEndpoint {
         service: id,
         name: service.spec.name.clone(),
@@ -154,24 +162,23 @@ pub(super) fn service(
         affinity: service.spec.endpoint.affinity,
         routing: if is_on_ingress { routing(service) } else { Routing::default() },
         candidate_share: service.candidate_share().unwrap_or_default(),
-        ports: ports
-            .filter(|port| is_on_ingress && port.mode == PublishMode::Ingress)
-            .cloned()
-            .collect(),
+        ports: if is_on_ingress { mesh_ports.cloned().collect() } else { vec![] },
         virtual_ips,
-        aliases: requested
+        aliases: aliases_by_network
             .into_iter()
-            .flat_map(|(id, aliases)| aliases.iter().map(move |alias| (id, alias.clone())))
+            .flat_map(|(network, names)| names.iter().map(move |name| (network, name.clone())))
             .collect(),
     })
 }
 
+/// The settings with which proxies serve the routes of a service.
 pub(super) fn routing(service: &Service) -> Routing {
-    let is_trying = service.open_trial().is_some_and(|trial| trial.state != TrialState::Paused);
+    let is_active = service.open_trial().is_some_and(|trial| trial.state != TrialState::Paused);
     Routing {
         routes: service.spec.routes(),
         shadow_share: service.shadow_share(),
-        matches: if is_trying { service.spec.update_matches() } else { vec![] },
+        // Cookies and headers that select the candidates do not apply while a trial is paused.
+        matches: if is_active { service.spec.update_matches() } else { vec![] },
         counted_since: service.counted_since(),
     }
 }
@@ -192,54 +199,52 @@ pub(super) fn is_manager(state: &State, id: NodeId) -> bool {
 
 /// Networks on which the tasks of a node have addresses.
 pub(super) fn addressed_networks(state: &State, id: NodeId) -> impl Iterator<Item = NetworkId> {
-    let tasks = state.tasks_on_node(id).filter(|task| is_attached(task));
-    let attached = tasks.flat_map(|task| &task.attachments);
-    attached
+    attachments_on(state, id)
         .filter(|attachment| !attachment.addresses.is_empty())
         .map(|attachment| attachment.network)
 }
 
-/// Decides which other nodes are peers of the node `own`.
+/// Decides which other nodes are peers of the node `owner`.
 pub(super) struct PeerRule<'a> {
-    own: NodeId,
+    owner: NodeId,
     own_networks: &'a BTreeSet<NetworkId>,
     /// Managers, and nodes on the ingress network, have all other nodes as peers.
     knows_all_nodes: bool,
 }
 
 impl<'a> PeerRule<'a> {
-    /// The rule for a node on the networks `own_networks`.
-    pub(super) fn new(state: &State, own: NodeId, own_networks: &'a BTreeSet<NetworkId>) -> Self {
+    pub(super) fn new(state: &State, owner: NodeId, own_networks: &'a BTreeSet<NetworkId>) -> Self {
         let knows_all_nodes =
-            is_manager(state, own) || own_networks.iter().any(|id| is_ingress(state, *id));
-        Self { own, own_networks, knows_all_nodes }
+            is_manager(state, owner) || own_networks.iter().any(|id| is_ingress(state, *id));
+        Self { owner, own_networks, knows_all_nodes }
     }
 
     /// Whether another node is a peer. `networks` are its [`addressed_networks`].
     pub(super) fn includes(
         &self,
         id: NodeId,
-        is_manager: bool,
+        has_manager_role: bool,
         mut networks: impl Iterator<Item = NetworkId>,
     ) -> bool {
-        id != self.own
+        id != self.owner
             && (self.knows_all_nodes
-                || is_manager
+                || has_manager_role
                 || networks.any(|network| self.own_networks.contains(&network)))
     }
 }
 
-/// Whether the node `id` is a peer of the node `own`, which is on the networks `own_networks`.
+/// Whether the node `id` is a peer of the node `owner`, which is on the networks `own_networks`.
 pub(crate) fn is_peer(
     state: &State,
     id: NodeId,
-    own: NodeId,
+    owner: NodeId,
     own_networks: &BTreeSet<NetworkId>,
 ) -> bool {
-    let rule = PeerRule::new(state, own, own_networks);
+    let rule = PeerRule::new(state, owner, own_networks);
     rule.includes(id, is_manager(state, id), addressed_networks(state, id))
 }
 
+/// The record of a node for its peers: how they reach it, and whether it is alive.
 pub(super) fn peer(state: &State, id: NodeId) -> Option<Peer> {
     let node = state.node(id)?;
     let description = node.description.as_ref();

@@ -10,6 +10,7 @@ use types::{NetworkId, NodeId, TaskId, Version};
 use super::derive;
 use crate::outgoing::EncodedChange;
 
+/// One entry of an endpoint table. Sessions compare its hash (`fingerprint`) to detect changes.
 #[derive(Clone)]
 pub(super) struct Record {
     pub(super) fingerprint: u64,
@@ -26,9 +27,17 @@ impl Record {
 #[derive(Default)]
 pub(crate) struct SharedRecords {
     version: Version,
-    attached: HashMap<NetworkId, (BTreeSet<TaskId>, BTreeSet<NodeId>)>,
+    attached: HashMap<NetworkId, Attached>,
     tasks: HashMap<TaskId, Vec<TaskRecord>>,
+    /// `None` for a node that does not exist.
     peers: HashMap<NodeId, Option<PeerRecord>>,
+}
+
+/// The tasks on a network, and their nodes.
+#[derive(Clone)]
+pub(super) struct Attached {
+    pub(super) tasks: BTreeSet<TaskId>,
+    pub(super) nodes: BTreeSet<NodeId>,
 }
 
 /// A node only receives the addresses on its own networks, so a task can have several records.
@@ -55,16 +64,11 @@ impl SharedRecords {
         }
     }
 
-    /// The tasks on a network, and their nodes.
-    pub(super) fn attached(
-        &mut self,
-        state: &State,
-        network: NetworkId,
-    ) -> &(BTreeSet<TaskId>, BTreeSet<NodeId>) {
+    pub(super) fn attached(&mut self, state: &State, network: NetworkId) -> &Attached {
         self.attached.entry(network).or_insert_with(|| {
             let tasks = || state.tasks_on_network(network);
             let nodes = tasks().filter_map(|task| task.node_id);
-            (tasks().map(|task| task.id).collect(), nodes.collect())
+            Attached { tasks: tasks().map(|task| task.id).collect(), nodes: nodes.collect() }
         })
     }
 
@@ -78,11 +82,11 @@ impl SharedRecords {
         let cached = self.tasks.entry(id).or_default();
         let is_match =
             |(network, is_on): &(NetworkId, bool)| own_networks.contains(network) == *is_on;
-        if let Some(found) = cached.iter().find(|record| record.audience.iter().all(is_match)) {
-            return found.record.clone();
+        if let Some(entry) = cached.iter().find(|entry| entry.audience.iter().all(is_match)) {
+            return entry.record.clone();
         }
         let networks = state.task(id)?.attachments.iter().map(|attachment| attachment.network);
-        let endpoint = derive::endpoint(state, id, own_networks);
+        let endpoint = derive::task_endpoint(state, id, own_networks);
         let record =
             endpoint.map(|endpoint| Record::new(Change::UpdateEndpoint((&endpoint).into())));
         cached.push(TaskRecord {
@@ -92,23 +96,24 @@ impl SharedRecords {
         record
     }
 
-    /// Returns a function that gives the record of a node if it is a peer of `own`.
-    pub(super) fn peers(
+    /// Returns a function that gives the record of a node if it is a peer of `recipient`.
+    pub(super) fn peer_lookup(
         &mut self,
         state: &State,
-        own: NodeId,
-        own_networks: &BTreeSet<NetworkId>,
+        recipient: NodeId,
+        recipient_networks: &BTreeSet<NetworkId>,
     ) -> impl FnMut(NodeId) -> Option<Record> {
-        let rule = derive::PeerRule::new(state, own, own_networks);
+        let rule = derive::PeerRule::new(state, recipient, recipient_networks);
         move |id| {
-            let peer = self.peers.entry(id).or_insert_with(|| {
+            let cached = self.peers.entry(id).or_insert_with(|| {
+                let peer = derive::peer(state, id)?;
                 Some(PeerRecord {
-                    record: Record::new(Change::UpdatePeer((&derive::peer(state, id)?).into())),
+                    record: Record::new(Change::UpdatePeer((&peer).into())),
                     is_manager: derive::is_manager(state, id),
                     networks: derive::addressed_networks(state, id).collect(),
                 })
             });
-            let peer = peer.as_ref()?;
+            let peer = cached.as_ref()?;
             let is_peer = rule.includes(id, peer.is_manager, peer.networks.iter().copied());
             is_peer.then(|| peer.record.clone())
         }

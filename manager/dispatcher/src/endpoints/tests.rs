@@ -1,4 +1,5 @@
-//! Incremental updates lead to the same endpoint table as a complete one.
+//! Incremental updates lead to the same endpoint table as a complete one. Random commits mark its
+//! entries (*records*) as changed (*dirty*), and sessions send them late and in any order.
 
 mod sessions;
 
@@ -70,7 +71,7 @@ struct World {
     state: State,
     sessions: BTreeMap<NodeId, Session>,
     shared: SharedRecords,
-    random: u64,
+    random_state: u64,
 }
 
 /// Nodes, overlay networks and services are numbered from 1 up to these counts.
@@ -86,7 +87,7 @@ impl World {
             state: State::default(),
             sessions: BTreeMap::new(),
             shared: SharedRecords::default(),
-            random: seed * 2 + 1,
+            random_state: seed * 2 + 1,
         };
         let cluster = Cluster {
             gossip_keys: vec![SecretBytes::new(vec![1; 32])],
@@ -101,8 +102,11 @@ impl World {
             world.commit(vec![Action::Create(network(number).into())]);
         }
         for session in world.sessions.values_mut() {
-            session.dirty =
-                DirtyEndpoints { network_set: true, settings: true, ..DirtyEndpoints::default() };
+            session.dirty = DirtyEndpoints {
+                has_joined_or_left: true,
+                settings: true,
+                ..DirtyEndpoints::default()
+            };
         }
         world
     }
@@ -112,14 +116,15 @@ impl World {
         let version = Version { index: self.state.version().index + 1 };
         let now = Timestamp::from_secs(1);
         let changes = self.state.apply(version, &Transaction { now, actions }).unwrap();
-        for marked in changes.iter().flat_map(|change| dirty_records(change, &self.state)) {
+        for record in changes.iter().flat_map(|change| dirty_records(change, &self.state)) {
             for (id, session) in &mut self.sessions {
-                let is_affected = match marked.node {
-                    Some(node) => node == *id,
-                    None => marked.all_nodes || !session.own_networks.is_disjoint(&marked.networks),
+                let is_affected = match &record.recipients {
+                    Recipients::All => true,
+                    Recipients::Node(node) => node == id,
+                    Recipients::OnNetworks(networks) => !session.own_networks.is_disjoint(networks),
                 };
                 if is_affected {
-                    marked.mark(&mut session.dirty);
+                    record.mark(&mut session.dirty);
                 }
             }
         }
@@ -129,10 +134,10 @@ impl World {
     fn update(&mut self, node: NodeId) {
         let session = self.sessions.get_mut(&node).unwrap();
         let dirty = std::mem::take(&mut session.dirty);
-        if dirty.network_set {
+        if dirty.has_joined_or_left {
             session.own_networks = networks_of_node(&self.state, node);
         }
-        let own_networks = session.own_networks.clone();
+        let own_networks = &session.own_networks;
         let changes =
             session.sent.incremental(&self.state, node, own_networks, dirty, &mut self.shared);
         session.table.apply_changes(changes);
@@ -141,11 +146,11 @@ impl World {
     /// A random number below `end`.
     fn random_below(&mut self, end: u128) -> u128 {
         // SplitMix64.
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.random;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        u128::from(z ^ (z >> 31)) % end
+        self.random_state = self.random_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mut mixed = self.random_state;
+        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        u128::from(mixed ^ (mixed >> 31)) % end
     }
 }
 
@@ -180,6 +185,7 @@ fn network(number: u128) -> Network {
     }
 }
 
+/// A service on the networks with these numbers. If it `publishes` a port, it also needs ingress.
 fn service(number: u128, networks: &[u128], publishes: bool) -> Service {
     let requested = networks.iter().map(|network| NetworkAttachmentSpec {
         target: NetworkTarget::Id(NetworkId::from_number(*network)),
@@ -194,7 +200,7 @@ fn service(number: u128, networks: &[u128], publishes: bool) -> Service {
         mode: PublishMode::Ingress,
         ..PublishedPort::default()
     };
-    let spec = EndpointSpec {
+    let endpoint = EndpointSpec {
         ports: if publishes { vec![port] } else { vec![] },
         ..EndpointSpec::default()
     };
@@ -203,7 +209,7 @@ fn service(number: u128, networks: &[u128], publishes: bool) -> Service {
         ServiceSpec {
             name: format!("s{number}"),
             task: Arc::new(task),
-            endpoint: spec,
+            endpoint,
             ..ServiceSpec::default()
         },
     )
@@ -211,7 +217,7 @@ fn service(number: u128, networks: &[u128], publishes: bool) -> Service {
 
 /// The virtual IPs and ports that the allocator would give to a service.
 fn allocate(service: &Service) -> Endpoint {
-    let networks = networks(service);
+    let networks = network_numbers(service);
     let number = number_of(service.id.as_str());
     let vip = |network: &u128| VirtualIp {
         network: NetworkId::from_number(*network),
@@ -229,14 +235,14 @@ fn number_of(id: &str) -> u128 {
     u128::from_str_radix(id.trim_start_matches('0'), 36).unwrap()
 }
 
-/// Numbers of the networks of a service.
-fn networks(service: &Service) -> Vec<u128> {
+fn network_numbers(service: &Service) -> Vec<u128> {
     let requested =
         service.spec.task.networks.iter().map(|requested| number_of(&requested.target.to_string()));
     let publishes = !service.spec.endpoint.ports.is_empty();
     requested.chain(publishes.then_some(INGRESS)).collect()
 }
 
+/// An assigned task in slot 1. Each block 10.N.B.x takes 250 task numbers, from host 2 on.
 fn task(number: u128, service: &Service, node: NodeId) -> Task {
     let attachment = |network: &u128| NetworkAttachment {
         network: NetworkId::from_number(*network),
@@ -248,7 +254,7 @@ fn task(number: u128, service: &Service, node: NodeId) -> Task {
     Task {
         node_id: Some(node),
         status: TaskStatus { state: TaskState::Assigned, ..TaskStatus::default() },
-        attachments: networks(service).iter().map(attachment).collect(),
+        attachments: network_numbers(service).iter().map(attachment).collect(),
         ..Task::new(TaskId::from_number(number), service, 1)
     }
 }
@@ -259,30 +265,32 @@ impl World {
         let node_id = NodeId::from_number(1 + self.random_below(NODES));
         let service_id = ServiceId::from_number(1 + self.random_below(SERVICES));
         let stored = self.state.service(service_id).cloned();
-        let tasks: Vec<_> = self.state.tasks().map(|task| task.id).collect();
-        let random_task = self.random_below(tasks.len().max(1) as u128);
-        let random_task = tasks.get(usize::try_from(random_task).unwrap()).copied();
+        let task_ids: Vec<_> = self.state.tasks().map(|task| task.id).collect();
+        let index = self.random_below(task_ids.len().max(1) as u128);
+        let random_task = task_ids.get(usize::try_from(index).unwrap()).copied();
         let status = |task, state| Action::TaskStatus {
             task,
             status: TaskStatus { state, ..TaskStatus::default() },
         };
+        // Each arm is one kind of change, and those with two numbers are twice as likely. A change
+        // is skipped if the drawn service or task is not in the state that its arm needs.
         let actions = match (self.random_below(13), stored, random_task) {
             (0 | 1, None, _) => {
                 let first = 1 + self.random_below(NETWORKS);
                 let second = 1 + self.random_below(NETWORKS);
-                let networks: BTreeSet<u128> = [first, second].into();
+                let networks = Vec::from_iter(BTreeSet::from([first, second]));
                 let publishes = self.random_below(3) == 0;
-                let networks: Vec<u128> = networks.into_iter().collect();
-                let number = 1 + (first + second * 7) % SERVICES;
-                if self.state.service(ServiceId::from_number(number)).is_some() {
+                // Equal networks lead to the same service, also after it was removed.
+                let service_number = 1 + (first + second * 7) % SERVICES;
+                if self.state.service(ServiceId::from_number(service_number)).is_some() {
                     return;
                 }
-                vec![Action::Create(service(number, &networks, publishes).into())]
+                vec![Action::Create(service(service_number, &networks, publishes).into())]
             }
             (2 | 3, Some(stored), _) => {
                 vec![Action::ServiceEndpoint { service: stored.id, endpoint: allocate(&stored) }]
             }
-            (4 | 5, Some(stored), _) if self.state.node(node_id).is_some() => {
+            (4 | 5, Some(stored), _) => {
                 vec![Action::Create(task(number, &stored, node_id).into())]
             }
             (6 | 7, _, Some(task)) => vec![status(task, TaskState::Running)],
@@ -307,7 +315,7 @@ impl World {
         if let Some(trial) = &mut changed.trial
             && self.random_below(2) == 0
         {
-            // Gives the candidates another share of the traffic.
+            // The candidates' share of the traffic advances by 50, and wraps after 100.
             trial.share = (trial.share + 50) % 150;
         } else if self.random_below(3) == 0 {
             changed.trial = None;
@@ -323,6 +331,7 @@ impl World {
         let states = [NodeState::Down, NodeState::Ready, NodeState::Unknown];
         let state = states[usize::try_from(self.random_below(3)).unwrap()];
         let mut description = self.state.node(node).unwrap().description.clone().unwrap();
+        // The hostnames of tasks contain that of their node, so their records change too.
         description.hostname = format!("m-{state:?}");
         Action::NodeStatus {
             node,
@@ -331,8 +340,8 @@ impl World {
         }
     }
 
-    fn toggle_manager(&self, node: NodeId) -> Action {
-        let mut node = Node::clone(self.state.node(node).unwrap());
+    fn toggle_manager(&self, id: NodeId) -> Action {
+        let mut node = Node::clone(self.state.node(id).unwrap());
         node.manager_status = match node.manager_status {
             Some(_) => None,
             None => Some(ManagerStatus::default()),
@@ -350,26 +359,25 @@ impl World {
 
 #[test]
 fn nodes_have_exactly_the_records_of_their_networks() {
-    let mut records = 0;
+    let mut record_count = 0;
+    // 40 runs make 400 changes each. The tasks that they create are numbered from 1000.
     for seed in 0..40 {
         let mut world = World::new(seed);
         for step in 0..400 {
             world.churn(1000 + step);
-            // Sessions are updated late and in any order, after several commits.
             for _ in 0..world.random_below(3) {
                 let node = NodeId::from_number(1 + world.random_below(NODES));
                 world.update(node);
             }
         }
-        for node in 1..=NODES {
-            let node = NodeId::from_number(node);
+        for node in (1..=NODES).map(NodeId::from_number) {
             world.update(node);
             let mut fresh = ReceivedTable::default();
             let own_networks = networks_of_node(&world.state, node);
             fresh.apply_changes(SentEndpoints::default().complete(
                 &world.state,
                 node,
-                own_networks.clone(),
+                &own_networks,
                 &mut SharedRecords::default(),
             ));
             for other in world.state.nodes() {
@@ -379,21 +387,22 @@ fn nodes_have_exactly_the_records_of_their_networks() {
             let table = &world.sessions[&node].table;
             assert_eq!(*table, fresh, "seed {seed}, node {node}");
             let stale = Stale::find(&world.sessions[&node].sent, &world.state, node);
-            assert_eq!(stale.texts(), [] as [String; 0], "seed {seed}, node {node}");
+            assert!(stale.is_empty(), "the audit finds {stale:?}: seed {seed}, node {node}");
             assert_table(&world.state, node, &own_networks, &fresh);
-            records += fresh.tasks.len();
+            record_count += fresh.tasks.len();
         }
     }
-    assert!(records > 100, "the runs must leave many task records to compare: {records}");
+    assert!(record_count > 100, "the runs must leave many task records to compare: {record_count}");
 }
 
-/// Checks the endpoint table of a node against an independent definition.
+/// Checks the table of a node that has `joined` these networks against an independent definition.
 fn assert_table(state: &State, node: NodeId, joined: &BTreeSet<NetworkId>, table: &ReceivedTable) {
-    let live =
+    let is_attached =
         |task: &&Arc<Task>| (TaskState::Assigned..TaskState::Complete).contains(&task.status.state);
-    let on_node = state.tasks().filter(live).filter(|task| task.node_id == Some(node));
+    let on_node = state.tasks().filter(is_attached).filter(|task| task.node_id == Some(node));
     let attachments = on_node.flat_map(|task| &task.attachments);
     let mut networks: BTreeSet<_> = attachments.map(|attachment| attachment.network).collect();
+    // All nodes are on the ingress network while a service or an unfinished task uses it.
     let vips = state.services().flat_map(|service| &service.endpoint.virtual_ips);
     let unfinished = state.tasks().filter(|task| !task.status.state.is_terminal());
     let of_tasks = unfinished.flat_map(|task| &task.attachments).map(|attached| attached.network);
@@ -407,7 +416,7 @@ fn assert_table(state: &State, node: NodeId, joined: &BTreeSet<NetworkId>, table
     let shares_network = |task: &&Arc<Task>| {
         task.attachments.iter().any(|attachment| networks.contains(&attachment.network))
     };
-    let tasks: Vec<_> = state.tasks().filter(live).filter(shares_network).collect();
+    let tasks: Vec<_> = state.tasks().filter(is_attached).filter(shares_network).collect();
     let task_ids: BTreeSet<String> = tasks.iter().map(|task| task.id.to_string()).collect();
     assert_eq!(table.tasks.keys().cloned().collect::<BTreeSet<_>>(), task_ids);
     let is_manager = |node: NodeId| state.node(node).unwrap().manager_status.is_some();
@@ -417,12 +426,13 @@ fn assert_table(state: &State, node: NodeId, joined: &BTreeSet<NetworkId>, table
     }
     for task in tasks {
         let received = &table.tasks[task.id.as_str()];
-        let node = state.node(task.node_id.unwrap()).unwrap();
+        let task_node = state.node(task.node_id.unwrap()).unwrap();
         let side = state.service(task.service_id).map(|service| service.side(task));
+        // A withdrawn task is a candidate of a spec that a later deployment has replaced.
         let serves = task.status.state == TaskState::Running
             && side != Some(types::trial::Side::Withdrawn)
             && task.desired_state == TaskState::Running
-            && node.status.state != NodeState::Down;
+            && task_node.status.state != NodeState::Down;
         assert_eq!(received.serving, serves, "{task:?}");
         for attachment in &received.attachments {
             assert!(networks.contains(&attachment.network_id.parse().unwrap()));

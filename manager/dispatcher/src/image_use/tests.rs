@@ -1,4 +1,5 @@
-//! Which images a node can remove. The expected lists are indexes into `images`.
+//! Which images a node can remove. The last argument of `removable` lists its *copies*: the images
+//! that the leader orders it to keep.
 
 use std::sync::Arc;
 
@@ -21,6 +22,7 @@ fn image(name: &str) -> NodeImage {
     }
 }
 
+/// The name with a tag and a digest.
 fn pinned(name: &str) -> String {
     format!("{name}:1@{}", digest(name))
 }
@@ -36,11 +38,11 @@ fn service(number: u128, image: &str, previous: Option<&str>) -> Service {
     Service { previous_spec: previous.map(spec), ..service }
 }
 
-/// A task on node 1, which has the same `number` as its service.
+/// The task `number` of the service `number`, on node 1.
 fn task_of(number: u128, image: &str, state: TaskState) -> Task {
-    let mut task = task(number, 1, state);
-    Arc::make_mut(&mut task.spec).container.image = image.into();
-    Task { service_id: ServiceId::from_number(number), ..task }
+    let mut on_first_node = task(number, 1, state);
+    Arc::make_mut(&mut on_first_node.spec).container.image = image.into();
+    Task { service_id: ServiceId::from_number(number), ..on_first_node }
 }
 
 /// A state with the `objects`, and with the nodes 1 and 2, which both have the `shared` images.
@@ -60,17 +62,19 @@ fn state(shared: &[NodeImage], objects: Vec<Object>) -> State {
 
 #[test]
 fn images_of_tasks_and_rollbacks_are_kept() {
-    let images = ["current", "previous", "old", "other"].map(image);
+    let names = ["current", "previous", "old", "other"];
+    let images = names.map(image);
+    let other_id = &images[3].id;
     let first_node = NodeId::from_number(1);
     let current = pinned("current");
     for (objects, expected, why) in [
-        (vec![], vec![0, 1, 2, 3], "nothing needs them"),
+        (vec![], "current previous old other", "nothing needs them"),
         (
             vec![
                 service(1, &current, Some(&pinned("previous"))).into(),
                 task_of(1, &current, TaskState::Running).into(),
             ],
-            vec![2, 3],
+            "old other",
             "the service can be rolled back",
         ),
         (
@@ -78,30 +82,34 @@ fn images_of_tasks_and_rollbacks_are_kept() {
                 service(1, &current, None).into(),
                 task_of(1, &pinned("old"), TaskState::Running).into(),
             ],
-            vec![1, 3],
+            "previous other",
             "the task runs an older image until it is updated",
         ),
         (
             vec![
                 service(1, "current:1", None).into(),
                 task_of(1, "current:1", TaskState::Failed).into(),
-                service(2, &digest("other config"), None).into(),
-                task_of(2, &digest("other config"), TaskState::Preparing).into(),
+                service(2, other_id, None).into(),
+                task_of(2, other_id, TaskState::Preparing).into(),
             ],
-            vec![1, 2],
+            "previous old",
             "services can refer to names and IDs",
         ),
     ] {
         let state = state(&images, objects);
-        assert_eq!(removable(&state, first_node, &images, &[]), expected, "{why}");
+        let positions = removable(&state, first_node, &images, &[]);
+        let found: Vec<_> = positions.iter().map(|&position| names[position as usize]).collect();
+        assert_eq!(found.join(" "), expected, "{why}");
     }
 }
 
 #[test]
 fn one_node_keeps_the_images_of_services_without_tasks() {
-    let images = ["a", "b", "c", "d", "e", "f", "g", "h"].map(image);
+    // There are enough images that each of the two nodes gets some.
+    let names = ["a", "b", "c", "d", "e", "f", "g", "h"];
+    let images = names.map(image);
     let services: Vec<Object> = (1..)
-        .zip(["a", "b", "c", "d", "e", "f", "g", "h"])
+        .zip(names)
         .map(|(number, name)| service(number, &pinned(name), None).into())
         .collect();
     let removable_on =
@@ -109,8 +117,8 @@ fn one_node_keeps_the_images_of_services_without_tasks() {
     let shared = state(&images, services.clone());
     let on_first = removable_on(&shared, 1);
     let on_second = removable_on(&shared, 2);
-    for image in 0..8 {
-        assert_ne!(on_first.contains(&image), on_second.contains(&image), "one node keeps {image}");
+    for (index, name) in (0..).zip(names) {
+        assert_ne!(on_first.contains(&index), on_second.contains(&index), "one node keeps {name}");
     }
     assert!(!on_first.is_empty() && !on_second.is_empty(), "both nodes keep some");
     // If no other node has the images, the node must keep all of them.

@@ -13,6 +13,8 @@ use crate::tests::fixture::{node, task as service_task};
 /// Numbers of the only node, and of a task on it that belongs to a service.
 const NODE: u128 = 1;
 const SERVICE_TASK: u128 = 9;
+/// In place of a requested address: the container accepts any.
+const ANY: &str = "any";
 
 struct Fixture {
     state: State,
@@ -29,9 +31,10 @@ impl Fixture {
             subnets: vec![Subnet {
                 subnet: format!("10.0.{number}.0/24").parse().unwrap(),
                 gateway: format!("10.0.{number}.1").parse().unwrap(),
-                vni: 4096 + u32::from(number),
+                vni: 4096 + u32::from(number), // Any unique number works.
             }],
         };
+        // The feature level is too low for local containers. Only "closed" is not attachable.
         let cluster =
             Cluster { feature_level: LOCAL_CONTAINER_LEVEL - 1, ..types::testing::cluster() };
         fixture.apply(vec![
@@ -54,17 +57,18 @@ impl Fixture {
         let version = Version { index: self.index };
         let now = Timestamp::default();
         let applied = self.state.apply(version, &Transaction { now, actions });
+        // For a conflict, `object` is the complete message for the user.
         applied.map(drop).map_err(|refusal| refusal.object)
     }
 
-    /// Attaches the container `number` to `networks` (see [`container`]). Returns its addresses.
+    /// Applies plans until the container `number` is attached to `networks`. Returns its addresses.
     fn attach(&mut self, number: u128, networks: &[(&str, &str)]) -> Result<String, String> {
         let container = container(number, "db", networks);
         let node = NodeId::from_number(NODE);
         loop {
             match plan(&self.state, node, &container)? {
-                Plan::Change(actions) => self.try_apply(actions)?,
-                Plan::Attached(attachments) => {
+                Step::Change(actions) => self.try_apply(actions)?,
+                Step::Attached(attachments) => {
                     let addresses = attachments.iter().flat_map(|attached| &attached.addresses);
                     let ips: Vec<_> = addresses.map(|address| address.addr().to_string()).collect();
                     return Ok(ips.join(" "));
@@ -74,12 +78,12 @@ impl Fixture {
     }
 }
 
-/// Each of the `networks` is a name or ID with the requested address, which is empty for any.
+/// Each of the `networks` is a name or ID with the requested address, or with [`ANY`].
 fn container(number: u128, name: &str, networks: &[(&str, &str)]) -> ConnectedContainer {
     let networks = networks.iter().map(|(network, ip)| NetworkEndpoint {
         network: (*network).to_owned(),
         aliases: vec!["alias".to_owned()],
-        ips: ip.parse().into_iter().collect(),
+        ips: if *ip == ANY { vec![] } else { vec![ip.parse().unwrap()] },
         ..NetworkEndpoint::default()
     });
     ConnectedContainer {
@@ -93,17 +97,18 @@ fn container(number: u128, name: &str, networks: &[(&str, &str)]) -> ConnectedCo
 fn containers_receive_addresses_on_attachable_networks() {
     let mut fixture = Fixture::new();
     let network_id = NetworkId::from_number(1).to_string();
+    // Each row attaches the container with this number, and builds on the rows above it.
     for (number, networks, expected) in [
-        (1, &[("front", "")][..], Ok("10.0.1.2")),
+        (1, &[("front", ANY)][..], Ok("10.0.1.2")),
         // The container joins a second network, and keeps its address on the first.
-        (1, &[("front", "10.0.1.2"), ("back", "")], Ok("10.0.1.2 10.0.2.2")),
-        (1, &[("back", "")], Ok("10.0.2.2")),
+        (1, &[("front", "10.0.1.2"), ("back", ANY)], Ok("10.0.1.2 10.0.2.2")),
+        (1, &[("back", ANY)], Ok("10.0.2.2")),
         (2, &[(&network_id, "10.0.1.7")], Ok("10.0.1.7")),
         (3, &[("front", "10.0.1.7")], Err("10.0.1.7 on network front is in use")),
         (3, &[("front", "10.0.2.7")], Err("10.0.2.7 is not in a subnet of network front")),
-        (3, &[("closed", "")], Err("network closed is not attachable: create it with")),
-        (3, &[("front", ""), ("missing", "")], Err("network missing not found")),
-        (SERVICE_TASK, &[("front", "")], Err("belongs to another task")),
+        (3, &[("closed", ANY)], Err("network closed is not attachable: create it with")),
+        (3, &[("front", ANY), ("missing", ANY)], Err("network missing not found")),
+        (SERVICE_TASK, &[("front", ANY)], Err("belongs to another task")),
     ] {
         let attached = fixture.attach(number, networks);
         match (&attached, expected) {
@@ -123,23 +128,23 @@ fn containers_receive_addresses_on_attachable_networks() {
 }
 
 #[test]
-fn earlier_managers_prevent_the_level() {
+fn managers_of_earlier_versions_prevent_attachments() {
     let mut fixture = Fixture::new();
     // A node that has not described itself supports no feature level.
     let mut manager = node(2, NodeState::Ready);
     manager.spec.role = types::NodeRole::Manager;
     fixture.apply(vec![Action::Create(Object::from(manager))]);
-    let problem = fixture.attach(1, &[("front", "")]).unwrap_err();
+    let problem = fixture.attach(1, &[("front", ANY)]).unwrap_err();
     assert!(problem.contains("has an earlier version"), "{problem}");
 }
 
 #[test]
-fn names_are_limited() {
-    let mut long = container(1, "db", &[("front", "")]);
+fn names_and_number_of_containers_are_limited() {
+    let mut long = container(1, "db", &[("front", ANY)]);
     long.networks[0].aliases = vec!["a".repeat(NAME_BYTES_MAX + 1)];
-    let mut many = container(1, "db", &[("front", "")]);
-    many.networks[0].aliases = vec!["a".to_owned(); NAMES_MAX + 1];
-    let plain = container(1, "db", &[("front", "")]);
+    let mut many = container(1, "db", &[("front", ANY)]);
+    many.networks[0].aliases = vec!["a".to_owned(); NETWORKS_OR_ALIASES_MAX + 1];
+    let plain = container(1, "db", &[("front", ANY)]);
     assert_eq!(check_limits(0, &plain), Ok(()));
     assert!(check_limits(CONTAINERS_MAX, &plain).is_err());
     for invalid in [long, many, container(1, "d\nb", &[])] {

@@ -1,4 +1,4 @@
-//! Network checks of all nodes. `Fixture::leading` takes the number and state of each node.
+//! The leader requests a check of its networks from each node (`swarmctl network verify`).
 
 use store::Action;
 use types::network::AddressPool;
@@ -7,7 +7,8 @@ use types::{Meta, Network, NetworkId, NetworkSpec, NodeId};
 
 use super::fixture::Fixture;
 
-/// Argument of `check_networks`: checks only the networks, and not the machines.
+/// Arguments of `check_networks`: whether the nodes also check their hosts.
+const WITH_HOSTS: bool = true;
 const WITHOUT_HOSTS: bool = false;
 
 #[tokio::test]
@@ -16,10 +17,10 @@ async fn nodes_without_a_session_are_listed_with_the_reason() {
     let fixture = Fixture::leading(&nodes).await;
     let checks = fixture.dispatcher.check_networks(WITHOUT_HOSTS).await.unwrap();
     let problems: Vec<&str> = checks.iter().map(|check| check.problem.as_str()).collect();
-    // A new leader sets the state of a ready node to unknown, until it connects.
     let expected = [
         "the node is down",
         "swarmd is not connected, but the machine answers",
+        // A new leader sets the state of a ready node to unknown, until it connects.
         "the leader is waiting for the node to connect",
     ];
     assert_eq!(problems, expected);
@@ -27,7 +28,7 @@ async fn nodes_without_a_session_are_listed_with_the_reason() {
 
 /// A manager that loses its leadership returns no result, so the new leader repeats the check.
 #[tokio::test]
-async fn lost_leadership_is_no_problem_of_the_nodes() {
+async fn check_returns_no_result_after_lost_leadership() {
     let mut fixture = Fixture::leading(&[(1, NodeState::Unknown)]).await;
     // The agent does not respond, so the check is still waiting when the leadership ends.
     let _agent = fixture.register(1).await.unwrap();
@@ -37,7 +38,8 @@ async fn lost_leadership_is_no_problem_of_the_nodes() {
 }
 
 #[tokio::test]
-async fn address_conflicts_belong_to_the_machine() {
+async fn subnet_conflict_is_only_found_when_hosts_are_checked() {
+    // The leader finds conflicts in the stored descriptions, so the nodes need no agents.
     let fixture = Fixture::leading(&[(1, NodeState::Down), (2, NodeState::Down)]).await;
     let subnet = "10.1.0.0/24".parse().unwrap();
     let pool = AddressPool { subnet, range: None, gateway: None, aux: [].into() };
@@ -50,14 +52,14 @@ async fn address_conflicts_belong_to_the_machine() {
     let mut description = NodeDescription::default();
     // The machine of node 1 already uses the subnet of the network.
     description.network.machine_subnets = vec![subnet];
-    let described = Action::NodeStatus {
+    let describe_node = Action::NodeStatus {
         node: NodeId::from_number(1),
         status: fixture.node_status(1),
         description: Some(description),
     };
-    let create = Action::Create(network.into());
-    fixture.propose(vec![create, described]).await;
-    for (with_hosts, findings_per_node) in [(false, [0, 0]), (true, [1, 0])] {
+    let create_network = Action::Create(network.into());
+    fixture.propose(vec![create_network, describe_node]).await;
+    for (with_hosts, findings_per_node) in [(WITHOUT_HOSTS, [0, 0]), (WITH_HOSTS, [1, 0])] {
         let checks = fixture.dispatcher.check_networks(with_hosts).await.unwrap();
         let found = checks.iter().map(|check| check.host.findings.len());
         assert_eq!(found.collect::<Vec<_>>(), findings_per_node);

@@ -9,7 +9,7 @@ use types::{ContainerRequest, NodeId, Task, TaskId};
 
 use super::fixture::Fixture;
 
-fn request(task: u128) -> ContainerRequest {
+fn exec_request(task: u128) -> ContainerRequest {
     ContainerRequest {
         method: "Exec".to_owned(),
         task: Some(TaskId::from_number(task)),
@@ -21,25 +21,28 @@ fn request(task: u128) -> ContainerRequest {
 #[tokio::test(start_paused = true)]
 async fn permissions_reach_the_node_of_the_task_only() {
     const TASK: u128 = 7;
-    const NODE: u128 = 2;
-    let nodes = [1, 2, 3].map(|number| (number, NodeState::Ready));
+    const UNKNOWN_TASK: u128 = 8;
+    const MANAGER: u8 = 1;
+    const NODE: u8 = 2;
+    const OTHER_NODE: u8 = 3;
+    const UNKNOWN_NODE: u8 = 9;
+    let node_id = |number: u8| NodeId::from_number(number.into());
+    let nodes = [MANAGER, NODE, OTHER_NODE].map(|number| (number.into(), NodeState::Ready));
     let mut fixture = Fixture::leading(&nodes).await;
-    let task = Task { node_id: Some(NodeId::from_number(NODE)), ..types::testing::task(TASK) };
+    let task = Task { node_id: Some(node_id(NODE)), ..types::testing::task(TASK) };
     fixture.propose(vec![Action::Create(Object::from(task))]).await;
-    let mut agent = fixture.register(NODE as u8).await.unwrap();
-    // Node 1 is the manager that requests the permissions.
-    let leader = DispatcherClient::new(fixture.connect(1));
-    let permit = async |node: u128, task| {
+    let mut agent = fixture.register(NODE).await.unwrap();
+    let manager_client = DispatcherClient::new(fixture.connect(MANAGER));
+    let permit = async |node: u8, task| {
         let message = wire::PermitContainerRequest {
-            node_id: NodeId::from_number(node).to_string(),
-            request: Some((&request(task)).into()),
+            node_id: node_id(node).to_string(),
+            request: Some((&exec_request(task)).into()),
         };
-        let response = leader.permit_container(message).await;
+        let response = manager_client.permit_container(message).await;
         response.map(|response| response.permission_id)
     };
-    let id = permit(NODE, TASK).await.unwrap();
-    // Refused: a node that does not have the task, an unknown task, and an unknown node.
-    for (node, task) in [(3, TASK), (NODE, 8), (9, TASK)] {
+    let permission_id = permit(NODE, TASK).await.unwrap();
+    for (node, task) in [(OTHER_NODE, TASK), (NODE, UNKNOWN_TASK), (UNKNOWN_NODE, TASK)] {
         let refused = permit(node, task).await.unwrap_err();
         assert_eq!(refused.code(), Code::NotFound, "{refused}");
     }
@@ -51,15 +54,15 @@ async fn permissions_reach_the_node_of_the_task_only() {
         }
     };
     let expected = wire::ContainerPermission {
-        id,
-        manager_id: NodeId::from_number(1).to_string(),
-        request: Some((&request(TASK)).into()),
+        id: permission_id,
+        manager_id: node_id(MANAGER).to_string(),
+        request: Some((&exec_request(TASK)).into()),
     };
     assert_eq!(permission, expected);
     // A node without a session cannot receive a permission.
     drop(agent);
-    let is_gone = |fixture: &Fixture| !fixture.dispatcher.has_session(NodeId::from_number(NODE));
-    fixture.until(is_gone).await;
+    let is_gone = |fixture: &Fixture| !fixture.dispatcher.has_session(node_id(NODE));
+    fixture.wait_until(is_gone).await;
     let refused = permit(NODE, TASK).await.unwrap_err();
     assert_eq!(refused.code(), Code::Unavailable, "{refused}");
 }
@@ -72,6 +75,6 @@ async fn events_are_acknowledged() {
     let message = wire::NodeEvents { sequence: 5, events };
     agent.send(agent_message::Message::Events(message)).await;
     let ack = manager_message::Message::EventsAck(wire::NodeEventsAck { sequence: 5 });
-    // Skips other messages. `receive` panics if the acknowledgment never arrives.
+    // Skips other messages. `receive` has a time limit, so a missing acknowledgment fails the test.
     while agent.receive().await.unwrap().as_ref() != Some(&ack) {}
 }

@@ -1,5 +1,6 @@
 //! Secrets and configs are sent only to nodes with a task that uses them, before the task, and
-//! removed with the last one. `task` takes the numbers of the task and of its node.
+//! removed with the last one. `task(4, 2, …)` is task 4 on node 2, and `with_secret(1, …)` lets a
+//! task use version 1 of the only secret.
 
 use std::sync::Arc;
 
@@ -18,10 +19,10 @@ use types::{
 
 use super::fixture::{Agent, Fixture, status, task};
 
-/// Changes of a set in order: `+secret DATA` and `+config DATA` are updates, `-secret VERSION` and
-/// `-config VERSION` removals; `task` and `-task` update and remove a task.
-fn words(agent: &Agent, set: &wire::Assignments) -> Vec<String> {
-    let word = |change: &wire::AssignmentChange| match change.change.as_ref().unwrap() {
+/// The changes in a message of assignments: `+secret DATA` and `+config DATA` are updates, `-secret
+/// VERSION` and `-config VERSION` removals; `task` and `-task` update and remove a task.
+fn describe_changes(agent: &Agent, set: &wire::Assignments) -> Vec<String> {
+    let describe = |change: &wire::AssignmentChange| match change.change.as_ref().unwrap() {
         Change::UpdateTask(_) => "task".to_owned(),
         Change::RemoveTask(_) => "-task".to_owned(),
         Change::UpdateSecret(content) => {
@@ -36,32 +37,32 @@ fn words(agent: &Agent, set: &wire::Assignments) -> Vec<String> {
         Change::RemoveConfig(key) => format!("-config {}", key.version),
         other => panic!("unexpected {other:?}"),
     };
-    // Every complete set starts with the network settings.
-    let changes = set.changes.iter();
-    let others =
-        changes.filter(|change| !matches!(change.change, Some(Change::NetworkSettings(_))));
-    others.map(word).collect()
+    // The network settings, with which every complete set starts, are left out.
+    let mut changes = set.changes.clone();
+    changes.retain(|change| !matches!(change.change, Some(Change::NetworkSettings(_))));
+    changes.iter().map(describe).collect()
 }
 
 fn secret_version_key(version: u64) -> ContentKey {
     ContentKey { id: ContentId::Secret(SecretId::from_number(1)), version, task: None }
 }
 
-fn version(number: u64, data: Vec<u8>) -> ContentVersion {
+fn content_version(number: u64, data: Vec<u8>) -> ContentVersion {
     ContentVersion { number, created_at: Timestamp::default(), data: SecretBytes::new(data) }
 }
 
-/// A store with the secret `db` in versions 1 and 2, and the config `app` in version 1.
+/// Creates a key for secrets, versions 1 and 2 of the secret `db`, and the config `app`.
 async fn create_contents(fixture: &Fixture) {
-    let bytes = StoreKey::generate().unwrap();
-    let key = StoreKey::try_from(&bytes[..]).unwrap();
+    let key_bytes = StoreKey::generate().unwrap();
+    let store_key = StoreKey::try_from(&key_bytes[..]).unwrap();
     let sealed = |number: u64| {
         let plain = Plain::new(format!("v{number}").into_bytes());
-        version(number, key.seal(&secret_version_key(number).context(), plain).unwrap())
+        let context = secret_version_key(number).context();
+        content_version(number, store_key.seal(&context, plain).unwrap())
     };
     let state = fixture.store.state();
     let cluster = Cluster {
-        content_key: SecretBytes::new(bytes.to_vec()),
+        content_key: SecretBytes::new(key_bytes.to_vec()),
         ..Cluster::clone(state.cluster().unwrap())
     };
     let secret = Secret {
@@ -74,7 +75,7 @@ async fn create_contents(fixture: &Fixture) {
         id: ConfigId::from_number(1),
         meta: Meta::default(),
         spec: ConfigSpec { name: "app".into(), ..ConfigSpec::default() },
-        versions: vec![version(1, b"c1".to_vec())],
+        versions: vec![content_version(1, b"c1".to_vec())],
     };
     let actions = vec![
         Action::Update(Object::from(cluster)),
@@ -109,8 +110,8 @@ fn create(task: Task) -> Action {
     Action::Create(Object::from(task))
 }
 
-fn set_state(number: u128, state: TaskState) -> Action {
-    Action::TaskStatus { task: TaskId::from_number(number), status: status(state) }
+fn set_state(task_number: u128, state: TaskState) -> Action {
+    Action::TaskStatus { task: TaskId::from_number(task_number), status: status(state) }
 }
 
 #[tokio::test]
@@ -127,33 +128,34 @@ async fn content_is_sent_with_first_task_and_removed_with_last() {
         .await;
     let mut agent_1 = fixture.register(1).await.unwrap();
     let mut agent_2 = fixture.register(2).await.unwrap();
-    // The pending task 2 is not sent yet, and the failed task 3 needs no secret.
+    // The pending task 2 is not sent yet. The failed task 3 is still assigned, but needs no secret.
     let set = agent_1.assignments().await;
-    assert_eq!(words(&agent_1, &set), ["+secret v1", "+config c1", "task", "task"]);
+    assert_eq!(describe_changes(&agent_1, &set), ["+secret v1", "+config c1", "task", "task"]);
     let set = agent_2.assignments().await;
-    assert_eq!(words(&agent_2, &set), ["task"], "no content of other nodes");
+    assert_eq!(describe_changes(&agent_2, &set), ["task"], "no content of other nodes");
 
     // Another task with the same version needs no further content; another version precedes its
     // task.
-    let more = [
+    let more = vec![
         create(with_secret(1, task(5, 1, TaskState::Assigned))),
         create(with_secret(2, task(6, 1, TaskState::Assigned))),
     ];
-    fixture.propose(more.to_vec()).await;
+    fixture.propose(more).await;
     let set = agent_1.assignments().await;
-    assert_eq!(words(&agent_1, &set), ["+secret v2", "task", "task"]);
+    assert_eq!(describe_changes(&agent_1, &set), ["+secret v2", "task", "task"]);
 
     // Version 1 is still in use, the config is not.
     fixture.propose(vec![set_state(1, TaskState::Shutdown)]).await;
     let set = agent_1.assignments().await;
-    assert_eq!(words(&agent_1, &set), ["-config 1"]);
+    assert_eq!(describe_changes(&agent_1, &set), ["-config 1"]);
     fixture.propose(vec![set_state(5, TaskState::Failed)]).await;
     let set = agent_1.assignments().await;
-    assert_eq!(words(&agent_1, &set), ["-secret 1"]);
+    assert_eq!(describe_changes(&agent_1, &set), ["-secret 1"]);
 
     // A new session starts with a complete set.
     let mut reconnected = fixture.register(1).await.unwrap();
     let set = reconnected.assignments().await;
     assert_eq!(set.kind(), Kind::Complete);
-    assert!(words(&reconnected, &set).starts_with(&["+secret v2".to_owned(), "task".to_owned()]));
+    let changes = describe_changes(&reconnected, &set);
+    assert_eq!(changes, ["+secret v2", "task", "task", "task", "task"], "tasks 1, 3, 5 and 6");
 }

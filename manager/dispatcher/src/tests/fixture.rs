@@ -22,16 +22,18 @@ use types::{Cluster, Node, NodeId, Task, TaskId, TaskState, TaskStatus, Version}
 use crate::{Dispatcher, Options};
 
 /// Longer than anything a test waits for.
-pub(super) const LONG: Duration = Duration::from_secs(120);
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(120);
+/// Address of the leader to which an inactive dispatcher redirects.
+pub(super) const LEADER_ADDR: &str = "10.0.0.9:2377";
 
 pub(super) struct Fixture {
     pub(super) store: Store,
     pub(super) proposer: Arc<LocalProposer>,
     pub(super) dispatcher: Dispatcher,
-    /// Whether each machine answers gossip. Gossip has never reached those without an entry.
-    pub(super) machines: Arc<Mutex<BTreeMap<NodeId, bool>>>,
+    /// Whether each machine answers gossip. A machine without an entry has never been reached.
+    pub(super) gossip_answers: Arc<Mutex<BTreeMap<NodeId, bool>>>,
     shutdown: CancellationToken,
-    tasks: JoinSet<()>,
+    spawned: JoinSet<()>,
 }
 
 impl Fixture {
@@ -44,13 +46,13 @@ impl Fixture {
             actions.push(Action::Create(Object::from(node(*number, *state))));
         }
         proposer.propose(actions).await.unwrap();
-        let machines: Arc<Mutex<BTreeMap<NodeId, bool>>> = Arc::default();
-        let answering = machines.clone();
+        let gossip_answers: Arc<Mutex<BTreeMap<NodeId, bool>>> = Arc::default();
+        let shared_answers = gossip_answers.clone();
         let dispatcher = Dispatcher::new(Options {
-            answers: Arc::new(move |node| answering.lock().get(&node).copied()),
+            answers: Arc::new(move |node| shared_answers.lock().get(&node).copied()),
             store: store.clone(),
             proposer: proposer.clone(),
-            leader_addr: Arc::new(|| Some("10.0.0.9:2377".to_owned())),
+            leader_addr: Arc::new(|| Some(LEADER_ADDR.to_owned())),
             secret_drivers: Arc::default(),
             events: event_log::EventLog::default(),
             system: types::System::host(),
@@ -59,9 +61,9 @@ impl Fixture {
             store,
             proposer,
             dispatcher,
-            machines,
+            gossip_answers,
             shutdown: CancellationToken::new(),
-            tasks: JoinSet::new(),
+            spawned: JoinSet::new(),
         }
     }
 
@@ -69,24 +71,24 @@ impl Fixture {
     pub(super) async fn leading(nodes: &[(u128, NodeState)]) -> Self {
         let mut fixture = Self::new(nodes).await;
         fixture.lead();
-        fixture.until(|f| f.dispatcher.leadership().is_some()).await;
+        fixture.wait_until(|fixture| fixture.dispatcher.leadership().is_some()).await;
         fixture
     }
 
     pub(super) fn lead(&mut self) {
         let dispatcher = self.dispatcher.clone();
         let shutdown = self.shutdown.clone();
-        self.tasks.spawn(async move { dispatcher.run(shutdown, LoopMonitor::default()).await });
+        self.spawned.spawn(async move { dispatcher.run(shutdown, LoopMonitor::default()).await });
     }
 
     pub(super) fn stop_leading(&self) {
         self.shutdown.cancel();
     }
 
-    /// Opens a connection as the node with this number.
+    /// Opens a connection from 10.0.0.N as node N, whose number therefore must fit in a byte.
     pub(super) fn connect(&mut self, number: u8) -> Channel {
         let service = self.dispatcher.clone().into_service();
-        transport::testing::connect(number, service, &mut self.tasks)
+        transport::testing::connect(number, service, &mut self.spawned)
     }
 
     /// Opens a session as the node with this number.
@@ -94,10 +96,12 @@ impl Fixture {
         Agent::register(self.connect(number)).await
     }
 
-    /// Sets whether the machine of a node answers gossip.
-    pub(super) fn set_answers(&self, number: u128, answers: bool) {
-        let node = NodeId::from_number(number);
-        self.machines.lock().insert(node, answers);
+    pub(super) fn start_gossip(&self, number: u128) {
+        self.gossip_answers.lock().insert(NodeId::from_number(number), true);
+    }
+
+    pub(super) fn stop_gossip(&self, number: u128) {
+        self.gossip_answers.lock().insert(NodeId::from_number(number), false);
     }
 
     pub(super) async fn propose(&self, actions: Vec<Action>) {
@@ -113,17 +117,17 @@ impl Fixture {
         self.node_status(number).state
     }
 
-    /// Waits until a condition holds.
-    pub(super) async fn until(&self, condition: impl Fn(&Self) -> bool) {
+    pub(super) async fn wait_until(&self, condition: impl Fn(&Self) -> bool) {
         let wait = async {
             while !condition(self) {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        tokio::time::timeout(LONG, wait).await.expect("the condition is met in time");
+        tokio::time::timeout(WAIT_MAX, wait).await.expect("the condition is met in time");
     }
 }
 
+/// The node's end of a session, which a test drives message by message.
 pub(super) struct Agent {
     /// `None` after [`Self::disconnect`].
     outgoing: Option<mpsc::Sender<wire::AgentMessage>>,
@@ -134,23 +138,17 @@ pub(super) struct Agent {
 
 impl Agent {
     pub(super) async fn register(channel: Channel) -> Result<Self, Status> {
-        let (outgoing, queue) = mpsc::channel(16);
+        let (outgoing, queue) = mpsc::channel(16); // Tests only send a few messages at a time.
         let key = seal::OpenKey::generate().unwrap();
-        let agent = async {
-            let description = proto::objects::NodeDescription {
-                hostname: "host".to_owned(),
-                ..Default::default()
-            };
-            let register = wire::Register {
-                description: Some(description),
-                seal_key: key.seal_key().to_bytes(),
-                own_addresses: vec![],
-            };
-            send(&outgoing, agent_message::Message::Register(register)).await;
-            let stream = ReceiverStream::new(queue);
-            DispatcherClient::new(channel).session(stream).await
+        let description =
+            proto::objects::NodeDescription { hostname: "host".to_owned(), ..Default::default() };
+        let register = wire::Register {
+            description: Some(description),
+            seal_key: key.seal_key().to_bytes(),
+            own_addresses: vec![],
         };
-        let incoming = agent.await?;
+        send(&outgoing, agent_message::Message::Register(register)).await;
+        let incoming = DispatcherClient::new(channel).session(ReceiverStream::new(queue)).await?;
         Ok(Self { outgoing: Some(outgoing), incoming, key })
     }
 
@@ -178,13 +176,13 @@ impl Agent {
 
     /// Returns the next message, or the end of the session.
     pub(super) async fn receive(&mut self) -> Result<Option<manager_message::Message>, Status> {
-        let message = tokio::time::timeout(LONG, self.incoming.message())
+        let received = tokio::time::timeout(WAIT_MAX, self.incoming.message())
             .await
             .expect("the dispatcher sends a message");
-        Ok(message?.map(|message| message.message.expect("the message is not empty")))
+        Ok(received?.map(|envelope| envelope.message.expect("the message is not empty")))
     }
 
-    /// Returns the next assignment set; skips other messages.
+    /// Returns the next message with tasks, contents or endpoints; skips other messages.
     pub(super) async fn assignments(&mut self) -> wire::Assignments {
         loop {
             match self.receive().await {
@@ -195,7 +193,7 @@ impl Agent {
         }
     }
 
-    /// Returns the next notice; skips other messages.
+    /// Returns the next message about the node itself and the managers; skips other messages.
     pub(super) async fn notice(&mut self) -> wire::NodeNotice {
         loop {
             match self.receive().await {
@@ -235,7 +233,7 @@ async fn send(outgoing: &mpsc::Sender<wire::AgentMessage>, message: agent_messag
 pub(super) struct GatedProposer {
     pub(super) inner: Arc<LocalProposer>,
     pub(super) gate: tokio::sync::Semaphore,
-    pub(super) sizes: parking_lot::Mutex<Vec<usize>>,
+    pub(super) sizes: Mutex<Vec<usize>>,
 }
 
 #[boxed::future]
@@ -253,6 +251,7 @@ impl Propose for GatedProposer {
 
 fn cluster() -> Cluster {
     let mut cluster = types::testing::cluster();
+    // A test of the notices expects this text, and then replaces it.
     cluster.root_ca.cert_pem = "first root".to_owned();
     cluster
 }

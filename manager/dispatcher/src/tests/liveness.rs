@@ -5,10 +5,34 @@
 use std::time::Duration;
 
 use proto::dispatcher::{self as wire, agent_message, manager_message};
+use store::Action;
 use tonic::Code;
+use types::cluster::ClusterSpec;
+use types::network::NetworkAttachment;
 use types::node::NodeState;
+use types::{Cluster, Meta, Network, NetworkId, NetworkSpec, NodeId, TaskState};
 
-use super::fixture::Fixture;
+use super::fixture::{Agent, Fixture, task};
+use crate::failure_detector::PEERS_MAX;
+
+const GRACE: Duration = Duration::from_secs(10);
+
+async fn time_until_down(fixture: &Fixture, number: u128) -> Duration {
+    let began = tokio::time::Instant::now();
+    fixture.wait_until(|fixture| fixture.node_state(number) == NodeState::Down).await;
+    began.elapsed()
+}
+
+fn assert_is_grace(took: Duration) {
+    let tolerated = GRACE.as_millis() - 50..=GRACE.as_millis() + 100;
+    assert!(tolerated.contains(&took.as_millis()), "expected the grace period, got {took:?}");
+}
+
+async fn change_cluster(fixture: &Fixture, change: impl FnOnce(&mut ClusterSpec)) {
+    let mut cluster = Cluster::clone(fixture.store.state().cluster().unwrap());
+    change(&mut cluster.spec);
+    fixture.propose(vec![Action::Update(cluster.into())]).await;
+}
 
 #[tokio::test(start_paused = true)]
 async fn nodes_are_unknown_to_new_leader_until_they_register() {
@@ -23,14 +47,13 @@ async fn nodes_are_unknown_to_new_leader_until_they_register() {
     assert_eq!((status.state, status.message.as_str()), (NodeState::Ready, ""));
     assert_eq!(status.addr, Some([10, 0, 0, 1].into()), "the address of the connection");
     let state = fixture.store.state();
-    assert_eq!(state.node(types::NodeId::from_number(1)).unwrap().hostname(), "host");
-    let first = agent.receive().await.unwrap().unwrap();
-    let manager_message::Message::Started(started) = first else { panic!("{first:?}") };
+    assert_eq!(state.node(NodeId::from_number(1)).unwrap().hostname(), "host");
+    let message = agent.receive().await.unwrap().unwrap();
+    let manager_message::Message::Started(started) = message else { panic!("{message:?}") };
     assert_eq!(Duration::from_nanos(started.heartbeat_period), Duration::from_secs(1));
 
-    let began = tokio::time::Instant::now();
-    fixture.until(|f| f.node_state(2) == NodeState::Down).await;
-    assert!(began.elapsed() > Duration::from_secs(9), "the grace period of known nodes");
+    let took = time_until_down(&fixture, 2).await;
+    assert!(took + Duration::from_secs(1) > GRACE, "known nodes get the grace period: {took:?}");
     assert!(fixture.node_status(2).message.contains("did not register"));
 }
 
@@ -43,13 +66,7 @@ async fn missing_heartbeats_end_session_and_mark_node_as_down() {
         agent.heartbeat().await;
     }
     assert_eq!(fixture.node_state(1), NodeState::Ready, "heartbeats keep the node ready");
-    let began = tokio::time::Instant::now();
-    fixture.until(|f| f.node_state(1) == NodeState::Down).await;
-    let took = began.elapsed();
-    assert!(
-        (9_950..=10_100).contains(&took.as_millis()),
-        "expected the grace period, got {took:?}"
-    );
+    assert_is_grace(time_until_down(&fixture, 1).await);
     assert_eq!(fixture.node_status(1).message, "heartbeat failure");
     assert_eq!(fixture.node_status(1).addr, Some([10, 0, 0, 1].into()), "its last address");
     assert_eq!(agent.end().await.unwrap_err().code(), Code::Unavailable);
@@ -64,7 +81,7 @@ async fn lost_connection_has_grace_period() {
     let mut agent = fixture.register(1).await.unwrap();
     agent.disconnect();
     agent.end().await.unwrap();
-    tokio::time::sleep(Duration::from_millis(9_900)).await;
+    tokio::time::sleep(GRACE.saturating_sub(Duration::from_millis(100))).await;
     let before = fixture.store.state().version();
     let mut agent = fixture.register(1).await.unwrap();
     assert_eq!(
@@ -72,26 +89,20 @@ async fn lost_connection_has_grace_period() {
         before,
         "a short disconnect does not change the state"
     );
-    assert_eq!(agent.assignments().await.applies_to, 0, "a complete set");
+    assert_eq!(agent.assignments().await.applies_to, 0, "a complete set has no predecessor");
 
-    let began = tokio::time::Instant::now();
     drop(agent);
-    fixture.until(|f| f.node_state(1) == NodeState::Down).await;
-    let took = began.elapsed();
-    assert!(
-        (9_950..=10_100).contains(&took.as_millis()),
-        "expected the grace period, got {took:?}"
-    );
+    assert_is_grace(time_until_down(&fixture, 1).await);
     assert_eq!(fixture.node_status(1).message, "connection lost");
 }
 
 #[tokio::test(start_paused = true)]
 async fn node_is_disconnected_while_its_machine_answers() {
     let mut fixture = Fixture::leading(&[(1, NodeState::Unknown)]).await;
-    fixture.set_answers(1, true);
+    fixture.start_gossip(1);
     drop(fixture.register(1).await.unwrap());
-    let has_state = |state| move |f: &Fixture| f.node_state(1) == state;
-    fixture.until(has_state(NodeState::Disconnected)).await;
+    let has_state = |state| move |fixture: &Fixture| fixture.node_state(1) == state;
+    fixture.wait_until(has_state(NodeState::Disconnected)).await;
     let message = fixture.node_status(1).message;
     assert!(message.contains("tasks keep running"), "{message}");
     tokio::time::sleep(Duration::from_secs(600)).await;
@@ -99,20 +110,19 @@ async fn node_is_disconnected_while_its_machine_answers() {
     let agent = fixture.register(1).await.unwrap();
     assert_eq!(fixture.node_state(1), NodeState::Ready, "its daemon is back");
     drop(agent);
-    fixture.until(has_state(NodeState::Disconnected)).await;
-    fixture.set_answers(1, false);
-    fixture.until(has_state(NodeState::Down)).await;
+    fixture.wait_until(has_state(NodeState::Disconnected)).await;
+    fixture.stop_gossip(1);
+    fixture.wait_until(has_state(NodeState::Down)).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn planned_disconnect_has_fifteen_seconds() {
     let mut fixture = Fixture::leading(&[(1, NodeState::Unknown)]).await;
     let mut agent = fixture.register(1).await.unwrap();
+    // The node does not leave, so its daemon only restarts.
     agent.send(agent_message::Message::Disconnect(wire::Disconnect { leaving: false })).await;
     agent.end().await.unwrap();
-    let began = tokio::time::Instant::now();
-    fixture.until(|f| f.node_state(1) == NodeState::Down).await;
-    let took = began.elapsed();
+    let took = time_until_down(&fixture, 1).await;
     assert!((14_900..=15_100).contains(&took.as_millis()), "{took:?}");
 }
 
@@ -120,9 +130,7 @@ async fn planned_disconnect_has_fifteen_seconds() {
 async fn changed_heartbeat_period_is_sent_with_next_response() {
     let mut fixture = Fixture::leading(&[(1, NodeState::Unknown)]).await;
     let mut agent = fixture.register(1).await.unwrap();
-    let mut cluster = types::Cluster::clone(fixture.store.state().cluster().unwrap());
-    cluster.spec.heartbeat_period = Duration::from_secs(5);
-    fixture.propose(vec![store::Action::Update(cluster.into())]).await;
+    change_cluster(&fixture, |spec| spec.heartbeat_period = Duration::from_secs(5)).await;
     agent.heartbeat().await;
     let ack = loop {
         if let manager_message::Message::Heartbeat(ack) = agent.receive().await.unwrap().unwrap() {
@@ -130,12 +138,13 @@ async fn changed_heartbeat_period_is_sent_with_next_response() {
         }
     };
     assert_eq!(Duration::from_nanos(ack.heartbeat_period), Duration::from_secs(5));
+    // This is just under three of the new periods.
     tokio::time::sleep(Duration::from_secs(14)).await;
     assert_eq!(fixture.node_state(1), NodeState::Ready, "it may miss three of the new periods");
 }
 
 #[tokio::test(start_paused = true)]
-async fn registrations_are_rate_limited() {
+async fn new_sessions_replace_old_ones_up_to_three_times_in_a_row() {
     let mut fixture = Fixture::leading(&[(1, NodeState::Unknown)]).await;
     let mut agents = vec![];
     for _ in 0..3 {
@@ -150,31 +159,32 @@ async fn registrations_are_rate_limited() {
 }
 
 /// Makes these nodes gossip peers, by giving each a task on the same network.
-async fn on_one_network(fixture: &Fixture, nodes: &[u128]) {
-    let network = types::NetworkId::from_number(1);
-    let spec = types::NetworkSpec { name: "web".to_owned(), ..types::NetworkSpec::default() };
-    let web = types::Network { id: network, meta: types::Meta::default(), spec, subnets: vec![] };
-    let mut actions = vec![store::Action::Create(web.into())];
-    for number in nodes {
-        let mut task = super::fixture::task(*number, *number, types::TaskState::Assigned);
-        task.attachments = vec![types::network::NetworkAttachment {
+async fn put_on_one_network(fixture: &Fixture, nodes: &[u128]) {
+    let network = NetworkId::from_number(1);
+    let spec = NetworkSpec { name: "web".to_owned(), ..NetworkSpec::default() };
+    let web = Network { id: network, meta: Meta::default(), spec, subnets: vec![] };
+    let mut actions = vec![Action::Create(web.into())];
+    for &node in nodes {
+        // Each task has the number of its node.
+        let mut task = task(node, node, TaskState::Assigned);
+        task.attachments = vec![NetworkAttachment {
             network,
-            addresses: vec![format!("10.0.1.{number}/24").parse().unwrap()],
+            addresses: vec![format!("10.0.1.{node}/24").parse().unwrap()],
             aliases: vec![],
         }];
-        actions.push(store::Action::Create(task.into()));
+        actions.push(Action::Create(task.into()));
     }
     fixture.propose(actions).await;
 }
 
 fn dead_peers(numbers: &[u128]) -> agent_message::Message {
-    let ids = numbers.iter().map(|number| types::NodeId::from_number(*number));
+    let ids = numbers.iter().map(|number| NodeId::from_number(*number));
     agent_message::Message::DeadPeers(wire::DeadPeers {
         node_ids: ids.map(|id| id.to_string()).collect(),
     })
 }
 
-async fn wait_for_probe(agent: &mut super::fixture::Agent) {
+async fn wait_for_probe(agent: &mut Agent) {
     while !matches!(agent.receive().await, Ok(Some(manager_message::Message::Probe(_)))) {}
 }
 
@@ -182,17 +192,14 @@ async fn wait_for_probe(agent: &mut super::fixture::Agent) {
 async fn unreachable_node_is_down_after_grace_period() {
     let nodes = [1, 2, 3].map(|number| (number, NodeState::Unknown));
     let mut fixture = Fixture::leading(&nodes).await;
-    // Shorter than three missed heartbeats, and longer than the second for answering a probe.
+    // Shorter than three missed heartbeats, and longer than the time limit of a probe (1 s).
     let grace = Duration::from_secs(2);
-    let mut cluster = types::Cluster::clone(fixture.store.state().cluster().unwrap());
-    cluster.spec.disconnect_grace = grace;
-    let update = store::Action::Update(cluster.into());
-    fixture.propose(vec![update]).await;
-    on_one_network(&fixture, &[1, 2, 3]).await;
+    change_cluster(&fixture, |spec| spec.disconnect_grace = grace).await;
+    put_on_one_network(&fixture, &[1, 2, 3]).await;
     let first = fixture.register(1).await.unwrap();
     let second = fixture.register(2).await.unwrap();
     let mut third = fixture.register(3).await.unwrap();
-    // Only nodes that have sent a report count as voters, so both first report no dead peers.
+    // Only nodes that have sent a report count for the majority, so both first send an empty one.
     for agent in [&first, &second] {
         agent.send(dead_peers(&[])).await;
     }
@@ -200,6 +207,7 @@ async fn unreachable_node_is_down_after_grace_period() {
     first.send(dead_peers(&[3])).await;
     wait_for_probe(&mut third).await;
     third.heartbeat().await;
+    // Even after a whole grace period, it is still ready.
     for _ in 0..2 {
         tokio::time::sleep(Duration::from_secs(1)).await;
         for agent in [&first, &second, &third] {
@@ -207,11 +215,9 @@ async fn unreachable_node_is_down_after_grace_period() {
         }
     }
     assert_eq!(fixture.node_state(3), NodeState::Ready);
-    let began = tokio::time::Instant::now();
     // Now most peers report node 3, and it no longer answers probes.
     second.send(dead_peers(&[3])).await;
-    fixture.until(|f| f.node_state(3) == NodeState::Down).await;
-    let took = began.elapsed();
+    let took = time_until_down(&fixture, 3).await;
     let late = took.checked_sub(grace).expect("not before the grace period ends");
     assert!(late < Duration::from_millis(100), "{took:?}");
     let message = fixture.node_status(3).message;
@@ -221,6 +227,7 @@ async fn unreachable_node_is_down_after_grace_period() {
     assert_eq!(fixture.node_state(3), NodeState::Ready);
     wait_for_probe(&mut third).await;
     third.heartbeat().await;
+    // This is longer than the time limit of the probe, and shorter than the grace period.
     tokio::time::sleep(Duration::from_millis(1_500)).await;
     assert_eq!(fixture.node_state(3), NodeState::Ready);
 }
@@ -229,24 +236,26 @@ async fn unreachable_node_is_down_after_grace_period() {
 async fn false_reports_of_one_worker_are_ignored() {
     let nodes = [1, 2, 3].map(|number| (number, NodeState::Unknown));
     let mut fixture = Fixture::leading(&nodes).await;
-    on_one_network(&fixture, &[1, 2]).await;
+    put_on_one_network(&fixture, &[1, 2]).await;
     let mut false_reporter = fixture.register(1).await.unwrap();
     let mut second = fixture.register(2).await.unwrap();
     let third = fixture.register(3).await.unwrap();
-    // Node 77 does not exist. Node 3 shares no network with node 2, so its report does not count.
+    // Node 1 reports its healthy peer 2, node 3, which is not its peer, and an unknown node.
     false_reporter.send(dead_peers(&[2, 3, 77])).await;
+    // Node 3 shares no network with node 2, so its report does not count.
     third.send(dead_peers(&[2])).await;
     wait_for_probe(&mut second).await;
     second.heartbeat().await;
     // A single report is not enough, even for a node without a session.
     second.disconnect();
     second.end().await.unwrap();
+    // This is longer than the time limit of a probe.
     tokio::time::sleep(Duration::from_millis(1_400)).await;
     assert_eq!(fixture.node_state(2), NodeState::Ready, "within its grace period");
     let second = fixture.register(2).await.unwrap();
     second.heartbeat().await;
-    // An invalid ID, or more than `PEERS_MAX` IDs, ends the session of the reporter.
-    for garbage in [vec!["?".to_owned()], vec![String::new(); 5000]] {
+    // An invalid ID, or too many IDs, ends the session of the reporter.
+    for garbage in [vec!["?".to_owned()], vec![String::new(); PEERS_MAX + 1]] {
         false_reporter
             .send(agent_message::Message::DeadPeers(wire::DeadPeers { node_ids: garbage }))
             .await;

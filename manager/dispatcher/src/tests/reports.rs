@@ -124,7 +124,7 @@ async fn reports_received_during_a_transaction_are_combined() {
     let (writer, queue) = Writer::new();
     let writing = queue.commit_all(proposer.clone(), System::host(), LoopMonitor::default());
     let action =
-        |n| Action::TaskDesired { task: TaskId::from_number(n), desired: TaskState::Remove };
+        |task| Action::TaskDesired { task: TaskId::from_number(task), desired: TaskState::Remove };
     let requesting = async {
         let mut written = vec![writer.write(vec![action(0)]).await];
         // Waits until the first transaction is blocked at the gate.
@@ -182,12 +182,14 @@ async fn node_descriptions_are_rate_limited() {
         let description = agent_message::Message::Description((&description).into());
         agent.send(description).await;
     }
-    let is_last = |f: &Fixture| {
-        let node = f.store.state().node(types::NodeId::from_number(1)).cloned();
+    let is_last = |fixture: &Fixture| {
+        let node = fixture.store.state().node(types::NodeId::from_number(1)).cloned();
         node.is_some_and(|node| node.hostname() == "host19")
     };
-    fixture.until(is_last).await;
+    fixture.wait_until(is_last).await;
     let written = fixture.store.state().version().index - before;
+    // A node may send one description per 250 ms, and be 500 ms ahead. The first three therefore
+    // arrive at once, and the other 17 take more than 4 s.
     assert_eq!(written, 18, "only the first three share a transaction");
     let took = start.elapsed();
     assert!(took > std::time::Duration::from_secs(4), "{took:?}");

@@ -18,10 +18,11 @@ use crate::loads::Loads;
 use crate::route_keys::SentRouteKeys;
 
 const HOST: &str = "shop.example.com";
+const ROUTE_PEM: &[u8] = b"chain and private key";
 
-/// The nodes n1 and n2, of which `hostname` has a proxy, and a service with a route and its
-/// certificate. The service scales by its requests, so that proxies must count them.
-async fn with_proxy_on(hostname: &str) -> Store {
+/// A store with the nodes n1 and n2, of which `hostname` has a proxy, and a service with a route
+/// and its certificate. The service scales by its requests, so that proxies must count them.
+async fn store_with_proxy_on(hostname: &str) -> Store {
     let mut cluster = testing::cluster();
     let mut service = testing::service(1);
     let content_key = [7_u8; 32];
@@ -33,9 +34,10 @@ async fn with_proxy_on(hostname: &str) -> Store {
     service.spec.labels =
         [(ROUTE.into(), HOST.into()), (AUTOSCALE.into(), "max=9,rps=1".into())].into();
     let store_key = StoreKey::try_from(&content_key[..]).unwrap();
-    let pem = store_key.seal(&key_context(HOST), Plain::new(b"key".to_vec()));
+    let sealed_pem = store_key.seal(&key_context(HOST), Plain::new(ROUTE_PEM.to_vec())).unwrap();
     let meta = Meta::default();
     let time = Timestamp::default();
+    // Only the host and the PEM matter here, and not the times or the URL of the ACME `directory`.
     let certificate = Certificate {
         id: CertificateId::from_number(1),
         meta,
@@ -43,7 +45,7 @@ async fn with_proxy_on(hostname: &str) -> Store {
         directory: String::new(),
         addresses: [].into(),
         issued: Some(Issued {
-            pem: SecretBytes::new(pem.unwrap()),
+            pem: SecretBytes::new(sealed_pem),
             not_before: time,
             not_after: time,
             renew_at: time,
@@ -74,31 +76,31 @@ async fn with_proxy_on(hostname: &str) -> Store {
 
 #[tokio::test]
 async fn only_nodes_with_a_proxy_receive_keys() {
-    let key = OpenKey::generate().unwrap();
-    let mut sent = SentRouteKeys::default();
-    let mut sent_keys = async |proxy_host| {
-        let state = with_proxy_on(proxy_host).await.state();
-        let messages = sent.update(&state, NodeId::from_number(1), Some(&key.seal_key()));
+    let node_key = OpenKey::generate().unwrap();
+    let mut tracker = SentRouteKeys::default();
+    let mut new_keys_of_node_1 = async |proxy_host| {
+        let state = store_with_proxy_on(proxy_host).await.state();
+        let messages = tracker.update(&state, NodeId::from_number(1), Some(&node_key.seal_key()));
         messages.into_iter().flat_map(|message| message.certificates).collect::<Vec<_>>()
     };
-    // Node 1 receives the key once while it has the proxy, and an empty one when it loses it.
-    assert_eq!(sent_keys("n2").await, []);
-    let (_host, sealed) = sent_keys("n1").await.remove(0);
-    assert_eq!(*key.open(&key_context(HOST), &sealed).unwrap(), b"key");
-    assert_eq!(sent_keys("n1").await, []);
-    assert_eq!(sent_keys("n2").await, [(HOST.to_owned(), vec![])]);
+    assert_eq!(new_keys_of_node_1("n2").await, [], "another node has the proxy");
+    let (_host, sealed) = new_keys_of_node_1("n1").await.remove(0);
+    assert_eq!(*node_key.open(&key_context(HOST), &sealed).unwrap(), ROUTE_PEM);
+    assert_eq!(new_keys_of_node_1("n1").await, [], "the key is sent only once");
+    let removal = (HOST.to_owned(), vec![]);
+    assert_eq!(new_keys_of_node_1("n2").await, [removal], "node 1 has lost the proxy");
 }
 
 #[tokio::test]
-async fn only_requests_of_proxies_in_the_present_step_count() {
-    let state = with_proxy_on("n1").await.state();
+async fn only_requests_of_proxies_with_the_expected_start_count() {
+    let state = store_with_proxy_on("n1").await.state();
     let loads = Loads::default();
-    // Only the first and last report count: node 2 has no proxy, and a service without a trial
-    // expects reports with `counted_since` 0.
-    for (node, since) in [(1, 0), (2, 0), (1, 5), (1, 0)] {
+    // Only the first and last report count, each with 10 requests to stable tasks: node 2 has no
+    // proxy, and a service without a trial expects reports that are counted since second 0.
+    for (node, start_secs) in [(1, 0), (2, 0), (1, 5), (1, 0)] {
         let report = RequestReport {
             service: ServiceId::from_number(1),
-            counted_since: Timestamp::from_secs(since),
+            counted_since: Timestamp::from_secs(start_secs),
             elapsed: Duration::from_secs(1),
             counts: RequestCounts { stable: 10, ..RequestCounts::default() },
         };
@@ -107,5 +109,5 @@ async fn only_requests_of_proxies_in_the_present_step_count() {
     }
     let reports = loads.take_requests();
     let sums: Vec<_> = reports.iter().map(|(node, report)| (*node, report.counts.stable)).collect();
-    assert_eq!(sums, [(NodeId::from_number(1), 20)]);
+    assert_eq!(sums, [(NodeId::from_number(1), 2 * 10)]);
 }

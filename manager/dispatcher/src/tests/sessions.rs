@@ -1,32 +1,39 @@
 //! Messages of a session to its agent. `task` takes the numbers of the task and of its node.
+//! `applies_to` and `results_in` are the sequence numbers before and after a set of assignments.
 
 use proto::dispatcher::assignment_change::Change;
 use proto::dispatcher::{self as wire, assignments::Kind};
 use store::{Action, Object, ObjectId};
 use tonic::Code;
 use types::node::{ManagerStatus, NodeState};
-use types::{NodeId, TaskId, TaskState};
+use types::{Node, NodeId, TaskId, TaskState};
 
-use super::fixture::{Fixture, node, status, task};
+use super::fixture::{Fixture, LEADER_ADDR, node, status, task};
+
+/// Desired states in the wire format, as [`changes`] returns them.
+const RUNNING: Option<u32> = Some(TaskState::Running as u32);
+const SHUTDOWN: Option<u32> = Some(TaskState::Shutdown as u32);
+/// The task was removed from the node.
+const REMOVED: Option<u32> = None;
 
 /// The numbers of the changed tasks, each with its desired state, or `None` for a removal.
 fn changes(set: &wire::Assignments) -> Vec<(u128, Option<u32>)> {
-    let number = |id: &str| {
-        (1..100).find(|n| TaskId::from_number(*n).to_string() == id).expect("a task of the test")
+    let number_of = |id: &str| {
+        let is_id = |number: &u128| TaskId::from_number(*number).to_string() == id;
+        (1..100).find(is_id).expect("a task of the test")
     };
-    let change = |change: &wire::AssignmentChange| match change.change.as_ref().unwrap() {
-        Change::UpdateTask(task) => Some((number(&task.id), Some(task.desired_state))),
-        Change::RemoveTask(id) => Some((number(id), None)),
+    let task_change = |change: &wire::AssignmentChange| match change.change.as_ref().unwrap() {
+        Change::UpdateTask(task) => Some((number_of(&task.id), Some(task.desired_state))),
+        Change::RemoveTask(id) => Some((number_of(id), None)),
         Change::NetworkSettings(_) => None,
         other => panic!("expected only tasks, got {other:?}"),
     };
-    set.changes.iter().filter_map(change).collect()
+    set.changes.iter().filter_map(task_change).collect()
 }
 
-/// Desired states, as numbered in the wire format.
-const RUNNING: Option<u32> = Some(512);
-const SHUTDOWN: Option<u32> = Some(640);
-const REMOVED: Option<u32> = None;
+fn stored_node_1(fixture: &Fixture) -> Node {
+    Node::clone(fixture.store.state().node(NodeId::from_number(1)).unwrap())
+}
 
 #[tokio::test]
 async fn first_assignment_set_is_complete_and_later_ones_incremental() {
@@ -48,7 +55,7 @@ async fn first_assignment_set_is_complete_and_later_ones_incremental() {
         Action::TaskStatus { task: TaskId::from_number(1), status: status(TaskState::Running) };
     fixture.propose(vec![running]).await;
     let stop =
-        |n| Action::TaskDesired { task: TaskId::from_number(n), desired: TaskState::Shutdown };
+        |id| Action::TaskDesired { task: TaskId::from_number(id), desired: TaskState::Shutdown };
     fixture.propose(vec![stop(1), stop(4)]).await;
     let set = agent.assignments().await;
     assert_eq!((set.kind(), set.applies_to, set.results_in), (Kind::Incremental, 1, 2));
@@ -58,7 +65,7 @@ async fn first_assignment_set_is_complete_and_later_ones_incremental() {
     // sent.
     let assigned =
         Action::TaskStatus { task: TaskId::from_number(3), status: status(TaskState::Assigned) };
-    let remove = |n| Action::Remove { id: ObjectId::Task(TaskId::from_number(n)), version: None };
+    let remove = |id| Action::Remove { id: ObjectId::Task(TaskId::from_number(id)), version: None };
     fixture
         .propose(vec![
             assigned,
@@ -84,8 +91,7 @@ async fn notices_contain_node_managers_and_root_cas() {
     fixture.propose(vec![Action::Create(Object::from(manager))]).await;
     assert_eq!(agent.notice().await.managers, ["10.0.0.7:2377"]);
 
-    let mut node_1 =
-        types::Node::clone(fixture.store.state().node(NodeId::from_number(1)).unwrap());
+    let mut node_1 = stored_node_1(&fixture);
     node_1.spec.role = types::NodeRole::Manager;
     fixture.propose(vec![Action::Update(node_1.into())]).await;
     let spec = agent.notice().await.node.unwrap().spec.unwrap();
@@ -101,11 +107,7 @@ async fn notices_contain_node_managers_and_root_cas() {
 #[tokio::test]
 async fn nodes_with_outdated_certificate_are_told_to_renew_it() {
     let mut fixture = Fixture::leading(&[(1, NodeState::Unknown)]).await;
-    let node_1 = |fixture: &Fixture| {
-        let state = fixture.store.state();
-        types::Node::clone(state.node(NodeId::from_number(1)).unwrap())
-    };
-    let mut manager = node_1(&fixture);
+    let mut manager = stored_node_1(&fixture);
     manager.spec.role = types::NodeRole::Manager;
     fixture.propose(vec![Action::Update(manager.into())]).await;
     // The fixture's certificates have the permissions of a worker.
@@ -113,7 +115,8 @@ async fn nodes_with_outdated_certificate_are_told_to_renew_it() {
     let must_renew = |notice: wire::NodeNotice| notice.node.unwrap().certificate.unwrap().renew_now;
     assert!(must_renew(agent.notice().await));
 
-    let mut renewed = node_1(&fixture);
+    // Other keys show that the certificate was issued again, which ends the request to renew it.
+    let mut renewed = stored_node_1(&fixture);
     renewed.certificate.keys = vec![types::node::KeyDigest([1; 32])];
     // New keys alone cause no notice, but a new label does.
     renewed.spec.labels.insert("a".to_owned(), "b".to_owned());
@@ -126,14 +129,14 @@ async fn only_the_leader_accepts_sessions() {
     let mut fixture = Fixture::new(&[(1, NodeState::Unknown)]).await;
     let refused = fixture.register(1).await.map(drop).unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition);
-    assert_eq!(refused.metadata().get(proto::LEADER_KEY).unwrap(), "10.0.0.9:2377");
+    assert_eq!(refused.metadata().get(proto::LEADER_KEY).unwrap(), LEADER_ADDR);
 
     fixture.lead();
-    fixture.until(|f| f.dispatcher.leadership().is_some()).await;
+    fixture.wait_until(|fixture| fixture.dispatcher.leadership().is_some()).await;
     let mut agent = fixture.register(1).await.unwrap();
     fixture.stop_leading();
     assert_eq!(agent.end().await.unwrap_err().code(), Code::Unavailable);
-    fixture.until(|f| f.dispatcher.leadership().is_none()).await;
+    fixture.wait_until(|fixture| fixture.dispatcher.leadership().is_none()).await;
     let refused = fixture.register(1).await.map(drop).unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition);
 }
@@ -154,10 +157,10 @@ async fn unknown_nodes_are_rejected() {
 async fn session_accepted_while_losing_leadership_ends() {
     let mut fixture = Fixture::leading(&[(1, NodeState::Unknown)]).await;
     let leadership = fixture.dispatcher.leadership().unwrap();
-    // A session begins with its mailbox, which must end with the leadership that it belongs to.
-    let mailbox = crate::mailbox::Mailbox::new(&leadership.token);
+    // The mailbox through which the leader reaches a session must end with the leadership.
+    let mailbox = crate::mailbox::Mailbox::new(&leadership.ended);
     fixture.stop_leading();
-    fixture.until(|f| f.dispatcher.leadership().is_none()).await;
+    fixture.wait_until(|fixture| fixture.dispatcher.leadership().is_none()).await;
     assert_eq!(mailbox.ended().await.code(), Code::Unavailable);
     assert!(fixture.register(1).await.is_err());
 }

@@ -16,8 +16,8 @@ use crate::stops::CONFIRMATION_TIMEOUT;
 const NETWORK: NetworkId = NetworkId::MIN;
 
 /// Node 1 has the tasks 1 to 3, node 2 has task 4, all on one network. Returns the agents of node 1
-/// (`owner`) and node 2 (`other`), after their first assignments. The dispatcher only waits for an
-/// agent after its first [`confirm`].
+/// (`owner`) and node 2 (`other`), after their first assignments. Older daemons never confirm, so
+/// the dispatcher only waits for an agent after its first [`confirm`].
 async fn two_nodes() -> (Fixture, Agent, Agent) {
     let mut fixture = Fixture::leading(&[(1, NodeState::Unknown), (2, NodeState::Unknown)]).await;
     let network = Network {
@@ -27,13 +27,13 @@ async fn two_nodes() -> (Fixture, Agent, Agent) {
         subnets: vec![Subnet {
             subnet: "10.1.0.0/24".parse().unwrap(),
             gateway: "10.1.0.1".parse().unwrap(),
-            vni: 4096,
+            vni: 4096, // Any number works.
         }],
     };
     let tasks = [(1, 1), (2, 1), (3, 1), (4, 2)].map(|(number, node)| Task {
         attachments: vec![NetworkAttachment {
             network: NETWORK,
-            addresses: vec![format!("10.1.0.1{number}/24").parse().unwrap()],
+            addresses: vec![format!("10.1.0.{}/24", 100 + number).parse().unwrap()],
             aliases: vec![],
         }],
         ..task(number, node, TaskState::Running)
@@ -48,14 +48,13 @@ async fn two_nodes() -> (Fixture, Agent, Agent) {
     (fixture, owner, other)
 }
 
-/// Confirms the endpoint table. The response to a later heartbeat shows that it has arrived.
+/// Confirms the endpoint table. The response to a later heartbeat shows that this was received.
 async fn confirm(agent: &mut Agent) {
     let applied = agent_message::Message::EndpointsApplied(wire::EndpointsApplied {});
     agent.send(applied).await;
     agent.heartbeat().await;
-    while !matches!(agent.receive().await.unwrap().unwrap(), manager_message::Message::Heartbeat(_))
-    {
-    }
+    let is_heartbeat = |message| matches!(message, manager_message::Message::Heartbeat(_));
+    while !is_heartbeat(agent.receive().await.unwrap().expect("the session continues")) {}
 }
 
 async fn stop(fixture: &Fixture, number: u128) {
@@ -64,12 +63,12 @@ async fn stop(fixture: &Fixture, number: u128) {
     fixture.propose(vec![stop]).await;
 }
 
-/// Returns the time until the node receives the stop of a task.
+/// Returns the time until the node receives an update of a task, which here is always its stop.
 async fn time_until_stop(owner: &mut Agent) -> Duration {
     let start = Instant::now();
-    let is_task =
+    let is_task_update =
         |change: &wire::AssignmentChange| matches!(change.change, Some(Change::UpdateTask(_)));
-    while !owner.assignments().await.changes.iter().any(is_task) {}
+    while !owner.assignments().await.changes.iter().any(is_task_update) {}
     start.elapsed()
 }
 
@@ -78,8 +77,8 @@ async fn stop_waits_until_other_nodes_have_removed_the_task() {
     let (fixture, mut owner, mut other) = two_nodes().await;
     confirm(&mut other).await;
     stop(&fixture, 1).await;
-    let busy = Duration::from_secs(2);
-    let (waited, ()) = tokio::join!(time_until_stop(&mut owner), async {
+    let confirmation_delay = Duration::from_secs(2);
+    let confirm_late = async {
         let changes = other.assignments().await.changes;
         let [wire::AssignmentChange { change: Some(Change::UpdateEndpoint(endpoint)) }] =
             &changes[..]
@@ -89,25 +88,26 @@ async fn stop_waits_until_other_nodes_have_removed_the_task() {
         assert!(!endpoint.serving);
         let request = manager_message::Message::ConfirmEndpoints(wire::ConfirmEndpoints {});
         assert_eq!(other.receive().await.unwrap(), Some(request));
-        tokio::time::sleep(busy).await;
+        tokio::time::sleep(confirmation_delay).await;
         confirm(&mut other).await;
-    });
-    assert!((busy..CONFIRMATION_TIMEOUT).contains(&waited), "{waited:?}");
+    };
+    let (waited, ()) = tokio::join!(time_until_stop(&mut owner), confirm_late);
+    assert!((confirmation_delay..CONFIRMATION_TIMEOUT).contains(&waited), "{waited:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn node_that_does_not_confirm_delays_one_stop() {
+async fn older_daemon_delays_no_stop_and_silent_node_only_one() {
     let (fixture, mut owner, mut other) = two_nodes().await;
     stop(&fixture, 1).await;
     let waited = time_until_stop(&mut owner).await;
-    assert_eq!(waited.as_secs(), 0, "it may be an older daemon, which never confirms");
+    assert_eq!(waited.as_secs(), 0, "node 2 may have an older daemon, which never confirms");
     confirm(&mut other).await;
-    // The first unconfirmed stop waits until the time limit; the next one no longer waits.
-    for (number, expected) in [(2, CONFIRMATION_TIMEOUT.as_secs()), (3, 0)] {
-        stop(&fixture, number).await;
-        let waited = time_until_stop(&mut owner).await;
-        assert_eq!(waited.as_secs(), expected, "task {number}");
-    }
+    stop(&fixture, 2).await;
+    let first_wait = time_until_stop(&mut owner).await;
+    assert_eq!(first_wait.as_secs(), CONFIRMATION_TIMEOUT.as_secs());
+    stop(&fixture, 3).await;
+    let second_wait = time_until_stop(&mut owner).await;
+    assert_eq!(second_wait.as_secs(), 0, "the confirmation of node 2 is overdue");
 }
 
 #[tokio::test(start_paused = true)]
@@ -121,10 +121,11 @@ async fn stop_does_not_wait_for_a_machine_that_is_gone() {
     assert_eq!(time_until_stop(&mut owner).await.as_secs(), 0);
 }
 
+/// Node 2 restarts its daemon. The stop waits for its return, although node 1 registers again.
 #[tokio::test(start_paused = true)]
-async fn stop_waits_for_the_restart_of_a_daemon_also_in_a_new_session() {
+async fn new_session_keeps_a_stop_waiting_for_a_restarting_daemon() {
     let (mut fixture, _owner, mut other) = two_nodes().await;
-    fixture.set_answers(2, true);
+    fixture.start_gossip(2);
     other.disconnect();
     // Waits for the end of its session, with any status.
     drop(other.end().await);
@@ -136,9 +137,10 @@ async fn stop_waits_for_the_restart_of_a_daemon_also_in_a_new_session() {
             assert!(Task::try_from(*task).unwrap().is_runnable());
         }
     }
+    let restart_secs = 2;
     let (waited, _other) = tokio::join!(time_until_stop(&mut owner), async {
-        tokio::time::sleep(Duration::from_secs(2)).await;
+        tokio::time::sleep(Duration::from_secs(restart_secs)).await;
         fixture.register(2).await.unwrap()
     });
-    assert_eq!(waited.as_secs(), 2);
+    assert_eq!(waited.as_secs(), restart_secs);
 }

@@ -1,4 +1,5 @@
-//! The recent load of a service, and the number of replicas that it needs.
+//! The replicas that a service needs so that each task has its [`Target`] load. Their number grows
+//! with the recent mean load, and shrinks if even the peak of a longer *cooldown* needed fewer.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -6,21 +7,21 @@ use std::time::Duration;
 use types::autoscale::Autoscale;
 use types::{Timestamp, cpus};
 
-/// Time over which the load is averaged. Older reports are treated as missing.
+/// Time over which the load is averaged. Older reports of nodes and proxies count as missing.
 pub(super) const WINDOW: Duration = Duration::from_secs(6);
 
-/// The load of all tasks of a service, in billionths of a CPU or of a request per second. It lies
-/// between `least` and `most`, which differ if reports are missing.
+/// The load of all tasks of a service, in billionths of a CPU or of a request per second. For a
+/// missing report, `least` assumes no load, and `most` the target load.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Load {
-    least: u64,
-    most: u64,
+    pub(super) least: u64,
+    pub(super) most: u64,
 }
 
 impl Load {
-    pub(super) fn add(&mut self, least: u64, most: u64) {
-        self.least = self.least.saturating_add(least);
-        self.most = self.most.saturating_add(most);
+    pub(super) fn add(&mut self, other: Self) {
+        self.least = self.least.saturating_add(other.least);
+        self.most = self.most.saturating_add(other.most);
     }
 }
 
@@ -39,7 +40,7 @@ pub(super) struct Demand {
 /// The load that each task should have, in billionths of `unit`.
 #[derive(Clone, Copy)]
 pub(super) struct Target {
-    pub(super) nanos: u64,
+    pub(super) nano_units: u64,
     pub(super) unit: &'static str,
 }
 
@@ -52,9 +53,9 @@ pub(super) struct Decision {
 
 impl Decision {
     /// Combines the decisions for two targets: the higher number of replicas wins.
-    pub(super) fn larger(self, other: Self, replicas: u64) -> Self {
+    pub(super) fn larger(self, other: Self, current: u64) -> Self {
         let resulting_replicas =
-            |change: &Option<(u64, String)>| change.as_ref().map_or(replicas, |(count, _)| *count);
+            |change: &Option<(u64, String)>| change.as_ref().map_or(current, |(count, _)| *count);
         Self {
             change: std::cmp::max_by_key(self.change, other.change, resulting_replicas),
             is_limited: self.is_limited || other.is_limited,
@@ -69,6 +70,7 @@ impl Demand {
         self.start = Some((kept_start.map_or(now, |(at, _)| at), cooldown));
         self.recent.retain(|(at, _)| now.since(*at) < WINDOW);
         self.recent.push_back((now, load));
+        // Missing reports must cause no change, so shrinking uses `most`, and growth `least`.
         let most = self.mean().most;
         self.peaks.retain(|(at, peak)| *peak > most && now.since(*at) <= cooldown);
         self.peaks.push_back((now, most));
@@ -76,18 +78,18 @@ impl Demand {
 
     fn mean(&self) -> Load {
         let mut sum = Load::default();
-        self.recent.iter().for_each(|(_, load)| sum.add(load.least, load.most));
+        self.recent.iter().for_each(|(_, load)| sum.add(*load));
         let count = self.recent.len().max(1) as u64;
         Load { least: sum.least / count, most: sum.most / count }
     }
 
     /// Adds replicas for the mean load, and removes those that even the peak of the cooldown did
-    /// not need. `None` until the measurements cover [`WINDOW`].
+    /// not need. `may_shrink` is false during a deployment. `None` until [`WINDOW`] is covered.
     pub(super) fn decide(
         &self,
         settings: &Autoscale,
-        Target { nanos, unit }: Target,
-        replicas: u64,
+        Target { nano_units, unit }: Target,
+        current: u64,
         may_shrink: bool,
         now: Timestamp,
     ) -> Option<Decision> {
@@ -98,15 +100,15 @@ impl Demand {
         }
         let mean = self.mean().least;
         let (_, peak) = *self.peaks.front()?;
-        let replicas_for = |load: u64| settings.limit(load.div_ceil(nanos));
+        let replicas_for = |load: u64| settings.limit(load.div_ceil(nano_units));
         // A tolerance of 10% keeps small fluctuations from adding replicas.
         let exceeds = |load: u64, replicas: u64| {
-            let capacity = replicas.saturating_mul(nanos);
+            let capacity = replicas.saturating_mul(nano_units);
             load > capacity.saturating_add(capacity / 10)
         };
-        let change = if exceeds(mean, replicas) && replicas_for(mean) > replicas {
+        let change = if exceeds(mean, current) && replicas_for(mean) > current {
             Some((replicas_for(mean), format!("{} {unit}", cpus::decimal(mean))))
-        } else if may_shrink && measured_for >= settings.cooldown && replicas_for(peak) < replicas {
+        } else if may_shrink && measured_for >= settings.cooldown && replicas_for(peak) < current {
             let reason = format!("at most {} {unit} during the cooldown", cpus::decimal(peak));
             Some((replicas_for(peak), reason))
         } else {
@@ -127,11 +129,13 @@ mod tests {
         let mut demand = Demand::default();
         let mut changes = 0;
         let mut replicas = nano_cpus.div_ceil(settings.nano_cpus);
-        for now in (1000..4600).step_by(2).map(Timestamp::from_secs) {
+        let measurements_per_hour = 1800;
+        for now in (0..measurements_per_hour).map(|step| Timestamp::from_secs(1000 + 2 * step)) {
             seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            let used = nano_cpus / 100 * (100 - percent + (seed >> 33) % (2 * percent + 1));
+            let noise = (seed >> 33) % (2 * percent + 1); // The high bits are the most random.
+            let used = nano_cpus / 100 * (100 - percent + noise);
             demand.add(Load { least: used, most: used }, settings.cooldown, now);
-            let target = Target { nanos: settings.nano_cpus, unit: "CPUs" };
+            let target = Target { nano_units: settings.nano_cpus, unit: "CPUs" };
             let may_shrink = true;
             let decision = demand.decide(&settings, target, replicas, may_shrink, now);
             if let Some((count, _)) = decision.and_then(|decision| decision.change) {

@@ -1,5 +1,6 @@
-//! When the tasks of a job start. Tasks are numbered from 1 as they are added. "2 shutdown" sets
-//! the desired state of task 2; "create 1 ready" creates a READY task in slot 1 (`n1`: on node 1).
+//! When the tasks of a job start. Tasks are numbered from 1 as they are added, and `slot(1)` is a
+//! running one. "2 shutdown" sets the desired state of task 2; "create 1 ready" creates a task with
+//! the desired state READY in slot 1, or with `n1` on node 1.
 
 use types::TaskState::{Complete, Failed, Running, Shutdown};
 use types::service::ServiceMode;
@@ -13,8 +14,8 @@ fn job(max_concurrent: u64, total_completions: u64) -> Fixture {
     Fixture::with_mode(mode, 2).restart_delay_secs(0).max_restarts(2)
 }
 
-fn completed(number: u64) -> TaskBuilder {
-    slot(number).is(Complete).desired(Shutdown)
+fn completed(slot_number: u64) -> TaskBuilder {
+    slot(slot_number).ended(Complete)
 }
 
 /// Starts the next run, as an update does.
@@ -27,10 +28,10 @@ fn next_run(fixture: Fixture) -> Fixture {
 
 #[test]
 fn tasks_run_until_all_have_completed() {
-    let failed = |number| slot(number).is(Failed).desired(Shutdown);
+    let failed = |slot_number| slot(slot_number).ended(Failed);
     let table: [(&str, Fixture, &[&str]); 10] = [
         ("new", job(2, 5), &["create 1 running", "create 2 running"]),
-        ("full", job(2, 5).task(slot(1)).task(slot(2)), &[]),
+        ("no room for more", job(2, 5).task(slot(1)).task(slot(2)), &[]),
         (
             "one has completed",
             job(2, 5).task(slot(1).is(Complete)).task(slot(2)),
@@ -53,11 +54,11 @@ fn tasks_run_until_all_have_completed() {
             job(1, 2).task(slot(1).on(2)).down(2),
             &["1 shutdown", "create 1 running"],
         ),
-        ("more at a time", job(3, 5).task(slot(1)), &["create 2 running", "create 3 running"]),
-        ("fewer at a time", job(1, 5).task(slot(1)).task(slot(2)), &[]),
+        ("raised limit", job(3, 5).task(slot(1)), &["create 2 running", "create 3 running"]),
+        ("lowered limit", job(1, 5).task(slot(1)).task(slot(2)), &[]),
     ];
-    for (what, fixture, expected) in table {
-        assert_eq!(fixture.actions(), expected, "{what}");
+    for (case, fixture, expected) in table {
+        assert_eq!(fixture.actions(), expected, "{case}");
     }
 }
 
@@ -69,37 +70,37 @@ fn next_run_starts_from_the_beginning() {
         ["2 shutdown", "create 1 running"],
         "completed tasks remain as history"
     );
-    let stopping = |state| {
-        let first = job(2, 1).task(slot(1).is(state).desired(Shutdown));
-        next_run(first).actions()
+    let actions_after = |state| {
+        let first_run = job(2, 1).task(slot(1).is(state).desired(Shutdown));
+        next_run(first_run).actions()
     };
-    assert_eq!(stopping(Running), ["create 1 ready"], "the earlier task still runs");
-    assert_eq!(stopping(Shutdown), ["create 1 running"]);
+    assert_eq!(actions_after(Running), ["create 1 ready"], "the earlier task still runs");
+    assert_eq!(actions_after(Shutdown), ["create 1 running"]);
 }
 
 #[test]
 fn global_job_runs_once_on_each_node() {
-    let fixture = || Fixture::with_mode(ServiceMode::GlobalJob {}, 2).restart_delay_secs(0);
     // The fixture has two nodes. All tasks of a global job have the slot number 0.
+    let fixture = || Fixture::with_mode(ServiceMode::GlobalJob {}, 2).restart_delay_secs(0);
     let on = |node| slot(0).on(node);
-    let done = |node| on(node).is(Complete).desired(Shutdown);
+    let completed_on = |node| on(node).ended(Complete);
     let table: [(&str, Fixture, &[&str]); 6] = [
         ("new", fixture(), &["create n1 running", "create n2 running"]),
-        ("a node joined", fixture().task(done(1)), &["create n2 running"]),
-        ("complete", fixture().task(done(1)).task(done(2)), &[]),
-        ("drained", fixture().task(done(1)).task(on(2)).drained(2), &["2 shutdown"]),
+        ("a node joined", fixture().task(completed_on(1)), &["create n2 running"]),
+        ("complete", fixture().task(completed_on(1)).task(completed_on(2)), &[]),
+        ("drained", fixture().task(completed_on(1)).task(on(2)).drained(2), &["2 shutdown"]),
         (
             "active again",
-            fixture().task(done(1)).task(on(2).is(Shutdown).desired(Shutdown)),
+            fixture().task(completed_on(1)).task(on(2).ended(Shutdown)),
             &["create n2 running"],
         ),
         (
             "next run",
-            next_run(fixture().task(done(1)).task(on(2).is(Running))),
+            next_run(fixture().task(completed_on(1)).task(on(2).is(Running))),
             &["create n1 running", "2 shutdown"],
         ),
     ];
-    for (what, fixture, expected) in table {
-        assert_eq!(fixture.actions(), expected, "{what}");
+    for (case, fixture, expected) in table {
+        assert_eq!(fixture.actions(), expected, "{case}");
     }
 }

@@ -1,5 +1,5 @@
-//! Changes that trigger planning. `Fixture::replicated` takes the numbers of replicas and nodes,
-//! and `slot(1)` is a task that runs in slot 1 on node 1. Tasks are numbered from 1 as added.
+//! Which changes *mark* work as due, and the resulting plans. `Fixture::replicated` takes the
+//! numbers of replicas and nodes. `slot(1)` is a running task; tasks are numbered from 1 as added.
 
 use std::sync::Arc;
 
@@ -9,10 +9,15 @@ use types::feature_level::SERVICE_LABELS_LEVEL;
 use super::*;
 use crate::fixture::{Fixture, SERVICE, slot};
 
-/// A planner that has processed the fixture and has nothing to do.
-fn settled(fixture: &Fixture) -> Orchestrator {
+fn resynced(fixture: &Fixture) -> Orchestrator {
     let mut planner = Orchestrator::default();
     planner.resync(&fixture.state);
+    planner
+}
+
+/// A planner that has processed the fixture and has nothing to do.
+fn settled(fixture: &Fixture) -> Orchestrator {
+    let mut planner = resynced(fixture);
     let plan = fixture.plan_with(&mut planner);
     assert_eq!(plan.transactions, Vec::<Vec<Action>>::new());
     planner
@@ -43,8 +48,7 @@ fn only_relevant_task_changes_trigger_planning() {
 fn tasks_of_removed_service_are_removed() {
     let mut fixture =
         Fixture::replicated(2, 1).task(slot(1)).task(slot(2)).task(slot(3).desired(Remove));
-    let mut planner = Orchestrator::default();
-    planner.resync(&fixture.state);
+    let mut planner = resynced(&fixture);
     let removal = Action::Remove { id: store::ObjectId::Service(SERVICE), version: None };
     let now = fixture.now;
     for change in fixture.apply(now, vec![removal]) {
@@ -52,7 +56,7 @@ fn tasks_of_removed_service_are_removed() {
     }
     let actions: Vec<_> = fixture.plan_with(&mut planner).transactions.concat();
     assert_eq!(actions.len(), 2);
-    // A new leader also removes tasks 1 and 2. Task 3 is already being removed.
+    // `actions` uses a new planner, like a new leader. Task 3 is already being removed.
     assert_eq!(fixture.actions(), ["1 remove", "2 remove"]);
 }
 
@@ -69,7 +73,8 @@ fn node_changes_affect_services_with_tasks_on_it() {
     // Node 2 has no task, and node 1 has one.
     planner.observe(&goes_down(2));
     fixture.plan_with(&mut planner);
-    assert!(planner.queue.has_no_marks() && planner.nodes.is_empty());
+    assert!(planner.queue.has_no_marks());
+    assert!(planner.changed_nodes.is_empty());
     planner.observe(&goes_down(1));
     let fixture = fixture.down(1);
     let actions = fixture.plan_with(&mut planner).transactions.concat();
@@ -80,20 +85,17 @@ fn node_changes_affect_services_with_tasks_on_it() {
 fn update_status_has_its_own_transaction() {
     // A user who changes the service at this moment must not cancel the changes of tasks.
     let fixture = Fixture::replicated(2, 1).task(slot(1).outdated().desired(Running));
-    let mut planner = Orchestrator::default();
-    planner.resync(&fixture.state);
-    let plan = fixture.plan_with(&mut planner);
-    assert_eq!(plan.transactions.len(), 2);
-    assert!(matches!(plan.transactions[0].as_slice(), [Action::Update(_)]));
-    assert!(matches!(plan.transactions[1].as_slice(), [Action::Create(_)]));
+    let plan = fixture.plan_with(&mut resynced(&fixture));
+    let [update_status, new_task] = plan.transactions.as_slice() else { panic!("{plan:?}") };
+    assert!(matches!(update_status.as_slice(), [Action::Update(_)]));
+    assert!(matches!(new_task.as_slice(), [Action::Create(_)]));
 }
 
 #[test]
 fn planning_is_idempotent() {
     let fixture = Fixture::replicated(1, 1).task(slot(1)).task(slot(2).desired(Shutdown));
-    let mut planner = Orchestrator::default();
-    planner.resync(&fixture.state);
-    assert_eq!(fixture.plan_with(&mut planner).transactions.concat().len(), 1, "task 2 is removed");
+    let mut planner = resynced(&fixture);
+    assert_eq!(fixture.plan_with(&mut planner).transactions.concat().len(), 1, "slot 2 is surplus");
     assert_eq!(fixture.plan_with(&mut planner).transactions.len(), 0, "nothing changed since");
 }
 
@@ -110,9 +112,7 @@ fn tasks_store_the_service_labels_that_placeholders_need() {
         });
         let cluster = types::Cluster { feature_level: level, ..types::testing::cluster() };
         fixture.apply(Timestamp::default(), vec![Action::Create(cluster.into())]);
-        let mut planner = Orchestrator::default();
-        planner.resync(&fixture.state);
-        let plan = fixture.plan_with(&mut planner);
+        let plan = fixture.plan_with(&mut resynced(&fixture));
         let actions = plan.transactions.iter().flatten();
         let counts = actions.filter_map(|action| match action {
             Action::Create(Object::Task(task)) => Some(task.service_labels.len()),
@@ -125,11 +125,10 @@ fn tasks_store_the_service_labels_that_placeholders_need() {
 #[test]
 fn only_the_services_of_a_rejected_plan_are_planned_again() {
     let fixture = Fixture::replicated(2, 1).task(slot(1));
-    let mut planner = Orchestrator::default();
-    planner.resync(&fixture.state);
+    let mut planner = resynced(&fixture);
     let rejected = fixture.plan_with(&mut planner);
     assert!(!rejected.transactions.is_empty());
-    assert!(planner.mark_last_plan());
+    assert!(planner.mark_last_plan(), "the planner handles a rejection without a resync");
     assert_eq!(fixture.plan_with(&mut planner), rejected);
     // Nothing is marked now, so the last plan is empty, and its rejection marks no service.
     assert!(fixture.plan_with(&mut planner).transactions.is_empty());

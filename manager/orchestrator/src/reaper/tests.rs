@@ -1,5 +1,6 @@
 //! Deleted and kept tasks, and the time of deletion. "delete 2" deletes the second added task.
-//! `Fixture::replicated` takes the numbers of replicas and nodes, and `slot(1)` is a running task.
+//! `Fixture::replicated` takes the numbers of replicas and nodes. `slot(1)` builds a running task
+//! in slot 1; `created` and `reached` set the seconds of its creation and of its last state.
 
 use std::sync::Arc;
 
@@ -12,9 +13,9 @@ use super::*;
 use crate::fixture::{Fixture, SERVICE, TaskBuilder, at, slot};
 
 /// Adds this number of failed tasks to slot 1, one per second, and then a running one.
-fn with_failures(fixture: Fixture, failed: u64) -> Fixture {
-    let old = |secs| slot(1).is(Failed).desired(Shutdown).created(secs).reached(secs);
-    (0..failed).map(old).fold(fixture, Fixture::task).task(slot(1).created(failed))
+fn with_failures(fixture: Fixture, failed_count: u64) -> Fixture {
+    let old = |secs| slot(1).ended(Failed).created(secs).reached(secs);
+    fixture.tasks((0..failed_count).map(old)).task(slot(1).created(failed_count))
 }
 
 fn with_limit(mut fixture: Fixture, limit: i64) -> Fixture {
@@ -30,15 +31,15 @@ fn deleted(fixture: &Fixture) -> Vec<String> {
 
 #[test]
 fn history_limit_includes_active_task() {
-    // History limit (negative: none), failed tasks, deleted tasks.
+    // Each row has the history limit (negative: unlimited), and the failed and deleted tasks.
     let table: [(i64, u64, usize); 8] =
         [(5, 4, 0), (5, 5, 1), (5, 9, 5), (2, 9, 8), (1, 9, 9), (0, 9, 9), (-1, 9, 0), (0, 0, 0)];
-    for (limit, failed, expected) in table {
-        let fixture = with_limit(with_failures(Fixture::replicated(1, 1), failed), limit);
-        let deleted = deleted(&fixture);
-        assert_eq!(deleted.len(), expected, "limit {limit}, {failed} failed");
-        let oldest: Vec<_> = (1..=expected).map(|n| format!("delete {n}")).collect();
-        assert_eq!(deleted, oldest, "the oldest tasks are deleted, never the active one");
+    for (limit, failed_count, expected) in table {
+        let fixture = with_limit(with_failures(Fixture::replicated(1, 1), failed_count), limit);
+        let deletions = deleted(&fixture);
+        assert_eq!(deletions.len(), expected, "limit {limit}, {failed_count} failed");
+        let oldest: Vec<_> = (1..=expected).map(|number| format!("delete {number}")).collect();
+        assert_eq!(deletions, oldest, "the oldest tasks are deleted, never the active one");
     }
     let default_limit = with_failures(Fixture::replicated(1, 1), 6);
     assert_eq!(deleted(&default_limit).len(), 2, "the default limit is 5");
@@ -54,25 +55,22 @@ fn history_includes_restart_attempts() {
 
 #[test]
 fn predecessor_is_kept_until_task_is_running() {
-    let fixture = |next: TaskBuilder| {
-        let tasks = [
-            slot(1).is(Failed).desired(Shutdown),
-            slot(1).is(Failed).desired(Shutdown).created(1),
-            next.created(2),
-        ];
-        with_limit(tasks.into_iter().fold(Fixture::replicated(1, 1), Fixture::task), 0)
+    let with_next = |next: TaskBuilder| {
+        let tasks = [slot(1).ended(Failed), slot(1).ended(Failed).created(1), next.created(2)];
+        with_limit(Fixture::replicated(1, 1).tasks(tasks), 0)
     };
-    assert_eq!(deleted(&fixture(slot(1).is(Ready).desired(Ready))), ["delete 1"]);
-    assert_eq!(deleted(&fixture(slot(1).is(Preparing))), ["delete 1"]);
-    assert_eq!(deleted(&fixture(slot(1))), ["delete 1", "delete 2"]);
+    assert_eq!(deleted(&with_next(slot(1).is(Ready).desired(Ready))), ["delete 1"]);
+    assert_eq!(deleted(&with_next(slot(1).is(Preparing))), ["delete 1"]);
+    assert_eq!(deleted(&with_next(slot(1))), ["delete 1", "delete 2"]);
+    // The default status is "updating". The predecessor then shows that the slot was updated.
     let updating =
-        fixture(slot(1)).service(|service| service.update_status = Some(UpdateStatus::default()));
+        with_next(slot(1)).service(|service| service.update_status = Some(UpdateStatus::default()));
     assert_eq!(deleted(&updating), ["delete 1"]);
 }
 
 #[test]
 fn last_task_of_completed_slot_is_kept() {
-    let done = slot(1).is(Complete).desired(Shutdown);
+    let done = slot(1).ended(Complete);
     let fixture = Fixture::replicated(1, 1).task(done.clone()).task(done.created(1));
     assert_eq!(deleted(&with_limit(fixture, 0)), ["delete 1"]);
 }
@@ -84,7 +82,7 @@ fn running_tasks_are_not_deleted() {
         .task(stopping(0))
         .task(slot(1).unassigned().desired(Shutdown).created(1))
         .task(slot(1).created(2));
-    assert_eq!(deleted(&with_limit(fixture, 1)), ["delete 2"], "it was never assigned");
+    assert_eq!(deleted(&with_limit(fixture, 1)), ["delete 2"], "task 2 was never assigned");
 }
 
 #[test]
@@ -107,8 +105,8 @@ fn removed_tasks_are_deleted_after_they_end() {
 
 #[test]
 fn orphaned_tasks_of_removed_services_are_deleted() {
-    let mut fixture = Fixture::replicated(1, 1).task(slot(1).is(Orphaned).desired(Shutdown));
-    assert_eq!(deleted(&fixture), [""; 0]);
+    let mut fixture = Fixture::replicated(1, 1).task(slot(1).ended(Orphaned));
+    assert!(deleted(&fixture).is_empty());
     let removal = Action::Remove { id: ObjectId::Service(SERVICE), version: None };
     fixture.apply(at(0), vec![removal]);
     assert_eq!(deleted(&fixture), ["delete 1"]);
@@ -127,12 +125,12 @@ fn deletions_are_batched() {
     let later = fixture.later(GATHER_DELAY);
     assert_eq!(later.plan_with(&mut reaper).transactions.concat().len(), 5, "5 of 10 are kept");
 
-    // With enough marked tasks, the reaper does not wait.
+    // If `GATHERED_MAX` tasks are marked as changed, the reaper does not wait to gather more.
     for number in 0..GATHERED_MAX {
         reaper.tasks.insert(TaskId::from_number(number as u128 + 1));
     }
     let plan = later.plan_with(&mut reaper);
-    assert_eq!(plan, Plan::default(), "processed immediately; no task can be deleted");
+    assert_eq!(plan, Plan::default(), "no marked task is meant to be removed");
     assert!(reaper.tasks.is_empty());
 }
 
@@ -154,8 +152,8 @@ fn lower_limit_applies_to_existing_tasks() {
 
 #[test]
 fn last_task_with_a_container_is_kept_in_addition_to_the_limit() {
-    let rejected = |secs| slot(1).is(TaskState::Rejected).desired(Shutdown).created(secs);
-    // Only task 1 has had a container. That matters if the service has dependencies.
+    let rejected = |secs| slot(1).ended(TaskState::Rejected).created(secs);
+    // Only task 1 has had a container, which shows that the slot no longer awaits dependencies.
     for (depends_on, expected) in [
         (vec![], &["delete 1", "delete 2"][..]),
         (vec![types::dependency::Dependency::default()], &["delete 2"]),

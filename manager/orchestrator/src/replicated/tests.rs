@@ -1,6 +1,7 @@
-//! Slots and the order of their removal. `slot(1).on(2)` is a running task in slot 1 on node 2; the
-//! default is node 1. Tasks are numbered from 1 as they are added. "2 shutdown" sets the desired
-//! state of task 2; "create 1 ready" creates a READY task in slot 1.
+//! Slots and the order of their removal. `Fixture::replicated` takes the numbers of replicas and
+//! nodes. `slot(1).on(2)` is a running task in slot 1 on node 2; `is` and `desired` set its states,
+//! and `outdated` gives it another spec. Tasks are numbered from 1 as they are added. "2 remove"
+//! sets the desired state of task 2; "create 1 ready" creates a READY task in slot 1.
 
 use types::TaskState::{Complete, Failed, Preparing, Remove, Running, Shutdown};
 use types::Timestamp;
@@ -11,7 +12,7 @@ use crate::fixture::{Fixture, TaskBuilder, at, slot};
 
 /// A service with these replicas and tasks, on three nodes.
 fn scaled(replicas: u64, tasks: impl IntoIterator<Item = TaskBuilder>) -> Fixture {
-    tasks.into_iter().fold(Fixture::replicated(replicas, 3), Fixture::task)
+    Fixture::replicated(replicas, 3).tasks(tasks)
 }
 
 #[test]
@@ -31,51 +32,44 @@ fn lowest_free_slot_numbers_are_used() {
     }
 }
 
-/// Removed tasks when `tasks`, numbered from 1, are scaled down to `replicas`.
-fn removed(replicas: u64, tasks: impl IntoIterator<Item = TaskBuilder>) -> Vec<String> {
+/// The actions when `tasks`, numbered from 1, are scaled down to `replicas`.
+fn scale_down(replicas: u64, tasks: impl IntoIterator<Item = TaskBuilder>) -> Vec<String> {
     scaled(replicas, tasks).actions()
 }
 
 #[test]
-fn scale_down_starts_with_unassigned_tasks_and_busiest_nodes() {
+fn scale_down_starts_with_unassigned_or_updating_slots_and_busiest_nodes() {
     let spread = || [slot(1).on(1), slot(2).on(2), slot(3).on(1), slot(4).on(1), slot(5).on(2)];
-    assert_eq!(removed(4, spread()), ["4 remove"], "node 1 has three tasks");
-    assert_eq!(removed(3, spread()), ["4 remove", "5 remove"], "then the second task of each node");
-    assert_eq!(removed(2, spread()), ["4 remove", "5 remove", "3 remove"]);
-    assert_eq!(
-        removed(1, spread()).last().unwrap(),
-        "2 remove",
-        "the higher number of the remaining slots"
-    );
-    assert_eq!(removed(0, spread()).len(), 5);
+    assert_eq!(scale_down(4, spread()), ["4 remove"], "node 1 has three tasks");
+    assert_eq!(scale_down(3, spread()), ["4 remove", "5 remove"], "then both nodes have two");
+    assert_eq!(scale_down(2, spread()), ["4 remove", "5 remove", "3 remove"]);
+    assert_eq!(scale_down(1, spread()).last().unwrap(), "2 remove", "slot 2 goes before slot 1");
+    assert_eq!(scale_down(0, spread()).len(), 5);
 
     let unassigned = [slot(1).unassigned(), slot(2).on(1), slot(3).on(1)];
-    assert_eq!(removed(2, unassigned), ["1 remove"], "slots without a node are removed first");
-    let doubled = [slot(1).on(1), slot(1).on(2).outdated(), slot(2).on(3), slot(3).on(3)];
-    assert_eq!(
-        removed(2, doubled),
-        ["1 remove", "2 remove"],
-        "slots that are being updated are removed early"
-    );
+    assert_eq!(scale_down(2, unassigned), ["1 remove"], "slots without a node are removed first");
+    let updating = [slot(1).on(1), slot(1).on(2).outdated(), slot(2).on(3), slot(3).on(3)];
+    assert_eq!(scale_down(2, updating), ["1 remove", "2 remove"], "slots in an update go early");
 }
 
 #[test]
 fn scale_down_prefers_tasks_that_are_not_running() {
     let tasks = [slot(1).is(Preparing), slot(2), slot(3)];
-    assert_eq!(removed(2, tasks.clone()), ["1 remove"]);
-    assert_eq!(removed(1, tasks), ["1 remove", "3 remove"]);
-    // The same applies to the first tasks on different nodes.
+    assert_eq!(scale_down(2, tasks.clone()), ["1 remove"]);
+    assert_eq!(scale_down(1, tasks), ["1 remove", "3 remove"]);
+    // This also applies if each node has only one task.
     let tasks = [slot(1).on(1).is(Preparing), slot(2).on(2)];
-    assert_eq!(removed(1, tasks), ["1 remove"]);
+    assert_eq!(scale_down(1, tasks), ["1 remove"]);
 }
 
 #[test]
 fn scale_down_keeps_running_tasks_before_it_balances_nodes() {
     let crowded = [slot(1).on(1), slot(2).on(1), slot(3).on(2).is(Preparing)];
-    assert_eq!(removed(2, crowded), ["3 remove"]);
+    assert_eq!(scale_down(2, crowded), ["3 remove"]);
 }
 
-/// A start-first update has added slot 2, and has begun to replace the only good task.
+/// A failed start-first update, whose tasks are `outdated`, has added slot 2 and begun to replace
+/// the only good task. The rollback keeps that task.
 #[test]
 fn rollback_to_fewer_replicas_keeps_the_tasks_to_which_it_returns() {
     for state in [Preparing, Running, Failed] {
@@ -98,29 +92,28 @@ fn rollback_to_fewer_replicas_keeps_the_tasks_to_which_it_returns() {
 
 #[test]
 fn slot_is_removed_with_its_history() {
-    let tasks = [slot(1), slot(2).is(Failed).desired(Shutdown), slot(2).created(1)];
-    assert_eq!(removed(1, tasks), ["2 remove", "3 remove"]);
+    let tasks = [slot(1), slot(2).ended(Failed), slot(2).created(1)];
+    assert_eq!(scale_down(1, tasks), ["2 remove", "3 remove"]);
 }
 
 #[test]
 fn completed_slot_counts_as_filled() {
-    let complete = || slot(1).is(Complete).desired(Shutdown);
-    let filled = Fixture::replicated(2, 1).restart_condition(OnFailure);
-    let actions = filled.task(complete()).task(slot(2)).actions();
-    assert_eq!(actions, [""; 0], "the completed slot is not filled again");
-    let failed = Fixture::replicated(1, 1).restart_condition(Never);
-    assert_eq!(failed.task(complete().is(Failed)).actions(), [""; 0]);
-    // A task that was stopped does not complete its slot, so the slot is empty.
-    let stopped = Fixture::replicated(1, 1).restart_condition(Never);
-    assert_eq!(stopped.task(complete().is(Shutdown)).actions(), ["create 1 running"]);
+    let service =
+        |replicas, condition| Fixture::replicated(replicas, 1).restart_condition(condition);
+    let completed = service(2, OnFailure).task(slot(1).ended(Complete)).task(slot(2));
+    assert!(completed.actions().is_empty(), "the completed slot is not filled again");
+    let failed = service(1, Never).task(slot(1).ended(Failed));
+    assert!(failed.actions().is_empty(), "the failed task may not be restarted");
+    let stopped = service(1, Never).task(slot(1).ended(Shutdown));
+    assert_eq!(stopped.actions(), ["create 1 running"], "a stopped task leaves its slot empty");
 }
 
 #[test]
 fn empty_slots_are_filled_or_removed() {
-    let history = |number| slot(number).is(Shutdown).desired(Shutdown);
-    assert_eq!(scaled(1, [slot(1), history(4)]).actions(), ["2 remove"]);
+    let stopped_task = |number| slot(number).ended(Shutdown);
+    assert_eq!(scaled(1, [slot(1), stopped_task(4)]).actions(), ["2 remove"]);
     // The slot keeps its history when it gets a new task.
-    assert_eq!(scaled(2, [slot(1), history(2)]).actions(), ["create 2 running"]);
+    assert_eq!(scaled(2, [slot(1), stopped_task(2)]).actions(), ["create 2 running"]);
     // A new task waits for a stopping one, but not for one that is being removed.
     let stopping = || slot(2).desired(Shutdown);
     assert_eq!(scaled(2, [slot(1), stopping()]).actions(), ["create 2 ready"]);
@@ -131,10 +124,10 @@ fn empty_slots_are_filled_or_removed() {
 fn slots_per_plan_are_limited() {
     let max = super::NEW_SLOTS_MAX as u64;
     // If slots remain, the next plan is due at once, at second 0.
-    for (replicas, next_plan) in [(max, None), (max + 1, Some(0)), (1_000_000_000, Some(0))] {
+    for (replicas, expected) in [(max, None), (max + 1, Some(0)), (1_000_000_000, Some(0))] {
         let (actions, wake_at) =
             Fixture::replicated(replicas, 1).plan(crate::Orchestrator::default());
         assert_eq!(actions.len(), super::NEW_SLOTS_MAX);
-        assert_eq!(wake_at, next_plan, "{replicas} replicas");
+        assert_eq!(wake_at, expected, "{replicas} replicas");
     }
 }

@@ -1,4 +1,5 @@
-//! Changes that make a task outdated. Each service has one task, and one node with the name "n1".
+//! Changes that make a task outdated. `Fixture::replicated(1, 1)` has one replica, on the node
+//! "n1". The closure of `is_outdated` returns the node of the task.
 
 use std::time::Duration;
 
@@ -10,6 +11,13 @@ use super::*;
 use crate::fixture::{Fixture, SERVICE, slot};
 
 type Edit = fn(&mut Service, &mut TaskSpec);
+
+fn service_task_and_node(fixture: &Fixture) -> (&Service, &Task, &Node) {
+    let state = &fixture.state;
+    let service = state.service(SERVICE).unwrap();
+    let task = state.task(Fixture::task_id(1)).unwrap();
+    (service, task, state.node(NodeId::from_number(1)).unwrap())
+}
 
 #[test]
 fn only_relevant_changes_make_tasks_outdated() {
@@ -34,6 +42,7 @@ fn only_relevant_changes_make_tasks_outdated() {
             true,
         ),
         ("force", |_, task| task.force_update += 1, true),
+        // A task stays if its node meets the new constraints. No node meets an invalid one.
         (
             "matching constraint",
             |_, task| task.placement.constraints.push("node.hostname==n1".into()),
@@ -50,15 +59,15 @@ fn only_relevant_changes_make_tasks_outdated() {
             true,
         ),
     ];
-    for (what, edit, expected) in table {
+    for (case, edit, expected) in table {
         let fixture = Fixture::replicated(1, 1).task(slot(1)).service(|service| {
             let mut task = TaskSpec::clone(&service.spec.task);
             edit(service, &mut task);
             service.spec.task = task.into();
         });
         let (service, task, node) = service_task_and_node(&fixture);
-        let revision = Revision::new(service, std::iter::once(task));
-        assert_eq!(revision.is_outdated(task, || Some(node)), expected, "{what}");
+        let comparison = SpecComparison::new(service, std::iter::once(task));
+        assert_eq!(comparison.is_outdated(task, || Some(node)), expected, "{case}");
     }
 }
 
@@ -70,20 +79,12 @@ fn unassigned_task_is_outdated_after_placement_change() {
         service.spec.task = task.into();
     });
     let (service, task, _) = service_task_and_node(&fixture);
-    let revision = Revision::new(service, std::iter::once(task));
-    assert!(revision.is_outdated(task, || None));
-}
-
-fn service_task_and_node(fixture: &Fixture) -> (&Service, &Task, &Node) {
-    let state = &fixture.state;
-    let service = state.service(SERVICE).unwrap();
-    let task = state.task(Fixture::task_id(1)).unwrap();
-    (service, task, state.node(NodeId::from_number(1)).unwrap())
+    let comparison = SpecComparison::new(service, std::iter::once(task));
+    assert!(comparison.is_outdated(task, || None));
 }
 
 #[test]
 fn port_changes_replace_tasks_only_if_necessary() {
-    use types::network::{NetworkAttachment, PublishMode, PublishedPort};
     /// Description, requested ports, host ports and attachments of the task, and whether the task
     /// must be replaced.
     type Row<'a> =
@@ -115,7 +116,7 @@ fn port_changes_replace_tasks_only_if_necessary() {
         ("second ingress port", two_ingress_ports, none, attached, false),
         ("no ingress ports", none, none, attached, false),
     ];
-    for (what, requested, actual, attachments, is_replaced) in table {
+    for (case, requested, host_ports, attachments, is_replaced) in table {
         let fixture = Fixture::replicated(1, 1).task(slot(1));
         let mut service = Service::clone(fixture.state.service(SERVICE).unwrap());
         let mut task = Task::clone(fixture.state.tasks().next().unwrap());
@@ -123,10 +124,10 @@ fn port_changes_replace_tasks_only_if_necessary() {
         service.spec.endpoint.ports = requested.to_vec();
         // Any version other than that of the task: ports are only compared across versions.
         service.spec_version = Version { index: 1_000_000 };
-        task.host_ports = actual.to_vec();
+        task.host_ports = host_ports.to_vec();
         task.attachments = attachments.to_vec();
-        let revision = Revision::new(&service, [&task].into_iter());
-        assert_eq!(revision.is_outdated(&task, || None), is_replaced, "{what}");
-        assert_eq!(revision.has_differing_tasks(), is_replaced, "{what}");
+        let comparison = SpecComparison::new(&service, [&task].into_iter());
+        assert_eq!(comparison.is_outdated(&task, || None), is_replaced, "{case}");
+        assert_eq!(comparison.has_differing_tasks(), is_replaced, "{case}");
     }
 }

@@ -1,5 +1,7 @@
 //! The failure action: pauses a deployment, or returns to the version that works.
 
+use std::sync::Arc;
+
 use store::State;
 use types::deployment::{Deployment, Effect, Event, Outcome, Working};
 use types::route::Route;
@@ -7,12 +9,12 @@ use types::secret::ContentId;
 use types::update::{FailureAction, UpdateState, UpdateStatus};
 use types::{Service, ServiceSpec, Task};
 
-use crate::held::has_started_on_data;
+use crate::held::has_started_with_data;
 use crate::service_context::ServiceContext;
 use crate::service_plan::ServicePlan;
 
-/// Pauses the update or starts a rollback.
-pub(crate) fn fail(
+/// Calls [`fail_because`] with the failed task as the cause.
+pub(crate) fn fail_for_task(
     context: &ServiceContext<'_>,
     status: &UpdateStatus,
     failed: &Task,
@@ -37,10 +39,10 @@ pub(crate) fn fail_because(
     } else if may_roll_back {
         match usable_previous(context.state, context.service) {
             Ok(previous) => {
-                plan.service = Some(rolled_back(context, previous, cause));
+                plan.service = Some(after_rollback(context, previous, cause));
                 return;
             }
-            Err(obstacle) => (UpdateState::Paused, format!("update paused {cause}; {obstacle}")),
+            Err(problem) => (UpdateState::Paused, format!("update paused {cause}; {problem}")),
         }
     } else {
         (UpdateState::Paused, format!("update paused {cause}"))
@@ -48,17 +50,18 @@ pub(crate) fn fail_because(
     let status = UpdateStatus { state, message, ..status.clone() };
     let mut service = context.service.clone().with_status(Some(status));
     if let Some(rollout) = &mut service.rollout {
-        // The failed version may have migrated data, which the previous one then cannot read.
+        // The failed version may have migrated data. New slots then do not get the previous one.
         let mut tasks = context.state.tasks_of_service(service.id);
         rollout.has_touched_data |= context.working == Working::Previous
-            && tasks.any(|task| has_started_on_data(task) && task.spec == service.spec.task);
+            && tasks.any(|task| has_started_with_data(task) && task.spec == service.spec.task);
     }
     plan.service = Some(service);
 }
 
 /// The service after an automatic rollback. The rollback is a deployment of its own, so that the
 /// history shows the deployment that failed.
-fn rolled_back(context: &ServiceContext<'_>, previous: ServiceSpec, cause: &str) -> Service {
+fn after_rollback(context: &ServiceContext<'_>, previous: ServiceSpec, cause: &str) -> Service {
+    // `previous` may have been adjusted, and must still count as the previous spec.
     let failed = Service { previous_spec: Some(previous.clone()), ..context.service.clone() };
     let mut service = failed.rolled_back(previous, context.now);
     // As in Docker, no rollback returns to the spec that has failed.
@@ -66,6 +69,7 @@ fn rolled_back(context: &ServiceContext<'_>, previous: ServiceSpec, cause: &str)
     if let Some(status) = &mut service.update_status {
         status.message = format!("update rolled back {cause}");
     }
+    // A rollback that leaves the spec unchanged begins no deployment.
     if service.deployment != failed.deployment {
         service.deployment = Some(Deployment {
             number: failed.present_deployment().number + 1,
@@ -91,27 +95,27 @@ pub(crate) fn usable_previous(state: &State, service: &Service) -> Result<Servic
     }
     let check = |spec: &ServiceSpec| state.check_service(service.id, spec);
     if check(&previous).is_err() {
-        let routes = free_routes(state, service, &previous);
+        let routes = available_routes(state, service, &previous);
         previous.set_routes(&routes);
     }
     if check(&previous).is_err() {
         previous.endpoint = service.spec.endpoint.clone();
     }
-    let obstacle = |spec: &ServiceSpec| scheduler::rollback_obstacle(state, service, spec);
-    let mut problem = check(&previous).err().map(|(_, why)| why);
-    if problem.is_none() && obstacle(&previous).is_some() {
+    let placement_problem = |spec: &ServiceSpec| scheduler::rollback_obstacle(state, service, spec);
+    let mut problem = check(&previous).err().map(|(_reason, message)| message);
+    if problem.is_none() && placement_problem(&previous).is_some() {
         let placement = service.spec.task.placement.clone();
-        std::sync::Arc::make_mut(&mut previous.task).placement = placement;
-        problem = obstacle(&previous);
+        Arc::make_mut(&mut previous.task).placement = placement;
+        problem = placement_problem(&previous);
     }
-    problem.map_or(Ok(previous), |why| Err(format!("it cannot be rolled back: {why}")))
+    problem.map_or(Ok(previous), |message| Err(format!("it cannot be rolled back: {message}")))
 }
 
 /// The routes of the previous spec that the service can still have. If the store rejects one, the
 /// current route with the same name takes its place, with the previous target.
-fn free_routes(state: &State, service: &Service, previous: &ServiceSpec) -> Vec<Route> {
+fn available_routes(state: &State, service: &Service, previous: &ServiceSpec) -> Vec<Route> {
     let current_routes = service.spec.routes();
-    let still_available = |route: Route| {
+    let available_or_current = |route: Route| {
         let mut probe_spec = ServiceSpec::default();
         probe_spec.set_routes(std::slice::from_ref(&route));
         if state.check_service(service.id, &probe_spec).is_ok() {
@@ -120,7 +124,7 @@ fn free_routes(state: &State, service: &Service, previous: &ServiceSpec) -> Vec<
         let current_route = current_routes.iter().find(|other| other.has_name_of(&route))?;
         Some(current_route.clone().with_target_of(&route))
     };
-    previous.routes().into_iter().filter_map(still_available).collect()
+    previous.routes().into_iter().filter_map(available_or_current).collect()
 }
 
 /// A secret or config in the spec that was removed in the meantime.

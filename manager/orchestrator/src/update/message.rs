@@ -14,13 +14,13 @@ const WAITING: &str = "; waiting for ";
 
 /// The cause of the failure of a trial whose candidates have answered with too many errors.
 pub(crate) fn error_rate_cause(requests: RequestCounts) -> String {
-    let (new, stable) = requests.error_rates();
-    let count = requests.candidate;
-    format!("{ERROR_RATE_CAUSE} {new:.1}% of {count} requests to new tasks (stable: {stable:.1}%)")
+    let (candidate_rate, stable_rate) = requests.error_rates();
+    let rate = format!("{candidate_rate:.1}% of {} requests", requests.candidate);
+    format!("{ERROR_RATE_CAUSE} {rate} to new tasks (stable: {stable_rate:.1}%)")
 }
 
 /// The message of a completed rollback. It repeats an [`error_rate_cause`] of the `previous`
-/// message: failed tasks stay visible, but nothing else shows an error rate.
+/// message, which is recorded nowhere else. Other causes can be seen in the failed tasks.
 pub(super) fn rollback_completed(previous: &str) -> String {
     match previous.split_once(ERROR_RATE_CAUSE) {
         Some((_, rates)) => format!("rollback completed {ERROR_RATE_CAUSE}{rates}"),

@@ -1,7 +1,9 @@
 //! Derives the progress of an update from the tasks of its slots. A *new* task has the current
-//! spec. It *arrives* when it first runs, or ends without having run.
+//! spec. It *arrives* when it first runs, or ends without having run. The next slot then waits for
+//! the *delay*, and a failure counts during the *monitoring period*. A *lost* task vanished with
+//! its machine. [`Working`] says whether the current `Spec` or the `Previous` one is known to work.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::time::Duration;
 
 use types::deployment::Working;
@@ -10,14 +12,15 @@ use types::{Task, TaskId, TaskState, Timestamp};
 
 use crate::service_context::ServiceContext;
 use crate::service_plan::SlotKey;
-use crate::slot::{Slot, has_ended_badly, has_ended_on_its_own, has_no_node};
+use crate::slot::{Slot, Slots, has_ended_badly, has_ended_on_its_own, is_unschedulable};
 
-/// The time at which tasks began to run, for those whose later status has overwritten it.
+/// The store only has the time of a task's last status, so the leader notes when it began to run.
 pub(crate) type RunningSince = HashMap<TaskId, Timestamp>;
 
 /// The order in which an update replaces slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Turn {
+    /// The slot serves nothing, so replacing its task costs nothing.
     NotRunning,
     /// The same spec has failed in this slot before. The slot comes early, so that a repeated
     /// failure leaves the other slots untouched.
@@ -29,28 +32,27 @@ pub(super) enum Turn {
 #[derive(Debug, Default)]
 pub(super) struct UpdateProgress<'s> {
     /// Slots that were not updated yet, in order.
-    pub(super) stale: Vec<(Turn, SlotKey)>,
-    /// Number of slots in which this update has created a task, or seen one fail.
-    tried: usize,
-    /// Number of slots that count towards parallelism: those being updated, and those in their
-    /// delay.
-    pub(super) busy: usize,
+    pub(super) outdated: Vec<(Turn, SlotKey)>,
+    /// Slots in which this update has created a task, or seen one fail.
+    tried_slots: usize,
+    /// Slots that count towards parallelism: those being updated, and those in their delay.
+    pub(super) busy_slots: usize,
     /// The earliest time at which the delay or the monitoring period of a busy slot ends.
     pub(super) wait_ends_at: Option<Timestamp>,
     /// True while a slot in which the spec has failed before has not passed its monitoring period.
     /// No other running slot is replaced until then.
     pub(super) is_retrying: bool,
     /// True if a slot contains both an old and a new task.
-    pub(super) overlaps: bool,
-    /// True if a new task is not running yet.
+    pub(super) has_overlap: bool,
+    /// True if the update waits for the start of a new task.
     is_starting: bool,
-    /// True if a new task waits for a node, or for the writer of its volume to stop.
+    /// True if it would wait for a new task that finds no node, but that task replaces no other.
     is_pending: bool,
     /// True if a new task runs or has done its work.
-    pub(super) is_up: bool,
+    pub(super) has_working_task: bool,
     /// Time at which the last new task arrived.
     last_arrival: Option<Timestamp>,
-    pub(super) failures: usize,
+    pub(super) failed_slots: usize,
     first_failed: Option<&'s Task>,
     /// A new task that cannot continue, for the status message.
     pub(super) waiting: Option<&'s Task>,
@@ -60,8 +62,8 @@ pub(super) struct UpdateProgress<'s> {
 struct NewTasks<'s> {
     /// The newest one that is meant to run.
     live: Option<&'s Task>,
-    /// Whether this update has created a task.
-    is_created: bool,
+    /// Whether this update has created a task in the slot.
+    is_in_update: bool,
     /// A task that has failed during this update.
     failed: Option<&'s Task>,
     /// Whether a task has failed before this update, and none during it.
@@ -80,13 +82,14 @@ impl<'s> NewTasks<'s> {
                 || update_started_at(context).is_some_and(|at| task.status.applied_at > at)
         });
         let live = tasks().rfind(|task| task.is_runnable());
+        // If the update has created no task that counts, a failed or running one gives the time.
         let mut arrived = created()
             .filter(|task| !task.was_lost())
             .chain(failed)
             .chain(live.filter(|task| context.runs(task)));
         Self {
             live,
-            is_created: created().next().is_some(),
+            is_in_update: created().next().is_some(),
             failed,
             has_failed_earlier: failed.is_none() && failures().next().is_some(),
             arrival: arrived.find_map(|task| arrived_at(task, running_since)),
@@ -102,7 +105,7 @@ impl<'s> NewTasks<'s> {
 impl<'s> UpdateProgress<'s> {
     pub(super) fn new(
         context: &ServiceContext<'s>,
-        filled: &BTreeMap<SlotKey, Slot<'s>>,
+        filled: &Slots<'s>,
         running_since: &RunningSince,
     ) -> Self {
         let mut progress = Self::default();
@@ -111,7 +114,7 @@ impl<'s> UpdateProgress<'s> {
             progress.count_slot(context, *key, slot, &new);
             progress.count_busy(context, slot, &new, running_since);
         }
-        progress.stale.sort_unstable();
+        progress.outdated.sort_unstable();
         progress
     }
 
@@ -127,9 +130,9 @@ impl<'s> UpdateProgress<'s> {
         let is_retry = new.retries_unproven_spec(context);
         // Without a live new task, the slot needs the update if it has or last had an old task,
         // or if the unproven spec has failed there before and is now tried again.
-        let needs_update = new.live.is_none()
-            && (has_old || slot.newest().is_some_and(|task| context.is_outdated(task)) || is_retry);
-        if needs_update && !new.is_created {
+        let last_was_old = slot.newest().is_some_and(|task| context.is_outdated(task));
+        let needs_update = new.live.is_none() && (has_old || last_was_old || is_retry);
+        if needs_update && !new.is_in_update {
             let turn = if !slot.live().any(|task| context.runs(task)) {
                 Turn::NotRunning
             } else if new.has_failed_earlier {
@@ -137,20 +140,20 @@ impl<'s> UpdateProgress<'s> {
             } else {
                 Turn::Running
             };
-            self.stale.push((turn, key));
+            self.outdated.push((turn, key));
             self.is_retrying |= is_retry;
         }
-        self.overlaps |= has_old && new.live.is_some();
-        self.tried += usize::from(new.is_created || new.failed.is_some());
+        self.has_overlap |= has_old && new.live.is_some();
+        self.tried_slots += usize::from(new.is_in_update || new.failed.is_some());
         if let Some(failed) = new.failed {
-            self.failures += 1;
+            self.failed_slots += 1;
             self.first_failed.get_or_insert(failed);
         }
         let is_done = |task: &Task| has_ended_on_its_own(task) && !has_ended_badly(task);
-        self.is_up |= new.live.is_some_and(|task| context.runs(task))
+        self.has_working_task |= new.live.is_some_and(|task| context.runs(task))
             || slot.newest().is_some_and(|task| is_done(task) && !context.is_outdated(task));
-        // Tasks of the version that works need no monitoring, unless they are new.
-        if new.is_created || context.working != Working::Spec {
+        // Tasks of the version that works are only monitored if this update has created them.
+        if new.is_in_update || context.working != Working::Spec {
             self.last_arrival = self.last_arrival.max(new.arrival);
         }
     }
@@ -165,7 +168,7 @@ impl<'s> UpdateProgress<'s> {
         running_since: &RunningSince,
     ) {
         let is_retry = new.retries_unproven_spec(context);
-        // A slot that replaces no task is new, so the service loses nothing while its task starts.
+        // A slot that replaces no task was just added, so nothing is lost while its task starts.
         let replaces_task =
             new.has_failed_earlier || slot.tasks.iter().any(|task| context.is_outdated(task));
         if let Some(task) = new.live.filter(|task| !context.runs(task) && new.failed.is_none()) {
@@ -174,13 +177,13 @@ impl<'s> UpdateProgress<'s> {
             let is_awaited = new.arrival.is_none()
                 && (is_from_update(context, task) || context.working != Working::Spec);
             // A task that finds no node only holds up the update if it replaces an earlier task.
-            if has_no_node(task) && !(is_awaited && replaces_task) {
+            if is_unschedulable(task) && !(is_awaited && replaces_task) {
                 self.is_pending |= is_awaited;
                 return;
             }
-            // A slot that has lost its task with the machine is down too, until it has restarted.
-            let restarts = slot.tasks.iter().any(|task| task.was_lost());
-            self.busy += usize::from(restarts || replaces_task || new.arrival.is_some());
+            // The slot is also down while it restarts after a lost task or after an arrival.
+            let was_lost = slot.tasks.iter().any(|task| task.was_lost());
+            self.busy_slots += usize::from(was_lost || replaces_task || new.arrival.is_some());
             self.is_starting |= is_awaited;
             self.is_retrying |= is_retry;
             if is_awaited && !task.status.err.is_empty() {
@@ -188,36 +191,37 @@ impl<'s> UpdateProgress<'s> {
             }
             return;
         }
-        let ends = if new.has_failed_earlier {
+        let wait_end = if new.has_failed_earlier {
             monitoring_ends_at(context, slot, running_since)
-        } else if replaces_task && new.is_created {
+        } else if replaces_task && new.is_in_update {
             new.arrival.map(|at| at.plus(context.update_config().delay))
         } else {
             None
         };
-        if let Some(ends) = ends.filter(|ends| *ends > context.now) {
-            self.busy += 1;
+        if let Some(end) = wait_end.filter(|end| *end > context.now) {
+            self.busy_slots += 1;
             self.is_retrying |= is_retry;
-            self.wait_ends_at = Some(self.wait_ends_at.map_or(ends, |known| known.min(ends)));
+            self.wait_ends_at = Some(self.wait_ends_at.map_or(end, |known| known.min(end)));
         }
     }
 
-    /// Whether a finished update shows that its spec works.
+    /// Whether a finished update shows that its spec works: not all of its slots, if any, failed.
     pub(super) fn has_worked(&self) -> bool {
-        self.is_up && self.failures < self.tried.max(1)
+        self.has_working_task && self.failed_slots < self.tried_slots.max(1)
     }
 
     /// Returns a failed task if the failure rate exceeds the limit.
     pub(super) fn failure_beyond_ratio(&self, config: &UpdateConfig) -> Option<&'s Task> {
-        let slots = self.tried + self.stale.len();
-        if exceeds_ratio(config, self.failures, slots) { self.first_failed } else { None }
+        let slots = self.tried_slots + self.outdated.len();
+        if exceeds_ratio(config, self.failed_slots, slots) { self.first_failed } else { None }
     }
 
     /// Time at which the update is complete, including monitoring. `None` while slots remain.
     pub(super) fn finished_at(&self, context: &ServiceContext<'_>) -> Option<Timestamp> {
-        // At least one task of a new version is monitored, however long it waits.
-        let is_untried = self.is_pending && !self.is_up && context.working == Working::Previous;
-        if self.overlaps || self.is_starting || is_untried || !self.stale.is_empty() {
+        // An unproven version none of whose tasks has run keeps the update open while they wait.
+        let is_untried =
+            self.is_pending && !self.has_working_task && context.working == Working::Previous;
+        if self.has_overlap || self.is_starting || is_untried || !self.outdated.is_empty() {
             return None;
         }
         let config = context.update_config();
@@ -229,8 +233,8 @@ impl<'s> UpdateProgress<'s> {
     }
 }
 
-/// True if so many failures require the failure action.
-#[expect(clippy::cast_precision_loss, reason = "a ratio for people, not a count")]
+/// True if this number of failures requires the failure action.
+#[expect(clippy::cast_precision_loss, reason = "an approximate ratio suffices")]
 pub(crate) fn exceeds_ratio(config: &UpdateConfig, failures: usize, slots: usize) -> bool {
     config.failure_action != FailureAction::Continue
         && failures as f32 / slots.max(1) as f32 > config.max_failure_ratio
@@ -276,7 +280,7 @@ fn arrived_at(task: &Task, running_since: &RunningSince) -> Option<Timestamp> {
 /// True if a task of the update ended before it was running, or during its monitoring period.
 ///
 /// The store does not contain how long an ended task was running. Only the leader that observed its
-/// start knows it. A new leader assumes a failure, which can only pause an update too early.
+/// start knows it. A new leader assumes a failure, which at worst pauses or rolls back an update.
 pub(crate) fn has_failed(
     context: &ServiceContext<'_>,
     task: &Task,

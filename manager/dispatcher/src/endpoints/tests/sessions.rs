@@ -66,14 +66,14 @@ fn unchanged_records_are_not_sent_again() {
     world.update(node);
     let session = world.sessions.get_mut(&node).unwrap();
     let everything = DirtyEndpoints {
-        network_set: true,
+        has_joined_or_left: true,
         settings: true,
         networks: session.sent.networks.keys().copied().collect(),
         services: session.sent.services.keys().copied().collect(),
         tasks: session.sent.tasks.keys().copied().collect(),
         nodes: session.sent.nodes.keys().copied().collect(),
     };
-    let own_networks = session.own_networks.clone();
+    let own_networks = &session.own_networks;
     let changes =
         session.sent.incremental(&world.state, node, own_networks, everything, &mut world.shared);
     assert_eq!(changes, []);
@@ -95,19 +95,19 @@ fn audit_finds_and_sends_missed_records() {
     // Simulates a bug: the session is not notified that the record of task 2 has changed.
     session.dirty = DirtyEndpoints::default();
     let first_audit = Stale::find(&session.sent, &state, node);
-    let texts = first_audit.texts();
+    let descriptions = first_audit.descriptions();
     let expected = format!("task {}", TaskId::from_number(2));
-    assert!(texts.contains(&expected), "{texts:?}");
+    assert!(descriptions.contains(&expected), "{descriptions:?}");
     let missed = Stale::find(&session.sent, &state, node).persisting(&first_audit);
     assert_eq!(missed, first_audit);
     // If the second audit finds no difference, the update was only in transit.
     assert!(Stale::default().persisting(&first_audit).is_empty());
     let mut dirty = DirtyEndpoints::default();
-    let own_networks = session.own_networks.clone();
+    let own_networks = &session.own_networks;
     missed.mark(&mut dirty);
-    let checksum_before = session.sent.count_and_checksum();
+    let fingerprint_before = session.sent.count_and_fingerprint();
     let changes = session.sent.incremental(&state, node, own_networks, dirty, &mut world.shared);
-    assert_eq!(changes.len(), texts.len());
+    assert_eq!(changes.len(), descriptions.len());
     assert!(Stale::find(&session.sent, &state, node).is_empty());
-    assert_ne!(session.sent.count_and_checksum(), checksum_before);
+    assert_ne!(session.sent.count_and_fingerprint(), fingerprint_before);
 }

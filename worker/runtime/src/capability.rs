@@ -5,11 +5,12 @@ use types::container_spec::Capability;
 use crate::error::{Result, RuntimeError, Step};
 use crate::spec::CapabilityChanges;
 
-/// A set of capabilities; bit N is the capability with number N.
+/// A set of capabilities; bit N is the capability with number N in `linux/capability.h`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct CapabilitySet(u64);
 
 impl CapabilitySet {
+    // These are the capabilities on which the default seccomp profile depends.
     pub(crate) const DAC_READ_SEARCH: Self = Self(1 << 2);
     pub(crate) const SYS_MODULE: Self = Self(1 << 16);
     pub(crate) const SYS_RAWIO: Self = Self(1 << 17);
@@ -26,7 +27,7 @@ impl CapabilitySet {
     pub(crate) const BPF: Self = Self(1 << 39);
 
     /// Docker's default: CHOWN, DAC_OVERRIDE, FOWNER, FSETID, KILL, SETGID, SETUID, SETPCAP,
-    /// NET_BIND_SERVICE, NET_RAW, SYS_CHROOT, MKNOD, AUDIT_WRITE, SETFCAP.
+    /// NET_BIND_SERVICE, NET_RAW, SYS_CHROOT, MKNOD, AUDIT_WRITE, SETFCAP. A test checks the mask.
     pub(crate) const DEFAULT: Self = Self(0xa804_25fb);
     /// Every capability with a name.
     pub(crate) const ALL: Self = Self((1 << Capability::COUNT) - 1);
@@ -52,26 +53,32 @@ impl CapabilitySet {
         self.0
     }
 
-    pub(crate) const fn has(self, number: u32) -> bool {
-        self.0 >> number & 1 == 1
+    pub(crate) const fn has_number(self, number: u32) -> bool {
+        (self.0 >> number) & 1 == 1
+    }
+
+    /// Whether the set contains the capability with this name; false for an invalid name.
+    pub(crate) fn has_name(self, name: &str) -> bool {
+        matches!(name.parse(), Ok(Capability::Number(number)) if self.has_number(number.into()))
     }
 
     /// Applies changes to the default set like Docker: `add ALL` means everything except the
     /// dropped ones, `drop ALL` means only the added ones; otherwise drops are applied before
     /// additions.
-    pub(crate) fn with_changes(changes: &CapabilityChanges) -> Result<Self> {
-        let (adds_all, add) = parse_names(&changes.add)?;
-        let (drops_all, drop) = parse_names(&changes.drop)?;
+    pub(crate) fn default_with(changes: &CapabilityChanges) -> Result<Self> {
+        let (adds_all, added) = parse_names(&changes.add)?;
+        let (drops_all, dropped) = parse_names(&changes.drop)?;
         if adds_all {
-            return Ok(Self::ALL.without(drop));
+            return Ok(Self::ALL.without(dropped));
         }
-        Ok(if drops_all { add } else { Self::DEFAULT.without(drop).union(add) })
+        Ok(if drops_all { added } else { Self::DEFAULT.without(dropped).union(added) })
     }
 
-    /// The capabilities of a kernel whose highest one has the number `last_of_kernel`. Capabilities
+    /// The capabilities of a kernel whose highest one has the number `highest_number`. Capabilities
     /// that are newer than this program are in no set, and therefore always dropped.
-    pub(crate) fn known_to(last_of_kernel: u32) -> Self {
-        Self(Self::ALL.0 & (u64::MAX >> 63u32.saturating_sub(last_of_kernel)))
+    pub(crate) fn known_to_kernel(highest_number: u32) -> Self {
+        let unknown_bits = (u64::BITS - 1).saturating_sub(highest_number);
+        Self::ALL.intersection(Self(u64::MAX >> unknown_bits))
     }
 }
 
@@ -89,60 +96,57 @@ fn parse_names(names: &[String]) -> Result<(bool, CapabilitySet)> {
     Ok((includes_all, set))
 }
 
-/// Whether a set contains the capability with this name.
-pub(crate) fn holds(set: CapabilitySet, name: &str) -> bool {
-    matches!(name.parse(), Ok(Capability::Number(number)) if set.has(number.into()))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn bits_after_changes(add: &[&str], drop: &[&str]) -> Option<u64> {
+    const CHOWN: u64 = 1;
+    const NET_ADMIN: u64 = 1 << 12;
+
+    /// Returns `None` if the changes are invalid.
+    fn bits_after_changes(added: &[&str], dropped: &[&str]) -> Option<u64> {
         let owned = |names: &[&str]| names.iter().map(|name| String::from(*name)).collect();
-        let changes = CapabilityChanges { add: owned(add), drop: owned(drop) };
-        CapabilitySet::with_changes(&changes).ok().map(CapabilitySet::bits)
+        let changes = CapabilityChanges { add: owned(added), drop: owned(dropped) };
+        CapabilitySet::default_with(&changes).ok().map(CapabilitySet::bits)
     }
 
     #[test]
     fn changes_apply_as_docker_does() {
-        // Bit 0 is CHOWN, bit 12 NET_ADMIN and bit 21 SYS_ADMIN. `None` means an error.
         let default = CapabilitySet::DEFAULT.bits();
         let all = CapabilitySet::ALL.bits();
-        for (add, drop, expected) in [
+        for (added, dropped, expected) in [
             (&[][..], &[][..], Some(default)),
-            (&["NET_ADMIN"], &[], Some(default | 1 << 12)),
-            (&["cap_net_admin"], &["Chown"], Some((default | 1 << 12) & !1)),
+            (&["NET_ADMIN"], &[], Some(default | NET_ADMIN)),
+            (&["cap_net_admin"], &["Chown"], Some((default | NET_ADMIN) & !CHOWN)),
             (&[], &["ALL"], Some(0)),
-            (&["CHOWN"], &["ALL"], Some(1)),
+            (&["CHOWN"], &["ALL"], Some(CHOWN)),
             (&["ALL"], &[], Some(all)),
-            (&["all"], &["CAP_SYS_ADMIN"], Some(all & !(1 << 21))),
+            (&["all"], &["CAP_SYS_ADMIN"], Some(all & !CapabilitySet::SYS_ADMIN.bits())),
             (&["CHOWN"], &["CHOWN"], Some(default)),
-            (&["ALL"], &["ALL", "CHOWN"], Some(all & !1)),
+            (&["ALL"], &["ALL", "CHOWN"], Some(all & !CHOWN)),
             (&["CAP_CAP_CHOWN"], &[], None),
             (&["FLY"], &[], None),
             (&[""], &[], None),
         ] {
-            assert_eq!(bits_after_changes(add, drop), expected, "+{add:?} -{drop:?}");
+            assert_eq!(bits_after_changes(added, dropped), expected, "+{added:?} -{dropped:?}");
         }
     }
 
     #[test]
     fn default_capabilities_equal_dockers() {
-        assert_eq!(CapabilitySet::DEFAULT.bits().count_ones(), 14);
-        for name in ["CHOWN", "SETFCAP", "AUDIT_WRITE", "NET_RAW", "MKNOD"] {
-            assert!(holds(CapabilitySet::DEFAULT, name), "{name}");
-        }
-        for name in ["SYS_ADMIN", "SYS_PTRACE", "NET_ADMIN", "BPF", "DAC_READ_SEARCH"] {
-            assert!(!holds(CapabilitySet::DEFAULT, name), "{name}");
-        }
+        let names = "CHOWN DAC_OVERRIDE FOWNER FSETID KILL SETGID SETUID SETPCAP NET_BIND_SERVICE \
+                     NET_RAW SYS_CHROOT MKNOD AUDIT_WRITE SETFCAP";
+        let dockers: Vec<&str> = names.split(' ').collect();
+        assert_eq!(bits_after_changes(&dockers, &["ALL"]), Some(CapabilitySet::DEFAULT.bits()));
+        assert!(CapabilitySet::DEFAULT.has_name("CHOWN"));
+        assert!(!CapabilitySet::DEFAULT.has_name("SYS_ADMIN"));
     }
 
     #[test]
     fn capabilities_unknown_to_kernel_are_omitted() {
         // This program knows the capabilities up to number 40.
-        assert_eq!(CapabilitySet::known_to(37).bits(), (1 << 38) - 1);
-        assert_eq!(CapabilitySet::known_to(40), CapabilitySet::ALL);
-        assert_eq!(CapabilitySet::known_to(63), CapabilitySet::ALL);
+        assert_eq!(CapabilitySet::known_to_kernel(37).bits(), (1 << 38) - 1);
+        assert_eq!(CapabilitySet::known_to_kernel(40), CapabilitySet::ALL);
+        assert_eq!(CapabilitySet::known_to_kernel(63), CapabilitySet::ALL);
     }
 }

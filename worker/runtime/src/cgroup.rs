@@ -1,4 +1,4 @@
-//! Cgroups of a container: creation, limits, OOM counters, removal.
+//! Cgroups of a container: creation, limits, OOM counters, freezing, killing and removal.
 //!
 //! Supports version 1 and version 2. A machine with version 1 and an empty version 2 hierarchy
 //! ("hybrid") counts as version 1.
@@ -23,16 +23,19 @@ use rustix::process::{Pid, Signal, kill_process};
 use types::resources::MEMORY_LIMIT_MIN;
 
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
-use crate::spec::Resources;
-use hierarchy::Version;
+use crate::spec::{CpuQuota, Resources};
+use crate::syscall::errno_of;
+use hierarchy::{Hierarchy, Version};
 
 pub use change::Unsupported;
-pub(crate) use hierarchy::{Hierarchies, View, unescape};
+pub(crate) use hierarchy::{CgroupView, FreezerState, Hierarchies, unescape_mountinfo};
 pub use usage::{Limits, Usage};
 
 /// Time limit for the processes of a cgroup to exit, freeze or thaw, and the interval of the check.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 const WAIT_POLL: Duration = Duration::from_millis(2);
+/// The kernel accepts periods of a CPU quota from 1 ms to 1 s.
+const CPU_PERIOD_US: std::ops::RangeInclusive<u64> = 1000..=1_000_000;
 
 /// Cgroups of a container: one per hierarchy with version 1, a single one with version 2.
 #[derive(Debug)]
@@ -64,10 +67,10 @@ impl Cgroup {
         let mut cgroup = Self { version: hierarchies.version, dirs: Vec::new() };
         match cgroup.create_dirs(hierarchies, parent, id, resources) {
             Ok(()) => Ok(cgroup),
-            Err(fault) => {
+            Err(error) => {
                 // An error of the cleanup would hide the cause.
                 let _ = cgroup.remove();
-                Err(fault)
+                Err(error)
             }
         }
     }
@@ -79,24 +82,20 @@ impl Cgroup {
         id: &str,
         resources: &Resources,
     ) -> Result<()> {
-        for hierarchy in &hierarchies.hierarchies {
-            let subject = || format!("{parent}/{id} of {hierarchy}");
+        for hierarchy in &hierarchies.all {
+            let subject = format!("{parent}/{id} of {hierarchy}");
             let (parent_dir, is_new) = hierarchy.make_parent(parent)?;
             if self.version == Version::V2 {
                 v2::enable_controllers(hierarchy, parent, resources)?;
             }
             if is_new {
-                self.limit_parent(&hierarchy.controllers, &parent_dir);
+                self.limit_parent(hierarchy, &parent_dir);
             }
-            hierarchy.make_child(&parent_dir, id).during(Step::Cgroup, subject())?;
-            let fd = open_dir(&parent_dir, id).during(Step::Cgroup, subject())?;
-            self.dirs.push(CgroupDir {
-                controllers: hierarchy.controllers.clone(),
-                name: id.to_owned(),
-                fd,
-            });
+            hierarchy.make_child(&parent_dir, id).during(Step::Cgroup, &subject)?;
+            let dir = CgroupDir::open(hierarchy, &parent_dir, id).during(Step::Cgroup, &subject)?;
+            self.dirs.push(dir);
         }
-        // As in Docker, limits that the kernel does not have are left out.
+        // As in Docker, limits that the kernel lacks are no error, so their list is discarded.
         self.set_limits(resources)?;
         if this_process::is_in_user_namespace() {
             // The kernel lets only the host restrict devices. In a user namespace, containers
@@ -111,21 +110,20 @@ impl Cgroup {
 
     /// Limits all containers together. Best effort: a machine without the controllers runs
     /// containers all the same.
-    fn limit_parent(&self, controllers: &[String], parent: &OwnedFd) {
+    fn limit_parent(&self, hierarchy: &Hierarchy, parent: &OwnedFd) {
         let limits = reserve::node_limits();
-        let has = |name: &str| controllers.iter().any(|known| known == name);
         let write = |file: &str, value: u64| {
             let _ = write_file(parent, file, &value.to_string());
         };
         if self.version == Version::V2 {
             write("memory.max", limits.memory_bytes);
-        } else if has("memory") {
+        } else if hierarchy.has("memory") {
             // Before Linux 5.11 a limit does not apply to children unless this is set.
             write("memory.use_hierarchy", 1);
             write("memory.limit_in_bytes", limits.memory_bytes);
         }
         if let Some(pids_max) = limits.pids_max
-            && (self.version == Version::V2 || has("pids"))
+            && (self.version == Version::V2 || hierarchy.has("pids"))
         {
             write("pids.max", pids_max);
         }
@@ -134,15 +132,11 @@ impl Cgroup {
     /// Opens the existing cgroups of a container; `None` if there are none.
     pub(crate) fn open(hierarchies: &Hierarchies, parent: &str, id: &str) -> Result<Option<Self>> {
         let mut dirs = Vec::new();
-        for hierarchy in &hierarchies.hierarchies {
+        for hierarchy in &hierarchies.all {
             let subject = || format!("{parent}/{id} of {hierarchy}");
             let Some(parent_dir) = hierarchy.open_parent(parent)? else { continue };
-            match open_dir(&parent_dir, id) {
-                Ok(fd) => dirs.push(CgroupDir {
-                    controllers: hierarchy.controllers.clone(),
-                    name: id.to_owned(),
-                    fd,
-                }),
+            match CgroupDir::open(hierarchy, &parent_dir, id) {
+                Ok(dir) => dirs.push(dir),
                 Err(Errno::NOENT) => {}
                 Err(errno) => return Err(RuntimeError::errno(Step::Cgroup, subject(), errno)),
             }
@@ -152,21 +146,21 @@ impl Cgroup {
     }
 
     /// Directory for `CLONE_INTO_CGROUP`, which only version 2 supports.
-    pub(crate) fn initial_cgroup(&self) -> Option<BorrowedFd<'_>> {
+    pub(crate) fn clone_target(&self) -> Option<BorrowedFd<'_>> {
         match self.version {
             Version::V1 => None,
             Version::V2 => self.dirs.first().map(|dir| dir.fd.as_fd()),
         }
     }
 
-    /// Adds the calling process, which must have one thread. Since Linux 6.0, this avoids the delay
-    /// of [`Self::admit`]. With version 2, the process was already created in the cgroup.
+    /// Adds the calling process, which must have one thread. Since Linux 6.0, that needs no global
+    /// lock, unlike [`Self::admit`]. With version 2, the process was already created in the cgroup.
     pub(crate) fn enter(&self) -> Result<()> {
         if self.version == Version::V2 {
             return Ok(());
         }
         // The ID 0 means the thread that writes.
-        self.dirs.iter().try_for_each(|dir| dir.write("tasks", 0, Step::EnterCgroup))
+        self.dirs.iter().try_for_each(|dir| dir.write_in(Step::EnterCgroup, "tasks", 0))
     }
 
     /// Adds another process. With version 2, the process was already created in the cgroup.
@@ -176,7 +170,7 @@ impl Cgroup {
         if self.version == Version::V2 {
             return Ok(());
         }
-        self.dirs.iter().try_for_each(|dir| dir.write("cgroup.procs", pid, Step::EnterCgroup))
+        self.dirs.iter().try_for_each(|dir| dir.write_in(Step::EnterCgroup, "cgroup.procs", pid))
     }
 
     /// Number of processes killed by the OOM killer.
@@ -215,61 +209,53 @@ impl Cgroup {
         if self.pids()?.is_empty() {
             return Ok(());
         }
-        let mut waited = Duration::ZERO;
-        loop {
+        let mut remaining = 0;
+        let have_exited = repeat_until_done(|| {
             self.kill_once()?;
-            let pids = self.pids()?;
-            if pids.is_empty() {
-                return Ok(());
-            }
-            if waited >= WAIT_MAX {
-                let reason = format!("{} processes did not exit", pids.len());
-                return Err(RuntimeError::refuse(Step::Cgroup, &self.dirs[0].name, reason));
-            }
-            std::thread::sleep(WAIT_POLL);
-            waited += WAIT_POLL;
+            remaining = self.pids()?.len();
+            Ok(remaining == 0)
+        })?;
+        if !have_exited {
+            let reason = format!("{remaining} processes did not exit");
+            return Err(RuntimeError::refuse(Step::Cgroup, &self.dirs[0].name, reason));
         }
+        Ok(())
     }
 
     fn kill_once(&self) -> Result<()> {
         if self.version == Version::V2 {
-            match self.dirs[0].write("cgroup.kill", "1", Step::Cgroup) {
+            match self.dirs[0].write("cgroup.kill", "1") {
                 // Kernels before 5.14 have no such file.
-                Err(fault) if fault.errno == Some(libc::ENOENT) => {}
+                Err(error) if error.errno == Some(libc::ENOENT) => {}
                 result => return result,
             }
         }
         // Frozen processes cannot fork, so no new process escapes the list.
-        self.request_freezer_state(true);
-        for pid in self.pids()? {
-            if let Some(pid) = Pid::from_raw(pid) {
-                let _ = kill_process(pid, Signal::KILL);
-            }
+        self.request_freezer_state(FreezerState::Frozen);
+        for pid in self.pids()?.into_iter().filter_map(Pid::from_raw) {
+            // The process may have exited. The caller notices one that survives.
+            let _ = kill_process(pid, Signal::KILL);
         }
-        self.request_freezer_state(false);
+        self.request_freezer_state(FreezerState::Thawed);
         Ok(())
     }
 
     /// Freezes or thaws all processes, and waits until the kernel has finished.
-    pub(crate) fn set_paused(&self, is_paused: bool) -> Result<()> {
+    pub(crate) fn set_freezer_state(&self, state: FreezerState) -> Result<()> {
         for dir in &self.dirs {
-            let Some((file, value)) = self.version.freezer(&dir.controllers, is_paused) else {
+            // With version 1, only one of the hierarchies has the freezer.
+            let Some((file, value)) = self.version.freezer_setting(&dir.controllers, state) else {
                 continue;
             };
-            let mut waited = Duration::ZERO;
-            loop {
+            let is_reached = repeat_until_done(|| {
                 // Version 1 can miss a process that is being forked, so each round writes again.
-                dir.write(file, value, Step::Cgroup)?;
+                dir.write(file, value)?;
                 // An unknown state counts as thawed, because the cgroup can vanish after a thaw.
-                if self.version.is_frozen(&dir.fd).unwrap_or(false) == is_paused {
-                    break;
-                }
-                if waited >= WAIT_MAX {
-                    let reason = "some processes do not respond";
-                    return Err(RuntimeError::refuse(Step::Cgroup, &dir.name, reason));
-                }
-                std::thread::sleep(WAIT_POLL);
-                waited += WAIT_POLL;
+                Ok(self.version.freezer_state(&dir.fd).unwrap_or(FreezerState::Thawed) == state)
+            })?;
+            if !is_reached {
+                let reason = "some processes do not respond";
+                return Err(RuntimeError::refuse(Step::Cgroup, &dir.name, reason));
             }
         }
         Ok(())
@@ -277,20 +263,22 @@ impl Cgroup {
 
     /// Freezes or thaws the processes without waiting. Errors are ignored: killing also works
     /// without the freezer, but less reliably.
-    fn request_freezer_state(&self, is_frozen: bool) {
+    fn request_freezer_state(&self, state: FreezerState) {
         for dir in &self.dirs {
-            if let Some((file, value)) = self.version.freezer(&dir.controllers, is_frozen) {
-                let _ = dir.write(file, value, Step::Cgroup);
+            if let Some((file, value)) = self.version.freezer_setting(&dir.controllers, state) {
+                let _ = dir.write(file, value);
             }
         }
     }
 
-    /// PIDs of the nested cgroups in one hierarchy, and of the top cgroup in every hierarchy.
+    /// The PIDs of [`Self::all_pids`], which searches only one hierarchy, and those of the top
+    /// cgroup in every hierarchy, because with version 1 a process can be in only some of them.
     fn pids(&self) -> Result<Vec<i32>> {
         let mut pids = self.all_pids();
         for dir in &self.dirs {
             match dir.read("cgroup.procs") {
                 Ok(text) => pids.extend(text.lines().filter_map(|line| line.parse::<i32>().ok())),
+                // The cgroup has been removed in the meantime.
                 Err(Errno::NOENT | Errno::NODEV) => {}
                 Err(errno) => return Err(RuntimeError::errno(Step::Cgroup, &dir.name, errno)),
             }
@@ -329,27 +317,35 @@ impl Cgroup {
 
     /// The directory in the hierarchy with this controller. Version 2 has one for all controllers.
     fn dir_of(&self, controller: &str) -> Option<&CgroupDir> {
+        let has_controller =
+            |dir: &&CgroupDir| dir.controllers.iter().any(|name| name == controller);
         match self.version {
-            Version::V1 => self.dirs.iter().find(|dir| dir.has(controller)),
+            Version::V1 => self.dirs.iter().find(has_controller),
             Version::V2 => self.dirs.first(),
         }
     }
 }
 
 impl CgroupDir {
-    fn has(&self, controller: &str) -> bool {
-        self.controllers.iter().any(|known| known == controller)
+    fn open(hierarchy: &Hierarchy, parent: &OwnedFd, id: &str) -> rustix::io::Result<Self> {
+        let fd = open_dir(parent, id)?;
+        Ok(Self { controllers: hierarchy.controllers.clone(), name: id.to_owned(), fd })
     }
 
-    fn write(&self, file: &str, value: impl std::fmt::Display, step: Step) -> Result<()> {
+    fn write(&self, file: &str, value: impl std::fmt::Display) -> Result<()> {
+        self.write_in(Step::Cgroup, file, value)
+    }
+
+    /// Writes a control file. An error reads like "set up cgroup NAME/FILE to VALUE".
+    fn write_in(&self, step: Step, file: &str, value: impl std::fmt::Display) -> Result<()> {
         write_file(&self.fd, file, &value.to_string())
             .during(step, format!("{}/{file} to {value}", self.name))
     }
 
     /// Like [`Self::write`] for a limit that not all kernels have. Returns false if it is missing.
     fn write_if_supported(&self, file: &str, value: impl std::fmt::Display) -> Result<bool> {
-        match self.write(file, value, Step::Cgroup) {
-            Err(fault) if matches!(fault.errno, Some(libc::ENOENT | libc::EOPNOTSUPP)) => Ok(false),
+        match self.write(file, value) {
+            Err(error) if matches!(error.errno, Some(libc::ENOENT | libc::EOPNOTSUPP)) => Ok(false),
             written => written.map(|()| true),
         }
     }
@@ -369,6 +365,19 @@ impl CgroupDir {
     }
 }
 
+/// Repeats `attempt` until it returns true. Returns false if it has not after [`WAIT_MAX`].
+fn repeat_until_done(mut attempt: impl FnMut() -> Result<bool>) -> Result<bool> {
+    let mut waited = Duration::ZERO;
+    while !attempt()? {
+        if waited >= WAIT_MAX {
+            return Ok(false);
+        }
+        std::thread::sleep(WAIT_POLL);
+        waited += WAIT_POLL;
+    }
+    Ok(true)
+}
+
 fn check_limits(resources: &Resources) -> Result<()> {
     let refuse =
         |subject: &str, reason: String| Err(RuntimeError::refuse(Step::Cgroup, subject, reason));
@@ -377,14 +386,13 @@ fn check_limits(resources: &Resources) -> Result<()> {
     {
         return refuse("memory limit", format!("{bytes} is less than {MEMORY_LIMIT_MIN} bytes"));
     }
-    if let Some(with_swap) = resources.memory_and_swap_bytes
-        && resources.memory_bytes.is_none_or(|memory| with_swap < memory)
+    if let Some(memory_and_swap) = resources.memory_and_swap_bytes
+        && resources.memory_bytes.is_none_or(|memory| memory_and_swap < memory)
     {
         return refuse("swap limit", String::from("it needs a memory limit that is not above it"));
     }
-    // The kernel requires a quota of at least 1 ms, and a period from 1 ms to 1 s.
     if let Some(cpu) = resources.cpu
-        && (cpu.quota_us < 1000 || !(1000..=1_000_000).contains(&cpu.period_us))
+        && (cpu.quota_us < CpuQuota::MIN_US || !CPU_PERIOD_US.contains(&cpu.period_us))
     {
         let reason = format!("{} us in every {} us is out of range", cpu.quota_us, cpu.period_us);
         return refuse("cpu quota", reason);
@@ -400,17 +408,13 @@ fn open_dir(parent: impl AsFd, name: impl rustix::path::Arg) -> rustix::io::Resu
 fn write_file(dir: impl AsFd, name: &str, value: &str) -> rustix::io::Result<()> {
     let file = openat(dir, name, OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty())?;
     // A control file accepts or rejects its value in one write.
-    std::fs::File::from(file)
-        .write_all(value.as_bytes())
-        .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))
+    std::fs::File::from(file).write_all(value.as_bytes()).map_err(|error| errno_of(&error))
 }
 
 fn read_file(dir: impl AsFd, name: &str) -> rustix::io::Result<String> {
     let file = openat(dir, name, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?;
     let mut text = String::new();
-    std::fs::File::from(file)
-        .read_to_string(&mut text)
-        .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
+    std::fs::File::from(file).read_to_string(&mut text).map_err(|error| errno_of(&error))?;
     Ok(text)
 }
 
@@ -434,7 +438,7 @@ fn remove_children(top: &OwnedFd) {
     let _ = remove();
 }
 
-/// Removes childless children of a cgroup, up to the first child with children, which it returns.
+/// Removes the children of a cgroup, but stops at the first that has children, and returns it.
 fn remove_leaves(dir: &OwnedFd) -> rustix::io::Result<Option<OwnedFd>> {
     for entry in rustix::fs::Dir::read_from(dir)? {
         let entry = entry?;
@@ -460,7 +464,6 @@ fn number_after(text: &str, key: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::spec::CpuQuota;
 
     #[test]
     fn oom_kills_are_read_from_both_cgroup_versions() {
@@ -478,9 +481,9 @@ mod tests {
             cpu: Some(CpuQuota { quota_us, period_us }),
             ..Resources::default()
         };
-        let swap = |memory_bytes, with_swap| Resources {
+        let swap = |memory_bytes, memory_and_swap| Resources {
             memory_bytes,
-            memory_and_swap_bytes: Some(with_swap),
+            memory_and_swap_bytes: Some(memory_and_swap),
             ..Resources::default()
         };
         // The minimums are 6 MiB and a quota of 1 ms. The longest period is 1 s.
@@ -502,6 +505,7 @@ mod tests {
 
     #[test]
     fn nano_cpus_are_converted_to_quota() {
+        // The last quota is raised to the kernel's minimum.
         for (nano_cpus, quota_us) in
             [(1_000_000_000, 100_000), (500_000_000, 50_000), (2_500_000_000, 250_000), (1, 1000)]
         {

@@ -24,8 +24,8 @@ use crate::error::{ErrorContext, Result, RuntimeError, Step};
 const ATTEMPTS_MAX: usize = 128;
 /// Type of the file system for terminals, from `linux/magic.h`.
 const DEVPTS_MAGIC: u64 = 0x1cd1;
-/// Maximum number of steps that create one path. Each makes a component or follows a dangling link.
-const MISSING_MAX: usize = 128;
+/// Maximum rounds for creating one path. Each makes a component or follows a dangling link.
+const CREATE_ROUNDS_MAX: usize = 128;
 
 /// How the last component of a path is created if it is missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +34,13 @@ pub(crate) enum Leaf {
     File,
 }
 
-/// The root directory of a container.
+impl Leaf {
+    /// The kind of mount point that this open file or mount needs.
+    pub(crate) fn of(fd: impl AsFd) -> rustix::io::Result<Self> {
+        Ok(if is_directory(fd)? { Self::Directory } else { Self::File })
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct ContainerRoot(OwnedFd);
 
@@ -46,26 +52,27 @@ impl ContainerRoot {
     }
 
     /// Uses a path of the host as the root, for the paths below it that a container controls.
-    pub(crate) fn at(path: impl Arg) -> rustix::io::Result<Self> {
+    pub(crate) fn at_path(path: impl Arg) -> rustix::io::Result<Self> {
         openat(CWD, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).map(Self)
     }
 
     /// Uses the root directory of a detached mount.
-    pub(crate) fn of(directory: OwnedFd) -> Self {
+    pub(crate) fn from_mount(directory: OwnedFd) -> Self {
         Self(directory)
     }
 
     /// Opens `path`, or creates it as `leaf`, with the directories above it. Symbolic links are
     /// followed, also if they lead to a missing file.
     pub(crate) fn ensure(&self, step: Step, path: &str, leaf: Leaf) -> Result<OwnedFd> {
-        self.create(path, leaf, ResolveFlags::empty()).map_err(|errno| fault(step, path, errno))
+        self.create(path, leaf, ResolveFlags::empty())
+            .map_err(|errno| lookup_error(step, path, errno))
     }
 
     /// Like [`Self::ensure`], and checks that the target is of the same kind as the mount. The
     /// kernel would report a directory mounted on a file only as an invalid argument.
-    pub(crate) fn mount_point(&self, path: &str, mount: Leaf) -> Result<OwnedFd> {
-        let target = self.ensure(Step::Mount, path, mount)?;
-        let reason = match (mount, is_directory(&target).during(Step::Mount, path)?) {
+    pub(crate) fn mount_point(&self, path: &str, source_kind: Leaf) -> Result<OwnedFd> {
+        let target = self.ensure(Step::Mount, path, source_kind)?;
+        let reason = match (source_kind, is_directory(&target).during(Step::Mount, path)?) {
             (Leaf::Directory, true) | (Leaf::File, false) => return Ok(target),
             (Leaf::Directory, false) => "a directory cannot be mounted on a file",
             (Leaf::File, true) => "a file cannot be mounted on a directory",
@@ -86,12 +93,12 @@ impl ContainerRoot {
         match self.open(path, OFlags::PATH) {
             Ok(found) => Ok(Some(found)),
             Err(Errno::NOENT | Errno::NOTDIR) => Ok(None),
-            Err(errno) => Err(fault(step, path, errno)),
+            Err(errno) => Err(lookup_error(step, path, errno)),
         }
     }
 
     /// Whether a link on the path is absolute, or leads above this directory.
-    pub(crate) fn is_left_by(&self, path: &str) -> bool {
+    pub(crate) fn is_escaped_by(&self, path: &str) -> bool {
         matches!(self.resolve(path, OFlags::PATH, ResolveFlags::BENEATH), Err(Errno::XDEV))
     }
 
@@ -102,7 +109,7 @@ impl ContainerRoot {
         let file = match self.open(path, flags) {
             Ok(file) => file,
             Err(Errno::NOENT | Errno::NOTDIR) => return Ok(None),
-            Err(errno) => return Err(fault(step, path, errno)),
+            Err(errno) => return Err(lookup_error(step, path, errno)),
         };
         let stat = fstat(&file).during(step, path)?;
         if FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile {
@@ -117,7 +124,7 @@ impl ContainerRoot {
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY;
         let null = self
             .resolve(PATH, flags, ResolveFlags::NO_SYMLINKS)
-            .map_err(|errno| fault(step, PATH, errno))?;
+            .map_err(|errno| lookup_error(step, PATH, errno))?;
         let stat = fstat(&null).during(step, PATH)?;
         let is_device = FileType::from_raw_mode(stat.st_mode) == FileType::CharacterDevice;
         // The null device has the numbers 1:3.
@@ -136,7 +143,7 @@ impl ContainerRoot {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY;
         let directory = self
             .resolve(PATH, flags, ResolveFlags::NO_SYMLINKS)
-            .map_err(|errno| fault(step, PATH, errno))?;
+            .map_err(|errno| lookup_error(step, PATH, errno))?;
         let found = fstatfs(&directory).during(step, PATH)?.f_type;
         if u64::try_from(found) != Ok(DEVPTS_MAGIC) {
             let reason = "it has no file system for terminals";
@@ -159,7 +166,7 @@ impl ContainerRoot {
                 let reason = "it is outside the container";
                 Err(RuntimeError::refuse(Step::Cwd, path, reason))
             }
-            Err(errno) => Err(fault(Step::Cwd, path, errno)),
+            Err(errno) => Err(lookup_error(Step::Cwd, path, errno)),
         }
     }
 
@@ -168,19 +175,19 @@ impl ContainerRoot {
         self.resolve(path, flags, ResolveFlags::empty())
     }
 
-    /// Opens a path, confined to the root. With `BENEATH` in `extra`, leaving it fails instead.
+    /// Opens a path, confined to the root. With `BENEATH` in `scope`, leaving it fails instead.
     fn resolve(
         &self,
         path: impl Arg + Copy,
         flags: OFlags,
-        extra: ResolveFlags,
+        scope: ResolveFlags,
     ) -> rustix::io::Result<OwnedFd> {
-        let mut resolve = ResolveFlags::NO_MAGICLINKS | extra;
-        resolve.set(ResolveFlags::IN_ROOT, !extra.contains(ResolveFlags::BENEATH));
+        let mut resolve_flags = ResolveFlags::NO_MAGICLINKS | scope;
+        resolve_flags.set(ResolveFlags::IN_ROOT, !scope.contains(ResolveFlags::BENEATH));
         let flags = flags | OFlags::CLOEXEC;
         let mut result = Err(Errno::AGAIN);
         for _ in 0..ATTEMPTS_MAX {
-            result = openat2(&self.0, path, flags, Mode::empty(), resolve);
+            result = openat2(&self.0, path, flags, Mode::empty(), resolve_flags);
             if !matches!(result, Err(Errno::AGAIN | Errno::INTR)) {
                 break;
             }
@@ -189,52 +196,51 @@ impl ContainerRoot {
     }
 
     /// Opens a path after creating its missing components, one per round.
-    fn create(&self, path: &str, leaf: Leaf, extra: ResolveFlags) -> rustix::io::Result<OwnedFd> {
+    fn create(&self, path: &str, leaf: Leaf, scope: ResolveFlags) -> rustix::io::Result<OwnedFd> {
         let mut path = path.to_owned();
-        for _ in 0..MISSING_MAX {
-            match self.resolve(path.as_str(), OFlags::PATH, extra) {
-                Err(Errno::NOENT) => path = self.create_next(&path, leaf, extra)?,
+        for _ in 0..CREATE_ROUNDS_MAX {
+            match self.resolve(path.as_str(), OFlags::PATH, scope) {
+                Err(Errno::NOENT) => path = self.create_next(&path, leaf, scope)?,
                 result => return result,
             }
         }
         Err(Errno::LOOP)
     }
 
-    /// Creates the first missing component of a path. If it is a link to a missing file, returns
-    /// the path that the link leads to instead.
+    /// Creates the first missing component of a path, and returns the path unchanged. If that
+    /// component is a link to a missing file, returns the path that the link leads to instead.
     fn create_next(
         &self,
         path: &str,
         leaf: Leaf,
-        extra: ResolveFlags,
+        scope: ResolveFlags,
     ) -> rustix::io::Result<String> {
-        let names: Vec<_> = path.split('/').filter(|name| !name.is_empty()).collect();
-        let mut parent = self.resolve("/", OFlags::PATH, extra)?;
-        for (at, name) in names.iter().enumerate() {
-            match self.resolve(names[..=at].join("/").as_str(), OFlags::PATH, extra) {
-                Err(Errno::NOENT) => {}
-                found => {
-                    parent = found?;
-                    continue;
-                }
+        let names: Vec<&str> = path.split('/').filter(|name| !name.is_empty()).collect();
+        let mut parent = self.resolve("/", OFlags::PATH, scope)?;
+        let mut index = 0;
+        let missing_name = loop {
+            let Some(name) = names.get(index) else { return Ok(path.to_owned()) };
+            match self.resolve(names[..=index].join("/").as_str(), OFlags::PATH, scope) {
+                Err(Errno::NOENT) => break *name,
+                found => parent = found?,
             }
-            match readlinkat(&parent, *name, Vec::new()) {
-                Ok(target) => {
-                    let target = target.to_str().map_err(|_| Errno::ILSEQ)?;
-                    // A relative target continues from the directory of the link.
-                    let kept_names = if target.starts_with('/') { 0 } else { at };
-                    let parts = [&names[..kept_names], &[target], &names[at + 1..]];
-                    return Ok(parts.concat().join("/"));
-                }
-                Err(Errno::NOENT) => {
-                    let is_last = at + 1 == names.len();
-                    create_at(&parent, name, if is_last { leaf } else { Leaf::Directory })?;
-                }
-                // It exists and is not a link: another process has created it in a shared volume.
-                Err(Errno::INVAL) => {}
-                Err(errno) => return Err(errno),
+            index += 1;
+        };
+        match readlinkat(&parent, missing_name, Vec::new()) {
+            Ok(target) => {
+                let target = target.to_str().map_err(|_| Errno::ILSEQ)?;
+                // A relative target continues from the directory of the link.
+                let kept_names = if target.starts_with('/') { 0 } else { index };
+                let parts = [&names[..kept_names], &[target], &names[index + 1..]];
+                return Ok(parts.concat().join("/"));
             }
-            break;
+            Err(Errno::NOENT) => {
+                let is_last = index + 1 == names.len();
+                create_at(&parent, missing_name, if is_last { leaf } else { Leaf::Directory })?;
+            }
+            // It exists and is not a link: another process has created it in a shared volume.
+            Err(Errno::INVAL) => {}
+            Err(errno) => return Err(errno),
         }
         Ok(path.to_owned())
     }
@@ -261,13 +267,12 @@ fn create_at(dir: &OwnedFd, name: &str, leaf: Leaf) -> rustix::io::Result<()> {
     }
 }
 
-/// Whether a descriptor refers to a directory.
 pub(crate) fn is_directory(fd: impl AsFd) -> rustix::io::Result<bool> {
     Ok(FileType::from_raw_mode(fstat(fd)?.st_mode) == FileType::Directory)
 }
 
 /// Converts the error of a lookup. The kernel has one error number for loops and for magic links.
-pub(crate) fn fault(step: Step, path: &str, errno: Errno) -> RuntimeError {
+pub(crate) fn lookup_error(step: Step, path: &str, errno: Errno) -> RuntimeError {
     if errno == Errno::LOOP {
         let reason = "it leads through a magic link of /proc or too many symbolic links";
         return RuntimeError::refuse(step, path, reason);
@@ -282,18 +287,18 @@ mod tests {
     use std::os::unix::fs::symlink;
     use std::path::{Path, PathBuf};
 
-    /// A root with the directory `a/b`, `file` and these links, next to an empty `outside`.
+    /// A root with `a/b`, `file` and these links, next to an empty `outside`, and its host path.
     fn root_with(links: &[(&str, &str)]) -> (tempfile::TempDir, PathBuf, ContainerRoot) {
         let dir = tempfile::tempdir().unwrap();
-        let root = dir.path().join("root");
-        std::fs::create_dir_all(root.join("a/b")).unwrap();
-        std::fs::write(root.join("file"), "").unwrap();
+        let host_path = dir.path().join("root");
+        std::fs::create_dir_all(host_path.join("a/b")).unwrap();
+        std::fs::write(host_path.join("file"), "").unwrap();
         std::fs::create_dir(dir.path().join("outside")).unwrap();
         for (from, to) in links {
-            symlink(to, root.join(from)).unwrap();
+            symlink(to, host_path.join(from)).unwrap();
         }
-        let fd = openat(CWD, &root, OFlags::PATH, Mode::empty()).unwrap();
-        (dir, root, ContainerRoot(fd))
+        let root = ContainerRoot::at_path(&host_path).unwrap();
+        (dir, host_path, root)
     }
 
     /// The path to which a descriptor refers, relative to the root.
@@ -339,17 +344,17 @@ mod tests {
     fn magic_links_are_rejected() {
         let root = ContainerRoot::of_current_process().unwrap();
         let dir = tempfile::tempdir().unwrap();
-        let open = File::open(dir.path()).unwrap();
+        let open_dir = File::open(dir.path()).unwrap();
         for path in [
-            format!("/proc/self/fd/{}", open.as_raw_fd()),
-            format!("/proc/self/fd/{}/new", open.as_raw_fd()),
+            format!("/proc/self/fd/{}", open_dir.as_raw_fd()),
+            format!("/proc/self/fd/{}/new", open_dir.as_raw_fd()),
             "/proc/self/cwd".into(),
             "/proc/self/root/etc/passwd".into(),
             "/proc/self/exe".into(),
         ] {
             let assert_refused = |result: Result<()>| {
-                let fault = result.expect_err(&path);
-                assert!(fault.reason.contains("magic link"), "{fault}");
+                let error = result.expect_err(&path);
+                assert!(error.reason.contains("magic link"), "{error}");
             };
             assert_refused(root.ensure(Step::Mount, &path, Leaf::File).map(drop));
             assert_refused(root.ensure(Step::Mount, &path, Leaf::Directory).map(drop));
@@ -365,8 +370,8 @@ mod tests {
         let (_dir, _, root) = root_with(&[("proc", "/a"), ("a/l", "b")]);
         let ensure = |path| root.ensure_without_links(Step::Mount, path);
         for path in ["/proc", "/a/l", "/a/l/c"] {
-            let fault = ensure(path).unwrap_err();
-            assert!(fault.reason.contains("symbolic link"), "{fault}");
+            let error = ensure(path).unwrap_err();
+            assert!(error.reason.contains("symbolic link"), "{error}");
         }
         assert!(ensure("/a/b/c").is_ok());
         assert_eq!(ensure("/file/c").unwrap_err().errno, Some(libc::ENOTDIR));
@@ -406,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn only_regular_files_are_read() {
+    fn devices_are_only_opened_as_the_null_device() {
         let root = ContainerRoot::of_current_process().unwrap();
         assert!(root.open_file(Step::User, "/dev/null").is_err());
         assert!(root.open_file(Step::User, "/nonexistent").unwrap().is_none());

@@ -28,13 +28,14 @@ use crate::error::RuntimeError;
 use crate::spec::ExecSpec;
 use crate::state::ExitStatus;
 
-/// Version of this protocol. Version 1 closed the connection after an unknown request.
+/// Version of this protocol. Version 1 is an exception to the rule above: its shims close the
+/// connection after an unknown request.
 pub const PROTOCOL: u32 = 3;
 
 /// The first version with [`Request::Spawn`] and [`Request::Attach`].
-pub const STREAMS_PROTOCOL: u32 = 3;
+pub const STREAMS_PROTOCOL_VERSION: u32 = 3;
 
-/// Longest request in bytes: about half of what the kernel accepts as arguments and environment.
+/// Longest request in bytes, which limits the memory that a connection takes in the shim.
 pub const REQUEST_BYTES_MAX: usize = 1 << 20;
 
 /// Longest reply in bytes, which contains at most one error.
@@ -49,14 +50,14 @@ pub const SPAWNED_MAX: usize = 256;
 /// Maximum number of clients that are attached to a container.
 pub const ATTACHED_MAX: usize = 64;
 
-/// Maximum output of an executed program in bytes, as for Docker's health checks.
+/// Maximum output of [`Request::Exec`] in bytes, as for Docker's health checks.
 pub const EXEC_OUTPUT_BYTES_MAX: usize = 4096;
 
 /// Requests of the daemon.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "op")]
 pub enum Request {
-    /// Start the program of the created container. Answered after it was executed.
+    /// Start the program of the created container. Answered after `execve` has succeeded.
     Start,
     /// Send a signal to the init process.
     Signal { signal: i32 },
@@ -79,21 +80,21 @@ pub enum Request {
     /// only descriptor is a socket, to which the master side of the terminal is sent. Without any
     /// descriptors, the output is discarded.
     ///
-    /// Answered after it was executed, and with [`Reply::Executed`] after it has exited. The
-    /// program ends with the connection.
+    /// Answered with [`Reply::Done`] after `execve` has succeeded, and with [`Reply::Executed`]
+    /// after it has exited. The program ends with the connection.
     Spawn { program: ExecSpec },
     /// Send a signal to the process group of the program that this connection has spawned.
     SignalSpawned { signal: i32 },
     /// Let the spawned program continue without this connection. If it has a terminal, the master
-    /// side comes with this request.
+    /// side comes with this request, so that the shim keeps the terminal open.
     Detach,
     /// Copy the output of the container's own program to the pipes that come with this request, for
     /// standard output and standard error. The third descriptor is a socket. It receives the
     /// terminal of the program, or its standard input if that is open and `has_input` is set.
     ///
-    /// Answered with [`Reply::Attached`], and again after the container has exited. If a client
-    /// attaches before the start, the program waits for that client to read the output, and by
-    /// default its input ends with the client's input. The program never waits for a client that
+    /// Answered with [`Reply::Attached`], and later with [`Reply::Exited`]. If a client attaches
+    /// before the start, the program waits for it to read the output, and its input ends with the
+    /// client's, unless the spec sets `stdin_once`. The program never waits for a client that
     /// attaches later, which receives [`Reply::Disconnected`] if one of its pipes is full.
     Attach { has_input: bool },
     /// Return the current state.
@@ -122,11 +123,11 @@ pub enum Reply {
     },
     /// The container has exited.
     Exited { status: ExitStatus },
-    /// An executed program has exited.
+    /// The program of [`Request::Exec`] or [`Request::Spawn`] has exited.
     Executed {
         /// Exit code; 128 + signal number after a signal.
         code: i32,
-        /// Start of its output.
+        /// The first [`EXEC_OUTPUT_BYTES_MAX`] bytes of the output that the shim has read itself.
         output: String,
         /// Whether it was killed after the timeout.
         timed_out: bool,
@@ -138,11 +139,10 @@ pub enum Reply {
     },
     /// An attached client reads too slowly, and receives no further output.
     Disconnected,
-    /// The request failed.
+    /// The request failed with the error `fault`.
     Failed { fault: RuntimeError },
 }
 
-/// Phase of a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
@@ -152,8 +152,7 @@ pub enum Phase {
     Exited,
 }
 
-/// Encodes a value as a line.
-pub(crate) fn line<T: Serialize>(value: &T) -> Vec<u8> {
+pub(crate) fn encode_line<T: Serialize>(value: &T) -> Vec<u8> {
     let mut line = serde_json::to_vec(value).expect("these types are always valid JSON");
     line.push(b'\n');
     line

@@ -2,9 +2,10 @@
 
 use std::fmt;
 
+use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
-/// Operation that failed. [`Self::phrase`] has the description of each that users see.
+/// Operation that failed. [`Self::phrase`] describes each one to users.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Step {
@@ -101,12 +102,11 @@ pub struct RuntimeError {
     /// The system error, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub errno: Option<i32>,
-    /// The reason in words; empty for a system error.
+    /// The reason in words; empty for a system error. Shims of all releases use this format.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
 }
 
-/// Result type of this crate.
 pub(crate) type Result<T> = std::result::Result<T, RuntimeError>;
 
 impl RuntimeError {
@@ -116,7 +116,7 @@ impl RuntimeError {
     }
 
     /// Creates an error from a system error.
-    pub fn errno(step: Step, subject: impl fmt::Display, errno: rustix::io::Errno) -> Self {
+    pub fn errno(step: Step, subject: impl fmt::Display, errno: Errno) -> Self {
         Self {
             step,
             subject: subject.to_string(),
@@ -173,13 +173,8 @@ impl<T> ErrorContext<T> for rustix::io::Result<T> {
 
 impl<T> ErrorContext<T> for std::io::Result<T> {
     fn during(self, step: Step, subject: impl fmt::Display) -> Result<T> {
-        self.map_err(|error| match error.raw_os_error() {
-            Some(errno) => RuntimeError {
-                step,
-                subject: subject.to_string(),
-                errno: Some(errno),
-                reason: String::new(),
-            },
+        self.map_err(|error| match Errno::from_io_error(&error) {
+            Some(errno) => RuntimeError::errno(step, subject, errno),
             None => RuntimeError::refuse(step, subject, error),
         })
     }
@@ -191,7 +186,7 @@ mod tests {
 
     #[test]
     fn exit_codes_follow_the_shell() {
-        let fault =
+        let error =
             |step, errno| RuntimeError { step, subject: "x".into(), errno, reason: String::new() };
         for (step, errno, code) in [
             (Step::Exec, Some(libc::ENOENT), 127),
@@ -200,15 +195,15 @@ mod tests {
             (Step::Mount, Some(libc::ENOENT), 125),
             (Step::ShimDied, None, 137),
         ] {
-            assert_eq!(fault(step, errno).exit_code(), code, "{step:?} {errno:?}");
+            assert_eq!(error(step, errno).exit_code(), code, "{step:?} {errno:?}");
         }
     }
 
     #[test]
-    fn message_contains_operation_and_object() {
-        let fault = RuntimeError::errno(Step::Mount, "tmpfs on /run", rustix::io::Errno::NOENT);
+    fn message_contains_operation_and_subject() {
+        let error = RuntimeError::errno(Step::Mount, "tmpfs on /run", Errno::NOENT);
         assert_eq!(
-            fault.to_string(),
+            error.to_string(),
             "mount tmpfs on /run: No such file or directory (os error 2)"
         );
     }

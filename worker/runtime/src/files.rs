@@ -3,8 +3,8 @@
 //! The shim program serves one request and exits. It enters the mount namespace of a running
 //! container, or mounts a stopped one in a namespace of its own, so no mount outlives the process.
 //! All paths are resolved in the container's root, which the container can change at any time.
-//! Standard input and output transfer archives, standard error a [`FileError`]. In this module, a
-//! [`Node`] is a handle of any file, and [`Descriptors`] reopens such handles for reading.
+//! Standard input and output transfer archives, standard error a [`FileError`]. A [`Node`] is an
+//! `O_PATH` handle of any file, which cannot be read until [`Descriptors`] reopens it.
 
 mod changes;
 mod describe;
@@ -12,7 +12,7 @@ mod place;
 
 use std::fs::File;
 use std::io::{self, Write};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::path::Path;
 
 use archive::{Descriptors, Ids, Node, Packer, Replaced, TarReader, Tree};
@@ -24,7 +24,9 @@ use crate::container_root::ContainerRoot;
 use crate::error::RuntimeError;
 use crate::rootfs::stopped::Access;
 use crate::spec::{RuntimeMount, RuntimeSpec};
+use crate::syscall::duplicate;
 use crate::user::{self, User};
+use crate::user_namespace::IdRange;
 use crate::volume::VolumeMount;
 use changes::{Change, Comparison};
 use describe::LastLink;
@@ -100,7 +102,6 @@ pub struct FileDescription {
     pub link_target: String,
 }
 
-/// Error of a [`FileRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum FileError {
@@ -119,8 +120,8 @@ pub enum FileError {
 type Result<T> = std::result::Result<T, FileError>;
 
 impl From<RuntimeError> for FileError {
-    fn from(fault: RuntimeError) -> Self {
-        Self::Failed(fault.to_string())
+    fn from(error: RuntimeError) -> Self {
+        Self::Failed(error.to_string())
     }
 }
 
@@ -131,11 +132,10 @@ impl From<io::Error> for FileError {
 }
 
 /// Serves the request for the container whose directory is the working directory.
-pub(crate) fn serve(request: &str) -> Result<()> {
-    let request: FileRequest =
-        serde_json::from_str(request).map_err(|error| FileError::Refused(error.to_string()))?;
+pub(crate) fn serve(request_json: &str) -> Result<()> {
+    let request: FileRequest = serde_json::from_str(request_json)
+        .map_err(|error| FileError::Refused(error.to_string()))?;
     let descriptors = Descriptors::open()?;
-    let output = || -> Result<File> { Ok(duplicate_stream(rustix::stdio::stdout())?) };
     match request {
         // For these two requests, opening the container with this access does all the work.
         FileRequest::Fill => ContainerFiles::open(Access::Fill).map(drop),
@@ -146,23 +146,11 @@ pub(crate) fn serve(request: &str) -> Result<()> {
             let container = ContainerFiles::open(Access::Read)?;
             let description = describe::describe(&container.root, &path)?;
             let json = serde_json::to_vec(&description).map_err(io::Error::from)?;
-            Ok(output()?.write_all(&json)?)
+            Ok(open_output()?.write_all(&json)?)
         }
         FileRequest::Read { path, follow_link, name } => {
-            let container = ContainerFiles::open(Access::Read)?;
             let link = if follow_link { LastLink::Follow } else { LastLink::Keep };
-            let node = describe::find(&container.root, &path, link)?;
-            if node.is_of_kernel()? {
-                let reason = "it belongs to the kernel: read it with `swarmctl exec`";
-                return Err(FileError::Refused(reason.to_owned()));
-            }
-            let name = match name.as_str() {
-                "" => describe::name(&path).unwrap_or("."),
-                name => name,
-            };
-            let mut packer = Packer::new(output()?, descriptors, container.ids);
-            packer.tree(name.as_bytes(), &node)?;
-            Ok(packer.finish().map(drop)?)
+            pack_path(&path, link, &name, descriptors)
         }
         FileRequest::Write { path, keep_owners, keep_kinds, owner } => {
             extract(&path, keep_owners, keep_kinds, &owner)
@@ -170,35 +158,52 @@ pub(crate) fn serve(request: &str) -> Result<()> {
         FileRequest::CheckUser { user } => {
             find_user(&ContainerFiles::open(Access::Read)?, &user).map(drop)
         }
-        FileRequest::Changes => list_changes(output()?, &descriptors),
-        FileRequest::Layer => {
-            let layers = Layers::open()?;
-            let mut packer = Packer::new(output()?, Descriptors::open()?, layers.ids);
-            // Archive entries have no leading slash. A deleted file has no node.
-            compare(&layers, &descriptors, &mut |_, path, node| match node {
-                Some(node) => packer.entry(&path[1..], node),
-                None => packer.whiteout(&path[1..]),
-            })?;
-            Ok(packer.finish().map(drop)?)
-        }
+        FileRequest::Changes => list_changes(open_output()?, &descriptors),
+        FileRequest::Layer => pack_layer(&descriptors),
         FileRequest::Export => {
             let layers = Layers::open()?;
-            let mut packer = Packer::new(output()?, descriptors, layers.ids);
+            let mut packer = Packer::new(open_output()?, descriptors, layers.ids);
             packer.content(&layers.merged)?;
             Ok(packer.finish().map(drop)?)
         }
     }
 }
 
-/// Duplicates a standard stream of this process to a descriptor above the three standard ones.
-fn duplicate_stream(fd: impl AsFd) -> io::Result<File> {
-    Ok(rustix::io::fcntl_dupfd_cloexec(fd, 3)?.into())
+/// Packs the file at `path` as `name`, or with its own name if that is empty.
+fn pack_path(path: &str, link: LastLink, name: &str, descriptors: Descriptors) -> Result<()> {
+    let container = ContainerFiles::open(Access::Read)?;
+    let node = describe::find(&container.root, path, link)?;
+    if node.is_of_kernel()? {
+        let reason = "it belongs to the kernel: read it with `swarmctl exec`";
+        return Err(FileError::Refused(reason.to_owned()));
+    }
+    let entry_name = if name.is_empty() { describe::file_name(path).unwrap_or(".") } else { name };
+    let mut packer = Packer::new(open_output()?, descriptors, container.ids);
+    packer.tree(entry_name.as_bytes(), &node)?;
+    Ok(packer.finish().map(drop)?)
+}
+
+fn pack_layer(descriptors: &Descriptors) -> Result<()> {
+    let layers = Layers::open()?;
+    // The packer consumes its `Descriptors`, so it cannot share those of the comparison.
+    let mut packer = Packer::new(open_output()?, Descriptors::open()?, layers.ids);
+    // Archive entries have no leading slash. A deleted file has no node.
+    report_changes(&layers, descriptors, &mut |_, path, node| match node {
+        Some(node) => packer.entry(&path[1..], node),
+        None => packer.whiteout(&path[1..]),
+    })?;
+    Ok(packer.finish().map(drop)?)
+}
+
+/// Standard output as a file of its own, without the line buffer of [`io::stdout`].
+fn open_output() -> io::Result<File> {
+    Ok(duplicate(rustix::stdio::stdout())?.into())
 }
 
 fn list_changes(output: File, descriptors: &Descriptors) -> Result<()> {
     let mut output = io::BufWriter::new(output);
     let layers = Layers::open()?;
-    compare(&layers, descriptors, &mut |change, path, _| {
+    report_changes(&layers, descriptors, &mut |change, path, _| {
         let letter = match change {
             Change::Added => b"A",
             Change::Modified => b"C",
@@ -209,7 +214,7 @@ fn list_changes(output: File, descriptors: &Descriptors) -> Result<()> {
     Ok(output.flush()?)
 }
 
-fn compare(
+fn report_changes(
     layers: &Layers,
     descriptors: &Descriptors,
     report: &mut changes::Report<'_>,
@@ -219,8 +224,9 @@ fn compare(
 }
 
 fn find_user(container: &ContainerFiles, name: &str) -> Result<User> {
+    // The lookup only reads the user and the additional groups of a spec.
     let spec = RuntimeSpec { user: name.to_owned(), ..RuntimeSpec::default() };
-    user::find(&container.root, &spec).map_err(|fault| FileError::Refused(fault.to_string()))
+    user::find(&container.root, &spec).map_err(|error| FileError::Refused(error.to_string()))
 }
 
 /// Extracts the archive on standard input. The parameters are the fields of [`FileRequest::Write`].
@@ -233,21 +239,24 @@ fn extract(path: &str, keep_owners: bool, keep_kinds: bool, owner: &str) -> Resu
     }
     refuse_read_only(&container.root, &directory)?;
     let owner = if owner.is_empty() { None } else { Some(find_user(&container, owner)?) };
-    container.own_new_files()?;
+    container.create_files_as_root()?;
     // Special files get their modes when they are created, so the umask must not remove bits.
     rustix::process::umask(Mode::empty());
+    // With `Kept`, the existing file stays, and the entry that would replace it is an error.
     let replaced = if keep_kinds { Replaced::Kept } else { Replaced::Removed };
     let root: OwnedFd =
         container.root.open("/", OFlags::RDONLY | OFlags::DIRECTORY).map_err(io::Error::from)?;
+    // Without a mapping, the owners in the archive are ignored.
     let owner_mapping = (keep_owners || owner.is_some()).then_some(container.ids);
     let mut tree = Tree::at(root, Path::new(path), ARCHIVE, owner_mapping, replaced);
-    let names: Vec<&[u8]> = path.as_bytes().split(|&byte| byte == b'/').collect();
-    let exists = tree.start_at(&names).map_err(extraction_error)?;
+    // Entries are resolved from the root, so that absolute links in the container work.
+    let components: Vec<&[u8]> = path.as_bytes().split(|&byte| byte == b'/').collect();
+    let exists = tree.start_at(&components).map_err(extraction_error)?;
     if !exists {
         return Err(FileError::NotFound);
     }
-    let input = duplicate_stream(rustix::stdio::stdin())?;
-    // Sparse files may have holes of any size.
+    let input = File::from(duplicate(rustix::stdio::stdin()).map_err(io::Error::from)?);
+    // The holes of sparse files are skipped instead of written, so they may have any size.
     let mut tar = TarReader::new(input, ARCHIVE).with_all_holes();
     if let Some(owner) = owner {
         tar = tar.with_owner(owner.uid, owner.gid);
@@ -271,20 +280,13 @@ fn extraction_error(error: archive::Error) -> FileError {
 
 /// Returns Docker's errors for read-only file systems.
 fn refuse_read_only(root: &ContainerRoot, directory: &Node) -> Result<()> {
-    let check = || -> rustix::io::Result<Option<&str>> {
-        if !fstatvfs(directory)?.f_flag.contains(StatVfsMountFlags::RDONLY) {
-            return Ok(None);
-        }
-        Ok(Some(if fstat(root)?.st_dev == directory.stat().st_dev {
-            "container rootfs is marked read-only"
-        } else {
-            "mounted volume is marked read-only"
-        }))
-    };
-    match check().map_err(io::Error::from)? {
-        Some(reason) => Err(FileError::Refused(reason.to_owned())),
-        None => Ok(()),
+    let mount_flags = fstatvfs(directory).map_err(io::Error::from)?.f_flag;
+    if !mount_flags.contains(StatVfsMountFlags::RDONLY) {
+        return Ok(());
     }
+    let is_rootfs = fstat(root).map_err(io::Error::from)?.st_dev == directory.stat().st_dev;
+    let mount = if is_rootfs { "container rootfs" } else { "mounted volume" };
+    Err(FileError::Refused(format!("{mount} is marked read-only")))
 }
 
 /// Converts the error of a lookup in the container.
@@ -300,6 +302,6 @@ fn lookup_error(errno: Errno) -> FileError {
 }
 
 /// The mapping of owners in an archive to owners on disk, which differ with a user namespace.
-fn ids_of(range: Option<crate::user_namespace::IdRange>) -> Ids {
+fn ids_of(range: Option<IdRange>) -> Ids {
     range.map_or_else(Ids::default, Into::into)
 }

@@ -45,7 +45,7 @@ pub(crate) enum Message {
     Terminal,
     /// Everything is ready for executing the program.
     Ready,
-    /// PID of the process that executes the program, if that is not the sender.
+    /// PID of the program's process, sent by a process that has entered a running container.
     Program { pid: i32 },
     /// The program was not executed, and the process exits.
     Failed(RuntimeError),
@@ -55,7 +55,12 @@ pub(crate) enum Message {
 /// the cgroups.
 pub(crate) const ADMITTED: u8 = b'a';
 /// Sent by the shim to the init process to start the program.
-pub(crate) const GO: u8 = b'g';
+pub(crate) const START: u8 = b'g';
+
+/// The umask of every process in a container, as in Docker.
+pub(crate) const UMASK: Mode = Mode::from_raw_mode(0o022);
+/// The value of `net.ipv4.ping_group_range` that permits all groups.
+const ALL_PING_GROUPS: &str = "0 2147483647";
 
 /// Longest message in bytes; an error contains at most a path or two.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 32 << 10;
@@ -90,31 +95,34 @@ enum Input<'a> {
 impl Init<'_> {
     /// Executes the program, or reports the error and exits.
     pub(crate) fn run(self) -> ! {
-        let fault = match self.become_program() {
-            Ok(never) => match never {},
-            Err(fault) => fault,
-        };
-        report(&self.channel, fault);
+        let Err(error) = self.become_program();
+        // The shim derives the container's exit code from the reported error.
+        report(&self.channel, error);
         syscall::exit_now(127)
     }
 
-    fn become_program(&self) -> Result<std::convert::Infallible> {
+    /// Leaves everything of the shim behind, before any path of the image is resolved.
+    fn isolate(&self) -> Result<()> {
         self.cgroup.enter()?;
-        let spec = &self.config.spec;
         if let Some(namespace) = self.user_namespace {
-            namespace.own_new_files()?;
+            namespace.create_files_as_root()?;
         }
         syscall::die_with_parent().during(Step::Clone, "parent death signal")?;
-        let output = [&self.stdout, &self.stderr];
         let secret_mounts = self.secrets.mounts.iter().map(|secret| &secret.mount);
         let namespaces = self.user_namespace.into_iter().flat_map(UserNamespace::descriptors);
-        let kept = secret_mounts.chain(self.file_systems).chain(namespaces);
-        close_inherited(&self.channel, self.stdin.as_ref(), output, kept)?;
+        let for_setup = secret_mounts.chain(self.file_systems).chain(namespaces);
+        let outputs = [&self.stdout, &self.stderr];
+        close_inherited(&self.channel, self.stdin.as_ref(), outputs, for_setup)?;
         setsid().during(Step::Clone, "session")?;
-        apparmor::confine_next_program(spec)?;
+        apparmor::confine_next_program(&self.config.spec)?;
         selinux::confine_next_program(self.config.selinux.as_ref())?;
-        self.enter_namespaces()?;
-        umask(Mode::from_raw_mode(0o022));
+        self.enter_namespaces()
+    }
+
+    fn become_program(&self) -> Result<std::convert::Infallible> {
+        let spec = &self.config.spec;
+        self.isolate()?;
+        umask(UMASK);
         let mut rootfs = rootfs::enter(
             self.config,
             self.hierarchies,
@@ -123,7 +131,7 @@ impl Init<'_> {
             self.user_namespace,
         )?;
         if let Some(terminal) = &rootfs.terminal {
-            send(&self.channel, &Message::Terminal, &[terminal.controller.as_fd()])?;
+            send(&self.channel, &Message::Terminal, &[terminal.master.as_fd()])?;
         }
         let hostname = self.set_hostname()?;
         write_sysctls(&rootfs, spec)?;
@@ -135,10 +143,11 @@ impl Init<'_> {
             environment::with_defaults(spec, &self.secrets.env, &hostname, &user.home),
         )?;
         if !spec.shares_cgroups {
-            privilege::new_cgroup_namespace()?;
+            privilege::unshare_cgroups()?;
         }
-        rootfs::show_cgroups(&mut rootfs, self.config)?;
-        rootfs::protect(&rootfs, self.config)?;
+        rootfs::mount_cgroups(&mut rootfs, self.config)?;
+        // All writes to the file system must precede this, because it can make the root read-only.
+        rootfs::protect_paths(&rootfs, self.config)?;
         let terminal = rootfs.terminal.take();
         let input = match (&terminal, &self.stdin) {
             (Some(terminal), _) => Input::Terminal(&terminal.device),
@@ -147,7 +156,7 @@ impl Init<'_> {
         };
         // The descriptors for the setup are closed before the process drops its privileges.
         drop(rootfs);
-        prepare_process(&user, self.config)?;
+        finish_privileged_setup(&user, self.config)?;
         if let Some(namespace) = self.user_namespace {
             namespace.enter()?;
         }
@@ -159,7 +168,7 @@ impl Init<'_> {
         let keep = [stdin(), stdout(), stderr(), self.channel.as_fd()];
         syscall::close_all_but(&keep).during(Step::Exec, "descriptors")?;
         send(&self.channel, &Message::Ready, &[])?;
-        wait_for(&self.channel, GO)?;
+        wait_for(&self.channel, START)?;
         if spec.init {
             return pid1::run_as_child(&self.channel, &program);
         }
@@ -173,9 +182,11 @@ impl Init<'_> {
         }
         match &self.config.spec.network {
             Namespace::Own => {
-                // Without a user namespace, the process was created in a new network namespace.
-                let entered = self.user_namespace.map_or(Ok(()), UserNamespace::enter_network);
-                entered.and_then(|()| syscall::loopback_up()).during(Step::Network, "bring up lo")
+                // Without a user namespace, `clone3` has already created the network namespace.
+                if let Some(namespace) = self.user_namespace {
+                    namespace.enter_network().during(Step::Network, "bring up lo")?;
+                }
+                syscall::loopback_up().during(Step::Network, "bring up lo")
             }
             Namespace::Host => Ok(()),
             Namespace::Join(path) => {
@@ -189,10 +200,9 @@ impl Init<'_> {
         let name = hostname(self.config);
         let spec = &self.config.spec;
         let inherits_from_host = spec.hostname.is_empty() && spec.network == Namespace::Host;
-        if inherits_from_host || spec.shares_hostname {
-            return Ok(name);
+        if !inherits_from_host && !spec.shares_hostname {
+            rustix::system::sethostname(name.as_bytes()).during(Step::Hostname, &name)?;
         }
-        rustix::system::sethostname(name.as_bytes()).during(Step::Hostname, &name)?;
         Ok(name)
     }
 }
@@ -203,17 +213,16 @@ fn join(path: &Path, kind: LinkNameSpaceType) -> rustix::io::Result<()> {
     move_into_link_name_space(namespace.as_fd(), Some(kind))
 }
 
-/// Sends a message to the shim.
 fn send(channel: &OwnedFd, message: &Message, descriptors: &[BorrowedFd<'_>]) -> Result<()> {
     let bytes = serde_json::to_vec(message).expect("these types are always valid JSON");
     fd_socket::send(channel, &bytes, descriptors).during(Step::Shim, "report to the shim").map(drop)
 }
 
 /// Reports why the program was not executed. Returns the corresponding exit code.
-fn report(channel: &OwnedFd, fault: RuntimeError) -> i32 {
-    let code = fault.exit_code();
+fn report(channel: &OwnedFd, error: RuntimeError) -> i32 {
+    let code = error.exit_code();
     // The shim may have exited.
-    let _ = send(channel, &Message::Failed(fault), &[]);
+    let _ = send(channel, &Message::Failed(error), &[]);
     code
 }
 
@@ -223,31 +232,31 @@ fn report(channel: &OwnedFd, fault: RuntimeError) -> i32 {
 fn close_inherited<'a>(
     channel: &'a OwnedFd,
     input: Option<&OwnedFd>,
-    [out, err]: [&OwnedFd; 2],
+    [output, errors]: [&OwnedFd; 2],
     kept: impl Iterator<Item = &'a OwnedFd>,
 ) -> Result<()> {
     let close = || -> rustix::io::Result<()> {
         // Without input, the output pipe stands in until the container's null device is opened.
-        dup2_stdin(input.unwrap_or(out))?;
-        dup2_stdout(out)?;
-        dup2_stderr(err)?;
-        let mut keep = vec![stdin(), stdout(), stderr(), channel.as_fd()];
-        keep.extend(kept.map(AsFd::as_fd));
-        syscall::close_all_but(&keep)
+        dup2_stdin(input.unwrap_or(output))?;
+        dup2_stdout(output)?;
+        dup2_stderr(errors)?;
+        let mut open = vec![stdin(), stdout(), stderr(), channel.as_fd()];
+        open.extend(kept.map(AsFd::as_fd));
+        syscall::close_all_but(&open)
     };
     close().during(Step::Stdio, "inherited descriptors")
 }
 
 /// The last steps that need privileges on the host, for every process in a container: sets the
 /// owner of the pipes, a new session keyring and the resource limits, and resets the signals.
-fn prepare_process(user: &User, config: &ShimConfig) -> Result<()> {
+fn finish_privileged_setup(user: &User, config: &ShimConfig) -> Result<()> {
     let uid = Uid::from_raw(host_id(config.ids, user.uid)?);
     let gid = Gid::from_raw(host_id(config.ids, user.gid)?);
     for group in &user.groups {
         // Rejects a group outside the container's ID range; the kernel would only report `EINVAL`.
         host_id(config.ids, *group)?;
     }
-    // Standard input is a pipe until the null device or the terminal is connected.
+    // Standard input is included, because it is a pipe until the null device replaces it.
     for pipe in [stdin(), stdout(), stderr()] {
         // Allows the user to reopen it, for example as `/dev/stdout`.
         fchown(pipe, Some(uid), Some(gid)).during(Step::Stdio, "pipes")?;
@@ -257,7 +266,7 @@ fn prepare_process(user: &User, config: &ShimConfig) -> Result<()> {
     syscall::reset_signals().during(Step::Exec, "signals")
 }
 
-/// Last steps of every process in its final namespaces: standard input, working directory, user.
+/// Connects standard input, enters the working directory and switches to the user.
 fn become_user(user: &User, spec: &RuntimeSpec, input: &Input<'_>) -> Result<()> {
     let root = ContainerRoot::of_current_process().during(Step::Cwd, "open /")?;
     match input {
@@ -267,12 +276,13 @@ fn become_user(user: &User, spec: &RuntimeSpec, input: &Input<'_>) -> Result<()>
         }
         Input::Connected => {}
         Input::Terminal(device) => {
-            let device = rootfs::open_terminal(&root, device)?;
+            // A descriptor that was opened by path lets the program find its terminal's name.
+            let device = rootfs::reopen_terminal(&root, device)?;
             let connect = || -> rustix::io::Result<()> {
                 let uid = Uid::from_raw(user.uid);
                 let gid = Gid::from_raw(user.gid);
                 fchown(&device, Some(uid), Some(gid))?;
-                syscall::take_terminal(&device)?;
+                rustix::process::ioctl_tiocsctty(&device)?;
                 dup2_stdin(&device)?;
                 dup2_stdout(&device)?;
                 dup2_stderr(&device)
@@ -283,9 +293,9 @@ fn become_user(user: &User, spec: &RuntimeSpec, input: &Input<'_>) -> Result<()>
     // The directory is entered as root, who may enter more than the user. On a network file system
     // the reverse can be true, so a denied attempt is repeated as the user.
     let entered = root.enter(working_directory(spec));
-    privilege::drop_to(user, spec)?;
+    privilege::drop_privileges(user, spec)?;
     match entered {
-        Err(fault) if fault.errno == Some(libc::EACCES) => root.enter(working_directory(spec)),
+        Err(error) if error.errno == Some(libc::EACCES) => root.enter(working_directory(spec)),
         entered => entered,
     }
 }
@@ -294,7 +304,7 @@ fn working_directory(spec: &RuntimeSpec) -> &str {
     if spec.cwd.is_empty() { "/" } else { &spec.cwd }
 }
 
-/// Waits for the byte `expected` from the shim: [`ADMITTED`] or [`GO`].
+/// Waits for the byte `expected` from the shim: [`ADMITTED`] or [`START`].
 fn wait_for(channel: &OwnedFd, expected: u8) -> Result<()> {
     let mut byte = [0];
     loop {
@@ -311,28 +321,26 @@ fn wait_for(channel: &OwnedFd, expected: u8) -> Result<()> {
 
 fn write_sysctls(rootfs: &Rootfs, spec: &RuntimeSpec) -> Result<()> {
     for (name, value) in &spec.sysctls {
+        let refuse = |reason: &str| Err(RuntimeError::refuse(Step::Sysctl, name, reason));
         let invalid = |error| RuntimeError::refuse(Step::Sysctl, name, error);
-        let sysctl = name.parse::<Sysctl>().map_err(invalid)?;
-        let (is_private, reason) = match sysctl {
-            Sysctl::Network => {
-                (spec.network != Namespace::Host, "it belongs to the network of the host")
+        match name.parse::<Sysctl>().map_err(invalid)? {
+            Sysctl::Network if spec.network == Namespace::Host => {
+                return refuse("it belongs to the network of the host");
             }
-            Sysctl::Own => (
-                spec.ipc == Namespace::Own && !spec.shares_hostname,
-                "it belongs to the host or to another container",
-            ),
-        };
-        if !is_private {
-            return Err(RuntimeError::refuse(Step::Sysctl, name, reason));
+            // These parameters belong to the IPC or the UTS namespace.
+            Sysctl::Own if spec.ipc != Namespace::Own || spec.shares_hostname => {
+                return refuse("it belongs to the host or to another container");
+            }
+            Sysctl::Network | Sysctl::Own => {}
         }
         let path = format!("sys/{}", name.replace('.', "/"));
-        let value = match (name.as_str(), value.as_str(), this_process::last_id()) {
-            // This default range means all groups. If the node runs in a user namespace, the kernel
-            // rejects groups above its last ID, so the range ends there.
-            ("net.ipv4.ping_group_range", "0 2147483647", Some(last)) => format!("0 {last}"),
-            _ => value.clone(),
+        let is_all_groups = name == "net.ipv4.ping_group_range" && value == ALL_PING_GROUPS;
+        let text = match this_process::last_id() {
+            // If the node runs in a user namespace, the kernel rejects groups above its last ID.
+            Some(last_group) if is_all_groups => format!("0 {last_group}"),
+            Some(_) | None => value.clone(),
         };
-        write_proc(&rootfs.proc, &path, &value).during(Step::Sysctl, name)?;
+        write_proc(&rootfs.proc, &path, &text).during(Step::Sysctl, name)?;
     }
     Ok(())
 }
@@ -352,8 +360,8 @@ fn write_oom_score(rootfs: &Rootfs, spec: &RuntimeSpec) -> Result<()> {
     }
 }
 
-/// Writes to a file of the runtime's own procfs by descriptor, so the image's `/proc` does not
-/// matter (CVE-2019-19921, CVE-2025-52881).
+/// Writes below `proc`, the procfs that this process has mounted itself, so the image's `/proc`
+/// does not matter (CVE-2019-19921, CVE-2025-52881).
 fn write_proc(proc: &OwnedFd, path: &str, value: &str) -> std::io::Result<()> {
     let flags = OFlags::WRONLY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
     let file = openat(proc, path, flags, Mode::empty())?;

@@ -2,8 +2,9 @@
 //!
 //! The daemon creates containers through [`client::Runtime`], which starts one [`shim`] per
 //! container. The shim creates the container, is its parent, records its output and exit status,
-//! and keeps running while the daemon restarts. Both are in this crate, so that their shared
-//! formats ([`state`], [`control`], [`log`]) are defined once. The shim starts no async runtime.
+//! and keeps running while the daemon restarts. The client and the shim are in this crate, so that
+//! their shared formats ([`state`], [`control`], [`log`]) are defined once. The shim starts no
+//! async runtime. It reports a [`RuntimeError`], which the client wraps in its own [`Error`].
 //!
 //! Requires Linux 5.10 and root. User namespaces require Linux 5.19.
 

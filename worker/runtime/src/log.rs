@@ -4,8 +4,8 @@
 //!
 //! `log/` contains files named by a ten-digit number starting at `0000000001`. The shim appends to
 //! the highest one. When it is full, the shim starts the next file and removes the oldest one
-//! beyond the limit. Files are never renamed or rewritten, so a position consists of a file number
-//! and an offset, and is valid until the file is removed.
+//! beyond the limit. A restarted container continues the highest file. Files are never renamed or
+//! rewritten, so a position (file number and offset) is valid until the file is removed.
 //!
 //! A file starts with the eight bytes `swlog 1\n`, followed by records with little-endian numbers:
 //!
@@ -30,8 +30,6 @@
 //!
 //! If the user wants it, the shim compresses complete files with gzip: `0000000001` becomes
 //! `0000000001.gz`. A position refers to the original content.
-//!
-//! A container that starts again continues the highest file.
 //!
 //! For example, after two rotations with a limit of two files:
 //!
@@ -58,6 +56,8 @@ mod tail;
 mod tls;
 mod writer;
 
+use std::path::Path;
+
 pub use follow::Follower;
 pub(crate) use lines::LineSplitter;
 pub(crate) use output::OutputLog;
@@ -68,26 +68,26 @@ pub use tls::check_tls;
 
 /// The first bytes of every file.
 const MAGIC: &[u8; 8] = b"swlog 1\n";
+/// Number of digits in the name of a file.
+const NAME_DIGITS: usize = 10;
+const COMPRESSED_SUFFIX: &str = ".gz";
 
-/// The name of the file with this number.
 fn file_name(number: u64) -> String {
-    format!("{number:010}")
+    format!("{number:0NAME_DIGITS$}")
 }
 
-/// The name of the file with this number after its compression.
 fn compressed_name(number: u64) -> String {
-    format!("{number:010}.gz")
+    file_name(number) + COMPRESSED_SUFFIX
 }
 
 /// The numbers of the files in a log directory, ascending.
-fn file_numbers(dir: &std::path::Path) -> std::io::Result<Vec<u64>> {
+fn file_numbers(dir: &Path) -> std::io::Result<Vec<u64>> {
     let mut numbers = Vec::new();
     for entry in std::fs::read_dir(dir)? {
-        let name = entry?.file_name();
-        let name = name.to_str().unwrap_or_default();
-        let number = name.strip_suffix(".gz").unwrap_or(name);
-        if number.len() == 10
-            && let Ok(number) = number.parse()
+        let Ok(name) = entry?.file_name().into_string() else { continue };
+        let digits = name.strip_suffix(COMPRESSED_SUFFIX).unwrap_or(&name);
+        if digits.len() == NAME_DIGITS
+            && let Ok(number) = digits.parse()
         {
             numbers.push(number);
         }

@@ -1,4 +1,5 @@
-//! Limits the size of a container's writable layer with a project quota of ext4 or XFS.
+//! Limits the size of a container's writable layer with a project quota of ext4 or XFS: the kernel
+//! counts all files with the same *project* ID against one limit.
 #![allow(unsafe_code, reason = "rustix has no interface for project quotas")]
 
 use std::fs::File;
@@ -49,16 +50,14 @@ pub(crate) fn limit(dir: &Path, bytes: u64) -> Result<()> {
     let set_limit = || -> std::io::Result<()> {
         let file = File::open(dir)?;
         let project = join_project(&file, dir)?;
-        let limits = Limits {
-            hard_kib: bytes.div_ceil(1024),
-            soft_kib: bytes.div_ceil(1024),
-            valid: BLOCK_LIMITS,
-            ..Limits::default()
-        };
-        let command = SET_PROJECT_LIMITS;
+        let kib = bytes.div_ceil(1024);
+        let limits =
+            Limits { hard_kib: kib, soft_kib: kib, valid: BLOCK_LIMITS, ..Limits::default() };
         let fd = file.as_raw_fd();
         // SAFETY: the kernel reads the structure, which outlives the call.
-        check(unsafe { libc::syscall(QUOTACTL_FD, fd, command, project, &raw const limits) })
+        syscall_result(unsafe {
+            libc::syscall(QUOTACTL_FD, fd, SET_PROJECT_LIMITS, project, &raw const limits)
+        })
     };
     set_limit().map_err(|error| {
         let reason = match error.raw_os_error() {
@@ -81,38 +80,37 @@ pub(crate) fn share(dir: &Path, limited_dir: &Path) -> Result<()> {
     joined.map(drop).during(Step::Overlay, dir.display())
 }
 
-/// Whether [`limit`] has limited a directory.
+/// Whether [`limit`] has limited a directory. Errors mean that its file system has no projects.
 pub(crate) fn is_limited(dir: &Path) -> bool {
-    let attributes = File::open(dir).and_then(|file| read_attributes(&file));
-    attributes.is_ok_and(|found| own_project_id(dir).is_ok_and(|own| found.project == own))
+    let project = File::open(dir).and_then(|file| Ok(read_attributes(&file)?.project));
+    matches!((project, own_project_id(dir)), (Ok(actual), Ok(own)) if actual == own)
 }
 
-/// Adds the open directory `file` to the project of the directory `owner`. Returns the project ID.
-fn join_project(file: &File, owner: &Path) -> std::io::Result<u32> {
-    let mut attributes = read_attributes(file)?;
+/// Adds the open directory `dir` to the project of the directory `owner`. Returns the project ID.
+fn join_project(dir: &File, owner: &Path) -> std::io::Result<u32> {
+    let mut attributes = read_attributes(dir)?;
     attributes.project = own_project_id(owner)?;
     attributes.flags |= INHERIT_PROJECT;
     // SAFETY: the request reads exactly this structure.
-    check(unsafe { libc::ioctl(file.as_raw_fd(), SET_ATTRIBUTES, &raw const attributes) }.into())?;
+    let result = unsafe { libc::ioctl(dir.as_raw_fd(), SET_ATTRIBUTES, &raw const attributes) };
+    syscall_result(result.into())?;
     Ok(attributes.project)
 }
 
-/// The ID of a directory's own project: the low 32 bits of its inode number.
+/// The ID of a directory's own project: the low 32 bits of its inode number, so none is allocated.
 fn own_project_id(dir: &Path) -> std::io::Result<u32> {
-    let [a, b, c, d, ..] = std::fs::metadata(dir)?.ino().to_le_bytes();
-    Ok(u32::from_le_bytes([a, b, c, d]))
+    let low_bits = std::fs::metadata(dir)?.ino() & u64::from(u32::MAX);
+    Ok(u32::try_from(low_bits).expect("the mask has 32 bits"))
 }
 
 fn read_attributes(file: &File) -> std::io::Result<FileAttributes> {
     let mut attributes = FileAttributes::default();
     // SAFETY: the request writes exactly this structure.
-    check(unsafe { libc::ioctl(file.as_raw_fd(), GET_ATTRIBUTES, &raw mut attributes) }.into())?;
+    let result = unsafe { libc::ioctl(file.as_raw_fd(), GET_ATTRIBUTES, &raw mut attributes) };
+    syscall_result(result.into())?;
     Ok(attributes)
 }
 
-fn check(result: libc::c_long) -> std::io::Result<()> {
-    match result {
-        -1 => Err(std::io::Error::last_os_error()),
-        _ => Ok(()),
-    }
+fn syscall_result(result: libc::c_long) -> std::io::Result<()> {
+    if result == -1 { Err(std::io::Error::last_os_error()) } else { Ok(()) }
 }

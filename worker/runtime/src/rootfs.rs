@@ -32,7 +32,7 @@ use rustix::mount::{MountAttrFlags, MountPropagationFlags, UnmountFlags, mount_c
 use rustix::process::{chdir, pivot_root};
 use rustix::thread::UnshareFlags;
 
-use crate::cgroup::{Hierarchies, View};
+use crate::cgroup::{CgroupView, Hierarchies};
 use crate::container_root::{ContainerRoot, Leaf};
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::secrets::{ContainerSecrets, MountTarget};
@@ -49,7 +49,7 @@ pub use content::ContentFile;
 pub(crate) use content::content_mount;
 pub(crate) use etc::write as write_etc;
 pub use layer_mount::LayerMount;
-pub(crate) use terminal::{Terminal, open_terminal};
+pub(crate) use terminal::{Terminal, reopen_terminal};
 pub(crate) use volume::mount_file_systems;
 
 /// Directory of the empty layer that [`check_user_namespace`] mounts.
@@ -68,8 +68,8 @@ pub(crate) struct Rootfs {
     pub(crate) proc: OwnedFd,
     /// The terminal, if the container has one.
     pub(crate) terminal: Option<Terminal>,
-    /// The container's cgroups, which [`show_cgroups`] mounts later.
-    cgroups: Vec<View>,
+    /// The container's cgroups, which [`mount_cgroups`] mounts later.
+    cgroups: Vec<CgroupView>,
 }
 
 /// Builds the file system and makes it the root. The working directory is the container's directory
@@ -84,6 +84,8 @@ pub(crate) fn enter(
     let spec = &config.spec;
     let labels = config.selinux.as_ref();
     let file_label = config.file_label();
+
+    // Phase 1: opens everything from the host.
     // The configured mounts are opened before `/` becomes a slave: afterwards, a shared bind mount
     // could no longer propagate mounts from the container to the host.
     let mut mounts = open_mounts(spec, labels, config.ids)?;
@@ -106,11 +108,15 @@ pub(crate) fn enter(
     let kernel = KernelMounts::open(spec)?;
     let devices = device::open_for_binding(&spec.devices)?;
     let cgroups = hierarchies.views(&config.cgroup_parent, &config.id)?;
-    let mut etc = open_etc(namespace, spec.readonly_rootfs)?;
-    let secrets = secret_mounts(secrets)?;
+    let mut etc = open_etc(namespace, spec)?;
+    let secret_mounts = open_secrets(secrets)?;
+
+    // Phase 2: makes the image the root.
     overlay::mount(&spec.layers, UpperLayer::of(spec), file_label)?;
     pivot()?;
     let root = ContainerRoot::of_current_process().during(Step::PivotRoot, "open /")?;
+
+    // Phase 3: attaches the mounts. A configured one takes the place of a generated file.
     etc.retain(|(target, _)| !is_replaced(spec, target));
     for (target, _) in &etc {
         // A volume on `/etc` may be read-only, so these mount points are created in the image
@@ -118,7 +124,7 @@ pub(crate) fn enter(
         root.ensure(Step::Mount, target, Leaf::File)?;
     }
     volume::fill(&root, &volumes)?;
-    etc::add_markers(&root, spec);
+    etc::add_dockerenv_and_mtab(&root, spec);
     let terminal = mount_kernel(&root, config, &kernel)?;
     device::add_all(&root, config, &devices)?;
     // The generated files are sorted with the other mounts, so a mount on `/etc` cannot hide them.
@@ -126,20 +132,20 @@ pub(crate) fn enter(
     for volume in volumes {
         mounts.push(volume.into_mount()?);
     }
-    // Parent directories are mounted before their subdirectories.
-    mounts.sort_by_key(|(target, ..)| target.split('/').filter(|part| !part.is_empty()).count());
-    for (target, source) in mounts {
-        let at = root.mount_point(target, source.leaf)?;
-        source.attach(&at).during(Step::Mount, target)?;
-    }
-    for (target, source, leaf) in secrets {
-        let at = root.mount_point(&target, leaf)?;
-        attach(&source, &at).during(Step::Mount, &target)?;
+    sort_parents_first(&mut mounts);
+    for (target, source) in mounts.into_iter().chain(secret_mounts) {
+        let mount_point = root.mount_point(target, source.leaf)?;
+        source.attach(&mount_point).during(Step::Mount, target)?;
     }
     if let Some(hook_host) = hook_host {
         hook_host.run(&spec.hooks)?;
     }
     Ok(Rootfs { root, proc: kernel.proc, terminal, cgroups })
+}
+
+/// Sorts mounts by the depth of their targets, so that none hides another.
+fn sort_parents_first(mounts: &mut [(&str, DetachedMount)]) {
+    mounts.sort_by_key(|(target, _)| target.split('/').filter(|part| !part.is_empty()).count());
 }
 
 /// Checks that this node supports user namespaces, by mounting an idmapped layer in `dir`. The
@@ -159,24 +165,23 @@ pub(crate) fn check_user_namespace(dir: &Path, namespace: &UserNamespace) -> Res
 }
 
 fn make_private() -> rustix::io::Result<()> {
-    let recursive = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;
-    mount_change("/", recursive)
+    mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)
 }
 
 /// Mounts the container's cgroups. Must be called after the process was added to them, in a cgroup
 /// namespace with them as roots.
-pub(crate) fn show_cgroups(rootfs: &mut Rootfs, config: &ShimConfig) -> Result<()> {
+pub(crate) fn mount_cgroups(rootfs: &mut Rootfs, config: &ShimConfig) -> Result<()> {
     let spec = &config.spec;
     let views = std::mem::take(&mut rootfs.cgroups);
     if is_replaced(spec, "/sys") || is_replaced(spec, "/sys/fs/cgroup") {
         return Ok(());
     }
-    let is_read_only = !(spec.writable_sys || spec.writable_cgroups);
-    mount::mount_cgroups(&rootfs.root, views, is_read_only, config.file_label())
+    let attributes = mount::read_only_flag(!spec.writable_sys && !spec.writable_cgroups);
+    mount::mount_cgroups(&rootfs.root, views, attributes, config.file_label())
 }
 
 /// Masks and write-protects paths. This must be the last change of the file system.
-pub(crate) fn protect(rootfs: &Rootfs, config: &ShimConfig) -> Result<()> {
+pub(crate) fn protect_paths(rootfs: &Rootfs, config: &ShimConfig) -> Result<()> {
     let spec = &config.spec;
     mask::mask(&rootfs.root, &spec.masked_paths, config.file_label())?;
     mask::write_protect(&rootfs.root, &spec.readonly_paths)?;
@@ -200,41 +205,41 @@ fn open_mounts<'a>(
     labels: Option<&SelinuxLabels>,
     ids: Option<IdRange>,
 ) -> Result<Vec<(&'a str, DetachedMount)>> {
-    let mounts = spec.mounts.iter();
-    let opened = mounts.map(|mount| Ok((mount.target.as_str(), mount::open(mount, labels, ids)?)));
-    opened.collect()
+    spec.mounts
+        .iter()
+        .map(|mount| Ok((mount.target.as_str(), mount::open_source(mount, labels, ids)?)))
+        .collect()
 }
 
 /// The generated files in `/etc`, with their targets.
 fn open_etc(
     namespace: Option<&UserNamespace>,
-    is_read_only: bool,
+    spec: &RuntimeSpec,
 ) -> Result<Vec<(&'static str, DetachedMount)>> {
-    let files = etc::FILES.into_iter();
-    let opened = files.map(|(target, file)| {
-        let source = clone_mount(CWD, file).and_then(|source| {
-            namespace.map_or(Ok(()), |namespace| namespace.map_owners(&source))?;
-            let mut source = DetachedMount::new(source, Leaf::File);
-            if is_read_only {
-                source.change(write_protection(), Scope::Mount)?;
-            }
-            Ok(source)
-        });
-        Ok((target, source.during(Step::EtcFiles, target)?))
-    });
-    opened.collect()
+    let mut mounts = Vec::new();
+    for (target, file) in etc::FILES {
+        let clone = clone_mount(CWD, file).during(Step::EtcFiles, target)?;
+        if let Some(namespace) = namespace {
+            namespace.map_owners(&clone).during(Step::EtcFiles, target)?;
+        }
+        let mut source = DetachedMount::new(clone, Leaf::File);
+        if spec.readonly_rootfs {
+            source.change(write_protection(), Scope::Mount).during(Step::EtcFiles, target)?;
+        }
+        mounts.push((target, source));
+    }
+    Ok(mounts)
 }
 
-/// Mounts for secrets, each with its target and its kind of mount point. A single file can only be
-/// cloned from an attached mount, so its file system is temporarily attached to [`ROOTFS_DIR`].
-fn secret_mounts(secrets: &ContainerSecrets) -> Result<Vec<(String, OwnedFd, Leaf)>> {
+/// The mounts for secrets, with their targets. A single file can only be cloned from an attached
+/// mount, so its file system is temporarily attached to [`ROOTFS_DIR`].
+fn open_secrets(secrets: &ContainerSecrets) -> Result<Vec<(&str, DetachedMount)>> {
     let mut mounts = vec![];
     for secret in &secrets.mounts {
         match &secret.target {
             MountTarget::Directory(target) => {
-                let whole = rustix::io::fcntl_dupfd_cloexec(&secret.mount, 3)
-                    .during(Step::Mount, target)?;
-                mounts.push((target.clone(), whole, Leaf::Directory));
+                let mount = syscall::duplicate(&secret.mount).during(Step::Mount, target)?;
+                mounts.push((target.as_str(), DetachedMount::new(mount, Leaf::Directory)));
             }
             MountTarget::Files(files) => {
                 let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
@@ -243,7 +248,7 @@ fn secret_mounts(secrets: &ContainerSecrets) -> Result<Vec<(String, OwnedFd, Lea
                 attach(&secret.mount, &temporary_target).during(Step::Mount, ROOTFS_DIR)?;
                 for (path, target) in files {
                     let file = clone_mount(&secret.mount, path).during(Step::Mount, target)?;
-                    mounts.push((target.clone(), file, Leaf::File));
+                    mounts.push((target.as_str(), DetachedMount::new(file, Leaf::File)));
                 }
                 unmount(ROOTFS_DIR, UnmountFlags::DETACH).during(Step::Mount, ROOTFS_DIR)?;
             }
@@ -276,16 +281,14 @@ struct KernelMounts {
 impl KernelMounts {
     fn open(spec: &RuntimeSpec) -> Result<Self> {
         let make = |fs_type: &str, attributes| {
-            let made = NewMount::new(fs_type, RESTRICTED | attributes).make();
-            made.during(Step::Mount, fs_type)
+            NewMount::new(fs_type, RESTRICTED | attributes).make().during(Step::Mount, fs_type)
         };
-        let mut sys_attributes = MountAttrFlags::empty();
-        sys_attributes.set(MountAttrFlags::MOUNT_ATTR_RDONLY, !spec.writable_sys);
+        let sys_attributes = mount::read_only_flag(!spec.writable_sys);
         let sys = (!is_replaced(spec, "/sys")).then(|| make("sysfs", sys_attributes));
         Ok(Self {
             proc: make("proc", MountAttrFlags::empty())?,
             sys: sys.transpose()?,
-            shared_memory: shared_memory::open(&spec.ipc)?,
+            shared_memory: shared_memory::clone_shared(&spec.ipc)?,
         })
     }
 }
@@ -301,18 +304,18 @@ fn mount_kernel(
     let no_exec = MountAttrFlags::MOUNT_ATTR_NOSUID | MountAttrFlags::MOUNT_ATTR_NOEXEC;
     attach_without_links(&kernel.proc, root, "/proc")?;
     device::mount(root, label)?;
-    let mount_default = |target: &str, mount: &NewMount| -> Result<Option<OwnedFd>> {
+    let mount_unless_replaced = |target: &str, mount: &NewMount| -> Result<Option<OwnedFd>> {
         if is_replaced(spec, target) { Ok(None) } else { mount.mount_on(root, target).map(Some) }
     };
     // A node in a user namespace may lack the group `tty`, and then uses its highest group.
     let tty_group = TTY_GROUP.min(this_process::last_id().unwrap_or(TTY_GROUP));
-    let tty_group = host_id(config.ids, tty_group)?.to_string();
-    let options = [("ptmxmode", "0666"), ("mode", "0620"), ("gid", &tty_group)];
+    let host_gid = host_id(config.ids, tty_group)?.to_string();
+    let options = [("ptmxmode", "0666"), ("mode", "0620"), ("gid", &host_gid)];
     let devpts = NewMount::new("devpts", no_exec).options(&options).labeled(label);
-    let pts = mount_default("/dev/pts", &devpts)?;
+    let pts = mount_unless_replaced("/dev/pts", &devpts)?;
     let terminal = match (spec.tty, pts) {
         (false, _) => None,
-        (true, Some(pts)) => Some(Terminal::new(root, &pts, spec.terminal_size)?),
+        (true, Some(pts)) => Some(Terminal::create_console(root, &pts, spec.terminal_size)?),
         (true, None) => {
             let reason = "it needs the default /dev/pts";
             return Err(RuntimeError::refuse(Step::Stdio, "terminal", reason));
@@ -325,12 +328,13 @@ fn mount_kernel(
         Some(shared) if !is_replaced(spec, "/dev/shm") => {
             attach_without_links(shared, root, "/dev/shm")?;
         }
-        // A configured mount replaces the shared `/dev/shm`.
-        Some(_) => {}
-        None if spec.without_shm => {}
-        None => drop(mount_default("/dev/shm", &shm)?),
+        None if !spec.without_shm => {
+            mount_unless_replaced("/dev/shm", &shm)?;
+        }
+        Some(_) | None => {}
     }
-    if let Some(queues) = mount_default("/dev/mqueue", &NewMount::new("mqueue", RESTRICTED))? {
+    let mqueue = NewMount::new("mqueue", RESTRICTED);
+    if let Some(queues) = mount_unless_replaced("/dev/mqueue", &mqueue)? {
         // An mqueue has no mount option for the SELinux label, so its root directory is labeled.
         let set_label = || -> rustix::io::Result<()> {
             let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;

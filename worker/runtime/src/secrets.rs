@@ -1,8 +1,8 @@
 //! Secrets of a container, which are never written to disk.
 //!
-//! The daemon sends them to the shim through the socket on its standard input: the length of a
-//! header (4 bytes, little-endian) with the descriptors of the mounts, the header as JSON, and the
-//! environment variables, each terminated by a NUL.
+//! The daemon sends three parts to the shim's standard input, which is a socket: the length of the
+//! header (4 bytes, little-endian), the header as JSON, and the environment variables, each
+//! terminated by a NUL. The descriptors of the mounts accompany the length.
 
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
@@ -10,7 +10,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-/// Maximum number of secret mounts per container.
+/// Maximum number of secret mounts per container, whose descriptors must fit into one message.
 pub const MOUNTS_MAX: usize = 4;
 
 /// Maximum size of the header in bytes; it contains two paths per file.
@@ -18,7 +18,6 @@ const HEADER_BYTES_MAX: u32 = 1 << 20;
 /// Maximum size of the variables in bytes; the kernel accepts some megabytes.
 const ENV_BYTES_MAX: u64 = 8 << 20;
 
-/// Secrets of a container.
 #[derive(Debug, Default)]
 pub struct ContainerSecrets {
     /// `NAME=value` pairs, added to those of the specification.
@@ -52,20 +51,19 @@ struct Header {
 }
 
 impl ContainerSecrets {
-    /// Sends the secrets. Blocks until the receiver has read them.
+    /// Sends the secrets. Can block until the receiver reads them.
     pub fn send(&self, mut socket: impl AsFd + Write) -> io::Result<()> {
+        // Each variable is followed by a NUL.
         let env_bytes = self.env.iter().map(|variable| variable.len() as u64 + 1).sum();
-        let targets = self.mounts.iter().map(|mount| mount.target.clone()).collect();
+        let targets = self.mounts.iter().map(|secret| secret.target.clone()).collect();
         let header = serde_json::to_vec(&Header { env_bytes, targets })?;
-        let length = u32::try_from(header.len()).unwrap_or(u32::MAX);
-        if length > HEADER_BYTES_MAX || env_bytes > ENV_BYTES_MAX || self.mounts.len() > MOUNTS_MAX
-        {
-            return Err(io::Error::other("too many secrets for one container"));
-        }
-        let fds: Vec<_> = self.mounts.iter().map(|mount| mount.mount.as_fd()).collect();
-        let length = length.to_le_bytes();
-        let sent = fd_socket::send(&socket, &length, &fds)?;
-        if sent != length.len() {
+        let fits = env_bytes <= ENV_BYTES_MAX && self.mounts.len() <= MOUNTS_MAX;
+        let prefix = match u32::try_from(header.len()) {
+            Ok(header_len) if fits && header_len <= HEADER_BYTES_MAX => header_len.to_le_bytes(),
+            Ok(_) | Err(_) => return Err(io::Error::other("too many secrets for one container")),
+        };
+        let fds: Vec<_> = self.mounts.iter().map(|secret| secret.mount.as_fd()).collect();
+        if fd_socket::send(&socket, &prefix, &fds)? != prefix.len() {
             return Err(io::ErrorKind::WriteZero.into());
         }
         socket.write_all(&header)?;
@@ -79,23 +77,23 @@ impl ContainerSecrets {
     /// Receives the secrets sent by [`Self::send`].
     pub(crate) fn receive(mut socket: impl AsFd + Read) -> io::Result<Self> {
         let invalid = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
-        let mut length = [0; 4];
+        let mut prefix = [0; 4];
         let mut fds = vec![];
-        if fd_socket::receive(&socket, &mut length, &mut fds)? != length.len() {
+        if fd_socket::receive(&socket, &mut prefix, &mut fds)? != prefix.len() {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        let length = u32::from_le_bytes(length);
-        if length > HEADER_BYTES_MAX {
+        let header_len = u32::from_le_bytes(prefix);
+        if header_len > HEADER_BYTES_MAX {
             return Err(invalid("the header is too long"));
         }
-        let mut header = vec![0; length as usize];
+        let mut header = vec![0; header_len as usize];
         socket.read_exact(&mut header)?;
         let Header { env_bytes, targets } = serde_json::from_slice(&header)?;
         if env_bytes > ENV_BYTES_MAX || targets.len() != fds.len() {
             return Err(invalid("the header does not match the content"));
         }
-        let length = usize::try_from(env_bytes).map_err(|_| invalid("too many variables"))?;
-        let mut bytes = Zeroizing::new(vec![0; length]);
+        let env_len = usize::try_from(env_bytes).map_err(|_| invalid("too many variables"))?;
+        let mut bytes = Zeroizing::new(vec![0; env_len]);
         socket.read_exact(&mut bytes)?;
         let mut env = vec![];
         for variable in bytes.split(|byte| *byte == 0).filter(|variable| !variable.is_empty()) {
@@ -140,9 +138,11 @@ mod tests {
         io::Seek::rewind(&mut file).unwrap();
         file.read_to_string(&mut text).unwrap();
         assert_eq!(text, "inside");
+    }
 
+    #[test]
+    fn empty_secrets_arrive_but_a_closed_socket_is_an_error() {
         let (ours, theirs) = UnixStream::pair().unwrap();
-        // Empty secrets arrive too, but a closed socket is an error.
         ContainerSecrets::default().send(&ours).unwrap();
         assert!(ContainerSecrets::receive(&theirs).unwrap().mounts.is_empty());
         drop(ours);

@@ -1,8 +1,8 @@
 //! SELinux labels of containers.
 //!
 //! The policy of the node names the labels of processes and files in containers. Each container has
-//! two categories of its own, so its processes cannot access the files of other containers,
-//! whichever way they reach them.
+//! its own *level*, the last part of a label, such as `s0:c1,c2`. So its processes cannot access
+//! the files of other containers, whichever way they reach them.
 
 mod policy;
 
@@ -28,13 +28,17 @@ const EXEC_LABEL_FILE: &str = "/proc/self/attr/exec";
 /// Extended attribute with the label of a file.
 const LABEL_XATTR: &str = "security.selinux";
 
+/// The argument for files that get no SELinux label.
+pub(crate) const NO_LABEL: Option<&str> = None;
+
 /// Directories whose labels other programs of the node need.
 const SYSTEM_DIRS: [&str; 18] = [
     "/", "/bin", "/boot", "/dev", "/etc", "/home", "/lib", "/lib64", "/media", "/mnt", "/opt",
     "/proc", "/root", "/run", "/sbin", "/sys", "/usr", "/var",
 ];
+/// Directories in which this also applies to everything below them.
+const SYSTEM_TREES: [&str; 2] = ["/etc", "/usr"];
 
-/// Labels of a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SelinuxLabels {
     /// Label of its processes. Without it, they are not confined.
@@ -45,6 +49,16 @@ pub struct SelinuxLabels {
     pub shared: String,
     /// Label of image layers. The kernel also checks it when a program of an image is mapped.
     pub layers: String,
+}
+
+impl SelinuxLabels {
+    fn label_for(&self, relabel: Relabel) -> Option<&str> {
+        match relabel {
+            Relabel::None => None,
+            Relabel::Shared => Some(&self.shared),
+            Relabel::Private => Some(&self.files),
+        }
+    }
 }
 
 /// Sets the labels of the program that this process or its child executes next. Must be called
@@ -65,8 +79,8 @@ pub(crate) fn confine_next_program(labels: Option<&SelinuxLabels>) -> Result<()>
     }
 }
 
-/// Undoes [`confine_next_program`]: the next program runs without the label of the container.
-pub(crate) fn release_next_program() {
+/// Lets the next program run without the label that [`confine_next_program`] has set for it.
+pub(crate) fn unconfine_next_program() {
     // A line break clears `attr/exec`. Without SELinux the write fails, and nothing needs clearing.
     let _ = std::fs::write(EXEC_LABEL_FILE, "\n");
 }
@@ -86,12 +100,12 @@ fn ignore_unsupported(result: rustix::io::Result<()>) -> rustix::io::Result<()> 
 }
 
 /// Changes the label of a bind mount's source with everything below it, if requested.
-pub(crate) fn relabel(
+pub(crate) fn relabel_bind_source(
     source: &Path,
     relabel: Relabel,
     labels: Option<&SelinuxLabels>,
 ) -> Result<()> {
-    let Some(label) = labels.and_then(|labels| labels.of_mount(relabel)) else { return Ok(()) };
+    let Some(label) = labels.and_then(|labels| labels.label_for(relabel)) else { return Ok(()) };
     let canonical = source.canonicalize().during(Step::Mount, source.display())?;
     if is_system_path(&canonical) {
         let reason = "other programs of the node need the SELinux labels of this directory";
@@ -103,42 +117,30 @@ pub(crate) fn relabel(
 /// Gives all containers access to a volume or a layer. Its files are relabeled only once: new ones
 /// get the label of their directory.
 pub(crate) fn share(path: &Path, label: &str) -> rustix::io::Result<()> {
-    let mut current_label = vec![0; label.len() + 1];
-    let length = match lgetxattr(path, LABEL_XATTR, &mut current_label) {
+    // The kernel may end the label with a NUL.
+    let mut buffer = vec![0; label.len() + 1];
+    let current = match lgetxattr(path, LABEL_XATTR, &mut buffer) {
         // The file has no label, or one that is longer than `label`.
-        Err(Errno::RANGE | Errno::NODATA) => 0,
+        Err(Errno::RANGE | Errno::NODATA) => return relabel_tree(path, label),
         Err(Errno::OPNOTSUPP) => return Ok(()),
-        length => length?,
+        length => &buffer[..length?],
     };
-    let current_label = &current_label[..length];
-    if current_label.strip_suffix(b"\0").unwrap_or(current_label) == label.as_bytes() {
-        return Ok(());
-    }
-    relabel_tree(path, label)
+    let has_label = current.strip_suffix(b"\0").unwrap_or(current) == label.as_bytes();
+    if has_label { Ok(()) } else { relabel_tree(path, label) }
 }
 
 fn is_system_path(path: &Path) -> bool {
-    let is_below = |dir: &&str| path.starts_with(dir);
-    SYSTEM_DIRS.iter().any(|dir| path == Path::new(dir)) || ["/etc", "/usr"].iter().any(is_below)
-}
-
-impl SelinuxLabels {
-    fn of_mount(&self, relabel: Relabel) -> Option<&str> {
-        match relabel {
-            Relabel::None => None,
-            Relabel::Shared => Some(&self.shared),
-            Relabel::Private => Some(&self.files),
-        }
-    }
+    SYSTEM_DIRS.iter().any(|dir| path == Path::new(dir))
+        || SYSTEM_TREES.iter().any(|tree| path.starts_with(tree))
 }
 
 /// Sets the label of a file, or of a directory with everything below it. The directory itself comes
 /// last, so that [`share`] can conclude from its label that the tree is complete. Links are not
 /// followed, because containers may be changing the directory.
 pub(crate) fn relabel_tree(path: &Path, label: &str) -> rustix::io::Result<()> {
-    let set = |path: &[u8]| {
+    let set = |file: &[u8]| {
         let value = label.as_bytes();
-        ignore_unsupported(lsetxattr(path, LABEL_XATTR, value, XattrFlags::empty()))
+        ignore_unsupported(lsetxattr(file, LABEL_XATTR, value, XattrFlags::empty()))
     };
     let label_top = || set(path.as_os_str().as_bytes());
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -147,10 +149,10 @@ pub(crate) fn relabel_tree(path: &Path, label: &str) -> rustix::io::Result<()> {
         Err(Errno::NOTDIR) => return label_top(),
         top => top?,
     };
-    let mut levels = vec![top];
-    while let Some((entries, dir)) = levels.last_mut() {
+    let mut open_dirs = vec![top];
+    while let Some((entries, dir)) = open_dirs.last_mut() {
         let Some(entry) = entries.read() else {
-            levels.pop();
+            open_dirs.pop();
             continue;
         };
         let entry = entry?;
@@ -158,18 +160,19 @@ pub(crate) fn relabel_tree(path: &Path, label: &str) -> rustix::io::Result<()> {
         if matches!(name.to_bytes(), b"." | b"..") {
             continue;
         }
-        // A path in an open directory, which no one can redirect.
-        let path = format!("/proc/self/fd/{}/", dir.as_raw_fd());
-        match set(&[path.as_bytes(), name.to_bytes()].concat()) {
+        // A container could swap a parent for a link, so the path leads through the descriptor.
+        let dir_path = format!("/proc/self/fd/{}/", dir.as_raw_fd());
+        match set(&[dir_path.as_bytes(), name.to_bytes()].concat()) {
             // The entry was removed in the meantime.
             Err(Errno::NOENT) => continue,
             labeled => labeled?,
         }
+        // Some file systems report no types.
         if !matches!(entry.file_type(), FileType::Directory | FileType::Unknown) {
             continue;
         }
         match openat(&*dir, name, flags, Mode::empty()).and_then(with_entries) {
-            Ok(subdirectory) => levels.push(subdirectory),
+            Ok(subdirectory) => open_dirs.push(subdirectory),
             // The entry is not a directory, or was removed or replaced in the meantime.
             Err(Errno::NOTDIR | Errno::NOENT | Errno::LOOP) => {}
             Err(errno) => return Err(errno),
@@ -211,24 +214,21 @@ mod tests {
         let label = "system_u:object_r:container_file_t:s0";
         match relabel_tree(&tree, label) {
             // Only root can set labels.
-            Err(Errno::PERM) => return eprintln!("skipped: needs root"),
+            Err(Errno::PERM) => return test_machine::skip("needs root"),
             result => result.unwrap(),
         }
         let read = |path: &Path| {
             let mut value = [0; 100];
-            let length = rustix::fs::lgetxattr(path, LABEL_XATTR, &mut value);
-            length.map_or(String::new(), |length| {
-                let text = String::from_utf8_lossy(&value[..length]);
-                text.trim_end_matches('\0').to_owned()
-            })
+            let length = lgetxattr(path, LABEL_XATTR, &mut value).ok()?;
+            Some(String::from_utf8_lossy(&value[..length]).trim_end_matches('\0').to_owned())
         };
-        if read(&tree).is_empty() {
-            return eprintln!("skipped: the file system stores no labels");
+        if read(&tree).is_none() {
+            return test_machine::skip("the file system stores no labels");
         }
         for path in ["", "a", "a/b", "a/b/file", "link"] {
-            assert_eq!(read(&tree.join(path)), label, "{path}");
+            assert_eq!(read(&tree.join(path)).as_deref(), Some(label), "{path}");
         }
-        assert_ne!(read(&outside), label);
-        assert_ne!(read(&outside.join("file")), label);
+        assert_ne!(read(&outside).as_deref(), Some(label));
+        assert_ne!(read(&outside.join("file")).as_deref(), Some(label));
     }
 }

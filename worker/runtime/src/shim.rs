@@ -11,11 +11,14 @@
 //!                                                        drops privileges, sends Ready
 //!                           writes state.json, binds shim.sock, replies State
 //! attaches networks
-//! Request::Start            sends GO                     executes the program
+//! Request::Start            sends START                  executes the program
 //!                           replies Done, copies output
 //!                           writes exit.json             (has exited)
 //!                           replies Exited, removes the socket and the cgroups, exits
 //! ```
+//!
+//! With [`REMOVE`], [`CHECK_USER_NAMESPACES`] or [`FILES`] as its first argument, the same program
+//! is a short-lived helper of the daemon instead.
 
 mod attach;
 mod clients;
@@ -30,20 +33,19 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::process::ExitCode;
 
-use rustix::io::FdFlags;
 use rustix::process::{chdir, setsid};
 use rustix::stdio::dup2_stdin;
 
-use crate::control::{Phase, Reply, line};
+use crate::control::{Phase, Reply, encode_line};
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
-use crate::files::{self, FileError};
+use crate::files::FileError;
 use crate::rootfs;
 use crate::secrets::ContainerSecrets;
 use crate::state::{CONFIG_BYTES_MAX, SHIM_LOG_FILE, ShimConfig};
 use crate::syscall::{self, Forked};
 use crate::user_namespace::{OwnNetwork, UserNamespace};
 use launch::Launched;
-pub(crate) use launch::make_upper;
+pub(crate) use launch::prepare_files;
 
 /// Signals read through a descriptor. All except `SIGCHLD` are ignored, because terminals and
 /// service managers send signals meant for the daemon. Only the daemon stops a container.
@@ -58,21 +60,23 @@ const SIGNALS: [i32; 7] = [
 ];
 
 /// Makes the shim one of the last victims of the OOM killer, because its container ends with it.
-const OOM_SCORE_ADJ: &str = "-999";
+const SHIM_OOM_SCORE: &str = "-999";
+/// Makes a helper for files the first victim, because the container decides how much it needs.
+const HELPER_OOM_SCORE: &str = "1000";
 
 /// The argument that makes the shim program remove a directory instead of running a container.
 pub const REMOVE: &str = "--remove";
 
-/// Removes the directory of a container in a process of its own.
+/// Removes the directory of a container. A hostile tree then cannot crash the daemon.
 #[must_use]
 pub fn remove(dir: &Path) -> ExitCode {
-    match ::files::remove_tree(dir) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("{error}");
-            ExitCode::FAILURE
-        }
-    }
+    to_exit_code(files::remove_tree(dir))
+}
+
+fn to_exit_code(result: std::result::Result<(), impl std::fmt::Display>) -> ExitCode {
+    let Err(error) = result else { return ExitCode::SUCCESS };
+    eprintln!("{error}");
+    ExitCode::FAILURE
 }
 
 /// The argument that makes the shim program check whether containers can have user namespaces.
@@ -85,15 +89,9 @@ pub fn check_user_namespaces(dir: &Path, ids: &str) -> ExitCode {
     let checked = ids
         .parse()
         .map_err(|error: String| RuntimeError::refuse(Step::ReadSpec, ids, error))
-        .and_then(|ids| UserNamespace::create(ids, OwnNetwork::Yes))
+        .and_then(|range| UserNamespace::create(range, OwnNetwork::Yes))
         .and_then(|namespace| rootfs::check_user_namespace(dir, &namespace));
-    match checked {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("{error}");
-            ExitCode::FAILURE
-        }
-    }
+    to_exit_code(checked)
 }
 
 /// The argument that makes the shim program serve a [`FileRequest`](crate::files::FileRequest).
@@ -102,20 +100,27 @@ pub const FILES: &str = "--files";
 /// Reads or writes the files of the container in `dir`.
 #[must_use]
 pub fn serve_files(dir: &Path, request: &str) -> ExitCode {
-    // If memory runs out, the kernel kills this process before any other.
-    let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
-    // Closes the descriptors that the parent has leaked: all except the standard streams.
-    let prepared =
-        syscall::close_from(3).map_err(std::io::Error::from).and_then(|()| Ok(chdir(dir)?));
-    let served = prepared.map_err(FileError::from);
-    match served.and_then(|()| files::serve(request)) {
+    set_oom_score(HELPER_OOM_SCORE);
+    let entered = enter_dir(dir).map_err(|errno| FileError::from(std::io::Error::from(errno)));
+    match entered.and_then(|()| crate::files::serve(request)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             // The write fails if the daemon no longer waits for the result.
-            let _ = std::io::stderr().write_all(&line(&error));
+            let _ = std::io::stderr().write_all(&encode_line(&error));
             ExitCode::FAILURE
         }
     }
+}
+
+/// Closes the descriptors that the parent has leaked, and changes the working directory.
+fn enter_dir(dir: &Path) -> rustix::io::Result<()> {
+    syscall::close_from(syscall::AFTER_STANDARD_STREAMS.cast_unsigned())?;
+    chdir(dir)
+}
+
+fn set_oom_score(score: &str) {
+    // Lowering it requires a capability; without that the inherited score applies.
+    let _ = std::fs::write("/proc/self/oom_score_adj", score);
 }
 
 /// Runs the shim of the container in `dir`. Standard input is a socket to the daemon, which
@@ -123,8 +128,8 @@ pub fn serve_files(dir: &Path, request: &str) -> ExitCode {
 ///
 /// Forks and returns immediately. The child is the shim, and is not waited for.
 pub fn run(dir: &Path) -> ExitCode {
-    // Descriptors that the parent has leaked must not reach the container.
-    if syscall::close_from(3).is_err() || chdir(dir).is_err() {
+    // Standard error leads nowhere, so the daemon only sees the exit code or the closed socket.
+    if enter_dir(dir).is_err() {
         return ExitCode::FAILURE;
     }
     match syscall::fork() {
@@ -144,34 +149,34 @@ pub fn run(dir: &Path) -> ExitCode {
 fn detach() -> Result<OwnedFd> {
     let steps = || -> rustix::io::Result<OwnedFd> {
         setsid()?;
-        let socket = rustix::io::fcntl_dupfd_cloexec(syscall::take_stdin(), 3)?;
-        // Standard input was closed above. It is reopened, so that no later descriptor gets 0.
+        let socket = syscall::duplicate(syscall::take_stdin())?;
+        // That has closed standard input. It becomes the null device, like standard output, so that
+        // no later descriptor gets the number 0.
         dup2_stdin(rustix::stdio::stdout())?;
-        rustix::io::fcntl_setfd(&socket, FdFlags::CLOEXEC)?;
         syscall::become_subreaper()?;
         syscall::block_signals(&SIGNALS)?;
         Ok(socket)
     };
     let socket = steps().during(Step::Shim, "detach")?;
     rustix::thread::set_name(c"swarm-shim").during(Step::Shim, "name")?;
-    // Requires a capability; without it the default score applies.
-    let _ = std::fs::write("/proc/self/oom_score_adj", OOM_SCORE_ADJ);
+    set_oom_score(SHIM_OOM_SCORE);
     Ok(socket)
 }
 
 /// Creates the container, reports the result, and supervises it until it exits.
 fn serve(socket: OwnedFd) -> Result<()> {
     let mut socket = std::fs::File::from(socket);
-    let (launched, config) = match launch(&socket) {
+    let (launched, config) = match receive_and_launch(&socket) {
         Ok(launched) => launched,
         Err(fault) => {
             // The write fails if the daemon has exited. The next daemon notices the shim's exit.
-            let _ = socket.write_all(&line(&Reply::Failed { fault: fault.clone() }));
+            let _ = socket.write_all(&encode_line(&Reply::Failed { fault: fault.clone() }));
             return Err(fault);
         }
     };
-    let pid = launched.pid;
-    let _ = socket.write_all(&line(&Reply::State { phase: Phase::Created, pid }));
+    let pid = launched.init.pid;
+    // If the daemon has exited, the next one finds the container.
+    let _ = socket.write_all(&encode_line(&Reply::State { phase: Phase::Created, pid }));
     drop(socket);
     syscall::release_unused_memory();
     supervise::supervise(launched, config)
@@ -179,7 +184,7 @@ fn serve(socket: OwnedFd) -> Result<()> {
 
 /// Creates the container with the data from the daemon. Secrets are dropped after the container has
 /// received them.
-fn launch(socket: &std::fs::File) -> Result<(Launched, ShimConfig)> {
+fn receive_and_launch(socket: &std::fs::File) -> Result<(Launched, ShimConfig)> {
     let secrets = ContainerSecrets::receive(socket).during(Step::ReadSpec, "secrets")?;
     let config = receive_config(socket)?;
     let launched = launch::launch(&config, &secrets)?;
@@ -199,10 +204,10 @@ fn receive_config(socket: &std::fs::File) -> Result<ShimConfig> {
 /// Writes panics to a file for the daemon.
 fn log_panics() {
     std::panic::set_hook(Box::new(|panic| {
-        // Only the location, because the message may contain a secret. There is no other place for
-        // reporting an error.
+        // Only the location is written, because the message may contain a secret.
         let location = panic.location().map(ToString::to_string);
         let text = format!("panicked at {}", location.unwrap_or_default());
+        // There is no other place for reporting an error.
         let _ = std::fs::write(SHIM_LOG_FILE, text);
     }));
 }

@@ -1,10 +1,9 @@
 //! Specification of a container, sent from the daemon to a shim.
 //!
-//! The fields mean the same as in the OCI runtime specification, but are structured differently.
-//! The `oci-spec` crate does not fit: it uses strings and optional lists where this
-//! runtime needs typed choices (a list of layers instead of a root path, a user name resolved in
-//! the image, capabilities as Docker's additions and removals), contains much that a task can never
-//! request, and adds 30 crates to the shim, which starts once per container.
+//! The fields mean the same as in the OCI runtime specification. The `oci-spec` crate is not used:
+//! it lacks typed choices such as a list of layers, and would add 30 crates to the shim.
+//!
+//! An empty text stands for an absent value, because shims of earlier releases share this format.
 
 mod device;
 mod exec;
@@ -24,6 +23,9 @@ pub use device::{DeviceNode, DeviceRule, IoKind, IoLimit};
 pub use exec::{ExecSpec, TerminalSize};
 pub use log::{LogAddress, LogFormat, LogOptions, LogReceiver};
 
+/// Docker's default size of `/dev/shm`.
+pub const SHM_SIZE_BYTES: u64 = 64 << 20;
+
 /// Complete specification of a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -40,19 +42,19 @@ pub struct RuntimeSpec {
     pub user: String,
     /// Supplementary groups, by name or number.
     pub additional_groups: Vec<String>,
-    /// Hostname; with the network of the host, empty means the host's.
+    /// Hostname. If empty, it is the short ID, or the host's name with the network of the host.
     pub hostname: String,
-    /// ID of the container in Docker's API. As in Docker, programs find it in the source paths of
-    /// the `/etc` mounts. Empty for none.
+    /// ID of the container in Docker's API; empty for none. As in Docker, programs can read it from
+    /// the source paths of the `/etc` mounts in `/proc/self/mountinfo`.
     pub docker_id: String,
     /// Whether the root file system is read-only (mounts in it are not).
     pub readonly_rootfs: bool,
-    /// Whether the writable layer survives a crash of the machine, so that the container can start
-    /// again. This slows down its exit.
+    /// Whether the writable layer is synced to disk, so that the container can start again after a
+    /// crash of the machine. Its exit waits for the sync.
     pub keeps_files: bool,
     /// Size limit of the writable layer in bytes. Requires a file system with project quotas.
     pub storage_bytes: Option<u64>,
-    /// Whether the writable layer becomes a layer of an image.
+    /// Whether the writable layer becomes a layer of an image, and so needs complete files.
     pub makes_layer: bool,
     /// Whether `/sys` and the cgroups are writable.
     pub writable_sys: bool,
@@ -85,6 +87,7 @@ pub struct RuntimeSpec {
     pub oom_score_adj: i32,
     /// Kernel parameters of the container's namespaces, such as `net.core.somaxconn`.
     pub sysctls: BTreeMap<String, String>,
+    /// Network namespace.
     pub network: Namespace,
     /// PID namespace. If it is shared, its other processes are visible and can be signaled.
     pub pid: Namespace,
@@ -92,7 +95,7 @@ pub struct RuntimeSpec {
     pub ipc: Namespace,
     /// Whether the container shares the host's UTS namespace, and so follows hostname changes.
     pub shares_hostname: bool,
-    /// Whether the container shares the host's cgroup namespace.
+    /// Whether the container shares the host's cgroup namespace. It still has its own cgroups.
     pub shares_cgroups: bool,
     /// Lines added to `/etc/hosts`.
     pub extra_hosts: Vec<HostEntry>,
@@ -100,7 +103,7 @@ pub struct RuntimeSpec {
     pub dns: Option<Dns>,
     /// Size of `/dev/shm` in bytes.
     pub shm_size_bytes: u64,
-    /// Whether the container has no `/dev/shm`.
+    /// Whether the container has no `/dev/shm`. Then `shm_size_bytes` is ignored.
     pub without_shm: bool,
     /// Paths that appear empty.
     pub masked_paths: Vec<String>,
@@ -114,8 +117,8 @@ pub struct RuntimeSpec {
     pub terminal_size: Option<TerminalSize>,
     /// Whether standard input stays open for attached clients, instead of being the null device.
     pub open_stdin: bool,
-    /// Whether standard input closes when an attached client closes its input. With `None`, this
-    /// applies only to clients that attach before the start.
+    /// Whether standard input closes when an attached client closes its input. If the user has not
+    /// chosen (`None`), it does only for clients that attach before the start, as for `docker run`.
     pub stdin_once: Option<bool>,
     /// Device nodes in addition to the default ones.
     pub devices: Vec<DeviceNode>,
@@ -123,7 +126,7 @@ pub struct RuntimeSpec {
     pub hooks: Vec<Hook>,
     /// OCI annotations, which the hooks receive in the state of the container.
     pub annotations: BTreeMap<String, String>,
-    /// Destinations of its output.
+    /// Destinations of the container's output.
     pub log: LogOptions,
 }
 
@@ -196,9 +199,7 @@ pub struct Hook {
     pub timeout_seconds: Option<u32>,
 }
 
-/// Docker's default size of `/dev/shm`: 64 MiB.
-pub const SHM_SIZE_BYTES: u64 = 64 << 20;
-
+/// A mount that the user has configured, other than a volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RuntimeMount {
     /// Absolute path in the container, created if missing.
@@ -209,7 +210,6 @@ pub struct RuntimeMount {
     pub readonly: bool,
 }
 
-/// Source of a [`RuntimeMount`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MountSource {
@@ -255,7 +255,6 @@ fn default_recursive() -> bool {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Propagation {
-    /// No propagation.
     #[default]
     Private,
     /// From the host to the container.
@@ -264,16 +263,16 @@ pub enum Propagation {
     Shared,
 }
 
-/// Changes to the default capabilities, as in Docker.
+/// Changes to the default capabilities, as in Docker: names with or without `CAP_`, in any case, or
+/// `ALL`. Drops are applied first, but after adding `ALL`, only the named drops count.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CapabilityChanges {
-    /// Names with or without `CAP_`, in any case, or `ALL`.
     pub add: Vec<String>,
-    /// Names with or without `CAP_`, in any case, or `ALL`.
     pub drop: Vec<String>,
 }
 
+/// The filter for system calls.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Seccomp {
@@ -314,7 +313,7 @@ pub struct Resources {
     pub memory_reservation_bytes: Option<u64>,
     /// Tendency to swap, 0-100. Only cgroup version 1 supports it.
     pub memory_swappiness: Option<u8>,
-    /// Processes and threads. `None` is half of what the machine allows, at most 16,384.
+    /// Processes and threads. `None` is half of the kernel's `pid_max`, at most 16,384.
     pub pids_max: Option<u64>,
     /// Processors that can be used, such as `0-2,4`; empty means all.
     pub cpuset_cpus: String,
@@ -340,11 +339,14 @@ pub struct CpuQuota {
 impl CpuQuota {
     /// The kernel's smallest quota.
     pub const MIN_US: u64 = 1000;
+    /// The kernel's default period.
+    const PERIOD_US: u64 = 100_000;
 
     /// Converts billionths of a CPU, the unit of Swarm resources.
     #[must_use]
     pub fn from_nano_cpus(nano_cpus: u64) -> Self {
-        Self { quota_us: (nano_cpus / 10_000).max(Self::MIN_US), period_us: 100_000 }
+        let quota_us = nano_cpus / (1_000_000_000 / Self::PERIOD_US);
+        Self { quota_us: quota_us.max(Self::MIN_US), period_us: Self::PERIOD_US }
     }
 }
 

@@ -1,17 +1,18 @@
-//! Files in a container's directory.
+//! Files in a container's directory, the shim's configuration, and the identity of processes.
 //!
 //! | file          | written by             | content                                           |
 //! |---------------|------------------------|---------------------------------------------------|
 //! | `made`        | daemon                 | empty; marks the directory of a container         |
 //! | `state.json`  | shim, after creation   | [`ContainerProcesses`]                            |
-//! | `exit.json`   | shim, or daemon if the shim died | [`ExitStatus`]                          |
+//! | `exit.json`   | shim, or else daemon   | [`ExitStatus`]                                    |
 //! | `files.json`  | shim                   | [`StoredFiles`]                                   |
 //! | `cgroup`      | daemon                 | parent cgroup, unless it is the default one       |
 //! | `held`        | daemon                 | empty; exists during a pause by the daemon        |
 //! | `shim.sock`   | shim, mode 0600        | accepts [`crate::control::Request`]s              |
 //! | `shim.log`    | shim, only on a panic  | location of the panic                             |
 //! | `log/`        | shim                   | the container's logs, see [`crate::log`]          |
-//! | `upper/`, `work/`, `rootfs/`, `etc/` | shim | writable layer and generated files        |
+//! | `upper/`      | shim                   | writable layer, with `work/` and `rootfs/`        |
+//! | `etc/`        | shim                   | generated files of `/etc`                         |
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -24,31 +25,22 @@ use crate::spec::{MountSource, RuntimeMount, RuntimeSpec};
 use crate::user_namespace::IdRange;
 use crate::volume::{VolumeData, VolumeMount};
 
-/// File that marks the directory of a container.
+/// Empty file that marks the directory of a container as complete.
 pub const MADE_FILE: &str = "made";
-/// File with the [`ContainerProcesses`].
 pub const STATE_FILE: &str = "state.json";
-/// File with the [`ExitStatus`].
 pub const EXIT_FILE: &str = "exit.json";
 /// Exists while the daemon has paused the container for its own work, such as reading a volume.
 pub(crate) const HELD_FILE: &str = "held";
-/// File with the [`StoredFiles`].
-pub const FILES_FILE: &str = "files.json";
-/// File with the parent cgroup.
+pub const STORED_FILES_FILE: &str = "files.json";
 pub const CGROUP_FILE: &str = "cgroup";
-/// Control socket of the shim.
 pub const SOCKET_FILE: &str = "shim.sock";
-/// Log of a shim that panicked.
 pub const SHIM_LOG_FILE: &str = "shim.log";
-/// Directory of the container's logs.
 pub const LOG_DIR: &str = "log";
-/// Directory of the writable layer.
 pub const UPPER_DIR: &str = "upper";
 /// Work directory of overlayfs.
 pub const WORK_DIR: &str = "work";
 /// Mount point of the root file system, visible only in the container's mount namespace.
 pub const ROOTFS_DIR: &str = "rootfs";
-/// Directory of the generated `/etc` files.
 pub const ETC_DIR: &str = "etc";
 
 /// Maximum size in bytes of a JSON file that [`read`] accepts; they usually have some kilobytes.
@@ -56,7 +48,7 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 /// Maximum size of a [`ShimConfig`] in bytes.
 pub const CONFIG_BYTES_MAX: u64 = 4 << 20;
 
-/// Configuration of a shim. Never written to disk, because it contains task data.
+/// Configuration of a shim. Never written to disk, because it has the environment of a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShimConfig {
     /// ID of the container, unique on the host within its parent cgroup.
@@ -84,9 +76,9 @@ pub struct StoredFiles {
     pub ids: Option<IdRange>,
     /// The layers of the image, the topmost first.
     pub layers: Vec<PathBuf>,
-    /// Volumes are only stored for a container that can start again, because the disk must not
-    /// reveal the data of tasks. File systems that are mounted for each container are left out:
-    /// their options can contain passwords.
+    /// Volumes are only stored for a container that can start again, such as a local one: an
+    /// unencrypted disk must not reveal the spec of a task. File systems that are mounted for each
+    /// container are left out, because their options can contain passwords.
     pub volumes: Vec<VolumeMount>,
     /// Bind mounts. Like volumes, they are only stored for a container that can start again.
     pub mounts: Vec<RuntimeMount>,
@@ -97,7 +89,7 @@ impl StoredFiles {
         let ShimConfig { ids, spec, .. } = config;
         let mut stored =
             Self { ids: *ids, layers: spec.layers.clone(), volumes: vec![], mounts: vec![] };
-        // This flag marks a container that can start again.
+        // Only a container that can start again has `keeps_files`.
         if spec.keeps_files {
             stored.volumes.clone_from(&spec.volumes);
             stored.volumes.retain(|volume| !matches!(volume.data, VolumeData::FileSystem(_)));
@@ -160,7 +152,7 @@ fn start_ticks(stat: &str) -> Option<u64> {
 /// Exit status of a container. The default is that of one that has not run yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExitStatus {
-    /// The exit code of a shell: the program's, or 128 + signal number.
+    /// The exit code as a shell reports it: the program's, or 128 + signal number.
     pub code: i32,
     /// The signal that ended the init process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -178,18 +170,18 @@ pub struct ExitStatus {
 impl ExitStatus {
     /// Whether the shim died before the container, whose processes were then killed.
     pub fn is_of_dead_shim(&self) -> bool {
-        self.error.as_ref().is_some_and(|fault| fault.step == Step::ShimDied)
+        self.error.as_ref().is_some_and(|error| error.step == Step::ShimDied)
     }
 
     /// Creates the status of a container that failed because of the runtime.
     #[must_use]
-    pub fn of_fault(fault: RuntimeError, finished_at_ns: u64) -> Self {
+    pub fn of_error(error: RuntimeError, finished_at_ns: u64) -> Self {
         Self {
-            code: fault.exit_code(),
+            code: error.exit_code(),
             signal: None,
             oom_killed: false,
             finished_at_ns,
-            error: Some(fault),
+            error: Some(error),
         }
     }
 }
@@ -203,9 +195,9 @@ pub fn read<T: DeserializeOwned>(dir: &Path, name: &str) -> Result<Option<T>> {
         Err(error) => return Err(error).during(Step::Shim, path.display()),
     };
     // Most of these files need a single read.
-    let mut text = Vec::with_capacity(1024);
-    file.take(FILE_BYTES_MAX).read_to_end(&mut text).during(Step::Shim, path.display())?;
-    serde_json::from_slice(&text)
+    let mut json = Vec::with_capacity(1024);
+    file.take(FILE_BYTES_MAX).read_to_end(&mut json).during(Step::Shim, path.display())?;
+    serde_json::from_slice(&json)
         .map(Some)
         .map_err(|error| RuntimeError::refuse(Step::ReadSpec, path.display(), error))
 }
@@ -241,8 +233,8 @@ mod tests {
     fn containers_of_earlier_versions_are_known() {
         // Temporary copies of the container directories that each earlier release has stored. The
         // program of each container has printed `hello started`.
-        for (version, dir) in stored::copies(&["manager/state/worker/containers"]) {
-            for entry in std::fs::read_dir(dir.path().join("containers")).unwrap() {
+        for (version, copy) in stored::copies(&["manager/state/worker/containers"]) {
+            for entry in std::fs::read_dir(copy.path().join("containers")).unwrap() {
                 let dir = entry.unwrap().path();
                 if !dir.join(MADE_FILE).exists() {
                     continue;
@@ -250,8 +242,9 @@ mod tests {
                 let state = read::<ContainerProcesses>(&dir, STATE_FILE).expect(&version);
                 assert!(state.is_some_and(|state| state.init.pid > 0), "{version}");
                 read::<ExitStatus>(&dir, EXIT_FILE).expect(&version);
-                let since_ns = 0;
-                let mut logs = Reader::open(&dir.join(LOG_DIR), Start::Oldest, since_ns).unwrap();
+                let from_the_start = 0;
+                let mut logs =
+                    Reader::open(&dir.join(LOG_DIR), Start::Oldest, from_the_start).unwrap();
                 let line = logs.next().unwrap().expect(&version);
                 assert_eq!(line.text, b"hello started", "{version}");
                 assert_eq!(line.end, LineEnd::Newline, "{version}");
@@ -281,8 +274,8 @@ mod tests {
         let status = |code| ExitStatus { code, finished_at_ns: 1, ..ExitStatus::default() };
         assert!(write_first(dir.path(), EXIT_FILE, &status(3)).unwrap());
         assert!(!write_first(dir.path(), EXIT_FILE, &status(137)).unwrap());
-        let read: ExitStatus = read(dir.path(), EXIT_FILE).unwrap().unwrap();
-        assert_eq!(read.code, 3);
+        let stored: ExitStatus = read(dir.path(), EXIT_FILE).unwrap().unwrap();
+        assert_eq!(stored.code, 3);
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1, "no temporary file is left");
     }
 }

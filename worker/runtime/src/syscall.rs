@@ -1,10 +1,13 @@
-//! System calls without a safe interface in `std` or `rustix`.
+//! System calls that `std` and `rustix` lack, and small wrappers that several modules share.
 #![allow(unsafe_code, reason = "raw system calls are kept in this module")]
 
 use std::ffi::{CStr, CString, c_void};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
+use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with, socketpair};
+use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, waitpid};
 
 /// Mount attributes to change, as `struct mount_attr`.
 #[derive(Debug, Default, Clone, Copy)]
@@ -37,8 +40,13 @@ pub(crate) struct FilterInstruction {
 
 /// From linux/sched.h. The constant in `libc` has a type that is too narrow for this value.
 const CLONE_INTO_CGROUP: u64 = 0x2_0000_0000;
+/// Flags for [`clone3`] without new namespaces.
+pub(crate) const NO_FLAGS: i32 = 0;
+/// The first descriptor that is no standard stream.
+pub(crate) const AFTER_STANDARD_STREAMS: i32 = 3;
+/// The exit code for a process that has none.
+pub(crate) const UNKNOWN_EXIT_CODE: i32 = 255;
 
-/// Result of a fork.
 pub(crate) enum Forked {
     Child,
     /// The parent, with the PID of the child.
@@ -47,11 +55,55 @@ pub(crate) enum Forked {
 
 /// Converts the result -1 of a C function to the error in `errno`.
 fn check(result: libc::c_long) -> rustix::io::Result<libc::c_long> {
-    if result == -1 {
-        let errno = std::io::Error::last_os_error().raw_os_error().unwrap_or(libc::EIO);
-        return Err(Errno::from_raw_os_error(errno));
+    if result == -1 { Err(errno_of(&std::io::Error::last_os_error())) } else { Ok(result) }
+}
+
+/// The number of an error; `EIO` if it has none.
+pub(crate) fn errno_of(error: &std::io::Error) -> Errno {
+    Errno::from_io_error(error).unwrap_or(Errno::IO)
+}
+
+/// Converts the result of a system call that forks.
+fn forked(result: libc::c_long) -> rustix::io::Result<Forked> {
+    match i32::try_from(check(result)?).map_err(|_| Errno::RANGE)? {
+        0 => Ok(Forked::Child),
+        pid => Ok(Forked::Parent(pid)),
     }
-    Ok(result)
+}
+
+/// Waits for the exit of a child. An error means that it has already been reaped.
+pub(crate) fn reap(pid: i32) {
+    let _ = waitpid(Pid::from_raw(pid), WaitOptions::empty());
+}
+
+/// The exit code as a shell reports it: 128 + the signal number for a killed process.
+pub(crate) fn exit_code(status: WaitStatus) -> i32 {
+    let after_signal = status.terminating_signal().map(|signal| 128 + signal);
+    status.exit_status().or(after_signal).unwrap_or(UNKNOWN_EXIT_CODE)
+}
+
+/// Duplicates a descriptor, never as a standard stream.
+pub(crate) fn duplicate(fd: impl AsFd) -> rustix::io::Result<OwnedFd> {
+    rustix::io::fcntl_dupfd_cloexec(fd, AFTER_STANDARD_STREAMS)
+}
+
+pub(crate) fn set_nonblocking(fd: impl AsFd) -> rustix::io::Result<()> {
+    rustix::io::ioctl_fionbio(fd, true)
+}
+
+/// Creates a pair of sockets with message boundaries.
+pub(crate) fn message_channel() -> rustix::io::Result<(OwnedFd, OwnedFd)> {
+    socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)
+}
+
+/// Whether a read would not block. False after an error, so that the caller checks again later.
+pub(crate) fn is_readable(fd: &OwnedFd) -> bool {
+    poll(&mut [PollFd::new(fd, PollFlags::IN)], Some(&timespec_of_ms(0))) == Ok(1)
+}
+
+pub(crate) fn timespec_of_ms(ms: u64) -> Timespec {
+    let duration = std::time::Duration::from_millis(ms);
+    Timespec::try_from(duration).expect("the seconds of any milliseconds fit into an i64")
 }
 
 /// Wall clock in nanoseconds since the epoch.
@@ -70,17 +122,16 @@ pub(crate) fn monotonic_ms() -> u64 {
     seconds.saturating_mul(1000).saturating_add(nanoseconds / 1_000_000)
 }
 
-/// Month (from 0), day, hour, minute and second of a Unix time in the time zone of this machine.
-pub(crate) fn local_time(seconds: u64) -> [i32; 5] {
+/// A Unix time in the time zone of this machine. All fields are zero if it is out of range.
+pub(crate) fn local_time(seconds: u64) -> libc::tm {
     let time = libc::time_t::try_from(seconds).unwrap_or(0);
     // SAFETY: both pointers are valid, and an all-zero structure is a valid one. The C library
     // reads the environment, which this crate never changes.
-    let local = unsafe {
+    unsafe {
         let mut local: libc::tm = std::mem::zeroed();
         libc::localtime_r(&raw const time, &raw mut local);
         local
-    };
-    [local.tm_mon, local.tm_mday, local.tm_hour, local.tm_min, local.tm_sec]
+    }
 }
 
 /// Calls `clone3` like `fork`: the child continues in a copy of the memory. With `cgroup`, it is
@@ -99,46 +150,34 @@ pub(crate) fn clone3(flags: i32, cgroup: Option<BorrowedFd<'_>>) -> rustix::io::
     }
     // SAFETY: no CLONE_VM, hence the child has its own copy of memory and stack; a process with one
     // thread holds no lock that another thread would have to release in the child.
-    let pid = check(unsafe {
-        libc::syscall(libc::SYS_clone3, &raw const args, size_of::<libc::clone_args>())
-    })?;
-    match i32::try_from(pid) {
-        Ok(0) => Ok(Forked::Child),
-        Ok(pid) => Ok(Forked::Parent(pid)),
-        Err(_) => Err(Errno::RANGE),
-    }
+    forked(unsafe { libc::syscall(libc::SYS_clone3, &raw const args, size_of_val(&args)) })
 }
 
 /// Calls `fork`, which also works without `clone3`. The process must have a single thread.
 pub(crate) fn fork() -> rustix::io::Result<Forked> {
     // SAFETY: a process with one thread holds no lock that another would have to release.
-    match check(unsafe { libc::fork() }.into())? {
-        0 => Ok(Forked::Child),
-        pid => Ok(Forked::Parent(i32::try_from(pid).map_err(|_| Errno::RANGE)?)),
-    }
+    forked(unsafe { libc::fork() }.into())
 }
 
 /// Like [`fork`], but the child becomes a child of this process's parent. Works under the default
 /// system call filter, which refuses `clone3`.
 pub(crate) fn fork_sibling() -> rustix::io::Result<Forked> {
     let flags = libc::c_long::from(libc::CLONE_PARENT);
-    let zero: libc::c_long = 0;
+    // The stack, the two pointers for thread IDs and the thread-local storage are not used.
+    let null: libc::c_long = 0;
     // SAFETY: without CLONE_VM and a stack of its own the child has copies of both; a process with
     // one thread holds no lock that another would have to release.
-    match check(unsafe { libc::syscall(libc::SYS_clone, flags, zero, zero, zero, zero) })? {
-        0 => Ok(Forked::Child),
-        pid => Ok(Forked::Parent(i32::try_from(pid).map_err(|_| Errno::RANGE)?)),
-    }
+    forked(unsafe { libc::syscall(libc::SYS_clone, flags, null, null, null, null) })
 }
 
-/// Unshares namespaces. The process has one thread and no shared descriptors.
+/// Unshares namespaces. The process must have one thread, and `flags` must not contain `FILES`.
 pub(crate) fn unshare(flags: rustix::thread::UnshareFlags) -> rustix::io::Result<()> {
     let flags = i32::try_from(flags.bits()).map_err(|_| Errno::INVAL)?;
-    // SAFETY: only unshares namespaces, never file descriptors (CLONE_FILES).
+    // SAFETY: the caller guarantees that no file descriptors are unshared.
     check(unsafe { libc::unshare(flags) }.into()).map(drop)
 }
 
-/// Waits for one of these blocked signals and returns its number.
+/// Waits for one of these blocked signals and returns its number. Retries after `EINTR`.
 pub(crate) fn next_signal(signals: &[i32]) -> i32 {
     let set = signal_set(signals);
     loop {
@@ -175,7 +214,7 @@ pub(crate) fn mount_setattr(
 }
 
 /// Registers a descriptor with the async runtime.
-pub(crate) fn watch(fd: OwnedFd) -> std::io::Result<tokio::io::unix::AsyncFd<OwnedFd>> {
+pub(crate) fn register_async(fd: OwnedFd) -> std::io::Result<tokio::io::unix::AsyncFd<OwnedFd>> {
     // SAFETY: an OwnedFd keeps its descriptor open and the same for as long as it lives.
     unsafe { tokio::io::unix::AsyncFd::register(fd) }.map_err(Into::into)
 }
@@ -204,7 +243,7 @@ pub(crate) fn close_all_but(keep: &[BorrowedFd<'_>]) -> rustix::io::Result<()> {
     let mut first = 0;
     for fd in keep {
         if fd > first {
-            // SAFETY: see the doc comment.
+            // SAFETY: the caller guarantees that no owner uses these descriptors again.
             check(unsafe { libc::syscall(libc::SYS_close_range, first, fd - 1, 0) })?;
         }
         first = fd + 1;
@@ -258,8 +297,9 @@ pub(crate) fn reset_signals() -> rustix::io::Result<()> {
         if matches!(signal, libc::SIGKILL | libc::SIGSTOP) {
             continue;
         }
-        // SAFETY: installs no handler. The C library's call would leave out the signals it uses
-        // itself, which an ancestor may have ignored.
+        // The C library's call would leave out the signals it uses itself, which an ancestor may
+        // have ignored. The last argument is the size of the kernel's signal set.
+        // SAFETY: installs no handler.
         check(unsafe {
             libc::syscall(
                 libc::SYS_rt_sigaction,
@@ -310,7 +350,6 @@ pub(crate) fn signal_descriptor(signals: &[i32]) -> rustix::io::Result<OwnedFd> 
 
 /// Activates the loopback interface of the current network namespace.
 pub(crate) fn loopback_up() -> rustix::io::Result<()> {
-    use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
     let socket = socket_with(AddressFamily::INET, SocketType::DGRAM, SocketFlags::CLOEXEC, None)?;
     // SAFETY: an all-zero ifreq is a valid one; the kernel reads and writes only within it.
     unsafe {
@@ -325,8 +364,8 @@ pub(crate) fn loopback_up() -> rustix::io::Result<()> {
     Ok(())
 }
 
-/// Unlocks a pseudoterminal and opens its slave side through the master side, without a path.
-pub(crate) fn open_terminal_device(controller: &OwnedFd) -> rustix::io::Result<OwnedFd> {
+/// Unlocks a pseudoterminal and opens its device through the master side, without a path.
+pub(crate) fn open_terminal_device(master: &OwnedFd) -> rustix::io::Result<OwnedFd> {
     // From asm-generic/ioctls.h.
     const TIOCSPTLCK: libc::c_ulong = 0x4004_5431;
     const TIOCGPTPEER: libc::c_ulong = 0x5441;
@@ -335,19 +374,12 @@ pub(crate) fn open_terminal_device(controller: &OwnedFd) -> rustix::io::Result<O
     // SAFETY: the first call reads an integer, the second takes one, and the new descriptor has no
     // other owner.
     unsafe {
-        let controller = controller.as_raw_fd();
-        check(libc::ioctl(controller, TIOCSPTLCK, &raw const unlocked).into())?;
-        let device = check(libc::ioctl(controller, TIOCGPTPEER, flags).into())?;
+        let master = master.as_raw_fd();
+        check(libc::ioctl(master, TIOCSPTLCK, &raw const unlocked).into())?;
+        let device = check(libc::ioctl(master, TIOCGPTPEER, flags).into())?;
         let device = i32::try_from(device).map_err(|_| Errno::RANGE)?;
         Ok(OwnedFd::from_raw_fd(device))
     }
-}
-
-/// Makes a terminal the controlling terminal of this process, which leads a session without one.
-pub(crate) fn take_terminal(device: impl AsFd) -> rustix::io::Result<()> {
-    let device = device.as_fd();
-    // SAFETY: takes plain numbers.
-    check(unsafe { libc::ioctl(device.as_raw_fd(), libc::TIOCSCTTY, 0) }.into()).map(drop)
 }
 
 /// Sets the supplementary groups of this thread, the only one of its process.
@@ -376,12 +408,9 @@ pub(crate) fn set_file_ids(uid: u32, gid: u32) {
     }
 }
 
-/// Sets the effective, permitted and inheritable capabilities of this thread from 64-bit masks.
-pub(crate) fn set_capabilities(
-    effective: u64,
-    permitted: u64,
-    inheritable: u64,
-) -> rustix::io::Result<()> {
+/// Sets the effective and permitted capabilities of this thread from a 64-bit mask. The inheritable
+/// ones are always cleared (CVE-2022-24769, CVE-2022-29162).
+pub(crate) fn set_capabilities(mask: u64) -> rustix::io::Result<()> {
     #[repr(C)]
     struct Header {
         version: u32,
@@ -389,38 +418,27 @@ pub(crate) fn set_capabilities(
     }
     const VERSION_3: u32 = 0x2008_0522;
     let header = Header { version: VERSION_3, pid: 0 };
-    let low = |mask: u64| (mask & u64::from(u32::MAX)) as u32;
-    let high = |mask: u64| (mask >> 32) as u32;
-    let sets = [
-        low(effective),
-        low(permitted),
-        low(inheritable),
-        high(effective),
-        high(permitted),
-        high(inheritable),
-    ];
+    let low = (mask & u64::from(u32::MAX)) as u32;
+    let high = (mask >> 32) as u32;
+    let inheritable = 0;
+    let sets = [low, low, inheritable, high, high, inheritable];
     // SAFETY: version 3 reads the header and two triples of 32-bit masks.
     check(unsafe { libc::syscall(libc::SYS_capset, &raw const header, sets.as_ptr()) }).map(drop)
 }
 
 /// Removes a capability from the bounding set of this thread.
 pub(crate) fn drop_from_bounding_set(capability: u32) -> rustix::io::Result<()> {
+    let number = libc::c_ulong::from(capability);
     // SAFETY: takes plain numbers.
-    check(
-        unsafe { libc::prctl(libc::PR_CAPBSET_DROP, libc::c_ulong::from(capability), 0, 0, 0) }
-            .into(),
-    )
-    .map(drop)
+    check(unsafe { libc::prctl(libc::PR_CAPBSET_DROP, number, 0, 0, 0) }.into()).map(drop)
 }
 
 /// Whether a capability is in the bounding set; `EINVAL` if the kernel does not know it.
 pub(crate) fn is_in_bounding_set(capability: u32) -> rustix::io::Result<bool> {
+    let number = libc::c_ulong::from(capability);
     // SAFETY: takes plain numbers.
-    check(
-        unsafe { libc::prctl(libc::PR_CAPBSET_READ, libc::c_ulong::from(capability), 0, 0, 0) }
-            .into(),
-    )
-    .map(|response| response == 1)
+    let is_set = check(unsafe { libc::prctl(libc::PR_CAPBSET_READ, number, 0, 0, 0) }.into())?;
+    Ok(is_set == 1)
 }
 
 /// Sends a signal by number, including signals without a name.
@@ -431,14 +449,13 @@ pub(crate) fn kill(pid: i32, signal: i32) -> rustix::io::Result<()> {
 
 /// Requests SIGKILL when the parent process exits.
 pub(crate) fn die_with_parent() -> rustix::io::Result<()> {
-    // SAFETY: takes plain numbers.
-    check(unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL, 0, 0, 0) }.into()).map(drop)
+    rustix::process::set_parent_process_death_signal(Some(Signal::KILL))
 }
 
 /// Makes this process the parent of orphaned descendants.
 pub(crate) fn become_subreaper() -> rustix::io::Result<()> {
-    // SAFETY: takes plain numbers.
-    check(unsafe { libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) }.into()).map(drop)
+    // Any PID means "yes".
+    rustix::process::set_child_subreaper(Some(Pid::INIT))
 }
 
 /// Executes a program. Returns only on errors.
@@ -451,7 +468,7 @@ pub(crate) fn execve(path: &CStr, args: &[CString], env: &[CString]) -> Errno {
     // SAFETY: path is a C string, args and env are null-terminated arrays of C strings that live
     // until the call returns, if it does.
     unsafe { libc::execve(path.as_ptr(), args.as_ptr(), env.as_ptr()) };
-    Errno::from_io_error(&std::io::Error::last_os_error()).unwrap_or(Errno::IO)
+    errno_of(&std::io::Error::last_os_error())
 }
 
 /// Exits immediately, without running the parent's exit handlers.
@@ -463,19 +480,20 @@ pub(crate) fn exit_now(code: i32) -> ! {
 /// Returns unused memory of the heap and the stack to the system. Only for the main thread.
 #[inline(never)]
 pub(crate) fn release_unused_memory() {
+    const STACK_BYTES: usize = 128 << 10;
+    const FRAME_MARGIN_BYTES: usize = 1024;
     #[cfg(target_env = "gnu")]
     // SAFETY: touches only memory the allocator has free.
     unsafe {
         libc::malloc_trim(0);
     }
     let page_size = rustix::param::page_size();
-    // Releases the 128 KiB of stack below this frame. The address of the local `page_size`
-    // marks the frame; the margin of 1 KiB is for the rest of the frame and the `madvise` call.
-    let end = ((&raw const page_size).addr() - 1024) & !(page_size - 1);
-    let bytes = 128 << 10;
-    let start = std::ptr::without_provenance_mut(end - bytes);
+    // Releases the stack below this frame, which the address of `page_size` marks. The margin is
+    // for the rest of the frame and the `madvise` call. A failure only leaves the pages in use.
+    let end = ((&raw const page_size).addr() - FRAME_MARGIN_BYTES) & !(page_size - 1);
+    let start = std::ptr::without_provenance_mut(end - STACK_BYTES);
     // SAFETY: no frame uses these pages. The kernel maps nothing directly below the main stack.
-    unsafe { libc::madvise(start, bytes, libc::MADV_DONTNEED) };
+    unsafe { libc::madvise(start, STACK_BYTES, libc::MADV_DONTNEED) };
 }
 
 /// Loads a device program and attaches it to a version 2 cgroup until the cgroup is removed.
@@ -510,6 +528,7 @@ pub(crate) fn attach_device_program(
         program_type: TYPE_CGROUP_DEVICE,
         instruction_count: u32::try_from(instructions.len()).map_err(|_| Errno::INVAL)?,
         instructions: instructions.as_ptr().cast(),
+        // The kernel requires a license, but only checks it for helpers, and none is called.
         license: c"Apache-2.0".as_ptr(),
         rest: [0; 12],
     };

@@ -12,7 +12,7 @@ use crate::spec::RuntimeSpec;
 
 /// Highest user or group ID, as in Docker; higher ones become negative in some programs.
 pub(crate) const ID_MAX: u32 = i32::MAX as u32;
-/// Maximum size of a file in bytes.
+/// Maximum size of a file in bytes; the rest is ignored.
 const FILE_BYTES_MAX: u64 = 8 << 20;
 /// Longest line in bytes; longer ones are skipped.
 const LINE_BYTES_MAX: usize = 64 << 10;
@@ -29,10 +29,10 @@ pub(crate) struct User {
     pub(crate) home: String,
 }
 
-/// Opens a file of the image by its path; `None` if it does not exist.
-pub(crate) type Open<'a> = &'a dyn Fn(&str) -> Result<Option<Box<dyn Read>>>;
+/// Opens a file of the image by its path; `None` if it does not exist. Tests supply their own.
+pub(crate) type OpenFile<'a> = &'a dyn Fn(&str) -> Result<Option<Box<dyn Read>>>;
 
-/// Returns the user of a specification.
+/// Resolves the user of a spec with the files in `root`.
 pub(crate) fn find(root: &ContainerRoot, spec: &RuntimeSpec) -> Result<User> {
     let open = |path: &str| -> Result<Option<Box<dyn Read>>> {
         let file = root.open_file(Step::User, path)?;
@@ -41,48 +41,19 @@ pub(crate) fn find(root: &ContainerRoot, spec: &RuntimeSpec) -> Result<User> {
     resolve(&spec.user, &spec.additional_groups, &open)
 }
 
-/// Resolves `user[:group]` and supplementary groups.
-pub(crate) fn resolve(text: &str, additional: &[String], open: Open<'_>) -> Result<User> {
-    let (user_part, group_part) = match text.split_once(':') {
-        Some((user, group)) => (user, Some(group)),
-        None => (text, None),
-    };
+/// Resolves `user[:group]` and supplementary groups. An empty user means root.
+pub(crate) fn resolve(user: &str, extra_groups: &[String], open: OpenFile<'_>) -> Result<User> {
+    let (user_part, group_part) = user.split_once(':').unwrap_or((user, ""));
     let user_key = if user_part.is_empty() { "0" } else { user_part };
-    let numeric_uid = parse_id(user_key)?;
-    let mut entry = None;
-    each_line(open, "/etc/passwd", |line| {
-        // A line is `name:password:UID:GID:comment:home:shell`.
-        let fields: Vec<&str> = line.split(':').collect();
-        if let [name, _, uid, gid, _, home, ..] = fields.as_slice()
-            && let (Ok(uid), Ok(gid)) = (uid.parse::<u32>(), gid.parse::<u32>())
-            && uid <= ID_MAX
-            && gid <= ID_MAX
-            && numeric_uid.map_or(*name == user_key, |numeric_uid| numeric_uid == uid)
-        {
-            entry = Some(((*name).to_owned(), uid, gid, (*home).to_owned()));
-        }
-        if entry.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-    })?;
-    let (name, uid, gid, home) = match (entry, numeric_uid) {
-        (Some(entry), _) => entry,
-        // As in Docker, a numeric user needs no entry, and then has the group 0.
-        (None, Some(uid)) => (String::new(), uid, 0, String::new()),
-        (None, None) => {
-            return Err(RuntimeError::refuse(
-                Step::User,
-                user_key,
-                "the image's /etc/passwd has no such user",
-            ));
-        }
-    };
-    let home = if home.starts_with('/') { home } else { String::from("/") };
-    let explicit_group = group_part.filter(|group| !group.is_empty());
+    let PasswdEntry { name, uid, default_gid, home } = find_passwd_entry(user_key, open)?;
+    let explicit_group = Some(group_part).filter(|group| !group.is_empty());
     let requested_groups: Vec<&str> =
-        explicit_group.into_iter().chain(additional.iter().map(String::as_str)).collect();
+        explicit_group.into_iter().chain(extra_groups.iter().map(String::as_str)).collect();
     // With an explicit group, Docker ignores the user's group memberships.
-    let member = explicit_group.is_none().then_some(name.as_str());
+    let member = name.as_deref().filter(|_| explicit_group.is_none());
     let (requested_gids, member_of) = find_groups(&requested_groups, member, open)?;
-    let gid = if explicit_group.is_some() { requested_gids[0] } else { gid };
+    // An explicit group is the first of the requested ones.
+    let gid = if explicit_group.is_some() { requested_gids[0] } else { default_gid };
     let mut groups = vec![gid];
     groups.extend(member_of);
     groups.extend(requested_gids);
@@ -90,7 +61,41 @@ pub(crate) fn resolve(text: &str, additional: &[String], open: Open<'_>) -> Resu
     if groups.len() > GROUPS_MAX {
         return Err(RuntimeError::refuse(Step::User, user_key, "it is in too many groups"));
     }
+    // A relative home would depend on the working directory.
+    let home = home.filter(|path| path.starts_with('/')).unwrap_or_else(|| "/".to_owned());
     Ok(User { uid, gid, groups, home })
+}
+
+struct PasswdEntry {
+    name: Option<String>,
+    uid: u32,
+    default_gid: u32,
+    home: Option<String>,
+}
+
+/// Finds a user by name or number. As in Docker, a number needs no entry, and then has the group 0.
+fn find_passwd_entry(key: &str, open: OpenFile<'_>) -> Result<PasswdEntry> {
+    let numeric_uid = parse_id(key)?;
+    let mut entry =
+        numeric_uid.map(|uid| PasswdEntry { name: None, uid, default_gid: 0, home: None });
+    each_line(open, "/etc/passwd", |line| {
+        let fields: Vec<&str> = line.split(':').collect();
+        if let [name, _password, uid, gid, _comment, home, ..] = fields[..]
+            && let (Some(uid), Some(default_gid)) = (id_in_file(uid), id_in_file(gid))
+            && numeric_uid.map_or(name == key, |numeric_uid| numeric_uid == uid)
+        {
+            let name = (!name.is_empty()).then(|| name.to_owned());
+            entry = Some(PasswdEntry { name, uid, default_gid, home: Some(home.to_owned()) });
+            return ControlFlow::Break(());
+        }
+        ControlFlow::Continue(())
+    })?;
+    let reason = "the image's /etc/passwd has no such user";
+    entry.ok_or_else(|| RuntimeError::refuse(Step::User, key, reason))
+}
+
+fn id_in_file(field: &str) -> Option<u32> {
+    field.parse().ok().filter(|id| *id <= ID_MAX)
 }
 
 /// Returns the IDs of the groups `names`, in order, and the IDs of all groups that list the user
@@ -98,44 +103,35 @@ pub(crate) fn resolve(text: &str, additional: &[String], open: Open<'_>) -> Resu
 fn find_groups(
     names: &[&str],
     member: Option<&str>,
-    open: Open<'_>,
+    open: OpenFile<'_>,
 ) -> Result<(Vec<u32>, Vec<u32>)> {
     // A number is its own ID. A name has `None` until its line is found.
-    let mut ids = Vec::with_capacity(names.len());
-    for name in names {
-        ids.push(parse_id(name)?);
-    }
+    let mut ids = names.iter().map(|name| parse_id(name)).collect::<Result<Vec<_>>>()?;
     let mut member_of = Vec::new();
     each_line(open, "/etc/group", |line| {
-        // A line is `name:password:GID:members`.
-        let mut fields = line.split(':');
-        if let (Some(name), Some(id), Some(members)) = (fields.next(), fields.nth(1), fields.next())
-            && let Ok(id) = id.parse::<u32>()
-            && id <= ID_MAX
+        let fields: Vec<&str> = line.split(':').collect();
+        if let [name, _password, gid, members, ..] = fields[..]
+            && let Some(id) = id_in_file(gid)
         {
             for (wanted, found) in names.iter().zip(&mut ids) {
                 if found.is_none() && *wanted == name {
                     *found = Some(id);
                 }
             }
-            let is_member =
-                |member: &str| !member.is_empty() && members.split(',').any(|name| name == member);
-            if member.is_some_and(is_member) && member_of.len() <= GROUPS_MAX {
+            let is_member = members.split(',').any(|listed| Some(listed) == member);
+            // One group more than the maximum is kept, so that the caller refuses the user.
+            if is_member && member_of.len() <= GROUPS_MAX {
                 member_of.push(id);
             }
         }
         ControlFlow::Continue(())
     })?;
     let missing = |name: &str| {
-        RuntimeError::refuse(
-            Step::User,
-            format!("group {name}"),
-            "the image's /etc/group has no such group",
-        )
+        let reason = "the image's /etc/group has no such group";
+        RuntimeError::refuse(Step::User, format!("group {name}"), reason)
     };
-    let found: Result<Vec<u32>> =
-        names.iter().zip(ids).map(|(name, id)| id.ok_or_else(|| missing(name))).collect();
-    Ok((found?, member_of))
+    let gids = names.iter().zip(ids).map(|(name, id)| id.ok_or_else(|| missing(name)));
+    Ok((gids.collect::<Result<_>>()?, member_of))
 }
 
 /// Parses a numeric ID and checks its range. Returns `None` if the text is a name.
@@ -143,6 +139,7 @@ fn parse_id(text: &str) -> Result<Option<u32>> {
     if text.is_empty() {
         return Err(RuntimeError::refuse(Step::User, "\"\"", "an empty name"));
     }
+    // A negative number is refused, instead of being looked up as a name.
     let is_number =
         text.strip_prefix('-').unwrap_or(text).bytes().all(|byte| byte.is_ascii_digit());
     if !is_number {
@@ -156,14 +153,14 @@ fn parse_id(text: &str) -> Result<Option<u32>> {
     }
 }
 
-/// Calls `each` for the lines of a file until it breaks. Skips comments and overlong lines.
+/// Calls `visit` for the lines of a file until it breaks. Skips comments and overlong lines.
 fn each_line(
-    open: Open<'_>,
+    open: OpenFile<'_>,
     path: &str,
-    mut each: impl FnMut(&str) -> ControlFlow<()>,
+    mut visit: impl FnMut(&str) -> ControlFlow<()>,
 ) -> Result<()> {
     let Some(file) = open(path)? else { return Ok(()) };
-    let mut reader = BufReader::with_capacity(4096, file.take(FILE_BYTES_MAX));
+    let mut reader = BufReader::new(file.take(FILE_BYTES_MAX));
     let mut line = Vec::new();
     loop {
         line.clear();
@@ -180,7 +177,7 @@ fn each_line(
         }
         let text = String::from_utf8_lossy(&line);
         let text = text.trim_end_matches(['\n', '\r']);
-        if !text.starts_with('#') && each(text).is_break() {
+        if !text.starts_with('#') && visit(text).is_break() {
             return Ok(());
         }
     }
@@ -226,7 +223,7 @@ big:x:4294967295:web
     }
 
     #[test]
-    fn users_and_groups() {
+    fn users_and_groups_are_resolved_as_in_docker() {
         // Each case is the user, the additional groups, and the expected UID, GID, groups and home.
         type Expected = Option<(u32, u32, &'static [u32], &'static str)>;
         let cases: [(&str, &[&str], Expected); 17] = [
@@ -240,9 +237,11 @@ big:x:4294967295:web
             ("4242", &[], Some((4242, 0, &[0], "/"))),
             ("4242:33", &[], Some((4242, 33, &[33], "/"))),
             ("nohome", &[], Some((1002, 1002, &[1002], "/"))),
+            // These names are not in the files.
             ("nobody", &[], None),
             ("web:nope", &[], None),
             ("web", &["nope"], None),
+            // These IDs are out of range.
             ("2147483648", &[], None),
             ("4294967296", &[], None),
             ("-1", &[], None),

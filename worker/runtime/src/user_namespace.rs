@@ -3,8 +3,8 @@
 //! Each container has its own user namespace. All of them map the same range of host IDs. Files on
 //! disk keep their owners, which the kernel converts when a container uses an idmapped mount.
 //!
-//! The init process prepares the container with the privileges of the host, and enters the user
-//! namespace last. Until then, the files that it creates belong to the container's root user.
+//! The container's first process prepares the container with the privileges of the host, and enters
+//! the user namespace last. Until then, its new files belong to the container's root user.
 
 use std::fmt;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
@@ -14,7 +14,7 @@ use rustix::fs::{Mode, OFlags, open};
 use rustix::io::Errno;
 use rustix::mount::MountAttrFlags;
 use rustix::pipe::{PipeFlags, pipe_with};
-use rustix::process::{Pid, Resource, Rlimit, WaitOptions, getrlimit, setrlimit, waitpid};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::thread::{
     LinkNameSpaceType, ThreadNameSpaceType, UnshareFlags, capabilities, move_into_link_name_space,
     move_into_thread_name_spaces,
@@ -32,14 +32,18 @@ pub struct IdRange {
     count: u32,
 }
 
+const ROOT_ID: u32 = 0;
 /// Number of IDs that images expect: distributions use IDs up to 65534.
 const COUNT_MIN: u32 = 1 << 16;
+/// Lowest first ID, because the lower ones belong to the users of the host.
+const START_MIN: u32 = 1 << 16;
+/// The default range is the highest sixteenth of the valid IDs.
+const START_DEFAULT: u32 = 0x7800_0000;
 
 impl Default for IdRange {
     /// The highest IDs, which no distribution uses for users, `/etc/subuid` or directory services.
     fn default() -> Self {
-        let start = 0x7800_0000;
-        Self { start, count: ID_MAX - start + 1 }
+        Self { start: START_DEFAULT, count: ID_MAX - START_DEFAULT + 1 }
     }
 }
 
@@ -56,14 +60,14 @@ impl FromStr for IdRange {
             .and_then(|(start, count)| Some((start.parse().ok()?, count.parse().ok()?)));
         match numbers {
             Some((start, count))
-                if start >= COUNT_MIN
+                if start >= START_MIN
                     && count >= COUNT_MIN
                     && u64::from(start) + u64::from(count) <= u64::from(ID_MAX) + 1 =>
             {
                 Ok(Self { start, count })
             }
             Some(_) | None => Err(format!(
-                "it must be `default`, or START:COUNT with at least {COUNT_MIN} IDs from {COUNT_MIN} to {ID_MAX}"
+                "it must be `default`, or START:COUNT with at least {COUNT_MIN} IDs from {START_MIN} to {ID_MAX}"
             )),
         }
     }
@@ -99,7 +103,7 @@ impl IdRange {
 
     /// Searches the text of `/etc/subuid` or `/etc/subgid` for a user with an overlapping range,
     /// who could control containers. Ranges of the user `swarmd` are meant for containers.
-    pub(crate) fn other_owner(self, subordinate_ids: &str) -> Option<&str> {
+    pub(crate) fn overlapping_user(self, subordinate_ids: &str) -> Option<&str> {
         let start = u64::from(self.start);
         let end = u64::from(self.start) + u64::from(self.count);
         subordinate_ids.lines().find_map(|line| {
@@ -114,6 +118,7 @@ impl IdRange {
 
 /// The user or group on the host for one in a container. Without `ids` they are the same.
 pub fn host_id(ids: Option<IdRange>, id: u32) -> Result<u32> {
+    // If the daemon itself runs in a user namespace, higher IDs do not exist.
     if let Some(last) = this_process::last_id().filter(|last| id > *last) {
         let reason = format!("this node runs in a user namespace with the IDs 0 to {last}");
         return Err(RuntimeError::refuse(Step::User, id, reason));
@@ -140,29 +145,25 @@ pub(crate) enum OwnNetwork {
 impl UserNamespace {
     /// Creates a user namespace, with a network namespace if requested.
     pub(crate) fn create(ids: IdRange, network: OwnNetwork) -> Result<Self> {
-        let has_network = network == OwnNetwork::Yes;
         let create = || -> std::io::Result<Self> {
-            // A namespace needs a process until its descriptor is open.
+            // A namespace needs a process until its descriptor is open, so a child waits in it.
             let (child_end, parent_end) = pipe_with(PipeFlags::CLOEXEC)?;
-            let pid = match clone_unlimited(has_network)? {
-                Forked::Child => {
-                    // Ends when the shim closes its end of the pipe.
-                    let _ = syscall::close_all_but(&[child_end.as_fd()]);
-                    let _ = rustix::io::read(&child_end, &mut [0]);
-                    syscall::exit_now(0)
-                }
-                Forked::Parent(pid) => pid,
+            let Forked::Parent(pid) = clone_unlimited(network)? else {
+                // The read ends when the parent closes the pipe. The parent notices any failure.
+                let _ = syscall::close_all_but(&[child_end.as_fd()]);
+                let _ = rustix::io::read(&child_end, &mut [0]);
+                syscall::exit_now(0)
             };
-            let opened = Self::open(pid, ids, has_network);
+            let opened = Self::map_ids_and_open(pid, ids, network);
             drop(parent_end);
-            let _ = waitpid(Pid::from_raw(pid), WaitOptions::empty());
+            syscall::reap(pid);
             opened
         };
         create().during(Step::Clone, "in a user namespace")
     }
 
     /// Writes the ID maps of the new process `pid`, and opens its namespaces.
-    fn open(pid: i32, ids: IdRange, has_network: bool) -> std::io::Result<Self> {
+    fn map_ids_and_open(pid: i32, ids: IdRange, network: OwnNetwork) -> std::io::Result<Self> {
         let map = format!("0 {} {}", ids.start, ids.count);
         std::fs::write(format!("/proc/{pid}/uid_map"), &map)?;
         std::fs::write(format!("/proc/{pid}/gid_map"), &map)?;
@@ -172,7 +173,7 @@ impl UserNamespace {
         };
         Ok(Self {
             user: namespace("user")?,
-            network: has_network.then(|| namespace("net")).transpose()?,
+            network: (network == OwnNetwork::Yes).then(|| namespace("net")).transpose()?,
             ids,
         })
     }
@@ -184,8 +185,8 @@ impl UserNamespace {
 
     /// Gives all files that this process creates from now on to the container's root. They could
     /// not be created in an idmapped mount otherwise.
-    pub(crate) fn own_new_files(&self) -> Result<()> {
-        own_new_files(self.ids)
+    pub(crate) fn create_files_as_root(&self) -> Result<()> {
+        create_files_as_root(self.ids)
     }
 
     /// Enters the container's own network namespace, if there is one.
@@ -214,12 +215,12 @@ impl UserNamespace {
     }
 
     /// Makes this process root of the user namespace, without any privileges on the host. Its
-    /// mounts are copied to a namespace that belongs to the container, which can neither remove
-    /// them nor see what they cover.
+    /// mounts and hostname are copied to namespaces that belong to the container, which can neither
+    /// remove the mounts nor see what they cover.
     pub(crate) fn enter(&self) -> Result<()> {
         let enter = || -> rustix::io::Result<()> {
             move_into_link_name_space(self.user.as_fd(), Some(LinkNameSpaceType::User))?;
-            syscall::set_ids(0, 0)?;
+            syscall::set_ids(ROOT_ID, ROOT_ID)?;
             syscall::unshare(UnshareFlags::NEWNS | UnshareFlags::NEWUTS)
         };
         enter().during(Step::Privileges, "user namespace")
@@ -227,12 +228,11 @@ impl UserNamespace {
 }
 
 /// Gives all files that this process creates from now on to root of a user namespace.
-pub(crate) fn own_new_files(ids: IdRange) -> Result<()> {
+pub(crate) fn create_files_as_root(ids: IdRange) -> Result<()> {
     let own = || -> rustix::io::Result<()> {
         syscall::set_file_ids(ids.start, ids.start);
         // Changing the file system UID has cleared the effective capabilities for files.
-        let permitted = capabilities(None)?.permitted.bits();
-        syscall::set_capabilities(permitted, permitted, 0)
+        syscall::set_capabilities(capabilities(None)?.permitted.bits())
     };
     own().during(Step::Privileges, "owner of new files")
 }
@@ -240,14 +240,14 @@ pub(crate) fn own_new_files(ids: IdRange) -> Result<()> {
 /// Makes this process root of the user namespace of a container's process.
 pub(crate) fn join(process: &OwnedFd) -> Result<()> {
     move_into_thread_name_spaces(process.as_fd(), ThreadNameSpaceType::USER)
-        .and_then(|()| syscall::set_ids(0, 0))
+        .and_then(|()| syscall::set_ids(ROOT_ID, ROOT_ID))
         .during(Step::Privileges, "user namespace")
 }
 
 /// Creates a process in a new user namespace, with three rlimits lifted meanwhile. The kernel caps
 /// a namespace's total use of these resources at its creator's limits, which would restrict the
 /// container's `--ulimit`.
-fn clone_unlimited(has_network: bool) -> rustix::io::Result<Forked> {
+fn clone_unlimited(network: OwnNetwork) -> rustix::io::Result<Forked> {
     const CAPPED: [Resource; 3] = [Resource::Memlock, Resource::Msgqueue, Resource::Sigpending];
     let unlimited = Rlimit { current: None, maximum: None };
     let previous_limits = CAPPED.map(getrlimit);
@@ -255,9 +255,10 @@ fn clone_unlimited(has_network: bool) -> rustix::io::Result<Forked> {
         // Without the right to raise it, the inherited limit applies.
         let _ = setrlimit(resource, unlimited);
     }
-    let network = if has_network { libc::CLONE_NEWNET } else { 0 };
-    let forked = syscall::clone3(libc::CLONE_NEWUSER | network, None);
+    let network_flag = if network == OwnNetwork::Yes { libc::CLONE_NEWNET } else { 0 };
+    let forked = syscall::clone3(libc::CLONE_NEWUSER | network_flag, None);
     for (resource, limit) in CAPPED.into_iter().zip(previous_limits) {
+        // Lowering a limit again does not fail.
         let _ = setrlimit(resource, limit);
     }
     forked
@@ -272,6 +273,7 @@ mod tests {
         for (text, expected) in [
             ("default", Some("2013265920:134217728")),
             ("100000:65536", Some("100000:65536")),
+            // This range ends exactly at `ID_MAX`.
             ("65536:2147418112", Some("65536:2147418112")),
             ("65536:2147418113", None),
             ("65535:65536", None),
@@ -311,7 +313,7 @@ mod tests {
             ("swarmd:200000:65536", None),
             ("ada:200000:many\n# comment", None),
         ] {
-            assert_eq!(ids.other_owner(file), expected, "{file:?}");
+            assert_eq!(ids.overlapping_user(file), expected, "{file:?}");
         }
     }
 }

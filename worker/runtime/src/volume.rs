@@ -10,10 +10,10 @@ pub struct VolumeMount {
     /// Absolute path in the container, created if missing.
     pub target: String,
     pub data: VolumeData,
-    /// Path in the volume that is mounted; empty for all of it. Links cannot lead out of it.
+    /// Path in the volume that is mounted; empty for all of it. Links cannot leave the volume.
     #[serde(default)]
     pub subpath: String,
-    /// Whether it is read-only; an image always is.
+    /// Whether the mount is read-only. That of a [`VolumeData::Image`] always is.
     #[serde(default)]
     pub readonly: bool,
     /// Whether an empty volume receives the owner, the mode and the files that the image has at the
@@ -22,7 +22,6 @@ pub struct VolumeMount {
     pub copy: bool,
 }
 
-/// The data of a volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum VolumeData {

@@ -26,7 +26,7 @@ pub enum Unsupported {
 impl Resources {
     /// Whether a limit for the swap is requested. `u64::MAX` requests unlimited swap.
     pub(super) fn limits_swap(&self) -> bool {
-        self.memory_and_swap_bytes.is_some_and(|with_swap| with_swap != u64::MAX)
+        self.memory_and_swap_bytes.is_some_and(|bytes| bytes != u64::MAX)
     }
 }
 
@@ -43,11 +43,13 @@ impl Cgroup {
             leftover.remove()?;
         }
         let cgroup = Self::create(hierarchies, parent, name, &Resources::default())?;
-        let unsupported = enable_controllers(hierarchies, parent, resources)
+        // With version 2, the cpuset files only exist after their controller has been enabled.
+        let result = enable_controllers(hierarchies, parent, resources)
             .and_then(|()| cgroup.check_cpusets(resources))
             .and_then(|()| cgroup.update(hierarchies, parent, resources));
+        // The cgroup is also removed after an error.
         cgroup.remove()?;
-        unsupported
+        result
     }
 
     /// Replaces all limits except the device access rules. Returns the unsupported ones.
@@ -63,45 +65,49 @@ impl Cgroup {
         self.set_limits(resources)
     }
 
-    /// Sets the limits, with a default for the PID limit. Returns the unsupported ones.
+    /// Sets the limits, and a default PID limit against fork bombs. Returns the unsupported ones.
     pub(super) fn set_limits(&self, resources: &Resources) -> Result<BTreeSet<Unsupported>> {
-        if let (None, Some(dir)) = (resources.pids_max, self.dir_of("pids")) {
+        if resources.pids_max.is_none()
+            && let Some(dir) = self.dir_of("pids")
+        {
             dir.write_if_supported("pids.max", reserve::container_pids_max())?;
         }
         match self.version {
-            Version::V1 => v1::limit(self, resources),
-            Version::V2 => v2::limit(self, resources),
+            Version::V1 => v1::apply(self, resources),
+            Version::V2 => v2::apply(self, resources),
         }
     }
 
     /// Restores the kernel's default of each limit that `resources` omits, and of all disk limits.
     fn reset_absent_limits(&self, resources: &Resources) -> Result<()> {
-        let (defaults, device_defaults) = match self.version {
-            Version::V1 => (v1::defaults(resources), v1::DEVICE_DEFAULTS),
-            Version::V2 => (v2::defaults(resources), v2::DEVICE_DEFAULTS),
+        let (defaults, disk_resets) = match self.version {
+            Version::V1 => (v1::defaults(resources), v1::DISK_RESETS),
+            Version::V2 => (v2::defaults(resources), v2::DISK_RESETS),
         };
         for (file, value) in defaults {
             if let Some(dir) = self.dir_with_file(file) {
                 dir.write_if_supported(file, value)?;
             }
         }
-        for (file, value) in device_defaults {
+        for (file, value) in disk_resets {
             let Some(dir) = self.dir_with_file(file) else { continue };
-            // The line of a disk starts with `MAJOR:MINOR`.
-            let lines = dir.read(file).unwrap_or_default();
-            let devices = lines.lines().filter_map(|line| line.split(' ').next());
-            for device in devices.filter(|device| device.contains(':')) {
-                dir.write_if_supported(file, format!("{device} {value}"))?;
+            // The file can be missing. The line of a disk starts with `MAJOR:MINOR`.
+            let content = dir.read(file).unwrap_or_default();
+            let first_words = content.lines().filter_map(|line| line.split(' ').next());
+            for disk in first_words.filter(|word| word.contains(':')) {
+                dir.write_if_supported(file, format!("{disk} {value}"))?;
             }
         }
+        self.reset_absent_cpusets(resources)
+    }
+
+    /// Writes the whole list of the parent, because a cgroup with processes refuses an empty one.
+    fn reset_absent_cpusets(&self, resources: &Resources) -> Result<()> {
         for (file, wanted) in cpusets(resources) {
-            // The kernel refuses an empty list for a cgroup with processes, so an earlier
-            // restriction is lifted by writing the whole list of the parent.
-            if let Some((dir, all)) = self.parent_cpuset(file)
-                && wanted.is_empty()
-                && dir.read(file).is_ok_and(|own| !own.trim().is_empty() && own.trim() != all)
-            {
-                dir.write(file, all, Step::Cgroup)?;
+            let Some((dir, all)) = self.parent_cpuset(file) else { continue };
+            let is_restricted = |own: String| !own.trim().is_empty() && own.trim() != all;
+            if wanted.is_empty() && dir.read(file).is_ok_and(is_restricted) {
+                dir.write(file, &all)?;
             }
         }
         Ok(())
@@ -124,11 +130,11 @@ impl Cgroup {
     /// The directory with this `cpuset` file, and the list that the parent cgroup permits in it.
     fn parent_cpuset(&self, file: &str) -> Option<(&CgroupDir, String)> {
         let dir = self.dir_with_file(file)?;
-        let all = dir.read(&match self.version {
+        let path = match self.version {
             Version::V1 => format!("../{file}"),
             Version::V2 => format!("../{file}.effective"),
-        });
-        Some((dir, all.ok()?.trim().to_owned()))
+        };
+        Some((dir, dir.read(&path).ok()?.trim().to_owned()))
     }
 
     /// The directory that has this control file, whose name starts with its controller.
@@ -137,8 +143,9 @@ impl Cgroup {
     }
 }
 
+/// Does nothing with version 1, where the controllers of a hierarchy are always enabled.
 fn enable_controllers(hierarchies: &Hierarchies, parent: &str, limits: &Resources) -> Result<()> {
-    match (hierarchies.version, hierarchies.hierarchies.first()) {
+    match (hierarchies.version, hierarchies.all.first()) {
         (Version::V2, Some(hierarchy)) => v2::enable_controllers(hierarchy, parent, limits),
         (Version::V1 | Version::V2, _) => Ok(()),
     }
@@ -157,8 +164,8 @@ fn is_part_of(list: &str, all: &str) -> bool {
         Some(first.parse().ok()?..=last.parse().ok()?).filter(|range| !range.is_empty())
     };
     let is_available = |part: RangeInclusive<u32>| {
-        let mut all = all.split(',').filter_map(range);
-        all.any(|whole| whole.contains(part.start()) && whole.contains(part.end()))
+        let mut available_ranges = all.split(',').filter_map(range);
+        available_ranges.any(|whole| whole.contains(part.start()) && whole.contains(part.end()))
     };
     list.is_empty() || list.split(',').all(|part| range(part).is_some_and(is_available))
 }

@@ -4,7 +4,32 @@ use std::borrow::Cow;
 
 use crate::spec::{DeviceKind, DeviceRule};
 
-const fn character(major: u32, minor: Option<u32>) -> DeviceRule {
+// Registers of the eBPF program. The kernel defines the meaning of the first two.
+const RESULT: u8 = 0;
+const CONTEXT: u8 = 1;
+const KIND: u8 = 2;
+const ACCESS: u8 = 3;
+const MAJOR: u8 = 4;
+const MINOR: u8 = 5;
+
+// Operation codes, from linux/bpf.h and linux/bpf_common.h: class | operation | source.
+const LOAD_WORD: u8 = 0x61;
+const MOVE_VALUE: u8 = 0xb7;
+const MOVE: u8 = 0xbf;
+const AND_VALUE: u8 = 0x57;
+const SHIFT_RIGHT_VALUE: u8 = 0x77;
+const JUMP_NOT_EQUAL: u8 = 0x55;
+const JUMP_IF_ANY_BIT: u8 = 0x45;
+const EXIT: u8 = 0x95;
+
+// Results of the program.
+const DENY: u32 = 0;
+const PERMIT: u32 = 1;
+
+/// All of the kernel's bits `BPF_DEVCG_ACC_*`: mknod, read and write.
+const ALL_ACCESS: u32 = 0b111;
+
+const fn character_rule(major: u32, minor: Option<u32>) -> DeviceRule {
     DeviceRule {
         kind: DeviceKind::Character,
         major: Some(major),
@@ -15,7 +40,7 @@ const fn character(major: u32, minor: Option<u32>) -> DeviceRule {
 
 /// The default rules: every device node may be created (`m`; `mknod` also requires a capability),
 /// but only the listed character devices may be read and written.
-static ALLOWED: [DeviceRule; 11] = [
+static DEFAULT_RULES: [DeviceRule; 11] = [
     DeviceRule {
         kind: DeviceKind::Character,
         major: None,
@@ -23,77 +48,57 @@ static ALLOWED: [DeviceRule; 11] = [
         access: Cow::Borrowed("m"),
     },
     DeviceRule { kind: DeviceKind::Block, major: None, minor: None, access: Cow::Borrowed("m") },
-    character(1, Some(3)), // null
-    character(1, Some(5)), // zero
-    character(1, Some(7)), // full
-    character(1, Some(8)), // random
-    character(1, Some(9)), // urandom
-    character(5, Some(0)), // tty
-    character(5, Some(1)), // console
-    character(5, Some(2)), // ptmx
-    character(136, None),  // pts/*
+    character_rule(1, Some(3)), // null
+    character_rule(1, Some(5)), // zero
+    character_rule(1, Some(7)), // full
+    character_rule(1, Some(8)), // random
+    character_rule(1, Some(9)), // urandom
+    character_rule(5, Some(0)), // tty
+    character_rule(5, Some(1)), // console
+    character_rule(5, Some(2)), // ptmx
+    character_rule(136, None),  // pts/*
 ];
 
 /// The default rules and those of the container.
 pub(super) fn rules(container_rules: &[DeviceRule]) -> impl Iterator<Item = &DeviceRule> {
-    ALLOWED.iter().chain(container_rules)
+    DEFAULT_RULES.iter().chain(container_rules)
 }
 
-/// The rules as eBPF program for version 2. The kernel calls it for each access with `{ u32
-/// access_and_kind, u32 major, u32 minor }`; 1 permits the access.
+/// The rules as an eBPF program for cgroup v2. For each access, the kernel passes it three 32-bit
+/// words: kind (low half) and access (high half), major number, and minor number.
 pub(super) fn program(container_rules: &[DeviceRule]) -> Vec<u64> {
+    let load_word = |to: u8, index: u16| instruction(LOAD_WORD, to, CONTEXT, index * 4, 0);
+    let operation = |code: u8, to: u8, value: u32| instruction(code, to, 0, 0, value);
+    let exit_with = |result: u32| [operation(MOVE_VALUE, RESULT, result), u64::from(EXIT)];
     let mut program = vec![
-        instruction(LOAD_WORD, KIND, CONTEXT, 0, 0),
+        load_word(KIND, 0),
         instruction(MOVE, ACCESS, KIND, 0, 0),
-        instruction(AND_VALUE, KIND, 0, 0, 0xffff),
-        instruction(SHIFT_RIGHT_VALUE, ACCESS, 0, 0, 16),
-        instruction(LOAD_WORD, MAJOR, CONTEXT, 4, 0),
-        instruction(LOAD_WORD, MINOR, CONTEXT, 8, 0),
+        operation(AND_VALUE, KIND, 0xffff),
+        operation(SHIFT_RIGHT_VALUE, ACCESS, 16),
+        load_word(MAJOR, 1),
+        load_word(MINOR, 2),
     ];
+    let permit = exit_with(PERMIT);
     for rule in rules(container_rules) {
+        // Each check is the jump that leaves the rule, a register and the value to compare it with.
         let mut checks = vec![(JUMP_NOT_EQUAL, KIND, kind_code(rule.kind))];
         let access = access_bits(&rule.access);
         if access != ALL_ACCESS {
             // The rule does not apply if other access bits are set.
-            checks.push((JUMP_BITS, ACCESS, ALL_ACCESS & !access));
+            checks.push((JUMP_IF_ANY_BIT, ACCESS, ALL_ACCESS & !access));
         }
         checks.extend(rule.major.map(|major| (JUMP_NOT_EQUAL, MAJOR, major)));
         checks.extend(rule.minor.map(|minor| (JUMP_NOT_EQUAL, MINOR, minor)));
-        let count = checks.len();
+        let rule_length = checks.len() + permit.len();
         for (index, (code, register, value)) in checks.into_iter().enumerate() {
-            // On a mismatch, skip the remaining checks and the two permitting instructions.
-            let skip = u16::try_from(count - index - 1 + 2).expect("a rule is 4 tests at most");
-            program.push(instruction(code, register, 0, skip, value));
+            let to_next_rule = u16::try_from(rule_length - index - 1).expect("4 checks at most");
+            program.push(instruction(code, register, 0, to_next_rule, value));
         }
-        program.push(instruction(MOVE_VALUE, RESULT, 0, 0, 1));
-        program.push(instruction(EXIT, 0, 0, 0, 0));
+        program.extend(permit);
     }
-    // No rule has matched, so the access is denied.
-    program.push(instruction(MOVE_VALUE, RESULT, 0, 0, 0));
-    program.push(instruction(EXIT, 0, 0, 0, 0));
+    program.extend(exit_with(DENY));
     program
 }
-
-// Registers. The kernel defines the meaning of the first two.
-const RESULT: u8 = 0;
-const CONTEXT: u8 = 1;
-const KIND: u8 = 2;
-const ACCESS: u8 = 3;
-const MAJOR: u8 = 4;
-const MINOR: u8 = 5;
-
-// Operation codes, from linux/bpf.h and linux/bpf_common.h: class | operation | source.
-const LOAD_WORD: u8 = 0x61;
-const MOVE: u8 = 0xbf;
-const MOVE_VALUE: u8 = 0xb7;
-const AND_VALUE: u8 = 0x57;
-const SHIFT_RIGHT_VALUE: u8 = 0x77;
-const JUMP_NOT_EQUAL: u8 = 0x55;
-const JUMP_BITS: u8 = 0x45;
-const EXIT: u8 = 0x95;
-
-/// All of the kernel's bits `BPF_DEVCG_ACC_*`: mknod, read and write.
-const ALL_ACCESS: u32 = 0b111;
 
 /// Converts the letters `m`, `r` and `w` to the bits `BPF_DEVCG_ACC_*`.
 fn access_bits(access: &str) -> u32 {
@@ -101,7 +106,7 @@ fn access_bits(access: &str) -> u32 {
         bits | match byte {
             b'm' => 0b001,
             b'r' => 0b010,
-            _ => 0b100,
+            _ => 0b100, // `w` is the only other valid letter.
         }
     })
 }
@@ -127,29 +132,29 @@ fn instruction(code: u8, to: u8, from: u8, offset: u16, value: u32) -> u64 {
 mod tests {
     use super::*;
 
-    /// Interprets the program like the kernel. Returns 1 if it permits the access, otherwise 0.
+    /// Interprets the program like the kernel, which has eleven registers, and returns its result.
     fn run(program: &[u64], kind: u32, access: u32, major: u32, minor: u32) -> u64 {
         let context = [kind | access << 16, major, minor];
         let mut registers = [0u64; 11];
-        let mut at = 0usize;
+        let mut next_index = 0usize;
         loop {
-            let word = program[at];
+            let word = program[next_index];
             let code = (word & 0xff) as u8;
             let to = (word >> 8 & 0xf) as usize;
             let from = (word >> 12 & 0xf) as usize;
             let offset = (word >> 16 & 0xffff) as usize;
             let value = word >> 32;
-            at += 1;
+            next_index += 1;
             match code {
                 LOAD_WORD => registers[to] = u64::from(context[offset / 4]),
                 MOVE => registers[to] = registers[from],
                 MOVE_VALUE => registers[to] = value,
                 AND_VALUE => registers[to] &= value,
                 SHIFT_RIGHT_VALUE => registers[to] >>= value,
-                JUMP_NOT_EQUAL if registers[to] != value => at += offset,
-                JUMP_BITS if registers[to] & value != 0 => at += offset,
-                JUMP_NOT_EQUAL | JUMP_BITS => {}
-                EXIT => return registers[0],
+                JUMP_NOT_EQUAL if registers[to] != value => next_index += offset,
+                JUMP_IF_ANY_BIT if registers[to] & value != 0 => next_index += offset,
+                JUMP_NOT_EQUAL | JUMP_IF_ANY_BIT => {}
+                EXIT => return registers[usize::from(RESULT)],
                 other => panic!("unknown operation {other:#x}"),
             }
         }
@@ -157,15 +162,15 @@ mod tests {
 
     #[test]
     fn device_program_matches_device_list() {
-        let denied = 0;
-        let permitted = 1;
+        let denied = u64::from(DENY);
+        let permitted = u64::from(PERMIT);
         let block = 1;
         let character = 2;
         let mknod = 1;
         let read = 2;
         let write = 4;
-        let tun = DeviceRule { access: Cow::Borrowed("r"), ..super::character(10, Some(200)) };
-        let program = program(&[tun]);
+        let tun = DeviceRule { access: Cow::Borrowed("r"), ..character_rule(10, Some(200)) };
+        let filter = program(&[tun]);
         for (kind, access, major, minor, expected) in [
             (character, read | write, 1, 3, permitted),
             (character, read | write | mknod, 1, 9, permitted),
@@ -182,17 +187,17 @@ mod tests {
             (character, read, 10, 200, permitted), // tun
             (character, write, 10, 200, denied),
         ] {
-            let result = run(&program, kind, access, major, minor);
+            let result = run(&filter, kind, access, major, minor);
             assert_eq!(result, expected, "kind {kind} access {access} {major}:{minor}");
         }
     }
 
     #[test]
     fn rules_have_cgroup_v1_format() {
-        let rules: Vec<_> = rules(&[]).map(ToString::to_string).collect();
-        assert_eq!(rules[0], "c *:* m");
-        assert_eq!(rules[1], "b *:* m");
-        assert!(rules.contains(&"c 1:3 rwm".to_owned()));
-        assert!(rules.contains(&"c 136:* rwm".to_owned()));
+        let lines: Vec<_> = rules(&[]).map(ToString::to_string).collect();
+        assert_eq!(lines[0], "c *:* m");
+        assert_eq!(lines[1], "b *:* m");
+        assert!(lines.contains(&"c 1:3 rwm".to_owned()));
+        assert!(lines.contains(&"c 136:* rwm".to_owned()));
     }
 }

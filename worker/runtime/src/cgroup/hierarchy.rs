@@ -1,8 +1,7 @@
-//! Finds the machine's cgroup hierarchies, even if their usual mounts are hidden.
+//! The machine's cgroup hierarchies, the parent cgroup of all containers in them, and their mounts.
 //!
-//! A daemon started by a tool such as `ip netns exec` has a new `/sys` that covers the cgroup
-//! mounts. The hierarchy is then mounted again as a detached mount, which only the holder of its
-//! descriptor can access.
+//! A daemon started by a tool such as `ip netns exec` has a new `/sys` that hides the cgroup
+//! mounts. Each hierarchy is then mounted again, detached: only its descriptor gives access to it.
 
 use std::fmt;
 use std::os::fd::{AsFd, OwnedFd};
@@ -31,7 +30,7 @@ const CGROUP2_MAGIC: u64 = 0x6367_7270;
 #[derive(Debug)]
 pub(crate) struct Hierarchies {
     pub(super) version: Version,
-    pub(super) hierarchies: Vec<Hierarchy>,
+    pub(super) all: Vec<Hierarchy>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,13 +39,21 @@ pub(super) enum Version {
     V2,
 }
 
+/// State of a cgroup's freezer. A container with a frozen cgroup is *paused*.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FreezerState {
+    Frozen,
+    Thawed,
+}
+
 impl Version {
-    /// Control file and value that freezes or thaws a cgroup; `None` in a hierarchy without one.
-    pub(super) fn freezer(
+    /// The control file and its value for `state`; `None` in a hierarchy without a freezer.
+    pub(super) fn freezer_setting(
         self,
         controllers: &[String],
-        is_frozen: bool,
+        state: FreezerState,
     ) -> Option<(&'static str, &'static str)> {
+        let is_frozen = state == FreezerState::Frozen;
         match self {
             Self::V1 if controllers.iter().any(|name| name == "freezer") => {
                 Some(("freezer.state", if is_frozen { "FROZEN" } else { "THAWED" }))
@@ -56,22 +63,22 @@ impl Version {
         }
     }
 
-    /// Whether all processes of a cgroup are frozen; `None` if unreadable or still freezing.
-    pub(super) fn is_frozen(self, dir: impl AsFd) -> Option<bool> {
-        match self {
-            Self::V1 => match read_file(dir, "freezer.state").ok()?.trim() {
-                "FROZEN" => Some(true),
-                "THAWED" => Some(false),
-                _ => None,
-            },
-            Self::V2 => {
-                let events = read_file(dir, "cgroup.events").ok()?;
-                Some(events.lines().any(|line| line == "frozen 1"))
-            }
+    /// The state that all processes of a cgroup have reached; `None` if unreadable or unknown.
+    pub(super) fn freezer_state(self, dir: impl AsFd) -> Option<FreezerState> {
+        let (file, frozen, thawed) = match self {
+            Self::V1 => ("freezer.state", "FROZEN", "THAWED"),
+            Self::V2 => ("cgroup.events", "frozen 1", "frozen 0"),
+        };
+        let content = read_file(dir, file).ok()?;
+        let has_line = |wanted: &str| content.lines().any(|line| line == wanted);
+        if has_line(frozen) {
+            return Some(FreezerState::Frozen);
         }
+        has_line(thawed).then_some(FreezerState::Thawed)
     }
 }
 
+/// A tree of cgroups. Version 1 has one for each group of controllers, version 2 a single one.
 #[derive(Debug)]
 pub(super) struct Hierarchy {
     /// Its controllers; empty for version 2.
@@ -98,7 +105,8 @@ impl Hierarchies {
         }
     }
 
-    /// Selects the visible hierarchies, and prefers version 1. `None` if none is usable.
+    /// Selects the visible hierarchies; `None` if none is usable. Prefers version 1, because its
+    /// controllers are missing in version 2. Of several mounts of a hierarchy, the first is used.
     fn of_mounts(
         mounts: &[CgroupMount],
         is_visible: impl Fn(&CgroupMount) -> bool,
@@ -119,9 +127,9 @@ impl Hierarchies {
             }
         }
         if !v1.is_empty() {
-            return Some(Self { version: Version::V1, hierarchies: v1 });
+            return Some(Self { version: Version::V1, all: v1 });
         }
-        v2.map(|hierarchy| Self { version: Version::V2, hierarchies: vec![hierarchy] })
+        v2.map(|hierarchy| Self { version: Version::V2, all: vec![hierarchy] })
     }
 
     /// Creates detached mounts. Each of `v1_hierarchies` is given as the list of its controllers.
@@ -134,18 +142,18 @@ impl Hierarchies {
             hierarchies.push(Hierarchy { controllers, root: Root::Detached(root) });
         }
         if !hierarchies.is_empty() {
-            return Ok(Self { version: Version::V1, hierarchies });
+            return Ok(Self { version: Version::V1, all: hierarchies });
         }
         let root = mount_detached("cgroup2", &[]).during(Step::FindCgroups, "cgroup2")?;
         let hierarchy = Hierarchy { controllers: Vec::new(), root: Root::Detached(root) };
-        Ok(Self { version: Version::V2, hierarchies: vec![hierarchy] })
+        Ok(Self { version: Version::V2, all: vec![hierarchy] })
     }
 
-    /// Returns the container's own cgroups as mounts. Called in the container's mount namespace
-    /// before its root is changed.
-    pub(crate) fn views(&self, parent: &str, id: &str) -> Result<Vec<View>> {
-        let mut views = Vec::with_capacity(self.hierarchies.len());
-        for hierarchy in &self.hierarchies {
+    /// Returns the cgroups `parent/id` of a container as mounts. Called in the container's mount
+    /// namespace before its root is changed.
+    pub(crate) fn views(&self, parent: &str, id: &str) -> Result<Vec<CgroupView>> {
+        let mut views = Vec::with_capacity(self.all.len());
+        for hierarchy in &self.all {
             let mount = match &hierarchy.root {
                 Root::Mounted(point) => {
                     let path = point.join(parent).join(id);
@@ -155,31 +163,28 @@ impl Hierarchies {
                 Root::Detached(_) => None,
             };
             let controllers = hierarchy.controllers.clone();
-            views.push(View { version: self.version, controllers, mount });
+            views.push(CgroupView { version: self.version, controllers, mount });
         }
         Ok(views)
     }
 
     /// Freezes or thaws the parent cgroup of all containers, if it exists.
-    pub(crate) fn freeze_parent(&self, parent: &str, is_frozen: bool) -> Result<()> {
-        for hierarchy in &self.hierarchies {
-            let Some((file, value)) = self.version.freezer(&hierarchy.controllers, is_frozen)
-            else {
-                continue;
-            };
-            if let Some(dir) = hierarchy.open_parent(parent)? {
-                let subject = || format!("{parent}/{file} of {hierarchy}");
-                write_file(dir, file, value).during(Step::Cgroup, subject())?;
+    pub(crate) fn set_parent_freezer_state(&self, parent: &str, state: FreezerState) -> Result<()> {
+        for hierarchy in &self.all {
+            if let Some((file, value)) = self.version.freezer_setting(&hierarchy.controllers, state)
+                && let Some(dir) = hierarchy.open_parent(parent)?
+            {
+                let subject = format!("{parent}/{file} of {hierarchy}");
+                write_file(dir, file, value).during(Step::Cgroup, subject)?;
             }
         }
         Ok(())
     }
 
-    /// Removes the parent cgroup of all containers if it is empty.
+    /// Removes the parent cgroup of all containers and the ancestors created with it, if empty.
     pub(crate) fn remove_parent(&self, parent: &str) -> Result<()> {
-        for hierarchy in &self.hierarchies {
+        for hierarchy in &self.all {
             let root = hierarchy.root()?;
-            // Also removes empty ancestors, which were created with it.
             let mut path = parent;
             loop {
                 match unlinkat(&root, path, AtFlags::REMOVEDIR) {
@@ -204,7 +209,7 @@ impl Hierarchies {
 
 /// A container's cgroup in one hierarchy, as visible in the container.
 #[derive(Debug)]
-pub(crate) struct View {
+pub(crate) struct CgroupView {
     version: Version,
     /// Controllers of the hierarchy; empty for version 2.
     pub(crate) controllers: Vec<String>,
@@ -212,7 +217,7 @@ pub(crate) struct View {
     mount: Option<OwnedFd>,
 }
 
-impl View {
+impl CgroupView {
     /// Returns the mount. Must be called in the container's cgroup namespace: if there is no bind
     /// mount, this mounts the hierarchy again, and a new mount shows the root of that namespace.
     pub(crate) fn into_mount(self) -> rustix::io::Result<OwnedFd> {
@@ -225,6 +230,10 @@ impl View {
 }
 
 impl Hierarchy {
+    pub(super) fn has(&self, controller: &str) -> bool {
+        self.controllers.iter().any(|name| name == controller)
+    }
+
     fn root(&self) -> Result<OwnedFd> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         match &self.root {
@@ -234,8 +243,7 @@ impl Hierarchy {
         .during(Step::Cgroup, format!("the root of {self}"))
     }
 
-    /// Opens the parent cgroup of the containers and creates it if missing. Returns whether it is
-    /// new.
+    /// Opens or creates the parent cgroup of the containers. Returns it, and whether it is new.
     pub(super) fn make_parent(&self, parent: &str) -> Result<(OwnedFd, bool)> {
         let mut dir = self.root()?;
         let mut is_new = false;
@@ -251,12 +259,10 @@ impl Hierarchy {
         Ok((dir, is_new))
     }
 
-    /// Creates a cgroup that accepts processes. An existing one is completed, and returns `EXIST`.
+    /// Creates a cgroup that accepts processes. An existing one gives `EXIST`, but gets its cpuset.
     pub(super) fn make_child(&self, parent: &OwnedFd, name: &str) -> rustix::io::Result<()> {
         let made = mkdirat(parent, name, Mode::from_raw_mode(0o755));
-        if self.controllers.iter().any(|controller| controller == "cpuset")
-            && matches!(made, Ok(()) | Err(Errno::EXIST))
-        {
+        if self.has("cpuset") && matches!(made, Ok(()) | Err(Errno::EXIST)) {
             inherit_cpuset(parent, &open_dir(parent, name)?)?;
         }
         made
@@ -282,10 +288,10 @@ impl Hierarchy {
     ) -> Result<Vec<&'static str>> {
         let mut dir = self.root()?;
         // Only the last level counts: a controller that an ancestor lacks is missing there too.
-        let mut missing = enable(&dir, wanted);
+        let mut missing = enable_for_children(&dir, wanted);
         for name in parent.split('/') {
             dir = open_dir(&dir, name).during(Step::Cgroup, format!("{parent} of {self}"))?;
-            missing = enable(&dir, wanted);
+            missing = enable_for_children(&dir, wanted);
         }
         Ok(missing)
     }
@@ -302,21 +308,15 @@ fn inherit_cpuset(parent: &OwnedFd, dir: &OwnedFd) -> rustix::io::Result<()> {
     Ok(())
 }
 
-/// Enables controllers for the children of a version 2 cgroup. Returns the controllers that are not
-/// available.
-fn enable(dir: impl AsFd, wanted: &[&'static str]) -> Vec<&'static str> {
+/// Enables controllers for the children of one version 2 cgroup. Returns the unavailable ones.
+fn enable_for_children(dir: impl AsFd, wanted: &[&'static str]) -> Vec<&'static str> {
     let dir = dir.as_fd();
+    // If the list is unreadable, the writes show which controllers are available.
     let enabled = read_file(dir, "cgroup.subtree_control").unwrap_or_default();
-    let is_enabled = |name: &&str| enabled.split_ascii_whitespace().any(|word| word == *name);
-    let mut missing = Vec::new();
-    for name in wanted {
-        if !is_enabled(name)
-            && write_file(dir, "cgroup.subtree_control", &format!("+{name}")).is_err()
-        {
-            missing.push(*name);
-        }
-    }
-    missing
+    let is_enabled = |name: &str| enabled.split_ascii_whitespace().any(|word| word == name);
+    let enable = |name: &str| write_file(dir, "cgroup.subtree_control", &format!("+{name}"));
+    let disabled = wanted.iter().copied().filter(|name| !is_enabled(name));
+    disabled.filter(|name| enable(name).is_err()).collect()
 }
 
 impl fmt::Display for Hierarchy {
@@ -328,6 +328,7 @@ impl fmt::Display for Hierarchy {
     }
 }
 
+/// Whether containers need a cgroup in the version 1 hierarchy with these controllers.
 fn has_needed_controller(controllers: &[String]) -> bool {
     controllers.iter().any(|name| V1_CONTROLLERS.contains(&name.as_str()))
 }
@@ -357,8 +358,8 @@ struct CgroupMount {
 fn parse_mounts(mountinfo: &str, v1_hierarchies: &[Vec<String>]) -> Vec<CgroupMount> {
     let parse_line = |line: &str| -> Option<CgroupMount> {
         let (mount, file_system) = line.split_once(" - ")?;
-        let point = unescape(mount.split(' ').nth(4)?);
-        // These fields are the type, the source and the options.
+        // A line is `ID PARENT DEVICE ROOT MOUNT_POINT ... - TYPE SOURCE OPTIONS`.
+        let point = unescape_mountinfo(mount.split(' ').nth(4)?);
         let mut fields = file_system.split(' ');
         let version = match fields.next()? {
             "cgroup" => Version::V1,
@@ -366,12 +367,11 @@ fn parse_mounts(mountinfo: &str, v1_hierarchies: &[Vec<String>]) -> Vec<CgroupMo
             _ => return None,
         };
         let options: Vec<&str> = fields.nth(1)?.split(',').collect();
-        let has_all = |controllers: &&Vec<String>| {
-            let mut names = controllers.iter();
-            names.all(|name| options.contains(&name.as_str()))
+        let is_mounted_here = |controllers: &&Vec<String>| {
+            controllers.iter().all(|name| options.contains(&name.as_str()))
         };
         let controllers = match version {
-            Version::V1 => v1_hierarchies.iter().find(has_all).cloned().unwrap_or_default(),
+            Version::V1 => v1_hierarchies.iter().find(is_mounted_here).cloned().unwrap_or_default(),
             Version::V2 => Vec::new(),
         };
         Some(CgroupMount { version, point: point.into(), controllers })
@@ -381,7 +381,7 @@ fn parse_mounts(mountinfo: &str, v1_hierarchies: &[Vec<String>]) -> Vec<CgroupMo
 
 /// The controllers of each version 1 hierarchy in a `/proc/PID/cgroup`. Format: cgroups(7).
 fn parse_v1_hierarchies(cgroup: &str) -> Vec<Vec<String>> {
-    // `name=` is not a controller, and version 2 has an empty list.
+    // A line is `ID:CONTROLLERS:PATH`. `name=` is no controller, and version 2 has an empty list.
     let is_controller = |name: &&str| !name.is_empty() && !name.contains('=');
     cgroup
         .lines()
@@ -391,23 +391,17 @@ fn parse_v1_hierarchies(cgroup: &str) -> Vec<Vec<String>> {
         .collect()
 }
 
-/// Decodes the octal escapes of `mountinfo`.
-pub(crate) fn unescape(field: &str) -> String {
+/// Decodes the escapes in a field of `mountinfo`: a backslash and three octal digits.
+pub(crate) fn unescape_mountinfo(field: &str) -> String {
+    const DIGITS: usize = 3;
     let mut text = String::with_capacity(field.len());
     let mut rest = field;
-    while let Some(at) = rest.find('\\') {
-        text.push_str(&rest[..at]);
-        let code = rest.get(at + 1..at + 4).and_then(|octal| u8::from_str_radix(octal, 8).ok());
-        match code {
-            Some(code) if code.is_ascii() => {
-                text.push(char::from(code));
-                rest = &rest[at + 4..];
-            }
-            _ => {
-                text.push('\\');
-                rest = &rest[at + 1..];
-            }
-        }
+    while let Some((before, after)) = rest.split_once('\\') {
+        text.push_str(before);
+        let code = after.get(..DIGITS).and_then(|octal| u8::from_str_radix(octal, 8).ok());
+        let escaped = code.filter(u8::is_ascii).map(char::from);
+        text.push(escaped.unwrap_or('\\'));
+        rest = if escaped.is_some() { &after[DIGITS..] } else { after };
     }
     text + rest
 }
@@ -445,25 +439,26 @@ mod tests {
     fn hybrid_hierarchies_are_used_as_version_1() {
         let found = Hierarchies::of_mounts(&mounts(), |_| true).unwrap();
         assert_eq!(found.version, Version::V1);
-        let names: Vec<_> = found.hierarchies.iter().map(|v1| v1.controllers.join("+")).collect();
+        let names: Vec<_> =
+            found.all.iter().map(|hierarchy| hierarchy.controllers.join("+")).collect();
         assert_eq!(names, ["cpu+cpuacct", "memory"]);
-        assert!(matches!(&found.hierarchies[1].root,
+        assert!(matches!(&found.all[1].root,
             Root::Mounted(path) if path.to_str() == Some("/sys/fs/cgroup/my memory")));
     }
 
     #[test]
-    fn version_2_is_used_without_version_1_hierarchies() {
+    fn version_2_is_used_if_only_it_is_visible() {
         let only_v2 = |mount: &CgroupMount| mount.version == Version::V2;
         let found = Hierarchies::of_mounts(&mounts(), only_v2).unwrap();
         assert_eq!(found.version, Version::V2);
-        assert_eq!(found.hierarchies.len(), 1);
+        assert_eq!(found.all.len(), 1);
         assert!(Hierarchies::of_mounts(&mounts(), |_| false).is_none());
     }
 
     #[test]
     fn named_and_unified_hierarchies_are_ignored() {
         let hierarchies = parse_v1_hierarchies(PROC_CGROUP);
-        let names: Vec<String> = hierarchies.iter().map(|v1| v1.join("+")).collect();
+        let names: Vec<String> = hierarchies.iter().map(|list| list.join("+")).collect();
         assert_eq!(names, ["memory", "net_cls", "cpu+cpuacct"]);
     }
 
@@ -472,7 +467,7 @@ mod tests {
         for (field, text) in
             [(r"/a\040b", "/a b"), (r"/a\134b", r"/a\b"), (r"/a\", r"/a\"), (r"/ä\9", r"/ä\9")]
         {
-            assert_eq!(unescape(field), text);
+            assert_eq!(unescape_mountinfo(field), text);
         }
     }
 }

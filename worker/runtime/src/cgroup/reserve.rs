@@ -4,22 +4,24 @@
 //! a memory leak does not stop the daemon, the shims or a login. A single container can use at most
 //! half of the PIDs, so that others can still start.
 
-/// Default limit for the processes and threads of a container. Few programs need more: the
-/// default of Podman is 2,048, that of OpenShift 4,096.
+/// Default limit for the processes and threads of a container. It only has to stop fork bombs, so
+/// it is more generous than the defaults of Podman (2,048) and OpenShift (4,096).
 const CONTAINER_PIDS_MAX: u64 = 16_384;
 
 const MIB: u64 = 1 << 20;
-/// Bounds of the reserved memory, which is a sixteenth of the total.
-const MEMORY_RESERVED_BYTES: std::ops::RangeInclusive<u64> = 128 * MIB..=1024 * MIB;
+// The host keeps a sixteenth of the memory, within these bounds.
+const RESERVED_MEMORY_DIVISOR: u64 = 16;
+const RESERVED_BYTES_MIN: u64 = 128 * MIB;
+const RESERVED_BYTES_MAX: u64 = 1024 * MIB;
 
 /// Maximum resources of all containers together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct NodeLimits {
     pub(super) memory_bytes: u64,
+    /// `None` if the kernel's limits are unreadable.
     pub(super) pids_max: Option<u64>,
 }
 
-/// The limits of all containers together on this machine.
 pub(super) fn node_limits() -> NodeLimits {
     NodeLimits {
         memory_bytes: total_memory_max(machine_memory_bytes()),
@@ -33,22 +35,22 @@ pub(super) fn container_pids_max() -> u64 {
 }
 
 /// Memory for all containers together, in bytes. On a small machine they get at least half.
-fn total_memory_max(machine: u64) -> u64 {
-    let reserved =
-        (machine / 16).clamp(*MEMORY_RESERVED_BYTES.start(), *MEMORY_RESERVED_BYTES.end());
-    machine.saturating_sub(reserved).max(machine / 2)
+fn total_memory_max(machine_bytes: u64) -> u64 {
+    let share = machine_bytes / RESERVED_MEMORY_DIVISOR;
+    let reserved = share.clamp(RESERVED_BYTES_MIN, RESERVED_BYTES_MAX);
+    machine_bytes.saturating_sub(reserved).max(machine_bytes / 2)
 }
 
 /// PIDs for all containers together. An eighth is reserved for the host.
-fn total_pids_max(machine: u64) -> u64 {
-    machine - machine / 8
+fn total_pids_max(kernel_pids: u64) -> u64 {
+    kernel_pids - kernel_pids / 8
 }
 
-fn per_container_pids_max(machine: u64) -> u64 {
-    (machine / 2).clamp(1, CONTAINER_PIDS_MAX)
+fn per_container_pids_max(kernel_pids: u64) -> u64 {
+    (kernel_pids / 2).clamp(1, CONTAINER_PIDS_MAX)
 }
 
-/// Maximum number of processes and threads in the kernel: the lower of two limits.
+/// The lower of the kernel's two limits for processes and threads; `None` if both are unreadable.
 fn machine_pids() -> Option<u64> {
     let read = |name: &str| -> Option<u64> {
         let text = std::fs::read_to_string(format!("/proc/sys/kernel/{name}")).ok()?;
@@ -77,14 +79,14 @@ mod tests {
 
     #[test]
     fn pids_are_reserved_for_the_host() {
-        for (machine, total, per_container) in [
+        for (kernel_pids, total, per_container) in [
             (4_194_304, 3_670_016, 16_384),
             (32_768, 28_672, 16_384),
             (7_000, 6_125, 3_500),
             (1, 1, 1),
         ] {
-            assert_eq!(total_pids_max(machine), total);
-            assert_eq!(per_container_pids_max(machine), per_container);
+            assert_eq!(total_pids_max(kernel_pids), total);
+            assert_eq!(per_container_pids_max(kernel_pids), per_container);
         }
     }
 

@@ -10,23 +10,24 @@ use super::hierarchy::{Hierarchies, Version};
 use super::number_after;
 use crate::error::{ErrorContext as _, Result, Step};
 
-/// Size of the buffer for a control file. All of them are smaller than a page, except on machines
-/// with very many disks.
+/// Size of the buffer for a control file, beyond which it is silently truncated. All of them are
+/// smaller than a page, except on machines with very many disks.
 const FILE_BYTES_MAX: usize = 16 << 10;
 /// Minimum number of containers that one thread reads; fewer are not worth starting a thread.
 const THREAD_CONTAINERS_MIN: usize = 50;
 /// Version 1 reports "no memory limit" as a number of bytes above this one.
 const V1_UNLIMITED: u64 = 1 << 62;
+/// Milliseconds of a tick, the unit of `cpuacct.stat`. It is equal on all supported architectures.
+const TICK_MS: u64 = 10;
 
-/// Resource usage of a container.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     /// CPU time of all its processes, including those that have exited.
     pub cpu: Duration,
-    /// The parts of `cpu` in user mode and in kernel mode.
+    /// The part of `cpu` in user mode; the rest is `cpu_kernel`.
     pub cpu_user: Duration,
     pub cpu_kernel: Duration,
-    /// Number of elapsed periods of its CPU quota, and of periods in which it used up the quota.
+    /// Number of elapsed periods of its CPU quota. It used up the quota in `throttled_periods`.
     pub periods: u64,
     pub throttled_periods: u64,
     /// Total time for which the CPU quota has throttled it.
@@ -51,83 +52,82 @@ pub struct Limits {
 
 /// A control file with its parser. Files are parsed in the order of their table, so a parser can
 /// build on the value of an earlier one.
-struct Source<T> {
+struct ControlFile<T> {
     /// The controller that provides it.
     controller: &'static str,
-    file: &'static str,
+    name: &'static str,
     /// Parses the content of the file into the result.
     parse: fn(&str, &mut T),
 }
 
-const fn source<T>(
+const fn control_file<T>(
     controller: &'static str,
-    file: &'static str,
+    name: &'static str,
     parse: fn(&str, &mut T),
-) -> Source<T> {
-    Source { controller, file, parse }
+) -> ControlFile<T> {
+    ControlFile { controller, name, parse }
 }
 
-/// Milliseconds of a tick, the unit of `cpuacct.stat`. It is equal on all supported architectures.
-const TICK_MS: u64 = 10;
+/// The number in the line `key number`, or zero if the kernel lacks this counter.
+fn counter(text: &str, key: &str) -> u64 {
+    number_after(text, key).unwrap_or(0)
+}
 
 fn parse_periods(text: &str, usage: &mut Usage) {
-    usage.periods = number_after(text, "nr_periods").unwrap_or(0);
-    usage.throttled_periods = number_after(text, "nr_throttled").unwrap_or(0);
+    usage.periods = counter(text, "nr_periods");
+    usage.throttled_periods = counter(text, "nr_throttled");
 }
 
-static V1_USAGE: [Source<Usage>; 7] = [
-    source("cpuacct", "cpuacct.usage", |text, usage| {
+static V1_USAGE: [ControlFile<Usage>; 7] = [
+    control_file("cpuacct", "cpuacct.usage", |text, usage| {
         usage.cpu = Duration::from_nanos(number_or_zero(text));
     }),
-    source("cpuacct", "cpuacct.stat", |text, usage| {
-        let time = |name| {
-            let ticks = number_after(text, name).unwrap_or(0);
-            Duration::from_millis(ticks.saturating_mul(TICK_MS))
-        };
+    control_file("cpuacct", "cpuacct.stat", |text, usage| {
+        let time = |name| Duration::from_millis(counter(text, name).saturating_mul(TICK_MS));
         usage.cpu_user = time("user");
         usage.cpu_kernel = time("system");
     }),
-    source("cpu", "cpu.stat", |text, usage| {
+    control_file("cpu", "cpu.stat", |text, usage| {
         parse_periods(text, usage);
-        usage.throttled = Duration::from_nanos(number_after(text, "throttled_time").unwrap_or(0));
+        usage.throttled = Duration::from_nanos(counter(text, "throttled_time"));
     }),
-    source("memory", "memory.usage_in_bytes", |text, usage| {
+    control_file("memory", "memory.usage_in_bytes", |text, usage| {
         usage.memory_bytes = number_or_zero(text);
     }),
-    source("memory", "memory.stat", |text, usage| {
-        let cached = number_after(text, "total_inactive_file").unwrap_or(0);
+    control_file("memory", "memory.stat", |text, usage| {
+        let cached = counter(text, "total_inactive_file");
         usage.memory_bytes = usage.memory_bytes.saturating_sub(cached);
     }),
-    source("pids", "pids.current", |text, usage| {
+    control_file("pids", "pids.current", |text, usage| {
         usage.processes = number_or_zero(text);
     }),
-    source("blkio", "blkio.throttle.io_service_bytes", |text, usage| {
+    control_file("blkio", "blkio.throttle.io_service_bytes", |text, usage| {
         // Lines such as `8:0 Read 4096`.
-        usage.read_bytes = sum(text, |line| line.split_once(" Read ").map(|(_, n)| n));
-        usage.written_bytes = sum(text, |line| line.split_once(" Write ").map(|(_, n)| n));
+        usage.read_bytes = sum(text, |line| line.split_once(" Read ").map(|(_, bytes)| bytes));
+        usage.written_bytes = sum(text, |line| line.split_once(" Write ").map(|(_, bytes)| bytes));
     }),
 ];
 
-static V2_USAGE: [Source<Usage>; 5] = [
-    source("cpu", "cpu.stat", |text, usage| {
-        let time = |name| Duration::from_micros(number_after(text, name).unwrap_or(0));
+static V2_USAGE: [ControlFile<Usage>; 5] = [
+    control_file("cpu", "cpu.stat", |text, usage| {
+        let time = |name| Duration::from_micros(counter(text, name));
         usage.cpu = time("usage_usec");
         usage.cpu_user = time("user_usec");
         usage.cpu_kernel = time("system_usec");
         usage.throttled = time("throttled_usec");
         parse_periods(text, usage);
     }),
-    source("memory", "memory.current", |text, usage| {
+    control_file("memory", "memory.current", |text, usage| {
         usage.memory_bytes = number_or_zero(text);
     }),
-    source("memory", "memory.stat", |text, usage| {
-        let cached = number_after(text, "inactive_file").unwrap_or(0);
+    control_file("memory", "memory.stat", |text, usage| {
+        let cached = counter(text, "inactive_file");
         usage.memory_bytes = usage.memory_bytes.saturating_sub(cached);
     }),
-    source("pids", "pids.current", |text, usage| {
+    control_file("pids", "pids.current", |text, usage| {
         usage.processes = number_or_zero(text);
     }),
-    source("io", "io.stat", |text, usage| {
+    control_file("io", "io.stat", |text, usage| {
         // Lines such as `8:0 rbytes=4096 wbytes=0 rios=1 wios=0 dbytes=0 dios=0`.
         let field =
             |name| sum(text, |line| line.split(' ').find_map(|part| part.strip_prefix(name)));
@@ -136,27 +136,28 @@ static V2_USAGE: [Source<Usage>; 5] = [
     }),
 ];
 
-static V1_LIMITS: [Source<Limits>; 3] = [
-    source("cpu", "cpu.cfs_quota_us", |text, limits| {
+static V1_LIMITS: [ControlFile<Limits>; 3] = [
+    control_file("cpu", "cpu.cfs_quota_us", |text, limits| {
         // Holds the quota until the next file supplies the period. -1 (no limit) becomes `None`.
         limits.nano_cpus = text.trim().parse().ok();
     }),
-    source("cpu", "cpu.cfs_period_us", |text, limits| {
+    control_file("cpu", "cpu.cfs_period_us", |text, limits| {
         let to_nano_cpus = |quota| nano_cpus(quota, number_or_zero(text));
         limits.nano_cpus = limits.nano_cpus.and_then(to_nano_cpus);
     }),
-    source("memory", "memory.limit_in_bytes", |text, limits| {
+    control_file("memory", "memory.limit_in_bytes", |text, limits| {
         limits.memory_bytes = Some(number_or_zero(text)).filter(|bytes| *bytes < V1_UNLIMITED);
     }),
 ];
 
-static V2_LIMITS: [Source<Limits>; 2] = [
-    source("cpu", "cpu.max", |text, limits| {
-        let (quota, period) = text.split_once(' ').unwrap_or((text, ""));
-        let quota = quota.parse().ok();
-        limits.nano_cpus = quota.and_then(|quota| nano_cpus(quota, number_or_zero(period)));
+static V2_LIMITS: [ControlFile<Limits>; 2] = [
+    control_file("cpu", "cpu.max", |text, limits| {
+        // The text is `QUOTA PERIOD` in microseconds. The quota `max` (no limit) becomes `None`.
+        let Some((quota, period)) = text.split_once(' ') else { return };
+        limits.nano_cpus =
+            quota.parse().ok().and_then(|quota_us| nano_cpus(quota_us, number_or_zero(period)));
     }),
-    source("memory", "memory.max", |text, limits| {
+    control_file("memory", "memory.max", |text, limits| {
         limits.memory_bytes = text.trim().parse().ok();
     }),
 ];
@@ -184,27 +185,27 @@ impl Hierarchies {
         }
     }
 
-    /// Parses `sources` for each container below `parent`, and returns the results by ID.
+    /// Parses `files` for each container below `parent`, and returns the results by ID.
     fn read_containers<T: Default + Send>(
         &self,
         parent: &str,
-        sources: &'static [Source<T>],
+        files: &'static [ControlFile<T>],
     ) -> Result<BTreeMap<String, T>> {
         let mut directories = Vec::new();
         let mut ids = BTreeSet::new();
-        for hierarchy in &self.hierarchies {
-            let is_in_hierarchy = |source: &&Source<T>| {
-                let mut controllers = hierarchy.controllers.iter();
-                self.version == Version::V2 || controllers.any(|name| name == source.controller)
-            };
-            let sources: Vec<&Source<T>> = sources.iter().filter(is_in_hierarchy).collect();
-            if sources.is_empty() {
+        for hierarchy in &self.all {
+            // The single hierarchy of version 2 has all controllers.
+            let is_here =
+                |controller: &str| self.version == Version::V2 || hierarchy.has(controller);
+            let files_here: Vec<_> = files.iter().filter(|file| is_here(file.controller)).collect();
+            if files_here.is_empty() {
                 continue;
             }
             let Some(dir) = hierarchy.open_parent(parent)? else { continue };
             let subject = || format!("{parent} of {hierarchy}");
             for entry in Dir::read_from(&dir).during(Step::Cgroup, subject())? {
                 let entry = entry.during(Step::Cgroup, subject())?;
+                // The entries `.` and `..` are no containers.
                 if let Ok(id) = entry.file_name().to_str()
                     && entry.file_type() == FileType::Directory
                     && !id.starts_with('.')
@@ -212,41 +213,31 @@ impl Hierarchies {
                     ids.insert(id.to_owned());
                 }
             }
-            directories.push((dir, sources));
+            directories.push((dir, files_here));
         }
         Ok(read_in_parallel(&directories, &Vec::from_iter(ids)))
     }
 }
 
-/// Reads the control files of the containers `ids` on all processors, because each container takes
-/// about 0.1 ms. `directories` has the parent cgroup in each hierarchy, with the files to read.
+/// The parent cgroup in one hierarchy, and the files to read for each container below it.
+type ParentDir<'a, T> = (OwnedFd, Vec<&'a ControlFile<T>>);
+
+/// Reads the control files of the containers `ids` on all processors, as each takes about 0.1 ms.
 fn read_in_parallel<T: Default + Send>(
-    directories: &[(OwnedFd, Vec<&Source<T>>)],
+    directories: &[ParentDir<'_, T>],
     ids: &[String],
 ) -> BTreeMap<String, T> {
-    let read_chunk = |ids: &[String]| -> Vec<(String, T)> {
+    let read_chunk = |chunk: &[String]| -> Vec<(String, T)> {
         let mut buffer = vec![0; FILE_BYTES_MAX];
-        let mut read_container = |id: &String| {
-            let mut values = T::default();
-            for (dir, sources) in directories {
-                for source in sources {
-                    // The container can end at any time, and a controller can be missing.
-                    let path = format!("{id}/{}", source.file);
-                    if let Some(text) = read_into(dir, &path, &mut buffer) {
-                        (source.parse)(text, &mut values);
-                    }
-                }
-            }
-            (id.clone(), values)
-        };
-        ids.iter().map(&mut read_container).collect()
+        chunk.iter().map(|id| (id.clone(), read_container(directories, id, &mut buffer))).collect()
     };
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let per_thread = ids.len().div_ceil(threads).max(THREAD_CONTAINERS_MIN);
     std::thread::scope(|scope| {
+        // The calling thread reads the first chunk itself.
         let (own_ids, other_ids) = ids.split_at(per_thread.min(ids.len()));
         let readers: Vec<_> =
-            other_ids.chunks(per_thread).map(|ids| scope.spawn(|| read_chunk(ids))).collect();
+            other_ids.chunks(per_thread).map(|chunk| scope.spawn(|| read_chunk(chunk))).collect();
         let mut all = BTreeMap::from_iter(read_chunk(own_ids));
         for reader in readers {
             all.extend(reader.join().expect("reading files does not panic"));
@@ -255,7 +246,20 @@ fn read_in_parallel<T: Default + Send>(
     })
 }
 
-/// Reads a control file with few system calls, because there are several for each container.
+fn read_container<T: Default>(directories: &[ParentDir<'_, T>], id: &str, buffer: &mut [u8]) -> T {
+    let mut values = T::default();
+    for (dir, files) in directories {
+        for file in files {
+            // The container can end at any time, and a controller can be missing.
+            if let Some(text) = read_into(dir, &format!("{id}/{}", file.name), buffer) {
+                (file.parse)(text, &mut values);
+            }
+        }
+    }
+    values
+}
+
+/// Reads a control file without the `stat` and the allocation of `std::fs::read_to_string`.
 fn read_into<'a>(dir: impl AsFd, path: &str, buffer: &'a mut [u8]) -> Option<&'a str> {
     let file = openat(dir, path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()).ok()?;
     let mut len = 0;
@@ -280,11 +284,11 @@ fn sum<'a>(text: &'a str, field: impl Fn(&'a str) -> Option<&'a str>) -> u64 {
 mod tests {
     use super::*;
 
-    fn parse<T: Default>(sources: &[Source<T>], files: &[(&str, &str)]) -> T {
+    fn parse<T: Default>(table: &[ControlFile<T>], contents: &[(&str, &str)]) -> T {
         let mut values = T::default();
-        for (source, (file, text)) in sources.iter().zip(files) {
-            assert_eq!(source.file, *file);
-            (source.parse)(text, &mut values);
+        for (file, (name, text)) in table.iter().zip(contents) {
+            assert_eq!(file.name, *name);
+            (file.parse)(text, &mut values);
         }
         values
     }
@@ -292,14 +296,11 @@ mod tests {
     #[test]
     fn limits_are_equal_in_both_cgroup_versions() {
         let limits = |nano_cpus, memory_bytes| Limits { nano_cpus, memory_bytes };
-        for (v1_quota, v1_memory, [v2_cpu, v2_memory], expected) in [
-            ("-1\n", "9223372036854771712\n", ["max 100000\n", "max\n"], limits(None, None)),
-            (
-                "150000\n",
-                "67108864\n",
-                ["150000 100000\n", "67108864\n"],
-                limits(Some(1_500_000_000), Some(64 << 20)),
-            ),
+        let limited = limits(Some(1_500_000_000), Some(64 << 20));
+        for (v1_quota, v1_memory, v2_cpu, v2_memory, expected) in [
+            // Without a limit, version 1 reports `i64::MAX`, rounded down to pages.
+            ("-1\n", "9223372036854771712\n", "max 100000\n", "max\n", limits(None, None)),
+            ("150000\n", "67108864\n", "150000 100000\n", "67108864\n", limited),
         ] {
             let v1 = [
                 ("cpu.cfs_quota_us", v1_quota),

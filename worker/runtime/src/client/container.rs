@@ -13,8 +13,8 @@ use super::exec::{ExecProcess, NewStreams};
 use super::network::ContainerNetwork;
 use super::shared::{Shared, blocking};
 use super::{Error, reap};
-use crate::cgroup::Cgroup;
-use crate::control::{Phase, Reply, Request, STREAMS_PROTOCOL};
+use crate::cgroup::{Cgroup, FreezerState};
+use crate::control::{Phase, Reply, Request, STREAMS_PROTOCOL_VERSION};
 use crate::error::RuntimeError;
 use crate::files::FileMounts;
 use crate::spec::{ExecSpec, Resources};
@@ -65,30 +65,33 @@ impl Container {
         &self.inner.id
     }
 
-    /// PID of the init process on the host; 0 if it never existed. Not valid after the container
-    /// has exited.
+    /// PID of the init process on the host; 0 if it never existed. Stale after its exit.
     pub fn pid(&self) -> i32 {
         self.inner.pid
     }
 
     /// PIDs of all its processes on the host, ascending. Blocks.
     pub fn processes(&self) -> Result<Vec<i32>, Error> {
-        let cgroup = self.shared().open_cgroup(self.id()).map_err(|fault| self.failed(fault))?;
+        let cgroup =
+            self.shared().open_cgroup(self.id()).map_err(|fault| self.fault_error(fault))?;
         Ok(cgroup.map_or_else(Vec::new, |cgroup| cgroup.all_pids()))
     }
 
     /// The network of the running container.
     pub fn network(&self) -> Result<ContainerNetwork, Error> {
-        let state = state::read::<ContainerProcesses>(&self.inner.dir, STATE_FILE)
-            .map_err(|fault| self.failed(fault))?;
-        let ended = || Error::Ended(self.inner.id.clone());
-        let init = state.ok_or_else(ended)?.init;
-        ContainerNetwork::of(init).map_err(|error| self.io_error(error))?.ok_or_else(ended)
+        let init = self.read_state()?.ok_or_else(|| self.ended())?.init;
+        let network = ContainerNetwork::of(init).map_err(|error| self.io_error(error))?;
+        network.ok_or_else(|| self.ended())
     }
 
     /// Directory of its logs, for [`crate::log::Reader`].
     pub fn log_dir(&self) -> PathBuf {
         self.inner.dir.join(LOG_DIR)
+    }
+
+    /// Directory with its `hosts`, `hostname` and `resolv.conf`.
+    pub fn etc_dir(&self) -> PathBuf {
+        self.inner.dir.join(ETC_DIR)
     }
 
     pub(super) fn dir(&self) -> &Path {
@@ -113,15 +116,11 @@ impl Container {
         self.call_expecting_done(Request::Start).await
     }
 
-    /// Directory with its `hosts`, `hostname` and `resolv.conf`.
-    pub fn etc_dir(&self) -> PathBuf {
-        self.inner.dir.join(ETC_DIR)
-    }
-
     /// Pauses or unpauses all processes, and waits until the kernel has finished. A paused
     /// container does not react to signals.
     pub async fn set_paused(&self, is_paused: bool) -> Result<(), Error> {
-        self.change_cgroup(move |cgroup| cgroup.set_paused(is_paused)).await
+        let state = if is_paused { FreezerState::Frozen } else { FreezerState::Thawed };
+        self.change_cgroup(move |cgroup| cgroup.set_freezer_state(state)).await
     }
 
     /// Replaces the limits of a running container, except those for the access to devices. After an
@@ -131,7 +130,7 @@ impl Container {
         let update = move |cgroup: &Cgroup| {
             let Inner { shared, id, .. } = &*inner;
             let updated = cgroup.update(&shared.hierarchies, &shared.cgroup_parent(id), &resources);
-            // Limits that the kernel does not support are left out silently.
+            // The list of limits that the kernel does not support is discarded: they are no error.
             updated.map(drop)
         };
         self.change_cgroup(update).await
@@ -145,17 +144,15 @@ impl Container {
         let inner = Arc::clone(&self.inner);
         let changed = blocking(move || {
             let open = || inner.shared.open_cgroup(&inner.id);
-            match open()?.map(|cgroup| change(&cgroup)).transpose() {
+            let Some(cgroup) = open()? else { return Ok(false) };
+            match change(&cgroup) {
                 // The container has ended in between.
-                Err(_) if matches!(open(), Ok(None)) => Ok(None),
-                changed => changed,
+                Err(_) if matches!(open(), Ok(None)) => Ok(false),
+                result => result.map(|()| true),
             }
         });
-        match changed.await {
-            Ok(Some(())) => Ok(()),
-            Ok(None) => Err(Error::Ended(self.inner.id.clone())),
-            Err(fault) => Err(self.failed(fault)),
-        }
+        let has_cgroup = changed.await.map_err(|fault| self.fault_error(fault))?;
+        if has_cgroup { Ok(()) } else { Err(self.ended()) }
     }
 
     /// Sends a signal to the init process.
@@ -179,10 +176,9 @@ impl Container {
     /// Sends a signal, kills the container after the grace period, and waits for its exit. The shim
     /// measures the time, so it also works if this process exits.
     pub async fn stop(&self, signal: i32, grace: Duration) -> Result<ExitStatus, Error> {
-        let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
         // Both requests are sent at once: on a full disk the shim cannot store the exit status, so
         // only clients that already wait receive it.
-        let requests = [Request::Stop { signal, grace_ms }, Request::Wait];
+        let requests = [Request::Stop { signal, grace_ms: to_ms(grace) }, Request::Wait];
         let stop = async {
             let mut connection = Connection::open(&self.inner.dir).await?;
             connection.send(&requests).await?;
@@ -193,8 +189,7 @@ impl Container {
         };
         match stop.await {
             Ok(Reply::Exited { status }) => Ok(status),
-            Ok(Reply::Failed { fault }) => Err(self.failed(fault)),
-            Ok(other) => Err(self.protocol_error(other)),
+            Ok(other) => Err(self.error_of_reply(other)),
             Err(error) if is_gone(&error) => self.wait().await,
             Err(error) => Err(self.io_error(error)),
         }
@@ -202,16 +197,13 @@ impl Container {
 
     /// Executes a program in the running container and waits for it, at most `timeout`.
     pub async fn exec(&self, args: &[String], timeout: Duration) -> Result<ExecResult, Error> {
-        let request = Request::Exec {
-            args: args.to_vec(),
-            timeout_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),
-        };
+        let request = Request::Exec { args: args.to_vec(), timeout_ms: to_ms(timeout) };
         match self.call(request).await? {
             Some(Reply::Executed { code, output, timed_out }) => {
                 Ok(ExecResult { code, output, timed_out })
             }
             Some(other) => Err(self.error_of_reply(other)),
-            None => Err(self.ended_error().await),
+            None => Err(self.reap_and_report_end().await),
         }
     }
 
@@ -219,8 +211,8 @@ impl Container {
     /// means that it was not executed.
     pub async fn spawn(&self, program: &ExecSpec) -> Result<ExecProcess, Error> {
         let (ours, theirs) = NewStreams::new(program).map_err(|error| self.io_error(error))?;
-        let theirs: Vec<_> = theirs.iter().map(|end| end.as_fd()).collect();
-        self.spawn_with(program, ours, &theirs).await
+        let descriptors: Vec<_> = theirs.iter().map(|end| end.as_fd()).collect();
+        self.spawn_with(program, ours, &descriptors).await
     }
 
     /// Executes a program in the running container, which continues without this process. Its
@@ -255,12 +247,11 @@ impl Container {
     pub async fn attach(&self, has_input: bool) -> Result<ExecProcess, Error> {
         let (ours, theirs) =
             NewStreams::attached(has_input).map_err(|error| self.io_error(error))?;
-        let theirs = theirs.each_ref().map(|end| end.as_fd());
+        let descriptors = theirs.each_ref().map(|end| end.as_fd());
         let request = Request::Attach { has_input };
-        let (connection, reply) = self.send_streams(&request, &theirs).await?;
+        let (connection, reply) = self.send_streams(&request, &descriptors).await?;
         let Reply::Attached { at_ns } = reply else { return Err(self.error_of_reply(reply)) };
-        let attached = ours.connect(connection, Some(at_ns));
-        attached.map_err(|error| self.io_error(error))
+        ours.connect(connection, Some(at_ns)).map_err(|error| self.io_error(error))
     }
 
     /// Sends a request with the streams of a program. Returns the connection and the reply.
@@ -269,20 +260,18 @@ impl Container {
         request: &Request,
         streams: &[BorrowedFd<'_>],
     ) -> Result<(Connection, Reply), Error> {
-        let state = state::read::<ContainerProcesses>(&self.inner.dir, STATE_FILE)
-            .map_err(|fault| self.failed(fault))?;
-        if state.is_some_and(|state| state.protocol < STREAMS_PROTOCOL) {
+        if self.read_state()?.is_some_and(|state| state.protocol < STREAMS_PROTOCOL_VERSION) {
             return Err(Error::EarlierVersion(self.inner.id.clone()));
         }
         let sent = async {
             let mut connection = Connection::open(&self.inner.dir).await?;
-            connection.send_with(request, streams).await?;
+            connection.send_with_descriptors(request, streams).await?;
             let reply = connection.next_reply().await?;
             Ok((connection, reply))
         };
         match sent.await {
             Ok(connected) => Ok(connected),
-            Err(error) if is_gone(&error) => Err(self.ended_error().await),
+            Err(error) if is_gone(&error) => Err(self.reap_and_report_end().await),
             Err(error) => Err(self.io_error(error)),
         }
     }
@@ -304,7 +293,7 @@ impl Container {
 
     /// The exit status; `None` while the container runs.
     pub fn exit_status(&self) -> Result<Option<ExitStatus>, Error> {
-        state::read(&self.inner.dir, EXIT_FILE).map_err(|fault| self.failed(fault))
+        state::read(&self.inner.dir, EXIT_FILE).map_err(|fault| self.fault_error(fault))
     }
 
     /// Waits for the exit of a container whose writable layer becomes a layer of an image, and
@@ -322,15 +311,10 @@ impl Container {
     pub async fn remove(&self) -> Result<(), Error> {
         match Connection::open(&self.inner.dir).await {
             Ok(mut connection) => {
-                match connection.call(Request::Signal { signal: libc::SIGKILL }).await {
-                    Err(error) if !is_gone(&error) => return Err(self.io_error(error)),
-                    Ok(_) | Err(_) => {}
-                }
+                let kill = Request::Signal { signal: libc::SIGKILL };
+                self.unless_gone(connection.call(kill).await)?;
                 self.unpause_killed().await;
-                match connection.call(Request::Wait).await {
-                    Err(error) if !is_gone(&error) => return Err(self.io_error(error)),
-                    Ok(_) | Err(_) => {}
-                }
+                self.unless_gone(connection.call(Request::Wait).await)?;
                 connection.closed().await;
             }
             Err(error) if is_gone(&error) => {}
@@ -374,6 +358,11 @@ impl Container {
             Ok(mut connection) => connection.call(request).await,
             Err(error) => Err(error),
         };
+        self.unless_gone(reply)
+    }
+
+    /// Converts the result of a request to the shim; `None` if the shim has exited.
+    fn unless_gone(&self, reply: io::Result<Reply>) -> Result<Option<Reply>, Error> {
         match reply {
             Ok(reply) => Ok(Some(reply)),
             Err(error) if is_gone(&error) => Ok(None),
@@ -385,15 +374,15 @@ impl Container {
         match self.call(request).await? {
             Some(Reply::Done { .. }) => Ok(()),
             Some(other) => Err(self.error_of_reply(other)),
-            None => Err(self.ended_error().await),
+            None => Err(self.reap_and_report_end().await),
         }
     }
 
     /// Converts a reply that reports a failure or an exit. Any other one is a protocol error.
     fn error_of_reply(&self, reply: Reply) -> Error {
         match reply {
-            Reply::Failed { fault } => self.failed(fault),
-            Reply::Exited { .. } => Error::Ended(self.inner.id.clone()),
+            Reply::Failed { fault } => self.fault_error(fault),
+            Reply::Exited { .. } => self.ended(),
             other @ (Reply::State { .. }
             | Reply::Done { .. }
             | Reply::Executed { .. }
@@ -403,21 +392,27 @@ impl Container {
     }
 
     /// Cleans up after a shim that has exited, and returns the error for a request to it.
-    async fn ended_error(&self) -> Error {
+    async fn reap_and_report_end(&self) -> Error {
         match self.reap_after_shim().await {
-            Ok(_) => Error::Ended(self.inner.id.clone()),
+            Ok(_) => self.ended(),
             Err(error) => error,
         }
     }
 
-    fn failed(&self, fault: RuntimeError) -> Error {
+    fn read_state(&self) -> Result<Option<ContainerProcesses>, Error> {
+        state::read(&self.inner.dir, STATE_FILE).map_err(|fault| self.fault_error(fault))
+    }
+
+    fn ended(&self) -> Error {
+        Error::Ended(self.inner.id.clone())
+    }
+
+    fn fault_error(&self, fault: RuntimeError) -> Error {
         // `ESRCH` means that the init process has exited before the shim has noticed it.
-        if fault.step == crate::Step::Exec
-            && fault.errno == Some(rustix::io::Errno::SRCH.raw_os_error())
-        {
-            return Error::Ended(self.inner.id.clone());
+        if fault.step == crate::Step::Exec && fault.errno == Some(libc::ESRCH) {
+            return self.ended();
         }
-        Error::Fault { id: self.inner.id.clone(), fault }
+        Error::of_container(self.id(), fault)
     }
 
     fn io_error(&self, error: io::Error) -> Error {
@@ -427,4 +422,8 @@ impl Container {
     fn protocol_error(&self, reply: Reply) -> Error {
         Error::Protocol { id: self.inner.id.clone(), response: format!("{reply:?}") }
     }
+}
+
+fn to_ms(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -2,17 +2,17 @@
 
 use crate::error::RuntimeError;
 
-/// Errors of container operations.
+/// An error of the daemon's client of shims. `Exists`, `Ended` and `EarlierVersion` hold an ID.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The shim or the init process reported an error.
+    /// A *fault*: a failed step of running the container, usually reported by its shim.
     #[error("container {id}: {fault}")]
     Fault {
         id: String,
         #[source]
         fault: RuntimeError,
     },
-    /// An operation on one of the node's own files failed, for example in the state directory.
+    /// Unlike `Files`, this concerns the node's own files, for example in the state directory.
     #[error(transparent)]
     File(#[from] files::FileError),
     /// A request to read or write files inside a container failed.
@@ -44,7 +44,11 @@ pub enum Error {
 }
 
 impl Error {
-    /// The error reported by the shim or the init process, if any.
+    pub(super) fn of_container(id: &str, fault: RuntimeError) -> Self {
+        Self::Fault { id: id.to_owned(), fault }
+    }
+
+    /// The failed step, if this is an [`Error::Fault`].
     pub fn fault(&self) -> Option<&RuntimeError> {
         match self {
             Self::Fault { fault, .. } => Some(fault),

@@ -15,9 +15,9 @@ use crate::syscall;
 
 /// Maximum size in bytes of one chunk of output.
 const OUTPUT_BYTES_MAX: usize = 32 << 10;
-/// Maximum output in bytes that is read after the program has exited: the largest size of two
-/// pipes. Without a limit, its background processes could keep the stream going forever.
-const REST_BYTES_MAX: usize = 2 << 20;
+/// Maximum output that is read after the program has exited: the content of two pipes of 1 MiB.
+/// Without a limit, its background processes could keep the stream going forever.
+const AFTER_EXIT_BYTES_MAX: usize = 2 << 20;
 /// Maximum output that an attached client has not read yet, in bytes for each stream.
 const ATTACHED_BYTES_MAX: usize = 1 << 20;
 /// Exit code of a program that was killed with its container: 128 + SIGKILL.
@@ -27,7 +27,7 @@ const KILLED_EXIT_CODE: i32 = 137;
 /// receives SIGHUP if this is dropped, or the container's own program after an attach.
 #[derive(Debug)]
 pub struct ExecProcess {
-    /// PID on the host. Unknown for the container's own program, and with an older shim.
+    /// PID on the host of a spawned program. The shim of an earlier release does not report it.
     pub pid: Option<i32>,
     connection: Connection,
     input: Input,
@@ -40,10 +40,9 @@ pub struct ExecProcess {
     /// The final event, once the shim has announced it. Remaining output is returned before it.
     final_event: Option<ExecEvent>,
     /// Output that may still be read after the exit, in bytes.
-    rest_bytes: usize,
+    after_exit_bytes: usize,
 }
 
-/// An event of an [`ExecProcess`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExecEvent {
     /// Standard output, or the output of the terminal.
@@ -67,9 +66,9 @@ pub(super) enum NewStreams {
         output: OwnedFd,
         errors: OwnedFd,
     },
-    /// The streams of the container's own program. Its terminal or input arrives on `input`.
+    /// The streams of the container's own program. Its terminal or input arrives on `socket`.
     Attached {
-        input: UnixStream,
+        socket: UnixStream,
         has_input: bool,
         output: OwnedFd,
         errors: OwnedFd,
@@ -109,10 +108,10 @@ impl NewStreams {
             // client is disconnected sooner.
             let _ = rustix::pipe::fcntl_setpipe_size(pipe, ATTACHED_BYTES_MAX);
         }
-        let (input, their_input) = UnixStream::pair()?;
-        let theirs = [their_output.into(), their_errors.into(), their_input.into()];
+        let (socket, their_socket) = UnixStream::pair()?;
+        let theirs = [their_output.into(), their_errors.into(), their_socket.into()];
         let ours =
-            Self::Attached { input, has_input, output: output.into(), errors: errors.into() };
+            Self::Attached { socket, has_input, output: output.into(), errors: errors.into() };
         Ok((ours, theirs))
     }
 
@@ -126,24 +125,25 @@ impl NewStreams {
         let mut terminal = None;
         let (input, output, errors) = match self {
             Self::Terminal(socket) => {
-                let end = receive_end(&socket)?.ok_or(io::ErrorKind::UnexpectedEof)?;
-                let input = end.try_clone()?;
-                let output = end.try_clone()?;
-                terminal = Some(end);
+                let master = receive_end(&socket)?.ok_or(io::ErrorKind::UnexpectedEof)?;
+                let input = master.try_clone()?;
+                let output = master.try_clone()?;
+                terminal = Some(master);
                 (Some(input), Some(output), None)
             }
             Self::Pipes { input, output, errors } => (input, Some(output), Some(errors)),
-            Self::Attached { input, has_input, output, errors } => {
-                let end = match receive_end(&input)? {
+            Self::Attached { socket, has_input, output, errors } => {
+                // The shim sends the master side of the terminal, the input pipe, or nothing.
+                let input = match receive_end(&socket)? {
                     Some(master) if isatty(&master) => {
-                        let end = if has_input { Some(master.try_clone()?) } else { None };
+                        let duplicate = has_input.then(|| master.try_clone()).transpose()?;
                         terminal = Some(master);
-                        end
+                        duplicate
                     }
                     pipe => pipe,
                 };
-                input_socket = Some(input);
-                (end, Some(output), Some(errors))
+                input_socket = Some(socket);
+                (input, Some(output), Some(errors))
             }
             Self::None => (None, None, None),
         };
@@ -157,7 +157,7 @@ impl NewStreams {
             terminal,
             attached_at_ns,
             final_event: None,
-            rest_bytes: REST_BYTES_MAX,
+            after_exit_bytes: AFTER_EXIT_BYTES_MAX,
         })
     }
 }
@@ -167,7 +167,8 @@ impl NewStreams {
 fn receive_end(socket: &UnixStream) -> io::Result<Option<OwnedFd>> {
     socket.set_nonblocking(true)?;
     let mut received = Vec::new();
-    match fd_socket::receive(socket, &mut [0], &mut received) {
+    let mut carrier_byte = [0];
+    match fd_socket::receive(socket, &mut carrier_byte, &mut received) {
         Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
         Ok(_) | Err(_) => Ok(received.pop()),
     }
@@ -180,7 +181,7 @@ impl ExecProcess {
             if self.may_finish()
                 && let Some(final_event) = self.final_event.clone()
             {
-                return Ok(self.take_rest().unwrap_or(final_event));
+                return Ok(self.take_output_after_exit().unwrap_or(final_event));
             }
             tokio::select! {
                 bytes = read(&mut self.output) => if let Some(bytes) = bytes {
@@ -197,35 +198,36 @@ impl ExecProcess {
         }
     }
 
+    /// Whether this is the container's own program, as opposed to a spawned one.
+    fn is_attached(&self) -> bool {
+        self.attached_at_ns.is_some()
+    }
+
     /// Whether the final event may be returned. Attached streams are read to their end first. The
     /// streams of a spawned program are not, because its background processes can keep them open.
     fn may_finish(&self) -> bool {
         let is_at_eof =
             |stream: &Option<Stream>| stream.as_ref().is_none_or(|stream| stream.is_at_eof);
-        self.attached_at_ns.is_none() || (is_at_eof(&self.output) && is_at_eof(&self.errors))
+        !self.is_attached() || (is_at_eof(&self.output) && is_at_eof(&self.errors))
     }
 
     /// The final event, if this reply of the shim announces it.
     fn final_event_of(&self, reply: io::Result<Reply>) -> io::Result<Option<ExecEvent>> {
-        Ok(Some(match reply {
+        let event = match reply {
             Ok(Reply::Executed { code, .. }) => ExecEvent::Exited(code),
-            Ok(Reply::Exited { status }) if self.attached_at_ns.is_some() => {
-                ExecEvent::Exited(status.code)
-            }
+            Ok(Reply::Exited { status }) if self.is_attached() => ExecEvent::Exited(status.code),
             // The container has exited, which kills a spawned program.
             Ok(Reply::Exited { .. }) => ExecEvent::Exited(KILLED_EXIT_CODE),
             Ok(Reply::Disconnected) => ExecEvent::Disconnected,
             // These answer `signal`. A failure is ignored, because the program may be exiting.
-            Ok(
-                Reply::Done { .. }
-                | Reply::Failed { .. }
-                | Reply::State { .. }
-                | Reply::Attached { .. },
-            ) => return Ok(None),
+            Ok(Reply::Done { .. } | Reply::Failed { .. }) => return Ok(None),
+            // These answer no request of this connection.
+            Ok(Reply::State { .. } | Reply::Attached { .. }) => return Ok(None),
             // The shim has died, and the container with it.
             Err(error) if is_gone(&error) => ExecEvent::Exited(KILLED_EXIT_CODE),
             Err(error) => return Err(error),
-        }))
+        };
+        Ok(Some(event))
     }
 
     /// For the container's own program, the time in nanoseconds since the epoch since which this
@@ -242,7 +244,7 @@ impl ExecProcess {
         }
     }
 
-    /// Size of the input that was not written yet.
+    /// Size in bytes of the input that was not written yet.
     pub fn pending_input(&self) -> usize {
         self.input.pending.len()
     }
@@ -257,8 +259,8 @@ impl ExecProcess {
 
     /// Resizes the terminal, if there is one.
     pub fn resize(&self, size: TerminalSize) -> io::Result<()> {
-        let terminal = self.terminal.as_ref();
-        Ok(terminal.map_or(Ok(()), |terminal| size.set(terminal))?)
+        let Some(terminal) = &self.terminal else { return Ok(()) };
+        Ok(size.apply_to(terminal)?)
     }
 
     /// Sends a signal to a spawned program's process group, or to the container's own program.
@@ -272,23 +274,23 @@ impl ExecProcess {
 
     /// Lets the program continue without this process.
     pub async fn detach(mut self) -> io::Result<()> {
-        if self.attached_at_ns.is_some() {
+        if self.is_attached() {
             // The container's own program does not depend on the connection.
             return Ok(());
         }
         let terminal: Vec<BorrowedFd<'_>> = self.terminal.iter().map(AsFd::as_fd).collect();
-        let detached = self.connection.send_with(&Request::Detach, &terminal);
+        let detached = self.connection.send_with_descriptors(&Request::Detach, &terminal);
         ignore_shim_exit(detached.await)
     }
 
     /// Output that the program left in its pipes.
-    fn take_rest(&mut self) -> Option<ExecEvent> {
+    fn take_output_after_exit(&mut self) -> Option<ExecEvent> {
         let mut take = |stream: &Option<Stream>| {
-            if self.rest_bytes == 0 {
+            if self.after_exit_bytes == 0 {
                 return None;
             }
             let bytes = stream.as_ref()?.try_read().ok().filter(|bytes| !bytes.is_empty())?;
-            self.rest_bytes = self.rest_bytes.saturating_sub(bytes.len());
+            self.after_exit_bytes = self.after_exit_bytes.saturating_sub(bytes.len());
             Some(bytes)
         };
         let output = take(&self.output).map(ExecEvent::Output);
@@ -304,7 +306,6 @@ fn ignore_shim_exit(result: io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// Input of a program.
 #[derive(Debug, Default)]
 struct Input {
     stream: Option<Stream>,
@@ -345,9 +346,8 @@ impl Input {
 /// Waits for output; `None` at its end. Never returns after that. Cancel safe.
 async fn read(stream: &mut Option<Stream>) -> Option<Vec<u8>> {
     let Some(open) = stream else { return std::future::pending().await };
-    let read = open.read().await;
     // A terminal returns an error after the last process has closed it.
-    let bytes = read.ok().filter(|bytes| !bytes.is_empty());
+    let bytes = open.read().await.ok().filter(|bytes| !bytes.is_empty());
     open.is_at_eof = bytes.is_none();
     bytes
 }
@@ -363,8 +363,8 @@ struct Stream {
 
 impl Stream {
     fn new(end: OwnedFd) -> io::Result<Self> {
-        rustix::io::ioctl_fionbio(&end, true)?;
-        let end = syscall::watch(end)?;
+        syscall::set_nonblocking(&end)?;
+        let end = syscall::register_async(end)?;
         Ok(Self { end, is_at_eof: false })
     }
 

@@ -17,7 +17,7 @@ use crate::shim;
 
 /// Maximum number of concurrent file requests on this node, each of which is a process.
 const PROCESSES_MAX: usize = 256;
-/// Maximum size of a chunk of data in bytes.
+/// Maximum size in bytes of a chunk that [`FileTransfer::next`] returns.
 const CHUNK_BYTES_MAX: usize = 256 << 10;
 /// Size of the pipes in bytes. Large pipes let the daemon and the process work at the same time.
 const PIPE_BYTES: usize = 1 << 20;
@@ -26,7 +26,7 @@ const ERROR_BYTES_MAX: u64 = 64 << 10;
 
 static PROCESSES: Semaphore = Semaphore::const_new(PROCESSES_MAX);
 
-/// A request for the files of a container. Dropping it ends the request.
+/// A running [`FileRequest`]. Dropping it ends the request.
 #[derive(Debug)]
 pub struct FileTransfer {
     container_id: String,
@@ -52,13 +52,14 @@ impl Container {
             return Err(Error::Files { id, source });
         };
         let is_write = matches!(request, FileRequest::Write { .. });
-        let request_json = serde_json::to_string(request).expect("texts and flags become JSON");
+        let request_json = serde_json::to_string(request).expect("strings and bools always encode");
         let mut command = Command::from(self.shared().program.command(shim::FILES, self.dir()));
         if let Some(mounts) = &self.mounts {
-            let mounts = serde_json::to_string(&**mounts)
+            // This fails for a path that is not valid UTF-8.
+            let mounts_json = serde_json::to_string::<FileMounts>(mounts)
                 .map_err(io::Error::from)
                 .map_err(failed_to("describe the mounts of", self.dir()))?;
-            command.env(MOUNTS_VARIABLE, mounts);
+            command.env(MOUNTS_VARIABLE, mounts_json);
         }
         let process = command
             .arg(request_json)
@@ -70,8 +71,7 @@ impl Container {
             .spawn()
             .map_err(failed_to("start a process for the files in", self.dir()))?;
         if let Some(output) = &process.stdout {
-            // A failure is ignored, because the default size is only slower.
-            let _ = rustix::pipe::fcntl_setpipe_size(output, PIPE_BYTES);
+            enlarge_pipe(output);
         }
         Ok(FileTransfer { container_id: id, process, _permit: permit })
     }
@@ -95,13 +95,11 @@ impl FileTransfer {
     pub fn take_input(&mut self) -> io::Result<File> {
         let input =
             self.process.stdin.take().ok_or(io::ErrorKind::NotConnected)?.into_owned_fd()?;
-        // A failure is ignored, because the default size is only slower.
-        let _ = rustix::pipe::fcntl_setpipe_size(&input, PIPE_BYTES);
+        enlarge_pipe(&input);
         Ok(input.into())
     }
 
-    /// The output of the process, for blocking reads. [`Self::finish`] returns whether it is
-    /// complete.
+    /// The output of the process, for blocking reads. [`Self::finish`] fails if it is incomplete.
     pub fn take_output(&mut self) -> io::Result<File> {
         let output = self.process.stdout.take();
         Ok(output.ok_or(io::ErrorKind::NotConnected)?.into_owned_fd()?.into())
@@ -111,8 +109,9 @@ impl FileTransfer {
     pub async fn next(&mut self) -> Result<Option<Vec<u8>>, Error> {
         if let Some(output) = &mut self.process.stdout {
             let mut chunk = Vec::with_capacity(CHUNK_BYTES_MAX);
-            let read = output.read_buf(&mut chunk).await;
-            if read.map_err(|error| self.failed(error.into()))? > 0 {
+            let result = output.read_buf(&mut chunk).await;
+            let count = result.map_err(|error| self.failed(error.into()))?;
+            if count > 0 {
                 return Ok(Some(chunk));
             }
         }
@@ -122,22 +121,23 @@ impl FileTransfer {
     /// Waits for the end of the request.
     pub async fn finish(&mut self) -> Result<(), Error> {
         drop(self.process.stdin.take());
-        let mut text = Vec::new();
+        let mut stderr_bytes = Vec::new();
         if let Some(errors) = self.process.stderr.take() {
-            let read = errors.take(ERROR_BYTES_MAX).read_to_end(&mut text).await;
+            let read = errors.take(ERROR_BYTES_MAX).read_to_end(&mut stderr_bytes).await;
             read.map_err(|error| self.failed(error.into()))?;
         }
         let status = self.process.wait().await.map_err(|error| self.failed(error.into()))?;
         if status.success() {
             return Ok(());
         }
-        let error = serde_json::from_slice(&text).unwrap_or_else(|_| {
-            let text = String::from_utf8_lossy(&text);
+        let error = serde_json::from_slice(&stderr_bytes).unwrap_or_else(|_| {
+            let text = String::from_utf8_lossy(&stderr_bytes);
             FileError::Failed(format!("the process failed: {status} {text}"))
         });
         Err(self.failed(error))
     }
 
+    /// Converts an error. `EarlierVersion` has its own variant, whose message gives the remedy.
     fn failed(&self, source: FileError) -> Error {
         let id = self.container_id.clone();
         match source {
@@ -145,4 +145,9 @@ impl FileTransfer {
             source => Error::Files { id, source },
         }
     }
+}
+
+fn enlarge_pipe(pipe: impl std::os::fd::AsFd) {
+    // A failure is ignored, because the default size is only slower.
+    let _ = rustix::pipe::fcntl_setpipe_size(pipe, PIPE_BYTES);
 }

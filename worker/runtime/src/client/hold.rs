@@ -1,30 +1,32 @@
 //! Holds: temporary pauses of a container that the daemon needs, for example to read a volume. A
 //! hold ends by itself if the daemon dies.
 //!
-//! A file in the directory of the container marks the hold, and the daemon touches it every second.
-//! If the touches stop, the shim removes the file and unpauses the container. Shims of older
-//! releases do not, so the next daemon also releases holds when it starts.
+//! During a hold, the daemon touches the *marker*, a file in the container's directory, every
+//! second. If it is unchanged for 10 seconds, the shim removes it and unpauses the container. Shims
+//! of older releases do not, so the next daemon also releases holds when it starts.
 //!
 //! ```text
-//! hold          creates the file, sends a request so that the shim notices it, freezes the cgroup
-//! extend_hold   touches the file; the shim checks its time every 10 seconds
-//! release       thaws the cgroup, removes the file
+//! hold          creates the marker, sends a request so the shim notices it, freezes the cgroup
+//! extend_hold   touches the marker
+//! release       thaws the cgroup, removes the marker
 //! ```
+
+use std::path::PathBuf;
 
 use files::failed_to;
 
 use super::Error;
 use super::container::Container;
 use super::shared::Shared;
-use crate::cgroup::Cgroup;
+use crate::cgroup::FreezerState;
 use crate::state::HELD_FILE;
 
 impl Container {
     /// Pauses the container until [`Self::release`], as long as the caller repeats
     /// [`Self::extend_hold`].
     pub async fn hold(&self) -> Result<(), Error> {
-        // Not synced, because no container survives a crash of the machine.
-        let marker = self.dir().join(HELD_FILE);
+        // The marker is not synced, because no container survives a crash of the machine.
+        let marker = marker_path(self.shared(), self.id());
         std::fs::write(&marker, b"").map_err(failed_to("create", &marker))?;
         // This request makes the shim look for the marker; the phase itself is not needed.
         let paused = match self.phase().await {
@@ -32,7 +34,7 @@ impl Container {
             Err(error) => Err(error),
         };
         if paused.is_err() {
-            // Some processes may have stopped. An error of the release would hide the cause.
+            // A failed freeze may have paused some processes. The first error is the relevant one.
             drop(self.release().await);
         }
         paused
@@ -40,10 +42,9 @@ impl Container {
 
     /// Notifies the shim that the hold is still needed. Returns false if the hold has ended.
     pub fn extend_hold(&self) -> bool {
-        // Truncating the empty file updates its modification time.
-        let marker =
-            std::fs::File::options().write(true).truncate(true).open(self.dir().join(HELD_FILE));
-        marker.is_ok()
+        let marker = marker_path(self.shared(), self.id());
+        // Truncating updates the modification time, and fails once the shim has removed the marker.
+        std::fs::File::options().write(true).truncate(true).open(marker).is_ok()
     }
 
     /// Unpauses a container after [`Self::hold`].
@@ -52,7 +53,7 @@ impl Container {
             Ok(()) | Err(Error::Ended(_)) => {}
             Err(error) => return Err(error),
         }
-        let marker = self.dir().join(HELD_FILE);
+        let marker = marker_path(self.shared(), self.id());
         Ok(files::remove(&marker).map_err(failed_to("remove", &marker))?)
     }
 
@@ -62,19 +63,27 @@ impl Container {
     }
 }
 
+fn marker_path(shared: &Shared, id: &str) -> PathBuf {
+    shared.dir(id).join(HELD_FILE)
+}
+
 /// Whether the container with this ID is paused by [`Container::hold`].
 pub(super) fn is_held(shared: &Shared, id: &str) -> bool {
-    shared.dir(id).join(HELD_FILE).exists()
+    marker_path(shared, id).exists()
 }
 
 /// Unpauses a container if an earlier daemon has left it held. Blocks.
 pub(super) fn release_leftover(shared: &Shared, id: &str) {
-    let marker = shared.dir(id).join(HELD_FILE);
+    let marker = marker_path(shared, id);
     if !marker.exists() {
         return;
     }
-    let unpause = |cgroup: Option<Cgroup>| cgroup.map_or(Ok(()), |cgroup| cgroup.set_paused(false));
-    match shared.open_cgroup(id).and_then(unpause) {
+    let thawed = match shared.open_cgroup(id) {
+        Ok(Some(cgroup)) => cgroup.set_freezer_state(FreezerState::Thawed),
+        // A container without a cgroup has ended.
+        result => result.map(drop),
+    };
+    match thawed {
         // If the marker cannot be removed, the next daemon tries again.
         Ok(()) => drop(files::remove(&marker)),
         Err(fault) => {

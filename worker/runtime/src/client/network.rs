@@ -31,7 +31,7 @@ impl ContainerNetwork {
         if !init.exists() {
             return Ok(None);
         }
-        let init = syscall::watch(process)?;
+        let init = syscall::register_async(process)?;
         Ok(Some(Self { init }))
     }
 

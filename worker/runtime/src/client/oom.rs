@@ -18,7 +18,8 @@ const COUNTER_DELAY: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub struct OomKills {
     container: Container,
-    /// `None` if the container has ended, or the kernel has no memory controller.
+    /// `None` if the container has ended, without a memory controller, or after an error. Then only
+    /// the exit status reports kills.
     notifier: Option<AsyncFd<OwnedFd>>,
     /// The last value read from the cgroup's kill counter.
     count: u64,
@@ -30,20 +31,18 @@ impl Container {
     /// Starts to watch the OOM killer. Kills since the start of the container count as new.
     pub async fn oom_kills(&self) -> OomKills {
         let container = self.clone();
-        let opened = blocking(move || {
-            let cgroup = container.cgroup()?;
-            Some((cgroup.oom_notifier(), cgroup.oom_kills()))
-        });
-        let (notifier, count) = opened.await.unwrap_or_default();
+        let open =
+            move || container.cgroup().map(|cgroup| (cgroup.oom_notifier(), cgroup.oom_kills()));
+        let (notifier, count) = blocking(open).await.unwrap_or_default();
         OomKills {
             container: self.clone(),
-            notifier: notifier.and_then(|notifier| syscall::watch(notifier).ok()),
+            notifier: notifier.and_then(|notifier| syscall::register_async(notifier).ok()),
             count,
             reported_count: 0,
         }
     }
 
-    /// The cgroup of the container; `None` after its end. Blocks.
+    /// The cgroup of the container; `None` after its end or an error. Blocks.
     fn cgroup(&self) -> Option<Cgroup> {
         self.shared().open_cgroup(self.id()).ok().flatten()
     }
@@ -57,7 +56,7 @@ impl OomKills {
         has_new
     }
 
-    /// Waits for new kills. Never returns once the container has exited: see its exit status then.
+    /// Waits for new kills. A kill that ends the container may only appear in its exit status.
     pub async fn next(&mut self) {
         while !self.take_new() {
             let Some(notifier) = &self.notifier else { return std::future::pending().await };
@@ -65,12 +64,14 @@ impl OomKills {
             // wakes this task once.
             match notifier.readable().await {
                 Ok(mut ready) => ready.clear_ready(),
+                // This only fails when the async runtime shuts down.
                 Err(_) => return std::future::pending().await,
             }
             tokio::time::sleep(COUNTER_DELAY).await;
             let container = self.container.clone();
-            let count = blocking(move || container.cgroup().map(|cgroup| cgroup.oom_kills()));
-            self.count = self.count.max(count.await.unwrap_or_default());
+            if let Some(count) = blocking(move || Some(container.cgroup()?.oom_kills())).await {
+                self.count = self.count.max(count);
+            }
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A sealed copy of the shim program in memory, and its use for helper commands.
+//! A copy of the shim program in memory, and its use for helper commands.
 
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -12,9 +12,10 @@ use super::Error;
 /// Name of the shim's executable file.
 const FILE_NAME: &str = "swarm-shim";
 
-/// Maximum number of bytes of the program's error output in an error.
-const REASON_BYTES_MAX: usize = 1000;
+/// Maximum number of bytes of a helper's standard error that are kept for the error message.
+const STDERR_BYTES_MAX: usize = 1000;
 
+/// An immutable memfd copy, which neither an upgrade nor a container can change (CVE-2019-5736).
 #[derive(Debug)]
 pub(super) struct ShimProgram(SealedProgram);
 
@@ -27,23 +28,23 @@ impl ShimProgram {
         Ok(Self(copy.map_err(failed_to("load the shim from", &path))?))
     }
 
-    /// Path for executing the copy, see [`SealedProgram::path`].
+    /// Path below `/proc` for executing the copy, valid while this value lives.
     pub(super) fn path(&self) -> PathBuf {
         self.0.path()
     }
 
-    /// Command that runs the shim program as a helper: `option` selects the job, such as
-    /// [`crate::shim::REMOVE`], and `dir` is the directory to work on.
-    pub(super) fn command(&self, option: &str, dir: &Path) -> Command {
+    /// Command that runs the shim program as a helper on the directory `dir`. A `flag` such as
+    /// [`crate::shim::REMOVE`] selects what it does.
+    pub(super) fn command(&self, flag: &str, dir: &Path) -> Command {
         let mut command = Command::new(self.path());
-        command.arg0(FILE_NAME).arg(option).arg(dir).env_clear();
+        command.arg0(FILE_NAME).arg(flag).arg(dir).env_clear();
         command
     }
 
     /// Runs a [`Self::command`] to its end. Returns its error output if it fails.
-    pub(super) fn run(&self, option: &str, dir: &Path, args: &[String]) -> Result<(), String> {
+    pub(super) fn run(&self, flag: &str, dir: &Path, args: &[String]) -> Result<(), String> {
         let output = self
-            .command(option, dir)
+            .command(flag, dir)
             .args(args)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -52,7 +53,7 @@ impl ShimProgram {
         if output.status.success() {
             return Ok(());
         }
-        let stderr = &output.stderr[..output.stderr.len().min(REASON_BYTES_MAX)];
+        let stderr = &output.stderr[..output.stderr.len().min(STDERR_BYTES_MAX)];
         match String::from_utf8_lossy(stderr).trim_end() {
             "" => Err(output.status.to_string()),
             reason => Err(reason.to_owned()),

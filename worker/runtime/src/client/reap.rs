@@ -27,7 +27,7 @@ const EXIT_WAIT_MAX: Timespec = Timespec { tv_sec: 2, tv_nsec: 0 };
 /// A shim that is running but does not respond is an error, because its container must keep
 /// running.
 pub(super) fn final_status(shared: &Shared, id: &str, dir: &Path) -> Result<ExitStatus, Error> {
-    let failed = |fault| Error::Fault { id: id.to_owned(), fault };
+    let failed = |fault| Error::of_container(id, fault);
     if let Some(status) = state::read::<ExitStatus>(dir, EXIT_FILE).map_err(failed)? {
         if status.is_of_dead_shim() {
             // Another caller has recorded this status, and may still be killing the processes. The
@@ -37,8 +37,7 @@ pub(super) fn final_status(shared: &Shared, id: &str, dir: &Path) -> Result<Exit
         return Ok(status);
     }
     // If the state file is unreadable, the closed socket is taken as proof that the shim is dead.
-    if let Ok(Some(state)) = state::read::<ContainerProcesses>(dir, STATE_FILE)
-        && let Some(shim) = open_pidfd(state.shim)
+    if let Some(shim) = open_shim(dir)
         && !wait_for_exit(&shim)
     {
         let error =
@@ -49,15 +48,15 @@ pub(super) fn final_status(shared: &Shared, id: &str, dir: &Path) -> Result<Exit
     if let Some(status) = state::read(dir, EXIT_FILE).map_err(failed)? {
         return Ok(status);
     }
-    let lost = io::Error::other("it has exited, and its container with it");
-    let fault = RuntimeError::refuse(Step::ShimDied, id, crash_report(dir, &lost));
-    let status = ExitStatus::of_fault(fault, crate::syscall::now_ns());
+    let fallback = io::Error::other("it has exited, and its container with it");
+    let fault = RuntimeError::refuse(Step::ShimDied, id, crash_report(dir, &fallback));
+    let status = ExitStatus::of_error(fault, crate::syscall::now_ns());
     // The status is recorded before the cleanup, so that a shim that is still starting notices it
-    // (it checks after creating its container). On a full disk the cleanup continues anyway, and
-    // the next caller records the status.
-    let is_first_writer = state::write_first(dir, EXIT_FILE, &status).unwrap_or(true);
+    // (it checks after creating its container). `write_first` keeps an existing status. On a full
+    // disk the cleanup continues anyway, and the next caller records the status.
+    let has_other_status = state::write_first(dir, EXIT_FILE, &status) == Ok(false);
     remove_leftovers(shared, id, dir).map_err(failed)?;
-    if is_first_writer {
+    if !has_other_status {
         return Ok(status);
     }
     let written = state::read(dir, EXIT_FILE).map_err(failed)?;
@@ -67,18 +66,16 @@ pub(super) fn final_status(shared: &Shared, id: &str, dir: &Path) -> Result<Exit
 /// Waits until the shim of an exited container has exited too, and removes remaining processes and
 /// cgroups. The container's files stay.
 pub(super) fn end_processes(shared: &Shared, id: &str, dir: &Path) -> Result<(), Error> {
-    if let Ok(Some(state)) = state::read::<ContainerProcesses>(dir, STATE_FILE)
-        && let Some(shim) = open_pidfd(state.shim)
-    {
-        // Clients receive the exit status before the shim ends.
+    if let Some(shim) = open_shim(dir) {
+        // Clients receive the exit status before the shim ends. If it is late, it is killed below.
         wait_for_exit(&shim);
     }
-    remove_leftovers(shared, id, dir).map_err(|fault| Error::Fault { id: id.to_owned(), fault })
+    remove_leftovers(shared, id, dir).map_err(|fault| Error::of_container(id, fault))
 }
 
 /// Removes everything of a container whose shim has exited.
 pub(super) fn remove_container(shared: &Shared, id: &str, dir: &Path) -> Result<(), Error> {
-    remove_leftovers(shared, id, dir).map_err(|fault| Error::Fault { id: id.to_owned(), fault })?;
+    remove_leftovers(shared, id, dir).map_err(|fault| Error::of_container(id, fault))?;
     shared.trash.discard(dir);
     Ok(())
 }
@@ -97,8 +94,13 @@ fn remove_leftovers(shared: &Shared, id: &str, dir: &Path) -> Result<(), Runtime
     Ok(())
 }
 
-/// Opens a pidfd of a recorded process, if it still exists. The descriptor is opened first, so that
-/// it refers to the verified process.
+/// Opens a pidfd of the shim, if it exists and the state file is readable.
+fn open_shim(dir: &Path) -> Option<OwnedFd> {
+    open_pidfd(state::read::<ContainerProcesses>(dir, STATE_FILE).ok()??.shim)
+}
+
+/// Opens a pidfd of a recorded process, if it still exists. Its PID may have been reused, so
+/// `exists` compares the start time after the descriptor was opened.
 fn open_pidfd(process: Process) -> Option<OwnedFd> {
     let pid = Pid::from_raw(process.pid)?;
     let descriptor = pidfd_open(pid, PidfdFlags::empty()).ok()?;
@@ -120,7 +122,7 @@ fn wait_for_exit(descriptor: &OwnedFd) -> bool {
     poll(&mut watched, Some(&EXIT_WAIT_MAX)).is_ok_and(|count| count > 0)
 }
 
-/// Returns the shim's log, or the error if there is none.
+/// Returns the beginning of the shim's log, or the text of `error` if there is no log.
 pub(super) fn crash_report(dir: &Path, error: &io::Error) -> String {
     match std::fs::read(dir.join(SHIM_LOG_FILE)) {
         Ok(log) if !log.is_empty() => {

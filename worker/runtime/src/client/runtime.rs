@@ -22,13 +22,13 @@ use super::statistics::ContainerStatistics;
 use super::trash::Trash;
 use super::{Error, hold, reap, selinux, statistics, user_namespaces};
 use crate::apparmor;
-use crate::cgroup::{Cgroup, Hierarchies, Unsupported, Usage};
+use crate::cgroup::{Cgroup, FreezerState, Hierarchies, Unsupported, Usage};
 use crate::control::{self, Reply};
 use crate::error::{RuntimeError, Step};
 use crate::rootfs::{ContentFile, content_mount};
 use crate::secrets::ContainerSecrets;
 use crate::selinux::Policy;
-use crate::shim::make_upper;
+use crate::shim::prepare_files;
 use crate::spec::RuntimeSpec;
 use crate::state::{
     self, CGROUP_FILE, EXIT_FILE, ExitStatus, MADE_FILE, SHIM_LOG_FILE, SOCKET_FILE, STATE_FILE,
@@ -42,8 +42,6 @@ const ID_BYTES_MAX: usize = 64;
 const CGROUP_NAME_BYTES_MAX: usize = 255;
 /// [`Container::pid`] of a container that has no recorded init process.
 const NO_PID: i32 = 0;
-/// Stands for the container ID in an error that concerns no single container.
-const NO_ID: &str = "-";
 
 /// Options of a [`Runtime`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,7 +69,7 @@ pub struct Runtime {
 
 /// Whether a container starts in a new directory or in that of its earlier runs.
 #[derive(Debug, Clone, Copy)]
-enum ContainerDir {
+enum DirUse {
     New,
     /// It has the files and logs of earlier runs, which remain after an error.
     Reused,
@@ -81,7 +79,7 @@ impl Runtime {
     /// Loads the shim, creates the state directory and finds the cgroup hierarchies. Blocks for a
     /// few milliseconds.
     pub fn new(options: RuntimeOptions) -> Result<Self, Error> {
-        let RuntimeOptions { shim, state_dir, cgroup_parent, userns_remap: ids, selinux_enabled } =
+        let RuntimeOptions { shim, state_dir, cgroup_parent, userns_remap, selinux_enabled } =
             options;
         if cgroup_parent.is_empty() || !cgroup_parent.split('/').all(is_valid_id) {
             return Err(Error::InvalidId(cgroup_parent));
@@ -91,27 +89,27 @@ impl Runtime {
         let state_dir = state_dir
             .canonicalize()
             .map_err(failed_to("resolve the state directory", &state_dir))?;
-        let hierarchies =
-            Hierarchies::detect().map_err(|fault| Error::Fault { id: NO_ID.to_owned(), fault })?;
+        let hierarchies = Hierarchies::detect().map_err(node_error)?;
         let program = Arc::new(ShimProgram::load(&shim)?);
         let runtime = Self {
             shared: Arc::new(Shared {
                 trash: Trash::open(&state_dir, Arc::clone(&program))?,
                 program,
                 state_dir,
-                cgroup_parent,
+                default_cgroup_parent: cgroup_parent,
                 custom_cgroup_parents: Mutex::default(),
-                ids,
+                ids: userns_remap,
                 selinux: if selinux_enabled { selinux::load_policy() } else { None },
                 hierarchies,
             }),
         };
         for id in runtime.list()? {
+            // Only a container with a custom parent cgroup has this file.
             if let Ok(parent) = std::fs::read_to_string(runtime.shared.dir(&id).join(CGROUP_FILE)) {
                 runtime.shared.add_custom_cgroup_parent(parent);
             }
         }
-        if let Some(ids) = ids {
+        if let Some(ids) = userns_remap {
             let Shared { program, trash, state_dir, .. } = &*runtime.shared;
             user_namespaces::check(program, trash, state_dir, ids)?;
         }
@@ -143,7 +141,7 @@ impl Runtime {
 
     /// Creates a read-only in-memory file system with these files for a container. Blocks.
     pub fn content_mount(&self, files: &[ContentFile<'_>]) -> Result<OwnedFd, RuntimeError> {
-        let label = self.shared.selinux.as_ref().map(Policy::shared);
+        let label = self.shared.selinux.as_ref().map(Policy::shared_label);
         content_mount(files, self.shared.ids, label.as_deref())
     }
 
@@ -163,7 +161,7 @@ impl Runtime {
         spec: &RuntimeSpec,
         secrets: ContainerSecrets,
     ) -> Result<Container, Error> {
-        self.launch(id, spec, secrets, ContainerDir::New).await
+        self.launch(id, spec, secrets, DirUse::New).await
     }
 
     /// Creates the files of a container that has not run yet. It counts as exited until
@@ -185,7 +183,7 @@ impl Runtime {
         let hierarchies = &self.shared.hierarchies;
         let name = format!("trial-{id}");
         Cgroup::try_limits(hierarchies, parent, &name, &spec.resources)
-            .map_err(|fault| Error::Fault { id: id.to_owned(), fault })
+            .map_err(|fault| Error::of_container(id, fault))
     }
 
     /// Like [`Self::create_with`] for an exited container. Its files and logs stay, also on errors.
@@ -195,7 +193,7 @@ impl Runtime {
         spec: &RuntimeSpec,
         secrets: ContainerSecrets,
     ) -> Result<Container, Error> {
-        self.launch(id, spec, secrets, ContainerDir::Reused).await
+        self.launch(id, spec, secrets, DirUse::Reused).await
     }
 
     /// Starts the shim of a container in a new directory, or in that of earlier runs.
@@ -204,7 +202,7 @@ impl Runtime {
         id: &str,
         spec: &RuntimeSpec,
         secrets: ContainerSecrets,
-        kind: ContainerDir,
+        dir_use: DirUse,
     ) -> Result<Container, Error> {
         check_names(id, spec)?;
         let dir = self.shared.dir(id);
@@ -213,18 +211,18 @@ impl Runtime {
         let spec = spec.clone();
         let started = blocking(move || {
             let config = shared.config(&owned_id, &spec);
-            let dir = match kind {
-                ContainerDir::New => shared.make_dir(&config)?,
-                ContainerDir::Reused => shared.reuse_dir(&config)?,
+            let prepared_dir = match dir_use {
+                DirUse::New => shared.make_dir(&config)?,
+                DirUse::Reused => shared.reuse_dir(&config)?,
             };
-            shared.start_shim(&dir, &secrets, &config)
+            shared.start_shim(&prepared_dir, &secrets, &config)
         });
         let reply = match started.await {
             Ok(socket) => first_reply(socket).await,
             // The directory belongs to another container, and must not be discarded.
             Err(Error::Exists(id)) => return Err(Error::Exists(id)),
             Err(error) => {
-                self.discard(id, dir, kind).await;
+                self.discard(id, dir, dir_use).await;
                 return Err(error);
             }
         };
@@ -242,8 +240,8 @@ impl Runtime {
             ) => RuntimeError::refuse(Step::Shim, id, format!("unexpected response {other:?}")),
             Err(error) => RuntimeError::refuse(Step::Shim, id, reap::crash_report(&dir, &error)),
         };
-        self.discard(id, dir, kind).await;
-        Err(Error::Fault { id: id.to_owned(), fault })
+        self.discard(id, dir, dir_use).await;
+        Err(Error::of_container(id, fault))
     }
 
     /// Finds an existing container, also of a previous daemon; `None` if there is none.
@@ -255,9 +253,10 @@ impl Runtime {
             return Err(Error::InvalidId(id.to_owned()));
         }
         let dir = self.shared.dir(id);
-        if !dir.join(MADE_FILE).exists() {
+        if !is_complete(&dir) {
             return Ok(None);
         }
+        // A container without a readable state file is also returned, so that it can be removed.
         let pid = match state::read::<state::ContainerProcesses>(&dir, STATE_FILE) {
             Ok(Some(state)) => state.init.pid,
             Ok(None) | Err(_) => NO_PID,
@@ -267,19 +266,16 @@ impl Runtime {
         Ok(Some(container))
     }
 
-    /// Whether [`Container::hold`] has paused the container. Does not contact its shim.
+    /// Whether the daemon has paused the container for its own work ([`Container::hold`]).
     pub fn is_held(&self, id: &str) -> bool {
         is_valid_id(id) && hold::is_held(&self.shared, id)
     }
 
     /// The IDs of all containers with a directory, in any order.
     pub fn list(&self) -> Result<Vec<String>, Error> {
-        let state_dir = &self.shared.state_dir;
-        let failed = || failed_to("list containers in", state_dir);
         let mut ids = Vec::new();
-        for entry in std::fs::read_dir(state_dir).map_err(failed())? {
-            let entry = entry.map_err(failed())?;
-            if entry.path().join(MADE_FILE).exists()
+        for entry in self.state_dir_entries()? {
+            if is_complete(&entry.path())
                 && let Ok(id) = entry.file_name().into_string()
             {
                 ids.push(id);
@@ -288,18 +284,22 @@ impl Runtime {
         Ok(ids)
     }
 
+    fn state_dir_entries(&self) -> Result<Vec<std::fs::DirEntry>, Error> {
+        let state_dir = &self.shared.state_dir;
+        let entries = std::fs::read_dir(state_dir).and_then(Iterator::collect);
+        Ok(entries.map_err(failed_to("list containers in", state_dir))?)
+    }
+
     /// Removes incomplete directories of a previous daemon, and unpauses the containers that it
     /// left paused by [`Container::hold`]. Must be called before containers are created. Blocks.
     pub fn remove_unfinished(&self) -> Result<(), Error> {
-        let state_dir = &self.shared.state_dir;
-        let failed = || failed_to("list containers in", state_dir);
-        for entry in std::fs::read_dir(state_dir).map_err(failed())? {
-            let entry = entry.map_err(failed())?;
-            let is_container = entry.file_name().to_str().is_some_and(is_valid_id);
-            if is_container && !entry.path().join(MADE_FILE).exists() {
+        for entry in self.state_dir_entries()? {
+            let name = entry.file_name();
+            let Some(id) = name.to_str().filter(|id| is_valid_id(id)) else { continue };
+            if is_complete(&entry.path()) {
+                hold::release_leftover(&self.shared, id);
+            } else {
                 self.shared.trash.discard(&entry.path());
-            } else if is_container {
-                hold::release_leftover(&self.shared, &entry.file_name().to_string_lossy());
             }
         }
         Ok(())
@@ -308,15 +308,16 @@ impl Runtime {
     /// Kills the processes of a container that is still being created, for example because a volume
     /// does not respond. Its creation fails then. Blocks.
     pub fn interrupt(&self, id: &str) -> Result<(), Error> {
-        let opened = self.shared.open_cgroup(id);
-        let killed = opened.and_then(|cgroup| cgroup.map_or(Ok(()), |cgroup| cgroup.kill()));
-        killed.map_err(|fault| Error::Fault { id: id.to_owned(), fault })
+        let failed = |fault| Error::of_container(id, fault);
+        let Some(cgroup) = self.shared.open_cgroup(id).map_err(failed)? else { return Ok(()) };
+        cgroup.kill().map_err(failed)
     }
 
     /// Pauses or resumes all containers. Best effort.
     pub fn set_paused(&self, is_paused: bool) {
-        let Shared { hierarchies, cgroup_parent, .. } = &*self.shared;
-        if let Err(fault) = hierarchies.freeze_parent(cgroup_parent, is_paused) {
+        let Shared { hierarchies, default_cgroup_parent, .. } = &*self.shared;
+        let state = if is_paused { FreezerState::Frozen } else { FreezerState::Thawed };
+        if let Err(fault) = hierarchies.set_parent_freezer_state(default_cgroup_parent, state) {
             tracing::warn!(%fault, is_paused, "failed to pause or resume the containers");
         }
     }
@@ -324,30 +325,27 @@ impl Runtime {
     /// Resource usage of the containers, by ID. Blocks.
     pub fn usage(&self) -> Result<BTreeMap<String, Usage>, Error> {
         let hierarchies = &self.shared.hierarchies;
-        let usage = self.shared.by_container(|parent| hierarchies.usage(parent));
-        usage.map_err(|fault| Error::Fault { id: NO_ID.to_owned(), fault })
+        self.shared.read_cgroup_parents(|parent| hierarchies.usage(parent)).map_err(node_error)
     }
 
     /// Resource usage, limits and traffic of the running containers, by ID. Blocks.
     pub fn statistics(&self) -> Result<BTreeMap<String, ContainerStatistics>, Error> {
-        statistics::read(&self.shared).map_err(|fault| Error::Fault { id: NO_ID.to_owned(), fault })
+        statistics::read(&self.shared).map_err(node_error)
     }
 
     /// Removes the parent cgroup of the containers if it is empty, for a node that leaves.
     pub fn remove_cgroup_parent(&self) -> Result<(), Error> {
-        self.shared
-            .hierarchies
-            .remove_parent(&self.shared.cgroup_parent)
-            .map_err(|fault| Error::Fault { id: NO_ID.to_owned(), fault })
+        let Shared { hierarchies, default_cgroup_parent, .. } = &*self.shared;
+        hierarchies.remove_parent(default_cgroup_parent).map_err(node_error)
     }
 
     /// Cleans up after a failed creation. A reused directory keeps the files of earlier runs.
-    async fn discard(&self, id: &str, dir: PathBuf, kind: ContainerDir) {
+    async fn discard(&self, id: &str, dir: PathBuf, dir_use: DirUse) {
         let shared = Arc::clone(&self.shared);
         let owned_id = id.to_owned();
-        let cleared = blocking(move || match kind {
-            ContainerDir::New => reap::remove_container(&shared, &owned_id, &dir),
-            ContainerDir::Reused => reap::final_status(&shared, &owned_id, &dir).map(drop),
+        let cleared = blocking(move || match dir_use {
+            DirUse::New => reap::remove_container(&shared, &owned_id, &dir),
+            DirUse::Reused => reap::final_status(&shared, &owned_id, &dir).map(drop),
         })
         .await;
         if let Err(error) = cleared {
@@ -359,7 +357,8 @@ impl Runtime {
 impl Shared {
     /// The parent cgroup that a spec names, or the default if it names none.
     fn cgroup_parent_for<'a>(&'a self, spec: &'a RuntimeSpec) -> &'a str {
-        if spec.cgroup_parent.is_empty() { &self.cgroup_parent } else { &spec.cgroup_parent }
+        let custom = &spec.cgroup_parent;
+        if custom.is_empty() { &self.default_cgroup_parent } else { custom }
     }
 
     /// The configuration for a new shim.
@@ -372,15 +371,13 @@ impl Shared {
             spec: spec.clone(),
         };
         let policy = self.selinux.as_ref();
-        config.selinux = policy.map(|policy| selinux::labels(policy, &config, &self.state_dir));
+        config.selinux =
+            policy.map(|policy| selinux::pick_labels(policy, &config, &self.state_dir));
         config
     }
 
-    /// Creates the directory of a container, and marks it as complete with `MADE_FILE`.
     fn make_dir(&self, config: &ShimConfig) -> Result<PathBuf, Error> {
-        let dir = self.make_unmarked_dir(config)?;
-        std::fs::write(dir.join(MADE_FILE), "").map_err(failed_to("mark", &dir))?;
-        Ok(dir)
+        mark_complete(self.make_unmarked_dir(config)?)
     }
 
     fn make_unmarked_dir(&self, config: &ShimConfig) -> Result<PathBuf, Error> {
@@ -403,19 +400,18 @@ impl Shared {
 
     /// Creates the directory as if the container had exited: with writable layer and exit status.
     fn make_files(&self, config: &ShimConfig) -> Result<PathBuf, Error> {
-        let failed = |fault| Error::Fault { id: config.id.clone(), fault };
+        let failed = |fault| Error::of_container(&config.id, fault);
         let dir = self.make_unmarked_dir(config)?;
-        make_upper(&dir, config).map_err(failed)?;
+        prepare_files(&dir, config).map_err(failed)?;
         state::write(&dir, EXIT_FILE, &ExitStatus::default()).map_err(failed)?;
-        std::fs::write(dir.join(MADE_FILE), "").map_err(failed_to("mark", &dir))?;
-        Ok(dir)
+        mark_complete(dir)
     }
 
     /// Prepares the directory of an exited container for another run.
     fn reuse_dir(&self, config: &ShimConfig) -> Result<PathBuf, Error> {
         let dir = self.dir(&config.id);
-        if !dir.join(MADE_FILE).exists() {
-            // The machine has crashed before the files were on disk.
+        if !is_complete(&dir) {
+            // Without the marker, the machine has crashed before the files were on disk.
             self.trash.discard(&dir);
             self.make_files(config)?;
         }
@@ -453,14 +449,29 @@ impl Shared {
         if !status.success() {
             return Err(failed()(std::io::Error::other(status.to_string())).into());
         }
-        // An error is only logged. If the shim has died, the caller reports its log, which is more
-        // informative.
-        let sent = secrets.send(&ours).and_then(|()| (&ours).write_all(&control::line(config)));
+        // If sending fails, the shim has died, and the caller reports its more informative log.
+        let sent =
+            secrets.send(&ours).and_then(|()| (&ours).write_all(&control::encode_line(config)));
         if let Err(error) = sent {
             tracing::debug!(dir = %dir.display(), %error, "failed to send the configuration to the shim");
         }
         Ok(ours)
     }
+}
+
+/// Whether the directory of a container has the marker of [`mark_complete`].
+fn is_complete(dir: &Path) -> bool {
+    dir.join(MADE_FILE).exists()
+}
+
+fn mark_complete(dir: PathBuf) -> Result<PathBuf, Error> {
+    std::fs::write(dir.join(MADE_FILE), "").map_err(failed_to("mark", &dir))?;
+    Ok(dir)
+}
+
+/// Converts an error that concerns no single container. Its message has a dash for the ID.
+fn node_error(fault: RuntimeError) -> Error {
+    Error::of_container("-", fault)
 }
 
 async fn first_reply(socket: BlockingUnixStream) -> std::io::Result<Reply> {

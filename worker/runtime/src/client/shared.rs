@@ -1,4 +1,4 @@
-//! State that the runtime shares with its containers.
+//! State that the runtime shares with its containers, and their way to run blocking work.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -17,10 +17,11 @@ use crate::user_namespace::IdRange;
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) program: Arc<ShimProgram>,
+    /// Removes the directories of containers in the background.
     pub(super) trash: Trash,
+    /// Has one directory for each container.
     pub(super) state_dir: PathBuf,
-    /// The parent cgroup of containers whose spec names none.
-    pub(super) cgroup_parent: String,
+    pub(super) default_cgroup_parent: String,
     /// Custom parent cgroups that containers have or had. Statistics are also read from these.
     pub(super) custom_cgroup_parents: Mutex<BTreeSet<String>>,
     /// Host IDs for the user namespaces of containers; `None` without user namespaces.
@@ -35,10 +36,10 @@ impl Shared {
         self.state_dir.join(id)
     }
 
-    /// The parent cgroup of a container: the one recorded in its directory, or else the default.
+    /// The parent cgroup of a container. Only one that differs from the default has a file.
     pub(super) fn cgroup_parent(&self, id: &str) -> String {
         let custom = std::fs::read_to_string(self.dir(id).join(CGROUP_FILE));
-        custom.unwrap_or_else(|_| self.cgroup_parent.clone())
+        custom.unwrap_or_else(|_| self.default_cgroup_parent.clone())
     }
 
     /// The cgroup of a container; `None` if it has none, as after its exit. Blocks.
@@ -51,11 +52,11 @@ impl Shared {
     }
 
     /// Calls `read` with each parent cgroup, and merges the values that it returns by container ID.
-    pub(super) fn by_container<T>(
+    pub(super) fn read_cgroup_parents<T>(
         &self,
         read: impl Fn(&str) -> Result<BTreeMap<String, T>>,
     ) -> Result<BTreeMap<String, T>> {
-        let mut all = read(&self.cgroup_parent)?;
+        let mut all = read(&self.default_cgroup_parent)?;
         let custom_parents = self.custom_cgroup_parents.lock().clone();
         for parent in custom_parents {
             let found = read(&parent)?.into_iter();
@@ -68,7 +69,7 @@ impl Shared {
 
 /// Runs blocking work outside of async threads.
 pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    // Without the box, the compiler would generate a hundred functions of tokio for each closure.
+    // The box keeps the compiler from instantiating `spawn_blocking` again for each closure.
     let work: Box<dyn FnOnce() -> T + Send> = Box::new(work);
     match tokio::task::spawn_blocking(work).await {
         Ok(value) => value,

@@ -33,23 +33,24 @@ pub struct Traffic {
 
 /// Reads the statistics of all running containers, by ID.
 pub(super) fn read(shared: &Shared) -> Result<BTreeMap<String, ContainerStatistics>> {
-    let mut limits = shared.by_container(|parent| shared.hierarchies.limits(parent))?;
-    let host_network = network_namespace(Path::new("/proc/self"));
+    let mut limits_by_id =
+        shared.read_cgroup_parents(|parent| shared.hierarchies.limits(parent))?;
+    let usages = shared.read_cgroup_parents(|parent| shared.hierarchies.usage(parent))?;
+    let host_namespace = network_namespace(Path::new("/proc/self"));
     let mut all = BTreeMap::new();
-    for (id, usage) in shared.by_container(|parent| shared.hierarchies.usage(parent))? {
+    for (id, usage) in usages {
+        // A container can start or end at any time, so each of the following parts can be missing.
         let state = state::read::<ContainerProcesses>(&shared.dir(&id), STATE_FILE);
         let Ok(Some(ContainerProcesses { init, .. })) = state else { continue };
         let proc_dir = PathBuf::from(format!("/proc/{}", init.pid));
-        // A process that has exited has no network.
-        let Some(network) = network_namespace(&proc_dir) else { continue };
-        let traffic = if Some(network) == host_network {
+        let Some(namespace) = network_namespace(&proc_dir) else { continue };
+        let traffic = if Some(namespace) == host_namespace {
             Traffic::default()
         } else {
             parse_traffic(&std::fs::read_to_string(proc_dir.join("net/dev")).unwrap_or_default())
         };
-        let statistics =
-            ContainerStatistics { usage, limits: limits.remove(&id).unwrap_or_default(), traffic };
-        all.insert(id, statistics);
+        let limits = limits_by_id.remove(&id).unwrap_or_default();
+        all.insert(id, ContainerStatistics { usage, limits, traffic });
     }
     Ok(all)
 }
@@ -66,12 +67,12 @@ fn parse_traffic(interfaces: &str) -> Traffic {
     let mut sum = Traffic::default();
     for line in interfaces.lines() {
         // The first two lines are titles without a colon.
-        let Some((name, counters)) = line.split_once(':') else { continue };
+        let Some((name, columns)) = line.split_once(':') else { continue };
         if ["lo", RECEIVE_QUEUE, SEND_QUEUE].contains(&name.trim()) {
             continue;
         }
-        let counters: Vec<&str> = counters.split_ascii_whitespace().collect();
-        // Eight columns for receiving precede those for sending.
+        let counters: Vec<&str> = columns.split_ascii_whitespace().collect();
+        // Eight columns for receiving precede those for sending. A malformed one counts as zero.
         for (column, total) in [
             (0, &mut sum.received_bytes),
             (1, &mut sum.received_packets),
@@ -94,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn traffic_of_all_interfaces_is_added() {
+    fn traffic_is_summed_without_loopback() {
         let interfaces = "\
 Inter-|   Receive                                                |  Transmit
  face |bytes    packets errs drop fifo frame compressed multicast|bytes    packets errs drop fifo colls

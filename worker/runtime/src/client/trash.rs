@@ -1,11 +1,10 @@
-//! Removes the directories of containers in a separate process.
+//! Removes the directories of containers in the background.
 //!
-//! A container determines the content of its directory, such as millions of files or a very deep
-//! tree. The directory is therefore moved to the trash first, which is fast, and then removed by
-//! the shim program, whose failure does not affect the daemon. Directories that cannot be removed
-//! remain in the trash and are logged; the next daemon tries again. Most containers write hardly
-//! any files. The daemon removes such a small directory itself, which saves a process, and falls
-//! back to the shim program after an error.
+//! A directory is first moved to the trash, which is fast. Most are small, and a thread of the
+//! daemon removes them. But a container can create millions of files or a very deep tree. Such a
+//! directory is removed by the shim program, whose failure does not affect the daemon.
+//!
+//! Directories that cannot be removed remain in the trash, and the next daemon tries again.
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -38,18 +37,17 @@ pub(super) struct Trash {
 }
 
 impl Trash {
-    /// Opens the trash of a directory of containers and removes what is still in it, in the
-    /// background.
-    pub(super) fn open(state_dir: &Path, program: Arc<ShimProgram>) -> Result<Self, Error> {
-        let dir = state_dir.join(DIR);
+    /// Opens the trash in `containers_dir`, and removes what is still in it in the background.
+    pub(super) fn open(containers_dir: &Path, program: Arc<ShimProgram>) -> Result<Self, Error> {
+        let dir = containers_dir.join(DIR);
         // Created now, because a full disk may have no space for it later.
-        match std::fs::create_dir(&dir) {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-                return Err(failed_to("create", dir)(error).into());
-            }
-            Ok(()) | Err(_) => {}
+        if let Err(error) = std::fs::create_dir(&dir)
+            && error.kind() != io::ErrorKind::AlreadyExists
+        {
+            return Err(failed_to("create", dir)(error).into());
         }
         let entries = std::fs::read_dir(&dir).map_err(failed_to("read", &dir))?;
+        // An unreadable entry stays for the next daemon.
         let leftovers: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
         let trash = Self { dir, program };
         if !leftovers.is_empty() {
@@ -81,12 +79,14 @@ impl Trash {
         let program = Arc::clone(&self.program);
         let trash = self.dir.clone();
         let removal = move || {
+            // Sending fails if the caller was already notified, or has stopped waiting.
+            let notify_caller = || notify.try_send(()).unwrap_or(());
             for dir in dirs {
                 if is_small(&dir) {
                     // The caller need not wait for so little space. But it must wait for a
                     // directory outside of the trash, which still occupies the ID of its container.
                     if dir.starts_with(&trash) {
-                        let _ = notify.try_send(());
+                        notify_caller();
                     }
                     if files::remove_tree(&dir).is_ok() {
                         continue;
@@ -100,8 +100,7 @@ impl Trash {
                     );
                 }
             }
-            // The caller may have stopped waiting.
-            let _ = notify.try_send(());
+            notify_caller();
         };
         let thread = std::thread::Builder::new().name("removal".to_owned()).spawn(removal);
         if let Err(error) = thread {

@@ -12,11 +12,12 @@ use archive::{Descriptors, Node};
 use rustix::fs::{FileType, Stat, fgetxattr};
 use rustix::io::Errno;
 
-/// Maximum depth of nested directories.
 const DEPTH_MAX: usize = 256;
+/// Longest value of the extended attributes that are read here, which is a path.
+const ATTRIBUTE_BYTES_MAX: usize = 4096;
 
-/// Paths that the runtime creates in every container if they are missing: its mount points, and the
-/// marker `/.dockerenv`. They do not count as changes.
+/// Paths that the runtime creates in every container if they are missing: its mount points, and
+/// `/.dockerenv`. Like its link `/etc/mtab`, they do not count as changes.
 const RUNTIME_PATHS: [&[u8]; 8] = [
     b"/.dockerenv",
     b"/dev",
@@ -43,18 +44,18 @@ pub(super) type Report<'a> = dyn FnMut(Change, &[u8], Option<&Node>) -> io::Resu
 pub(super) struct Comparison<'a, 'b> {
     descriptors: &'a Descriptors,
     report: &'a mut Report<'b>,
-    /// Unchanged parent directories of the current file, with their paths. They are only reported
-    /// if a change is found below them.
-    parents: Vec<(Vec<u8>, Rc<Node>)>,
+    /// Paths and nodes of the unchanged parent directories, until a change is found below them.
+    unreported_parents: Vec<(Vec<u8>, Rc<Node>)>,
 }
 
 impl<'a, 'b> Comparison<'a, 'b> {
     pub(super) fn new(descriptors: &'a Descriptors, report: &'a mut Report<'b>) -> Self {
-        Self { descriptors, report, parents: Vec::new() }
+        Self { descriptors, report, unreported_parents: Vec::new() }
     }
 
     /// Compares the root directories. As in Docker, their own attributes do not matter.
     pub(super) fn run(mut self, upper: &Node, merged: &Node, image: &Node) -> io::Result<()> {
+        // The root has an empty path, to which `/NAME` is appended, and the depth 1.
         self.compare_directory(b"", Some(upper), merged, Some(image), 1)
     }
 
@@ -67,12 +68,12 @@ impl<'a, 'b> Comparison<'a, 'b> {
         depth: usize,
     ) -> io::Result<()> {
         if depth > DEPTH_MAX {
-            let reason = "a changed file lies more than 256 directories deep";
+            let reason = format!("a changed file lies more than {DEPTH_MAX} directories deep");
             return Err(io::Error::new(ErrorKind::InvalidFilename, reason));
         }
         let names = match upper {
             Some(upper) if !hides_image(upper)? => upper.names()?,
-            // The writable layer does not list the changes here, so all names are compared.
+            // `upper` lacks this directory or hides that of the image, so all names are compared.
             _ => {
                 let mut names = merged.names()?;
                 if let Some(image) = image {
@@ -84,11 +85,11 @@ impl<'a, 'b> Comparison<'a, 'b> {
             }
         };
         for name in names {
-            let path = [path, b"/", &name].concat();
-            let upper = child(upper, &name)?;
-            let image = child(image, &name)?;
-            let merged = child(Some(merged), &name)?;
-            self.compare_file(&path, upper.as_ref(), merged, image.as_ref(), depth)?;
+            let child_path = [path, b"/", &name].concat();
+            let in_upper = child(upper, &name)?;
+            let in_image = child(image, &name)?;
+            let in_merged = child(Some(merged), &name)?;
+            self.compare_file(&child_path, in_upper.as_ref(), in_merged, in_image.as_ref(), depth)?;
         }
         Ok(())
     }
@@ -115,7 +116,9 @@ impl<'a, 'b> Comparison<'a, 'b> {
         };
         match change {
             Some(change) => self.emit(change, path, Some(&*merged))?,
-            None if merged.is_directory() => self.parents.push((path.to_owned(), merged.clone())),
+            None if merged.is_directory() => {
+                self.unreported_parents.push((path.to_owned(), merged.clone()));
+            }
             None => {}
         }
         if merged.is_directory() {
@@ -123,15 +126,15 @@ impl<'a, 'b> Comparison<'a, 'b> {
             let image = image.filter(|image| image.is_directory());
             self.compare_directory(path, upper, &merged, image, depth + 1)?;
             // The directory is still on the stack if nothing in it has changed.
-            self.parents.pop_if(|(parent, _)| *parent == path);
+            self.unreported_parents.pop_if(|(parent, _)| *parent == path);
         }
         Ok(())
     }
 
     /// Reports a change, after the parent directories that were not reported yet.
     fn emit(&mut self, change: Change, path: &[u8], node: Option<&Node>) -> io::Result<()> {
-        for (path, directory) in self.parents.drain(..) {
-            (self.report)(Change::Modified, &path, Some(&*directory))?;
+        for (parent_path, directory) in self.unreported_parents.drain(..) {
+            (self.report)(Change::Modified, &parent_path, Some(&*directory))?;
         }
         (self.report)(change, path, node)
     }
@@ -155,26 +158,22 @@ impl<'a, 'b> Comparison<'a, 'b> {
         if !has_same_time || new_stat.st_size != old_stat.st_size {
             return Ok(true);
         }
-        Ok(new.kind() == FileType::RegularFile && self.capability(new)? != self.capability(old)?)
+        let is_regular = new.kind() == FileType::RegularFile;
+        Ok(is_regular && self.capability_attribute(new)? != self.capability_attribute(old)?)
     }
 
-    fn capability(&self, file: &Node) -> io::Result<Vec<u8>> {
-        let file = file.open_file(self.descriptors)?;
-        attribute(&file, "security.capability")
+    fn capability_attribute(&self, file: &Node) -> io::Result<Vec<u8>> {
+        attribute(file.open_file(self.descriptors)?, "security.capability")
     }
 }
 
-/// A file in a directory; `None` if the directory or the file does not exist.
+/// A file in a directory; `None` if either does not exist, or was just removed (`ESTALE`).
 fn child(directory: Option<&Node>, name: &[u8]) -> io::Result<Option<Node>> {
     let Some(directory) = directory else { return Ok(None) };
+    let missing = [ErrorKind::NotFound, ErrorKind::StaleNetworkFileHandle];
     match Node::at(directory, name) {
-        Ok(node) => Ok(Some(node)),
-        Err(error)
-            if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::StaleNetworkFileHandle) =>
-        {
-            Ok(None)
-        }
-        Err(error) => Err(error),
+        Err(error) if missing.contains(&error.kind()) => Ok(None),
+        result => result.map(Some),
     }
 }
 
@@ -184,6 +183,7 @@ fn is_made_by_runtime(path: &[u8], node: &Node) -> bool {
         let target = rustix::fs::readlinkat(node, c"", Vec::new());
         return target.is_ok_and(|target| target.as_bytes() == b"/proc/mounts");
     }
+    // The runtime only creates empty files, so one with content comes from the container.
     RUNTIME_PATHS.contains(&path) && (node.is_directory() || node.stat().st_size == 0)
 }
 
@@ -191,14 +191,13 @@ fn is_made_by_runtime(path: &[u8], node: &Node) -> bool {
 /// overlayfs, it is opaque or redirected.
 fn hides_image(directory: &Node) -> io::Result<bool> {
     let directory = directory.open_directory()?;
-    Ok(attribute(&directory, archive::opaque_attribute())? == b"y"
-        || !attribute(&directory, "trusted.overlay.redirect")?.is_empty())
+    let is_opaque = attribute(&directory, archive::opaque_attribute())? == b"y";
+    Ok(is_opaque || !attribute(&directory, "trusted.overlay.redirect")?.is_empty())
 }
 
 /// The value of an extended attribute; empty if there is none.
 fn attribute(file: impl std::os::fd::AsFd, name: &str) -> io::Result<Vec<u8>> {
-    // The longest value that is read here is a path.
-    let mut value = vec![0; 4096];
+    let mut value = vec![0; ATTRIBUTE_BYTES_MAX];
     match fgetxattr(file, name, &mut value) {
         Ok(length) => {
             value.truncate(length);

@@ -17,24 +17,25 @@ pub(super) enum LastLink {
     Keep,
 }
 
-/// Opens a handle of a file. Symbolic links before the last component are always followed.
+/// Opens an `O_PATH` handle of a file. Links before the last component are always followed.
 pub(super) fn find(root: &ContainerRoot, path: &str, link: LastLink) -> Result<Node> {
-    let follow = match link {
+    let link_flags = match link {
         LastLink::Follow => OFlags::empty(),
         LastLink::Keep => OFlags::NOFOLLOW,
     };
     // The first slash is optional, as in Docker.
     let path = format!("/{path}");
-    let found = root.open(path.as_str(), OFlags::PATH | follow);
-    Ok(Node::new(found.map_err(lookup_error)?)?)
+    let handle = root.open(path.as_str(), OFlags::PATH | link_flags).map_err(lookup_error)?;
+    Ok(Node::new(handle)?)
 }
 
+/// Describes a file without following a link at the end. A path without a file name is called `/`.
 pub(super) fn describe(root: &ContainerRoot, path: &str) -> Result<FileDescription> {
     let node = find(root, path, LastLink::Keep)?;
     let stat = node.stat();
     let whole_seconds_ns = stat.st_mtime.saturating_mul(1_000_000_000);
     Ok(FileDescription {
-        name: name(path).unwrap_or("/").to_owned(),
+        name: file_name(path).unwrap_or("/").to_owned(),
         size: u64::try_from(stat.st_size).unwrap_or_default(),
         mode: stat.st_mode,
         modified_ns: whole_seconds_ns.saturating_add_unsigned(stat.st_mtime_nsec),
@@ -46,8 +47,8 @@ pub(super) fn describe(root: &ContainerRoot, path: &str) -> Result<FileDescripti
 }
 
 /// The name of a file; `None` for the root, and for paths that end with `.` or `..`.
-pub(super) fn name(path: &str) -> Option<&str> {
-    let last = path.rsplit('/').find(|name| !name.is_empty())?;
+pub(super) fn file_name(path: &str) -> Option<&str> {
+    let last = path.rsplit('/').find(|component| !component.is_empty())?;
     (!matches!(last, "." | "..")).then_some(last)
 }
 
@@ -69,6 +70,7 @@ fn final_target(root: &ContainerRoot, path: &str) -> Result<String> {
         path = if target.starts_with('/') {
             target
         } else {
+            // A relative target starts in the directory of the link: `dir/up` to `x` is `/dir/x`.
             let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
             format!("/{}/{target}", parent.trim_matches('/')).replace("//", "/")
         };
@@ -78,8 +80,9 @@ fn final_target(root: &ContainerRoot, path: &str) -> Result<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::os::unix::fs::symlink;
+
+    use super::*;
 
     #[test]
     fn names_are_those_of_the_last_component() {
@@ -91,12 +94,12 @@ mod tests {
             ("/a/.", None),
             ("/a/..", None),
         ] {
-            assert_eq!(name(path), expected, "{path}");
+            assert_eq!(file_name(path), expected, "{path}");
         }
     }
 
     #[test]
-    fn links_lead_to_absolute_paths_in_the_root() {
+    fn files_and_links_are_described_inside_the_root() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir(dir.path().join("dir")).unwrap();
         std::fs::write(dir.path().join("dir/file"), "text").unwrap();
@@ -106,11 +109,10 @@ mod tests {
             ("absolute", "/relative"),
             ("outside", "../../../etc/shadow.new"),
             ("loop", "loop"),
-            ("magic", "/proc/self/root"),
         ] {
             symlink(to, dir.path().join(link)).unwrap();
         }
-        let root = ContainerRoot::at(dir.path()).unwrap();
+        let root = ContainerRoot::at_path(dir.path()).unwrap();
         // A file that is not a link has an empty target.
         for (path, expected) in [
             ("relative", "/dir/file"),

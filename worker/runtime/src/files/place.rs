@@ -1,4 +1,5 @@
-//! The file system of a container, whether it runs or not.
+//! Enters the file system of a container, whether it runs or not. This changes the mount namespace
+//! of the helper process, whose working directory must be the container's directory.
 
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::Path;
@@ -14,9 +15,9 @@ use crate::container_root::ContainerRoot;
 use crate::error::{ErrorContext, RuntimeError, Step};
 use crate::rootfs::stopped::{self, Access, View};
 use crate::state::{
-    self, ContainerProcesses, EXIT_FILE, FILES_FILE, STATE_FILE, StoredFiles, UPPER_DIR,
+    self, ContainerProcesses, EXIT_FILE, STATE_FILE, STORED_FILES_FILE, StoredFiles, UPPER_DIR,
 };
-use crate::user_namespace::{IdRange, own_new_files};
+use crate::user_namespace::{self, IdRange};
 
 /// The root of a container with its mounts, as the container sees it.
 pub(super) struct ContainerFiles {
@@ -24,19 +25,19 @@ pub(super) struct ContainerFiles {
     /// The mapping of owners in archives to owners on disk.
     pub(super) ids: Ids,
     /// The host IDs of the container's user namespace, if it has one.
-    range: Option<IdRange>,
+    id_range: Option<IdRange>,
     /// Exists while this process changes the files of a container that does not run.
-    _write_guard: Option<StoppedWrite>,
+    _write_guard: Option<WriteGuard>,
 }
 
 /// A guard for writing to a container that does not run. Dropping it unmounts the files.
-struct StoppedWrite {
+struct WriteGuard {
     container_dir: OwnedFd,
     /// Prevents the start of the container.
     _lock: OwnedFd,
 }
 
-impl StoppedWrite {
+impl WriteGuard {
     fn new(lock: OwnedFd) -> Result<Self> {
         let container_dir = openat(CWD, ".", OFlags::PATH | OFlags::CLOEXEC, Mode::empty())
             .during(Step::Overlay, "the container's directory")?;
@@ -44,7 +45,7 @@ impl StoppedWrite {
     }
 }
 
-impl Drop for StoppedWrite {
+impl Drop for WriteGuard {
     fn drop(&mut self) {
         // After an error, the leftovers are removed by the next write, or with the container.
         let _ = stopped::leave(&self.container_dir);
@@ -57,6 +58,7 @@ impl ContainerFiles {
         if let Some(running) = Self::enter_running()? {
             return Ok(running);
         }
+        // Readers mount the layers read-only, so they need not keep the container from starting.
         let lock = if access == Access::Read {
             None
         } else {
@@ -66,21 +68,21 @@ impl ContainerFiles {
         if let Some(running) = Self::enter_running()? {
             return Ok(running);
         }
-        let files = read_stored_files()?;
+        let stored = read_stored_files()?;
         let mounts = match std::env::var(MOUNTS_VARIABLE) {
             Ok(json) => serde_json::from_str(&json).map_err(std::io::Error::from)?,
-            // The daemon has sent no mounts, so those of the last run apply.
+            // The daemon passes current mounts in this variable. Otherwise the stored ones apply.
             Err(_) => FileMounts {
-                volumes: files.volumes.clone(),
-                binds: files.mounts.clone(),
+                volumes: stored.volumes.clone(),
+                binds: stored.mounts.clone(),
                 readonly_rootfs: false,
             },
         };
-        let write_guard = lock.map(StoppedWrite::new).transpose()?;
+        let write_guard = lock.map(WriteGuard::new).transpose()?;
         Ok(Self {
-            root: stopped::enter(&files, &mounts, access)?,
-            ids: ids_of(files.ids),
-            range: files.ids,
+            root: stopped::enter(&stored, &mounts, access)?,
+            ids: ids_of(stored.ids),
+            id_range: stored.ids,
             _write_guard: write_guard,
         })
     }
@@ -94,40 +96,43 @@ impl ContainerFiles {
         if here.join(EXIT_FILE).exists() {
             return Ok(None);
         }
-        let open = || -> std::io::Result<Option<(OwnedFd, ContainerRoot, Option<IdRange>)>> {
-            let Some(pid) = Pid::from_raw(init.pid) else { return Ok(None) };
-            let process = pidfd_open(pid, PidfdFlags::empty())?;
-            // The root comes from the process, because the program can have called `chroot`.
-            let root = ContainerRoot::at(format!("/proc/{}/root", init.pid))?;
-            let uid_map = std::fs::read_to_string(format!("/proc/{}/uid_map", init.pid))?;
-            // If the container shares the user namespace of the node, its map is that of the node.
-            let is_of_node = uid_map == std::fs::read_to_string("/proc/self/uid_map")?;
-            let range = if is_of_node { None } else { parse_uid_map(&uid_map) };
-            // If the init process still exists, its PID was not reused while these files were
-            // opened.
-            Ok(init.exists().then_some((process, root, range)))
+        // The container can exit at any time, and any of these steps can fail then.
+        let Some(pid) = Pid::from_raw(init.pid) else { return Ok(None) };
+        let Ok(process) = pidfd_open(pid, PidfdFlags::empty()) else { return Ok(None) };
+        // The root comes from the process, because the program can have called `chroot`.
+        let Ok(root) = ContainerRoot::at_path(format!("/proc/{}/root", init.pid)) else {
+            return Ok(None);
         };
-        // The container can exit at any time.
-        let Ok(Some((process, root, range))) = open() else { return Ok(None) };
+        let Ok(id_range) = read_id_range(init.pid) else { return Ok(None) };
+        // If the init process still exists, its PID was not reused while these files were opened.
+        if !init.exists() {
+            return Ok(None);
+        }
         move_into_thread_name_spaces(process.as_fd(), ThreadNameSpaceType::MOUNT)
             .during(Step::Mount, "enter the container")?;
-        Ok(Some(Self { root, ids: ids_of(range), range, _write_guard: None }))
+        Ok(Some(Self { root, ids: ids_of(id_range), id_range, _write_guard: None }))
     }
 
     /// Gives all files that this process creates from now on to the container's root user.
-    pub(super) fn own_new_files(&self) -> Result<()> {
-        Ok(self.range.map_or(Ok(()), own_new_files)?)
+    pub(super) fn create_files_as_root(&self) -> Result<()> {
+        let Some(id_range) = self.id_range else { return Ok(()) };
+        Ok(user_namespace::create_files_as_root(id_range)?)
     }
 }
 
-/// Parses `/proc/PID/uid_map`, whose columns are the first ID inside, the first ID outside and the
-/// number of IDs. Returns `None` for the user namespace of the host.
-fn parse_uid_map(map: &str) -> Option<IdRange> {
-    let mut numbers = map.split_ascii_whitespace().skip(1);
-    format!("{}:{}", numbers.next()?, numbers.next()?).parse().ok()
+/// The host IDs of the user namespace of a process; `None` if it is that of the node.
+fn read_id_range(pid: i32) -> std::io::Result<Option<IdRange>> {
+    let map = std::fs::read_to_string(format!("/proc/{pid}/uid_map"))?;
+    let is_of_node = map == std::fs::read_to_string("/proc/self/uid_map")?;
+    // The columns are the first ID inside, the first ID outside and the number of IDs.
+    Ok(match map.split_ascii_whitespace().collect::<Vec<_>>()[..] {
+        [_, start, count, ..] if !is_of_node => format!("{start}:{count}").parse().ok(),
+        _ => None,
+    })
 }
 
-/// Prevents other processes from changing the files of a container that does not run.
+/// Keeps other processes from changing the files of a container that does not run, until the
+/// returned descriptor is closed. `operation` selects whether this waits for the lock.
 pub(crate) fn lock_files(
     dir: &Path,
     operation: FlockOperation,
@@ -135,9 +140,9 @@ pub(crate) fn lock_files(
     let upper = dir.join(UPPER_DIR);
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let lock = || -> rustix::io::Result<OwnedFd> {
-        let upper = openat(CWD, &upper, flags, Mode::empty())?;
-        flock(&upper, operation)?;
-        Ok(upper)
+        let descriptor = openat(CWD, &upper, flags, Mode::empty())?;
+        flock(&descriptor, operation)?;
+        Ok(descriptor)
     };
     lock().map_err(|errno| match errno {
         Errno::WOULDBLOCK => {
@@ -146,6 +151,11 @@ pub(crate) fn lock_files(
         }
         errno => RuntimeError::errno(Step::Overlay, upper.display(), errno),
     })
+}
+
+/// Reads the description of the container's files. Shims of earlier releases wrote none.
+fn read_stored_files() -> Result<StoredFiles> {
+    state::read(Path::new("."), STORED_FILES_FILE)?.ok_or(FileError::EarlierVersion)
 }
 
 /// The files of a container without its mounts. Changes of a running container may be missing.
@@ -158,21 +168,16 @@ pub(super) struct Layers {
     pub(super) ids: Ids,
 }
 
-/// Reads the description of the container's files from the working directory.
-fn read_stored_files() -> Result<StoredFiles> {
-    state::read(Path::new("."), FILES_FILE)?.ok_or(FileError::EarlierVersion)
-}
-
 impl Layers {
     /// Mounts the layers of the container in the working directory, in a private mount namespace.
     pub(super) fn open() -> Result<Self> {
-        let files = read_stored_files()?;
-        let View { upper, merged, image } = stopped::view(&files)?;
+        let stored = read_stored_files()?;
+        let View { upper, merged, image } = stopped::view(&stored)?;
         Ok(Self {
             upper: Node::new(upper)?,
             merged: Node::new(merged)?,
             image: Node::new(image)?,
-            ids: ids_of(files.ids),
+            ids: ids_of(stored.ids),
         })
     }
 }

@@ -6,9 +6,9 @@
 //!
 //! ```text
 //! shim                       entering process                 program's process
-//! clones, adds to cgroups    enters the namespaces, drops
-//!                            privileges, sends Ready
-//! sends ADMITTED             forks a child of the shim
+//! creates the entering       enters the namespaces, drops
+//! process in the cgroups     privileges, sends Ready
+//! sends ADMITTED             forks with CLONE_PARENT,
 //!                            sends Program { pid }, exits     executes the program, which
 //!                                                             closes the socket
 //! ```
@@ -22,8 +22,8 @@ use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout, stdin, stdout};
 use rustix::thread::{ThreadNameSpaceType, move_into_thread_name_spaces};
 
 use super::{
-    ADMITTED, Input, Message, become_user, close_inherited, environment, exec, hostname,
-    prepare_process, report, send, wait_for,
+    ADMITTED, Input, Message, UMASK, become_user, close_inherited, environment, exec,
+    finish_privileged_setup, hostname, report, send, wait_for,
 };
 use crate::apparmor;
 use crate::container_root::ContainerRoot;
@@ -36,12 +36,11 @@ use crate::syscall::{self, Forked};
 use crate::user;
 use crate::user_namespace;
 
-/// State of the entering process, a copy of the shim outside of the container.
+/// State of the entering process, a fork of the shim outside of the container.
 pub(crate) struct EnterContainer<'a> {
     pub(crate) config: &'a ShimConfig,
-    pub(crate) program: &'a ExecSpec,
-    /// PID of the container's init process.
-    pub(crate) init: i32,
+    pub(crate) exec_spec: &'a ExecSpec,
+    pub(crate) init_pid: i32,
     /// Socket to the shim, for the messages in the diagram above. `ADMITTED` confirms that this
     /// process is in the container's cgroups.
     pub(crate) channel: OwnedFd,
@@ -63,7 +62,7 @@ impl EnterContainer<'_> {
     pub(crate) fn run(self) -> ! {
         let code = match self.enter() {
             Ok(()) => 0,
-            Err(fault) => report(&self.channel, fault),
+            Err(error) => report(&self.channel, error),
         };
         syscall::exit_now(code)
     }
@@ -71,10 +70,12 @@ impl EnterContainer<'_> {
     fn enter(&self) -> Result<()> {
         let Streams { input, output, errors } = &self.streams;
         let outputs = [output, errors.as_ref().unwrap_or(output)];
+        // This also connects the standard streams. No further descriptors are kept.
         close_inherited(&self.channel, input.as_ref(), outputs, std::iter::empty())?;
         apparmor::confine_next_program(&self.config.spec)?;
         selinux::confine_next_program(self.config.selinux.as_ref())?;
-        let init_pidfd = enter_namespaces(self.init).during(Step::Exec, "enter the container")?;
+        let init_pidfd =
+            enter_namespaces(self.init_pid).during(Step::Exec, "enter the container")?;
         let program = self.prepare_program(&init_pidfd)?;
         // The program must not have a descriptor of the init process.
         drop(init_pidfd);
@@ -86,22 +87,23 @@ impl EnterContainer<'_> {
         match syscall::fork_sibling().during(Step::Clone, "exec process")? {
             Forked::Parent(pid) => send(&self.channel, &Message::Program { pid }, &[]),
             Forked::Child => {
-                let fault = execute(&program, self.program.terminal.is_some());
-                syscall::exit_now(report(&self.channel, fault))
+                let error = self.execute(&program);
+                syscall::exit_now(report(&self.channel, error))
             }
         }
     }
 
     /// Prepares the program and its streams, and switches to its user.
     fn prepare_program(&self, init_pidfd: &OwnedFd) -> Result<exec::Program> {
-        let spec = self.program.apply_to(&self.config.spec);
-        umask(rustix::fs::Mode::from_raw_mode(0o022));
+        let spec = self.exec_spec.apply_to(&self.config.spec);
+        umask(UMASK);
         let root = ContainerRoot::of_current_process().during(Step::Exec, "open /")?;
         let user = user::find(&root, &spec)?;
-        // Secret variables are not stored, so only the container's own program has them.
-        let env = environment::with_defaults(&spec, &[], &hostname(self.config), &user.home);
+        // Secret variables are not stored, so only the container's main process has them.
+        let no_secrets = &[];
+        let env = environment::with_defaults(&spec, no_secrets, &hostname(self.config), &user.home);
         let program = exec::Program::new(&spec, env)?;
-        let input = match self.program.terminal {
+        let input = match self.exec_spec.terminal {
             Some(size) => {
                 connect_terminal(&root, size)?;
                 Input::Connected
@@ -109,14 +111,31 @@ impl EnterContainer<'_> {
             None if self.streams.input.is_some() => Input::Connected,
             None => Input::Null,
         };
+        // The root is no longer needed. The next step needs the privileges of the host, which this
+        // process loses by joining the user namespace.
         drop(root);
-        prepare_process(&user, self.config)?;
-        let has_user_namespace = self.config.ids.is_some();
-        if has_user_namespace {
+        finish_privileged_setup(&user, self.config)?;
+        if self.config.ids.is_some() {
             user_namespace::join(init_pidfd)?;
         }
         become_user(&user, &spec, &input)?;
         Ok(program)
+    }
+
+    /// Executes the program. Returns only on errors.
+    fn execute(&self, program: &exec::Program) -> RuntimeError {
+        let prepare = || -> rustix::io::Result<()> {
+            // A separate session and process group, which can be killed as a whole.
+            setsid()?;
+            if self.exec_spec.terminal.is_some() {
+                rustix::process::ioctl_tiocsctty(stdin())?;
+            }
+            syscall::die_with_parent()
+        };
+        match prepare() {
+            Ok(()) => program.execute(),
+            Err(errno) => RuntimeError::errno(Step::Clone, "session", errno),
+        }
     }
 }
 
@@ -125,13 +144,13 @@ impl EnterContainer<'_> {
 fn enter_namespaces(pid: i32) -> rustix::io::Result<OwnedFd> {
     let pid = Pid::from_raw(pid).ok_or(rustix::io::Errno::SRCH)?;
     let pidfd = pidfd_open(pid, PidfdFlags::empty())?;
-    let all = ThreadNameSpaceType::MOUNT
+    let namespaces = ThreadNameSpaceType::MOUNT
         | ThreadNameSpaceType::PROCESS_ID
         | ThreadNameSpaceType::INTER_PROCESS_COMMUNICATION
         | ThreadNameSpaceType::HOST_NAME_AND_NIS_DOMAIN_NAME
         | ThreadNameSpaceType::CONTROL_GROUP
         | ThreadNameSpaceType::NETWORK;
-    move_into_thread_name_spaces(pidfd.as_fd(), all)?;
+    move_into_thread_name_spaces(pidfd.as_fd(), namespaces)?;
     Ok(pidfd)
 }
 
@@ -140,8 +159,9 @@ fn enter_namespaces(pid: i32) -> rustix::io::Result<OwnedFd> {
 fn connect_terminal(root: &ContainerRoot, size: TerminalSize) -> Result<()> {
     let terminals = root.open_terminals(Step::Stdio)?;
     let connect = || -> std::io::Result<()> {
-        let Terminal { controller: master, device } = Terminal::open(&terminals)?;
-        size.set(&device)?;
+        let Terminal { master, device } = Terminal::create(&terminals)?;
+        size.apply_to(&device)?;
+        // A descriptor can only be sent along with data, here an arbitrary byte.
         fd_socket::send(stdout(), &[0], &[master.as_fd()])?;
         dup2_stdin(&device)?;
         dup2_stdout(&device)?;
@@ -149,20 +169,4 @@ fn connect_terminal(root: &ContainerRoot, size: TerminalSize) -> Result<()> {
         Ok(())
     };
     connect().during(Step::Stdio, "terminal")
-}
-
-/// Executes the program. Returns only on errors.
-fn execute(program: &exec::Program, has_terminal: bool) -> RuntimeError {
-    let prepare = || -> rustix::io::Result<()> {
-        // A separate process group, which can be killed as a whole.
-        setsid()?;
-        if has_terminal {
-            syscall::take_terminal(stdin())?;
-        }
-        syscall::die_with_parent()
-    };
-    match prepare() {
-        Ok(()) => program.execute(),
-        Err(errno) => RuntimeError::errno(Step::Clone, "session", errno),
-    }
 }

@@ -22,23 +22,21 @@ pub(super) struct Program {
 
 impl Program {
     pub(super) fn new(spec: &RuntimeSpec, env: Vec<String>) -> Result<Self> {
-        let name =
-            spec.args.first().filter(|name| !name.is_empty()).cloned().ok_or_else(|| {
-                RuntimeError::refuse(Step::Exec, "\"\"", "the program name is empty")
-            })?;
+        let Some(name) = spec.args.first().filter(|name| !name.is_empty()) else {
+            return Err(RuntimeError::refuse(Step::Exec, "\"\"", "the program name is empty"));
+        };
         let c_string = |text: &str| {
             let reason = "it contains a NUL byte";
             CString::new(text)
                 .map_err(|_| RuntimeError::refuse(Step::Exec, format!("{text:?}"), reason))
         };
         let path_list = env.iter().find_map(|pair| pair.strip_prefix("PATH=")).unwrap_or("");
-        let candidates: Result<Vec<_>> =
-            candidates(&name, path_list).iter().map(|path| c_string(path)).collect();
+        let paths = candidate_paths(name, path_list);
         Ok(Self {
-            candidates: candidates?,
+            candidates: paths.iter().map(|path| c_string(path)).collect::<Result<_>>()?,
             args: spec.args.iter().map(|arg| c_string(arg)).collect::<Result<_>>()?,
             env: env.iter().map(|pair| c_string(pair)).collect::<Result<_>>()?,
-            name,
+            name: name.clone(),
         })
     }
 
@@ -53,13 +51,13 @@ impl Program {
                 Err(errno) => errno,
             };
             match errno {
-                // A single candidate is reported with its exact error instead.
+                // A missing candidate lets the search continue, unless it is the only one.
                 Errno::NOENT | Errno::NOTDIR if self.candidates.len() > 1 => {}
                 Errno::ACCESS => final_errno = Errno::ACCESS,
-                errno => return container_root::fault(Step::Exec, &self.name, errno),
+                errno => return container_root::lookup_error(Step::Exec, &self.name, errno),
             }
         }
-        RuntimeError::errno(Step::Exec, &self.name, final_errno)
+        container_root::lookup_error(Step::Exec, &self.name, final_errno)
     }
 }
 
@@ -68,20 +66,18 @@ impl Program {
 /// The program is then executed by its path, not by the descriptor from this lookup: the kernel
 /// would name the process after the descriptor, and scripts could not be executed. If the container
 /// changes the path in between, it still leads to nothing of the host, because this process holds
-/// no descriptor of the host and runs from a sealed copy of the shim in memory.
+/// no descriptor of the host and runs from an immutable memfd copy of the shim.
 fn check_inside_container(path: &CStr) -> rustix::io::Result<()> {
-    let mut absolute = Vec::new();
-    if !path.to_bytes().starts_with(b"/") {
-        absolute = getcwd(absolute)?.into_bytes();
-        absolute.push(b'/');
-    }
-    absolute.extend_from_slice(path.to_bytes());
+    let absolute = match path.to_bytes() {
+        absolute @ [b'/', ..] => absolute.to_vec(),
+        relative => [getcwd(Vec::new())?.as_bytes(), b"/", relative].concat(),
+    };
     let root = ContainerRoot::of_current_process()?;
     root.open(absolute.as_slice(), OFlags::PATH).map(drop)
 }
 
 /// Paths at which a program with this name can be. Empty components of `PATH` are ignored.
-fn candidates(name: &str, path_list: &str) -> Vec<String> {
+fn candidate_paths(name: &str, path_list: &str) -> Vec<String> {
     if name.contains('/') {
         return vec![name.to_owned()];
     }
@@ -94,10 +90,10 @@ mod tests {
 
     #[test]
     fn program_names_are_searched_in_path() {
-        assert_eq!(candidates("sh", "/bin::/usr/bin"), ["/bin/sh", "/usr/bin/sh"]);
-        assert_eq!(candidates("./sh", "/bin"), ["./sh"]);
-        assert_eq!(candidates("/x/sh", "/bin"), ["/x/sh"]);
-        assert!(candidates("sh", "").is_empty());
+        assert_eq!(candidate_paths("sh", "/bin::/usr/bin"), ["/bin/sh", "/usr/bin/sh"]);
+        assert_eq!(candidate_paths("./sh", "/bin"), ["./sh"]);
+        assert_eq!(candidate_paths("/x/sh", "/bin"), ["/x/sh"]);
+        assert!(candidate_paths("sh", "").is_empty());
     }
 
     #[test]

@@ -2,13 +2,13 @@
 
 use std::os::fd::{AsRawFd, OwnedFd};
 
-use rustix::process::{WaitOptions, WaitStatus, wait};
+use rustix::process::{WaitOptions, wait};
 use types::container_spec::Signal;
 
 use super::exec::Program;
 use super::report;
 use crate::error::{ErrorContext, Result, Step};
-use crate::syscall::{self, Forked};
+use crate::syscall::{self, Forked, NO_FLAGS, exit_code};
 
 /// Runs the program as a child of this process, and exits with its exit code. `channel` is the
 /// socket on which the shim receives the error if the program cannot be executed.
@@ -16,21 +16,24 @@ pub(super) fn run_as_child(
     channel: &OwnedFd,
     program: &Program,
 ) -> Result<std::convert::Infallible> {
+    // All signals are blocked, so that the loop below receives them one by one.
     let all_signals: Vec<i32> = (1..=Signal::MAX).collect();
     syscall::block_signals(&all_signals).during(Step::Exec, "signals")?;
-    // The container's seccomp filter is loaded by now, and may refuse `clone3`, which without
-    // flags and cgroup does the same as `fork`.
-    let child = match syscall::clone3(0, None).or_else(|_| syscall::fork()) {
+    // The container's seccomp filter is loaded by now. Without flags and cgroup, `clone3` does the
+    // same as `fork`, so it is sufficient that the filter permits one of them.
+    let child = match syscall::clone3(NO_FLAGS, None).or_else(|_| syscall::fork()) {
         Ok(Forked::Parent(pid)) => pid,
         Ok(Forked::Child) => {
             syscall::reset_signals().during(Step::Exec, "signals")?;
-            syscall::exit_now(report(channel, program.execute()))
+            // This only returns on failure.
+            let error = program.execute();
+            syscall::exit_now(report(channel, error))
         }
         Err(errno) => return Err(errno).during(Step::Clone, "the program's process"),
     };
+    debug_assert!(channel.as_raw_fd() > libc::STDERR_FILENO, "standard streams are connected");
     // The shim learns that the program runs when the last copy of the channel closes. So this
     // process closes its copy, with all other descriptors.
-    debug_assert!(channel.as_raw_fd() > 2, "standard streams were connected before");
     syscall::close_from(0).during(Step::Exec, "descriptors")?;
     loop {
         if let Some(code) = reap(child) {
@@ -50,15 +53,8 @@ fn reap(child: i32) -> Option<i32> {
         match wait(WaitOptions::NOHANG) {
             Ok(Some((pid, status))) if pid.as_raw_pid() == child => return Some(exit_code(status)),
             Ok(Some(_)) => {}
+            // An error means that no children remain.
             Ok(None) | Err(_) => return None,
         }
     }
-}
-
-/// The exit code as a shell reports it: 128 + the signal number for a killed process.
-fn exit_code(status: WaitStatus) -> i32 {
-    status
-        .exit_status()
-        .or_else(|| status.terminating_signal().map(|signal| 128 + signal))
-        .unwrap_or(255)
 }

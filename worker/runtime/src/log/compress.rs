@@ -9,7 +9,6 @@ use std::path::Path;
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::process::{Pid, WaitOptions, waitpid};
 
@@ -19,7 +18,7 @@ use crate::syscall::{self, Forked};
 /// Name of the compressed file until it is complete.
 const UNFINISHED: &str = "unfinished.gz";
 
-const BUFFER_BYTES: usize = 64 << 10;
+const PLAIN_READ_BUFFER_BYTES: usize = 64 << 10;
 
 /// Compresses files in a separate process, one at a time. A file that fills up while the previous
 /// one is still being compressed stays uncompressed.
@@ -40,28 +39,26 @@ impl Compressor {
     }
 
     fn is_running(&self) -> bool {
-        let no_wait = Timespec { tv_sec: 0, tv_nsec: 0 };
-        let Some(exit_pipe) = &self.exit_pipe else { return false };
-        let mut ended = [PollFd::new(exit_pipe, PollFlags::IN)];
-        !poll(&mut ended, Some(&no_wait)).is_ok_and(|count| count > 0)
+        self.exit_pipe.as_ref().is_some_and(|exit_pipe| !syscall::is_readable(exit_pipe))
     }
 }
 
 /// Compresses a file in a new process. Returns a pipe that reports end of file when that exits.
 fn fork_compression(dir: &Path, number: u64) -> rustix::io::Result<OwnedFd> {
-    let (ours, theirs) = pipe_with(PipeFlags::CLOEXEC)?;
+    let (read_end, write_end) = pipe_with(PipeFlags::CLOEXEC)?;
     match syscall::fork()? {
         Forked::Parent(pid) => {
-            // The child exits at once. A grandchild compresses the file; the shim reaps it later.
+            // The child exits at once, and the shim inherits the grandchild, which it reaps later.
             waitpid(Pid::from_raw(pid), WaitOptions::empty())?;
-            Ok(ours)
+            Ok(read_end)
         }
         Forked::Child => {
-            if let Ok(Forked::Child) = syscall::fork() {
-                // The other descriptors belong to the shim and the container.
-                if syscall::close_all_but(&[theirs.as_fd()]).is_ok() {
-                    let _ = compress(dir, number);
-                }
+            // After any error, the file stays uncompressed.
+            if let Ok(Forked::Child) = syscall::fork()
+            // The other descriptors belong to the shim and the container.
+            && syscall::close_all_but(&[write_end.as_fd()]).is_ok()
+            {
+                let _ = compress(dir, number);
             }
             syscall::exit_now(0)
         }
@@ -74,12 +71,12 @@ pub(super) fn compress(dir: &Path, number: u64) -> io::Result<()> {
     let unfinished = dir.join(UNFINISHED);
     let compressed = dir.join(compressed_name(number));
     let mut source = File::open(&plain)?;
-    let mut options = std::fs::OpenOptions::new();
-    let target = options.write(true).create(true).truncate(true).mode(0o600);
-    let mut encoder = GzEncoder::new(target.open(&unfinished)?, Compression::fast());
+    let target =
+        File::options().write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
+    let mut encoder = GzEncoder::new(target, Compression::fast());
     let written = io::copy(&mut source, &mut encoder).and_then(|_| encoder.finish());
     if let Err(error) = written {
-        // Probably the disk is full.
+        // The disk is probably full, so the partial copy is removed. The first error is reported.
         let _ = std::fs::remove_file(&unfinished);
         return Err(error);
     }
@@ -105,7 +102,7 @@ pub(super) enum LogFile {
 impl LogFile {
     pub(super) fn open(dir: &Path, number: u64) -> io::Result<Self> {
         match File::open(dir.join(file_name(number))) {
-            Ok(file) => Ok(Self::Plain(BufReader::with_capacity(BUFFER_BYTES, file))),
+            Ok(file) => Ok(Self::Plain(BufReader::with_capacity(PLAIN_READ_BUFFER_BYTES, file))),
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 File::open(dir.join(compressed_name(number))).map(Self::compressed)
             }
@@ -118,18 +115,18 @@ impl LogFile {
     }
 
     /// Continues at an offset of the original content.
-    pub(super) fn seek(&mut self, to: u64) -> io::Result<()> {
+    pub(super) fn seek(&mut self, target_offset: u64) -> io::Result<()> {
         match self {
-            Self::Plain(file) => file.seek(SeekFrom::Start(to)).map(drop),
+            Self::Plain(file) => file.seek(SeekFrom::Start(target_offset)).map(drop),
             Self::Compressed { content, offset } => {
-                // A gzip stream cannot go backwards, so it is decoded again from its start.
-                if to < *offset {
+                // A gzip stream cannot go backwards, so the file below the decoder is read again.
+                if target_offset < *offset {
                     let mut file = content.get_ref().get_ref().try_clone()?;
                     file.rewind()?;
                     *self = Self::compressed(file);
-                    return self.seek(to);
+                    return self.seek(target_offset);
                 }
-                let skipped = to - *offset;
+                let skipped = target_offset - *offset;
                 io::copy(&mut self.take(skipped), &mut io::sink()).map(drop)
             }
         }
@@ -137,7 +134,7 @@ impl LogFile {
 }
 
 impl Read for LogFile {
-    #[inline]
+    #[inline] // This is called twice for each record.
     fn read_exact(&mut self, buffer: &mut [u8]) -> io::Result<()> {
         match self {
             // `BufReader` has a fast path for this, which usually only copies from its buffer.
@@ -154,14 +151,7 @@ impl Read for LogFile {
                 let count = match content.read(buffer) {
                     Ok(count) => count,
                     // Damage from a power failure counts as end of file, as in a plain file.
-                    Err(error)
-                        if matches!(
-                            error.kind(),
-                            ErrorKind::InvalidData | ErrorKind::InvalidInput
-                        ) =>
-                    {
-                        0
-                    }
+                    Err(error) if is_damage(&error) => 0,
                     Err(error) => return Err(error),
                 };
                 *offset += count as u64;
@@ -169,4 +159,8 @@ impl Read for LogFile {
             }
         }
     }
+}
+
+fn is_damage(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::InvalidInput)
 }

@@ -1,5 +1,6 @@
 //! Connections to log servers, and to the shim's child process that writes the log files.
 
+use std::io::Write as _;
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::time::Duration;
@@ -14,6 +15,7 @@ use rustix::net::{
 
 use super::tls::TlsSession;
 use crate::spec::LogAddress;
+use crate::syscall::{duplicate, errno_of};
 
 /// Time after which a server that accepts nothing counts as not reachable.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -22,7 +24,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(super) struct Connection {
     socket: OwnedFd,
-    /// The TLS session, and a duplicate of `socket` through which it reads and writes.
+    /// The large TLS session, and a duplicate of `socket` through which it reads and writes.
     tls: Option<Box<(TlsSession, TcpStream)>>,
     /// Whether this is a stream socket, on which messages need delimiters.
     pub(super) is_stream: bool,
@@ -34,20 +36,7 @@ impl Connection {
     /// Connects to a server. The connection may not be complete yet.
     pub(super) fn open(address: &LogAddress) -> rustix::io::Result<Self> {
         match address {
-            LogAddress::Unix(path) => {
-                let address = SocketAddrUnix::new(path)?;
-                let socket = new_socket(AddressFamily::UNIX, SocketType::DGRAM)?;
-                match connect(&socket, &address) {
-                    Ok(()) => Ok(Self::datagram(socket)),
-                    // The server listens on a stream socket.
-                    Err(Errno::PROTOTYPE) => {
-                        let socket = new_socket(AddressFamily::UNIX, SocketType::STREAM)?;
-                        connect(&socket, &address)?;
-                        Ok(Self::stream(socket))
-                    }
-                    Err(errno) => Err(errno),
-                }
-            }
+            LogAddress::Unix(path) => Self::connect_unix(&SocketAddrUnix::new(path)?),
             LogAddress::Udp(address) => {
                 let socket = new_socket(family(address), SocketType::DGRAM)?;
                 connect(&socket, address)?;
@@ -59,11 +48,21 @@ impl Connection {
                 // be again soon. So this fails like a connection error, and the caller retries.
                 let session = TlsSession::new(host, options).map_err(|_| Errno::ACCESS)?;
                 let socket = connect_tcp(address)?;
-                // The descriptors below 3 are the standard streams.
-                let duplicate = rustix::io::fcntl_dupfd_cloexec(&socket, 3)?;
-                let tls = Box::new((session, TcpStream::from(duplicate)));
+                let tls = Box::new((session, TcpStream::from(duplicate(&socket)?)));
                 Ok(Self { tls: Some(tls), ..Self::stream(socket) })
             }
+        }
+    }
+
+    fn connect_unix(address: &SocketAddrUnix) -> rustix::io::Result<Self> {
+        let connect_as = |kind| -> rustix::io::Result<OwnedFd> {
+            let socket = new_socket(AddressFamily::UNIX, kind)?;
+            connect(&socket, address).map(|()| socket)
+        };
+        match connect_as(SocketType::DGRAM) {
+            // The server listens on a stream socket.
+            Err(Errno::PROTOTYPE) => connect_as(SocketType::STREAM).map(Self::stream),
+            result => result.map(Self::datagram),
         }
     }
 
@@ -80,13 +79,10 @@ impl Connection {
         Self { is_reachable: true, ..Self::datagram(socket) }
     }
 
-    /// The event after which more can be sent.
-    pub(super) fn event(&self) -> PollFd<'_> {
-        let event = match self.tls.as_deref() {
-            Some((tls, _)) => tls.event(),
-            None => PollFlags::OUT,
-        };
-        PollFd::new(&self.socket, event)
+    /// The descriptor to poll until more can be sent.
+    pub(super) fn poll_fd(&self) -> PollFd<'_> {
+        let flags = self.tls.as_deref().map_or(PollFlags::OUT, |(tls, _)| tls.awaited_event());
+        PollFd::new(&self.socket, flags)
     }
 
     /// Sends what fits of a message, and returns that size. With TLS, it is the whole message.
@@ -94,6 +90,7 @@ impl Connection {
         let sent = match self.tls.as_deref_mut() {
             None => rustix::net::send(&self.socket, message, SendFlags::NOSIGNAL)?,
             Some((tls, socket)) => tls.send(socket, message).map_err(|error| {
+                // The caller reconnects after any other error, so its cause does not matter.
                 let is_waiting = error.kind() == std::io::ErrorKind::WouldBlock;
                 if is_waiting { Errno::AGAIN } else { Errno::PIPE }
             })?,
@@ -102,17 +99,14 @@ impl Connection {
         Ok(sent)
     }
 
-    /// Sends a message as a sealed memfd, which journald accepts if it exceeds a datagram.
-    pub(super) fn send_file(&self, message: &[u8]) -> rustix::io::Result<usize> {
-        let file = memfd_create("log", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?;
-        let mut rest = message;
-        while !rest.is_empty() {
-            rest = &rest[rustix::io::write(&file, rest)?..];
-        }
+    /// Sends a message as a sealed memfd, as journald expects for one too large for a datagram.
+    pub(super) fn send_as_memfd(&self, message: &[u8]) -> rustix::io::Result<usize> {
+        let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
+        let mut file = std::fs::File::from(memfd_create("log", flags)?);
+        file.write_all(message).map_err(|error| errno_of(&error))?;
         let seals = SealFlags::SEAL | SealFlags::SHRINK | SealFlags::GROW | SealFlags::WRITE;
         fcntl_add_seals(&file, seals)?;
-        fd_socket::send(&self.socket, &[], &[file.as_fd()])
-            .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
+        fd_socket::send(&self.socket, &[], &[file.as_fd()]).map_err(|error| errno_of(&error))?;
         Ok(message.len())
     }
 
@@ -121,6 +115,7 @@ impl Connection {
         if let Some((tls, socket)) = self.tls.as_deref_mut() {
             tls.close(socket);
         }
+        // This fails if the peer has already closed the connection.
         let _ = shutdown(&self.socket, Shutdown::Write);
         PollFd::new(&self.socket, PollFlags::IN)
     }
@@ -140,8 +135,8 @@ fn family(address: &SocketAddr) -> AddressFamily {
 
 fn connect_tcp(address: &SocketAddr) -> rustix::io::Result<OwnedFd> {
     let socket = new_socket(family(address), SocketType::STREAM)?;
-    let stalled_ms = u32::try_from(STALL_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
-    sockopt::set_tcp_user_timeout(&socket, stalled_ms)?;
+    let timeout_ms = u32::try_from(STALL_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
+    sockopt::set_tcp_user_timeout(&socket, timeout_ms)?;
     // Detects a server that is lost while this side waits for it.
     sockopt::set_socket_keepalive(&socket, true)?;
     sockopt::set_tcp_keepidle(&socket, STALL_TIMEOUT)?;

@@ -8,13 +8,15 @@ use crate::spec::{LogAddress, LogFormat, LogReceiver};
 use crate::syscall::local_time;
 
 /// Severities of syslog, which journald calls priorities.
-const ERROR: u8 = 3;
-const INFORMATION: u8 = 6;
+const SEVERITY_ERROR: u8 = 3;
+const SEVERITY_INFORMATION: u8 = 6;
 
-/// Longest name of an application in RFC 5424.
-const APP_NAME_MAX: usize = 48;
-/// Longest hostname in RFC 5424.
-const HOSTNAME_MAX: usize = 255;
+// Longest name of an application and longest hostname in RFC 5424.
+const APP_NAME_CHARS_MAX: usize = 48;
+const HOSTNAME_CHARS_MAX: usize = 255;
+
+const NS_PER_SECOND: u64 = 1_000_000_000;
+const NS_PER_MICROSECOND: u64 = 1000;
 
 const MONTHS: [&str; 12] =
     ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
@@ -47,9 +49,9 @@ impl Encoder {
                 Self::Journald { fields: encoded }
             }
             LogFormat::Syslog { version, facility, hostname, tag } => {
-                let tag = header_field(tag, APP_NAME_MAX);
+                let tag = header_field(tag, APP_NAME_CHARS_MAX);
                 let is_local = matches!(receiver.address, LogAddress::Unix(_));
-                let hostname = header_field(hostname, HOSTNAME_MAX);
+                let hostname = header_field(hostname, HOSTNAME_CHARS_MAX);
                 let origin = match version {
                     // Servers on the same machine expect no hostname.
                     SyslogFormat::Rfc3164 if is_local => format!("{tag}[{pid}]: "),
@@ -73,10 +75,9 @@ impl Encoder {
     /// Appends the message for a record, without the framing that [`Self::delimit`] adds.
     pub(super) fn encode(&self, header: &Header, text: &[u8], message: &mut Vec<u8>) {
         let severity = match header.stream {
-            Stream::Stdout => INFORMATION,
-            Stream::Stderr | Stream::Notice => ERROR,
+            Stream::Stdout => SEVERITY_INFORMATION,
+            Stream::Stderr | Stream::Notice => SEVERITY_ERROR,
         };
-        let seconds = header.timestamp_ns / 1_000_000_000;
         match self {
             Self::Journald { fields } => {
                 message.extend_from_slice(fields);
@@ -89,26 +90,9 @@ impl Encoder {
                 add_field(message, "MESSAGE", text);
             }
             Self::Syslog { version, facility, origin, .. } => {
-                let priority = facility * 8 + severity;
-                let start = match version {
-                    SyslogFormat::Rfc3164 => {
-                        let [month, day, hour, minute, second] = local_time(seconds);
-                        // Months count from 0.
-                        let month_index = usize::try_from(month).unwrap_or(0);
-                        let month = MONTHS.get(month_index).unwrap_or(&MONTHS[0]);
-                        format!(
-                            "<{priority}>{month} {day:>2} {hour:02}:{minute:02}:{second:02} {origin}"
-                        )
-                    }
-                    SyslogFormat::Rfc5424 => {
-                        format!("<{priority}>1 {} {origin}", Timestamp::from_secs(seconds))
-                    }
-                    SyslogFormat::Rfc5424Micro => {
-                        let time = Timestamp(header.timestamp_ns / 1000 * 1000);
-                        format!("<{priority}>1 {time} {origin}")
-                    }
-                };
-                message.extend_from_slice(start.as_bytes());
+                // Syslog's priority has the severity in its three low bits.
+                let start = syslog_start(*version, facility * 8 + severity, header.timestamp_ns);
+                message.extend_from_slice(format!("{start} {origin}").as_bytes());
                 message.extend_from_slice(text);
             }
         }
@@ -126,6 +110,23 @@ impl Encoder {
     }
 }
 
+/// The priority and the time of a syslog message. In RFC 5424, the version 1 is between them.
+fn syslog_start(format: SyslogFormat, priority: u8, timestamp_ns: u64) -> String {
+    let seconds = timestamp_ns / NS_PER_SECOND;
+    match format {
+        SyslogFormat::Rfc3164 => {
+            let libc::tm { tm_mon, tm_mday, tm_hour, tm_min, tm_sec, .. } = local_time(seconds);
+            let month = MONTHS[usize::try_from(tm_mon).expect("months are 0 to 11")];
+            format!("<{priority}>{month} {tm_mday:>2} {tm_hour:02}:{tm_min:02}:{tm_sec:02}")
+        }
+        SyslogFormat::Rfc5424 => format!("<{priority}>1 {}", Timestamp::from_secs(seconds)),
+        SyslogFormat::Rfc5424Micro => {
+            let whole_microseconds = Timestamp(timestamp_ns - timestamp_ns % NS_PER_MICROSECOND);
+            format!("<{priority}>1 {whole_microseconds}")
+        }
+    }
+}
+
 /// Adds a field in the native protocol of journald. A value with line breaks needs its length.
 fn add_field(message: &mut Vec<u8>, name: &str, value: &[u8]) {
     message.extend_from_slice(name.as_bytes());
@@ -139,13 +140,13 @@ fn add_field(message: &mut Vec<u8>, name: &str, value: &[u8]) {
     message.push(b'\n');
 }
 
-/// Makes a text a valid field of a syslog header: at most `max` printable ASCII characters without
-/// spaces, or `-` if it is empty.
+/// Makes a valid field of a syslog header from the first `max` characters of a text. Spaces and all
+/// that are not printable ASCII become `_`. An empty text becomes `-`.
 fn header_field(text: &str, max: usize) -> String {
-    let printable = |c: char| if c.is_ascii_graphic() { c } else { '_' };
+    let sanitize = |character: char| if character.is_ascii_graphic() { character } else { '_' };
     match text {
         "" => "-".to_owned(),
-        text => text.chars().take(max).map(printable).collect(),
+        text => text.chars().take(max).map(sanitize).collect(),
     }
 }
 
@@ -157,7 +158,7 @@ mod tests {
     const TIME_NS: u64 = 1_700_049_600_123_456_789;
 
     /// Encodes a line of the process with PID 7. Without a `server`, it is for the local socket.
-    fn message(format: LogFormat, server: Option<&str>, stream: Stream, text: &str) -> String {
+    fn encode(format: LogFormat, server: Option<&str>, stream: Stream, text: &str) -> String {
         let address = match server {
             None => LogAddress::Unix("/dev/log".into()),
             Some(address) => LogAddress::Udp(address.parse().unwrap()),
@@ -174,11 +175,11 @@ mod tests {
     fn syslog_messages_have_the_format_of_their_rfc() {
         use Stream::{Stderr, Stdout};
         use SyslogFormat::{Rfc3164, Rfc5424, Rfc5424Micro};
-        let [month, day, hour, ..] = local_time(TIME_NS / 1_000_000_000);
-        assert_eq!(month, 10, "November, counted from 0");
-        let time = format!("Nov {day:>2} {hour:02}:00:00");
+        let libc::tm { tm_mon, tm_mday, tm_hour, tm_min, .. } = local_time(TIME_NS / NS_PER_SECOND);
+        assert_eq!(tm_mon, 10, "November, counted from 0");
+        let time = format!("Nov {tm_mday:>2} {tm_hour:02}:{tm_min:02}:00");
         let remote = Some("10.0.0.1:514");
-        // The priority is 8 * facility + severity: 30 for standard output, 27 for standard error.
+        // With the facility 3 (daemon), standard output has the priority 30, standard error 27.
         for (version, server, stream, tag, header) in [
             (Rfc3164, None, Stdout, "web", format!("<30>{time} web[7]:")),
             (Rfc3164, remote, Stderr, "a b\n", format!("<27>{time} m1 a_b_[7]:")),
@@ -191,7 +192,7 @@ mod tests {
                 hostname: "m1".to_owned(),
                 tag: tag.to_owned(),
             };
-            assert_eq!(message(format, server, stream, "hello"), format!("{header} hello"));
+            assert_eq!(encode(format, server, stream, "hello"), format!("{header} hello"));
         }
     }
 
@@ -201,8 +202,9 @@ mod tests {
         let format = LogFormat::Journald {
             fields: fields.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec(),
         };
+        // The value of `B` follows its length, 3, in eight little-endian bytes.
         let expected = "A=1\nB\n\u{3}\0\0\0\0\0\0\0x\ny\nPRIORITY=3\n\
              SYSLOG_TIMESTAMP=2023-11-15T12:00:00.123456789Z\nMESSAGE=oops\n";
-        assert_eq!(message(format, None, Stream::Stderr, "oops"), expected);
+        assert_eq!(encode(format, None, Stream::Stderr, "oops"), expected);
     }
 }

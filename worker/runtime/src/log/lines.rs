@@ -2,7 +2,6 @@
 
 use super::record::{LineEnd, Records, Stream, TEXT_BYTES_MAX};
 
-/// Splits a stream into lines.
 #[derive(Debug)]
 pub(crate) struct LineSplitter {
     stream: Stream,
@@ -21,18 +20,17 @@ impl LineSplitter {
         self.stream
     }
 
-    /// Start of a line that is not complete yet.
-    pub(crate) fn begun(&self) -> &[u8] {
+    pub(crate) fn partial_line(&self) -> &[u8] {
         &self.partial_line
     }
 
     /// Adds a record for each complete line or [`TEXT_BYTES_MAX`] of a line, and keeps the rest.
-    pub(crate) fn take(&mut self, timestamp_ns: u64, mut bytes: &[u8], records: &mut Records) {
+    pub(crate) fn push(&mut self, timestamp_ns: u64, mut bytes: &[u8], records: &mut Records) {
         while !bytes.is_empty() {
             let room = TEXT_BYTES_MAX - self.partial_line.len();
             // One more byte is searched, because the newline needs no room in the record.
             let window = &bytes[..bytes.len().min(room + 1)];
-            let (text_bytes, consumed_bytes, end) = match memchr::memchr(b'\n', window) {
+            let (text_len, consumed_len, end) = match memchr::memchr(b'\n', window) {
                 Some(at) => (at, at + 1, LineEnd::Newline),
                 None if bytes.len() >= room => (room, room, LineEnd::Continued),
                 None => {
@@ -40,11 +38,12 @@ impl LineSplitter {
                     return;
                 }
             };
-            let text = [&self.partial_line[..], &bytes[..text_bytes]];
+            let text = [&self.partial_line[..], &bytes[..text_len]];
             records.add(timestamp_ns, self.stream, end, &text);
             self.is_continued = end == LineEnd::Continued;
+            // The memory is freed, so that an idle shim keeps no buffer.
             self.partial_line = Vec::new();
-            bytes = &bytes[consumed_bytes..];
+            bytes = &bytes[consumed_len..];
         }
     }
 

@@ -4,7 +4,6 @@ use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::PathBuf;
 
 use rustix::event::PollFd;
-use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
 
 use super::record::Records;
 use super::sender::Sender;
@@ -16,11 +15,12 @@ use crate::syscall::{self, Forked};
 pub(super) const BATCH_BYTES_MAX: usize = 64 << 10;
 
 /// Maximum time for sending the remaining records after the container has exited, as in Docker.
-const FINISH_MS: u64 = 10_000;
+const FINISH_TIMEOUT_MS: u64 = 10_000;
 
+/// Passes the records of a container to all of its destinations.
 #[derive(Debug)]
 pub(crate) struct OutputLog {
-    /// `None` if no files are kept, or if a separate process writes them.
+    /// `None` if `files_max` is zero, or if a separate process writes the files.
     files: Option<Writer>,
     /// Sends to the log server, or to the process that writes the files.
     sender: Option<Sender>,
@@ -29,17 +29,15 @@ pub(crate) struct OutputLog {
 impl OutputLog {
     /// Opens the destinations. `pid` identifies the container in messages to syslog.
     pub(crate) fn open(dir: PathBuf, options: &LogOptions, pid: i32) -> rustix::io::Result<Self> {
-        let keeps_files = options.files_max > 0;
-        let mut files = keeps_files.then(|| Writer::new(dir, options));
+        let mut files = (options.files_max > 0).then(|| Writer::new(dir, options));
         // A buffer selects non-blocking mode, in which the container never waits for its logs.
-        let buffer = options.buffer_bytes;
-        let sender = match (&options.receiver, buffer) {
-            (Some(receiver), _) => Some(Sender::to_server(receiver, buffer, pid)),
-            // Without a server, the buffer is between the container and the disk.
-            (None, Some(buffer)) => match files.take() {
-                Some(files) => Some(Sender::to_process(start_writer(files)?, buffer)),
-                None => None,
-            },
+        let sender = match (&options.receiver, options.buffer_bytes) {
+            (Some(receiver), buffer_bytes) => Some(Sender::to_server(receiver, buffer_bytes, pid)),
+            // Without a server, the buffer is before the disk, so the writer moves to a process.
+            (None, Some(buffer_bytes)) => {
+                let socket = files.take().map(start_writer).transpose()?;
+                socket.map(|socket| Sender::to_process(socket, buffer_bytes))
+            }
             (None, None) => None,
         };
         Ok(Self { files, sender })
@@ -54,14 +52,14 @@ impl OutputLog {
         }
     }
 
-    /// Whether more output can be accepted. If not, the container has to wait for the server.
+    /// Whether more output can be accepted. If not, the container waits for the log server.
     pub(crate) fn has_room(&self) -> bool {
         self.sender.as_ref().is_none_or(Sender::has_room)
     }
 
-    /// The event after which [`Self::advance`] can send more, if it waits for one.
-    pub(crate) fn event(&self) -> Option<PollFd<'_>> {
-        self.sender.as_ref()?.event()
+    /// The descriptor to poll before the next [`Self::advance`]; `None` if there is none.
+    pub(crate) fn poll_fd(&self) -> Option<PollFd<'_>> {
+        self.sender.as_ref()?.poll_fd()
     }
 
     /// Monotonic time at which [`Self::advance`] should be called to retry a failed connection.
@@ -69,7 +67,7 @@ impl OutputLog {
         self.sender.as_ref()?.deadline_ms()
     }
 
-    /// Sends waiting records, without waiting for the server.
+    /// Sends waiting records, without blocking.
     pub(crate) fn advance(&mut self, now_ms: u64) {
         if let Some(sender) = &mut self.sender {
             sender.advance(now_ms);
@@ -81,7 +79,8 @@ impl OutputLog {
 
     /// Sends the remaining records after the container has exited, with a time limit.
     pub(crate) fn finish(&mut self) {
-        let end_ms = syscall::monotonic_ms() + FINISH_MS;
+        let end_ms = syscall::monotonic_ms() + FINISH_TIMEOUT_MS;
+        // The sender is closed only after the notice about dropped lines, which it also sends.
         let dropped = self.sender.as_mut().map_or(0, |sender| sender.flush(end_ms));
         if dropped > 0 {
             self.report_dropped(dropped);
@@ -109,15 +108,15 @@ impl OutputLog {
 }
 
 /// Starts a process that writes files, so that a slow disk delays neither the container nor the
-/// shim. It exits when the returned socket is closed.
+/// shim. It exits when the returned socket is closed, and the shim's main loop reaps it.
 fn start_writer(mut writer: Writer) -> rustix::io::Result<OwnedFd> {
-    let flags = SocketFlags::CLOEXEC;
-    let (ours, theirs) = socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None)?;
-    rustix::io::ioctl_fionbio(&ours, true)?;
+    let (ours, theirs) = syscall::message_channel()?;
+    syscall::set_nonblocking(&ours)?;
     if let Forked::Parent(_) = syscall::fork()? {
         return Ok(ours);
     }
-    // The other descriptors belong to the shim and the container.
+    // Inherited pipes would keep their readers waiting. After any error this process exits, and the
+    // sender counts the records that it cannot send.
     if syscall::close_all_but(&[theirs.as_fd()]).is_ok() {
         let mut batch = vec![0; BATCH_BYTES_MAX];
         loop {

@@ -1,4 +1,7 @@
 //! Reads records in order from a position, across log rotation.
+//!
+//! Each numbered file starts with a record that holds the size of all earlier files. If that shows
+//! that files were removed before they were read, the reader returns a notice.
 
 use std::collections::VecDeque;
 use std::io::{self, Read};
@@ -7,6 +10,11 @@ use std::path::{Path, PathBuf};
 use super::compress::LogFile;
 use super::record::{HEADER_BYTES, Header, LineEnd, Record, Stream};
 use super::{MAGIC, file_numbers, tail};
+
+/// Factor by which the part of the log grows that is searched for the last lines.
+const TAIL_GROWTH: u64 = 8;
+/// A request for more lines than this reserves no memory for them in advance.
+const TAIL_RESERVED_MAX: usize = 4096;
 
 /// Position between two records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,19 +41,17 @@ pub struct Reader {
     dir: PathBuf,
     position: Position,
     file: Option<LogFile>,
-    /// Size of all files before the current one, from its first record; `None` if that was skipped.
+    /// Size of all files before the current one; `None` if reading began in the middle of it.
     earlier_bytes: Option<u64>,
-    /// Size of all files up to the end of the one that was read before. If `earlier_bytes` is
-    /// larger, rotation has removed files in between.
-    read_bytes: Option<u64>,
+    /// Size of all files up to the end of the one that was read before.
+    previous_end_bytes: Option<u64>,
     /// A record that is held back while the notice about missing logs is returned before it.
     held_back: Option<Record>,
-    /// Skips records before this time, in nanoseconds since the epoch.
+    /// Skips records before this time, in nanoseconds since the epoch. Zero skips none.
     since_ns: u64,
     /// Ends before the first record after this time.
     until_ns: Option<u64>,
-    /// Memory for the text of the next record.
-    spare: Vec<u8>,
+    spare_text: Vec<u8>,
 }
 
 impl Reader {
@@ -57,27 +63,26 @@ impl Reader {
             position,
             file: None,
             earlier_bytes: None,
-            read_bytes: None,
+            previous_end_bytes: None,
             held_back: None,
             since_ns,
             until_ns: None,
-            spare: Vec::new(),
+            spare_text: Vec::new(),
         };
-        // Files count from 1, and reading continues with the oldest file after a missing one.
+        // No file has the number 0, and reading continues with the oldest file after a missing one.
         let oldest = Position { file: 0, offset: 0 };
         match start {
             Start::Oldest => Ok(reader_at(oldest)),
             Start::At(position) => Ok(reader_at(position)),
             Start::Tail(lines) => {
                 // Reads ever larger parts of the end of the log, until one has enough lines.
-                let mut distance = tail::DISTANCE_MIN;
-                while let Some((file, offset)) = tail::before_end(dir, distance) {
-                    let (position, has_earlier_lines) =
-                        reader_at(Position { file, offset }).tail(lines)?;
+                let mut distance_bytes = tail::DISTANCE_MIN;
+                while let Some(near_end) = tail::before_end(dir, distance_bytes) {
+                    let (position, has_earlier_lines) = reader_at(near_end).tail(lines)?;
                     if has_earlier_lines {
                         return Ok(reader_at(position));
                     }
-                    distance *= 8;
+                    distance_bytes *= TAIL_GROWTH;
                 }
                 let (position, _) = reader_at(oldest).tail(lines)?;
                 Ok(reader_at(position))
@@ -85,8 +90,8 @@ impl Reader {
         }
     }
 
-    /// Ends before the first record after this time, in nanoseconds since the epoch. Otherwise
-    /// reading never ends while a container writes faster.
+    /// Ends at the first record after this time (nanoseconds since the epoch), and discards it.
+    /// Without a limit, reading never ends while a container writes faster than this reads.
     #[must_use]
     pub fn until(self, until_ns: u64) -> Self {
         Self { until_ns: Some(until_ns), ..self }
@@ -96,17 +101,17 @@ impl Reader {
     /// written.
     #[expect(clippy::should_implement_trait, reason = "it can fail, and continue after `None`")]
     pub fn next(&mut self) -> io::Result<Option<Record>> {
-        let next = self.next_written()?;
+        let next = self.next_without_limit()?;
         Ok(next.filter(|record| self.until_ns.is_none_or(|until| record.timestamp_ns <= until)))
     }
 
     /// Takes back the text of a record, so that the next one needs no allocation.
     pub fn recycle(&mut self, text: Vec<u8>) {
-        self.spare = text;
+        self.spare_text = text;
     }
 
     /// Like [`Self::next`], but ignores `until_ns`.
-    fn next_written(&mut self) -> io::Result<Option<Record>> {
+    fn next_without_limit(&mut self) -> io::Result<Option<Record>> {
         if self.held_back.is_some() {
             return Ok(self.held_back.take());
         }
@@ -134,7 +139,7 @@ impl Reader {
     /// Returns `record`, unless files were removed before they were read. Then it returns a notice
     /// about them, and holds `record` back for the next call.
     fn notice_or_record(&mut self, record: Record) -> Record {
-        let missing = match (self.read_bytes.take(), self.earlier_bytes) {
+        let missing = match (self.previous_end_bytes.take(), self.earlier_bytes) {
             (Some(read), Some(earlier)) => earlier.saturating_sub(read),
             _ => 0,
         };
@@ -190,7 +195,7 @@ impl Reader {
     fn leave_file(&mut self) {
         self.file = None;
         let earlier_bytes = self.earlier_bytes.take();
-        self.read_bytes = earlier_bytes.map(|bytes| bytes + self.position.offset);
+        self.previous_end_bytes = earlier_bytes.map(|bytes| bytes + self.position.offset);
         self.position = Position { file: self.position.file + 1, offset: 0 };
     }
 
@@ -199,16 +204,17 @@ impl Reader {
         loop {
             let Some(file) = &mut self.file else { return Ok(None) };
             let mut offset = self.position.offset;
-            let Some(record) = read_record(file, &mut offset, &mut self.spare)? else {
+            let Some(record) = read_record(file, &mut offset, &mut self.spare_text)? else {
                 // An incomplete record is read again later.
                 file.seek(self.position.offset)?;
                 return Ok(None);
             };
             self.position.offset = offset;
-            if record.stream != Stream::Notice || record.end != LineEnd::Continued {
+            let is_size_record =
+                record.stream == Stream::Notice && record.end == LineEnd::Continued;
+            if !is_size_record {
                 return Ok(Some(record));
             }
-            // A continued notice starts each file, and holds the size of all earlier files.
             let bytes = record.text.try_into().ok();
             self.earlier_bytes = bytes.map(u64::from_le_bytes);
         }
@@ -216,8 +222,8 @@ impl Reader {
 
     /// Position before the last `lines` complete lines, and whether more lines precede it.
     fn tail(mut self, lines: usize) -> io::Result<(Position, bool)> {
-        // The starts of the last `lines` lines. A huge request must not reserve all its memory.
-        let mut starts = VecDeque::with_capacity(lines.min(4096) + 1);
+        // The starts of the last `lines` lines.
+        let mut starts = VecDeque::with_capacity(lines.min(TAIL_RESERVED_MAX) + 1);
         let mut at_line_start = true;
         let mut has_earlier_lines = lines == 0;
         loop {
@@ -244,9 +250,9 @@ impl Reader {
     }
 }
 
-/// The size of all files before the last one, and the end of its last complete record.
-pub(super) fn end_of_file(dir: &Path, last: u64) -> io::Result<(u64, u64)> {
-    let start = Position { file: last, offset: 0 };
+/// Reads the last file. Returns the size of all earlier files, and of its own complete records.
+pub(super) fn sizes_at_end(dir: &Path, last_number: u64) -> io::Result<(u64, u64)> {
+    let start = Position { file: last_number, offset: 0 };
     let since_ns = 0;
     let mut reader = Reader::open(dir, Start::At(start), since_ns)?;
     while reader.next()?.is_some() {}
@@ -254,35 +260,24 @@ pub(super) fn end_of_file(dir: &Path, last: u64) -> io::Result<(u64, u64)> {
 }
 
 /// Reads the record at `offset`, the current position of the file, and advances `offset`. `None` if
-/// it is incomplete or damaged. Its text reuses the memory of `spare`.
+/// it is incomplete or damaged. Its text reuses the memory of `spare_text`.
 fn read_record(
     file: &mut impl Read,
     offset: &mut u64,
-    spare: &mut Vec<u8>,
+    spare_text: &mut Vec<u8>,
 ) -> io::Result<Option<Record>> {
     if *offset == 0 {
-        let mut magic = [0; MAGIC.len()];
-        if !read_whole(file, &mut magic)? {
-            return Ok(None);
-        }
-        if magic != *MAGIC {
-            let [name @ .., digit, end] = magic;
-            // `swlog` with another number is a newer format. Anything else is a damaged file.
-            let is_version = digit.is_ascii_digit() && (end == b'\n' || end.is_ascii_digit());
-            if name == MAGIC[..name.len()] && is_version {
-                let reason = "a newer version wrote these logs: install it to read them";
-                return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
-            }
+        if !read_magic(file)? {
             return Ok(None);
         }
         *offset = MAGIC.len() as u64;
     }
-    let mut header = [0; HEADER_BYTES];
-    if !read_whole(file, &mut header)? {
+    let mut header_bytes = [0; HEADER_BYTES];
+    if !read_whole(file, &mut header_bytes)? {
         return Ok(None);
     }
-    let Some(header) = Header::decode(&header) else { return Ok(None) };
-    let mut text = std::mem::take(spare);
+    let Some(header) = Header::decode(&header_bytes) else { return Ok(None) };
+    let mut text = std::mem::take(spare_text);
     text.resize(header.text_bytes, 0);
     if !read_whole(file, &mut text)? {
         return Ok(None);
@@ -290,6 +285,22 @@ fn read_record(
     *offset += (HEADER_BYTES + header.text_bytes) as u64;
     let Header { stream, end, timestamp_ns, .. } = header;
     Ok(Some(Record { timestamp_ns, stream, end, text }))
+}
+
+/// Returns false for an incomplete or damaged file, and an error for one of a newer format.
+fn read_magic(file: &mut impl Read) -> io::Result<bool> {
+    let mut magic = [0; MAGIC.len()];
+    if !read_whole(file, &mut magic)? {
+        return Ok(false);
+    }
+    // `MAGIC` is `swlog 1\n`. A newer format starts like `swlog 2\n` or `swlog 10`.
+    let [name @ .., digit, last] = magic;
+    let is_version = digit.is_ascii_digit() && (last == b'\n' || last.is_ascii_digit());
+    if magic != *MAGIC && name == MAGIC[..name.len()] && is_version {
+        let reason = "a newer version wrote these logs: install it to read them";
+        return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+    }
+    Ok(magic == *MAGIC)
 }
 
 /// Fills the buffer. Returns false if the file ends before.

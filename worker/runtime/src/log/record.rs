@@ -5,22 +5,28 @@ use serde::{Deserialize, Serialize};
 /// Longest text of a record in bytes, as in Docker. Longer lines continue in the next record.
 pub const TEXT_BYTES_MAX: usize = 16 << 10;
 
-/// Size of a header: length (4 bytes), stream (1), end (1), checksum (2), time (8).
+/// Size of a header, which is part of the format on disk. Its fields start at these offsets.
 pub(super) const HEADER_BYTES: usize = 16;
+const STREAM_AT: usize = 4;
+const END_AT: usize = 5;
+const CHECKSUM_AT: usize = 6;
+const TIME_AT: usize = 8;
 
 /// Bits of the header byte that encodes the [`LineEnd`].
 const FLAG_CONTINUED: u8 = 1;
 const FLAG_MISSING: u8 = 2;
 
-/// Source of a record.
+/// Source of a record. The numbers are its codes in a header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Stream {
-    Stdout,
-    Stderr,
-    /// The shim itself: a notice that output was lost.
-    Notice,
+    Stdout = 1,
+    Stderr = 2,
+    /// A message that the shim writes, for example that output was lost.
+    Notice = 3,
 }
+
+const STREAMS: [Stream; 3] = [Stream::Stdout, Stream::Stderr, Stream::Notice];
 
 /// The end of the text of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,41 +61,31 @@ impl Header {
     pub(super) fn encode(&self) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
         let length = u32::try_from(self.text_bytes).expect("a text is at most 16 KiB");
-        bytes[..4].copy_from_slice(&length.to_le_bytes());
-        bytes[4] = match self.stream {
-            Stream::Stdout => 1,
-            Stream::Stderr => 2,
-            Stream::Notice => 3,
-        };
-        bytes[5] = match self.end {
+        bytes[..STREAM_AT].copy_from_slice(&length.to_le_bytes());
+        bytes[STREAM_AT] = self.stream as u8;
+        bytes[END_AT] = match self.end {
             LineEnd::Newline => 0,
             LineEnd::Continued => FLAG_CONTINUED,
             LineEnd::Missing => FLAG_MISSING,
         };
-        bytes[8..].copy_from_slice(&self.timestamp_ns.to_le_bytes());
-        let checksum = checksum(&bytes);
-        bytes[6..8].copy_from_slice(&checksum.to_le_bytes());
+        bytes[TIME_AT..].copy_from_slice(&self.timestamp_ns.to_le_bytes());
+        let sum = checksum(&bytes);
+        bytes[CHECKSUM_AT..TIME_AT].copy_from_slice(&sum.to_le_bytes());
         bytes
     }
 
     /// Returns `None` for an invalid header.
     pub(super) fn decode(bytes: &[u8; HEADER_BYTES]) -> Option<Self> {
-        let stored_checksum = u16::from_le_bytes([bytes[6], bytes[7]]);
-        if stored_checksum != checksum(bytes) {
+        if bytes[CHECKSUM_AT..TIME_AT] != checksum(bytes).to_le_bytes() {
             return None;
         }
-        let stream = match bytes[4] {
-            1 => Stream::Stdout,
-            2 => Stream::Stderr,
-            3 => Stream::Notice,
-            _ => return None,
-        };
-        let length = u32::from_le_bytes(bytes[..4].try_into().ok()?);
+        let stream = STREAMS.into_iter().find(|stream| *stream as u8 == bytes[STREAM_AT])?;
+        let length = u32::from_le_bytes(*bytes.first_chunk()?);
         let text_bytes = usize::try_from(length).ok().filter(|bytes| *bytes <= TEXT_BYTES_MAX)?;
-        let timestamp_ns = u64::from_le_bytes(bytes[8..].try_into().ok()?);
-        let end = if bytes[5] & FLAG_CONTINUED != 0 {
+        let timestamp_ns = u64::from_le_bytes(*bytes.last_chunk()?);
+        let end = if bytes[END_AT] & FLAG_CONTINUED != 0 {
             LineEnd::Continued
-        } else if bytes[5] & FLAG_MISSING != 0 {
+        } else if bytes[END_AT] & FLAG_MISSING != 0 {
             LineEnd::Missing
         } else {
             LineEnd::Newline
@@ -104,7 +100,7 @@ fn checksum(header: &[u8; HEADER_BYTES]) -> u16 {
     // The sums of 14 bytes cannot overflow, so one modulo at the end is sufficient.
     let mut low = 1u32;
     let mut high = 0u32;
-    for byte in header[..6].iter().chain(&header[8..]) {
+    for byte in header[..CHECKSUM_AT].iter().chain(&header[TIME_AT..]) {
         low += u32::from(*byte);
         high += low;
     }
@@ -147,24 +143,26 @@ impl Records {
 }
 
 /// Returns the first of several encoded records and its text.
-pub(super) fn first(records: &[u8]) -> Option<(Header, &[u8])> {
-    let (header, texts) = records.split_first_chunk()?;
+pub(super) fn parse_first(records: &[u8]) -> Option<(Header, &[u8])> {
+    let (header, rest) = records.split_first_chunk()?;
     let header = Header::decode(header)?;
-    Some((header, texts.get(..header.text_bytes)?))
+    Some((header, rest.get(..header.text_bytes)?))
 }
 
-/// The offsets at which a header can start: four bytes before each valid stream code (1, 2 or 3).
+/// The offsets at which a header can start, for a search in the middle of a file. The first bytes
+/// are skipped, so that the index of a stream code is the offset of its header.
 pub(super) fn possible_starts(bytes: &[u8]) -> impl Iterator<Item = usize> {
-    memchr::memchr3_iter(1, 2, 3, bytes.get(4..).unwrap_or_default())
+    let [stdout, stderr, notice] = STREAMS.map(|stream| stream as u8);
+    memchr::memchr3_iter(stdout, stderr, notice, bytes.get(STREAM_AT..).unwrap_or_default())
 }
 
 /// Size in bytes of the longest prefix of whole records that fits into `room` bytes.
-pub(super) fn fitting(records: &[u8], room: usize) -> usize {
+pub(super) fn fitting_bytes(records: &[u8], room: usize) -> usize {
     if records.len() <= room {
         return records.len();
     }
     let mut end = 0;
-    while let Some((_, text)) = first(&records[end..])
+    while let Some((_, text)) = parse_first(&records[end..])
         && end + HEADER_BYTES + text.len() <= room
     {
         end += HEADER_BYTES + text.len();
@@ -172,9 +170,10 @@ pub(super) fn fitting(records: &[u8], room: usize) -> usize {
     end
 }
 
-pub(super) fn count(mut records: &[u8]) -> u64 {
+/// Number of records before the end or the first damage.
+pub(super) fn count_records(mut records: &[u8]) -> u64 {
     let mut count = 0;
-    while let Some((_, text)) = first(records) {
+    while let Some((_, text)) = parse_first(records) {
         records = &records[HEADER_BYTES + text.len()..];
         count += 1;
     }

@@ -1,11 +1,11 @@
-//! Sends records to a log server without blocking the shim.
+//! Sends records to a log server, or to a child process that writes the log files. Never blocks.
 //!
-//! While the server is slow, the container waits. In non-blocking mode, and while the server is not
-//! reachable, a limited number of records is kept and others are dropped.
+//! While the server is slow, the container waits. If it has a buffer (`buffer_bytes`), and while
+//! the server is not reachable, a limited number of records is kept and others are dropped.
 
 use std::os::fd::OwnedFd;
 
-use rustix::event::{PollFd, Timespec, poll};
+use rustix::event::{PollFd, poll};
 use rustix::io::Errno;
 
 use super::connection::Connection;
@@ -13,7 +13,7 @@ use super::format::Encoder;
 use super::output::BATCH_BYTES_MAX;
 use super::record::{self, HEADER_BYTES};
 use crate::spec::{LogAddress, LogReceiver};
-use crate::syscall::monotonic_ms;
+use crate::syscall::{monotonic_ms, timespec_of_ms};
 
 /// Size of the queue in bytes at which the container starts to wait for the server.
 const BLOCKING_BYTES_MAX: usize = 64 << 10;
@@ -26,28 +26,27 @@ const FLUSH_STALLED_MS: u64 = 2000;
 /// Maximum number of messages that are sent before the shim turns to its other work.
 const TURN_MESSAGES_MAX: usize = 256;
 
-/// Sends records to a log server, or to a process that writes files.
 #[derive(Debug)]
 pub(super) struct Sender {
     /// The log server. `None` for the process that writes files, which receives raw records.
     server: Option<(LogAddress, Encoder)>,
     connection: Option<Connection>,
-    /// Waiting records, after `head` bytes that were already sent.
+    /// Waiting records, from the offset `head` on.
     queue: Vec<u8>,
     head: usize,
-    /// The message that is being sent, and the number of sent bytes.
+    /// The message that is being sent.
     message: Vec<u8>,
-    sent: usize,
+    sent_bytes: usize,
     /// Whether the container waits for a slow server, instead of losing records.
     is_blocking: bool,
     queue_bytes_max: usize,
-    /// Number of records that did not fit.
-    dropped: u64,
+    /// Records that did not fit into the queue or into a datagram.
+    dropped_records: u64,
     retry_at_ms: Option<u64>,
 }
 
 impl Sender {
-    /// Without a buffer, the container waits for a slow server.
+    /// Creates a sender for the container with this PID. Without a buffer, the container may wait.
     pub(super) fn to_server(receiver: &LogReceiver, buffer_bytes: Option<u64>, pid: i32) -> Self {
         let server = (receiver.address.clone(), Encoder::new(receiver, pid));
         Self::new(Some(server), None, buffer_bytes)
@@ -70,27 +69,28 @@ impl Sender {
             queue: Vec::new(),
             head: 0,
             message: Vec::new(),
-            sent: 0,
+            sent_bytes: 0,
             is_blocking: buffer_bytes.is_none(),
             queue_bytes_max: usize::try_from(queue_bytes_max).unwrap_or(usize::MAX),
-            dropped: 0,
+            dropped_records: 0,
             retry_at_ms: None,
         }
     }
 
     /// Adds encoded records, and drops those that do not fit.
     pub(super) fn add(&mut self, mut records: &[u8]) {
-        if self.may_wait() || self.queued() + records.len() <= self.queue_bytes_max {
+        if self.may_wait() || self.queued_bytes() + records.len() <= self.queue_bytes_max {
             self.queue.extend_from_slice(records);
             return;
         }
-        while let Some((_, text)) = record::first(records) {
+        while let Some((_, text)) = record::parse_first(records) {
             let (record, rest) = records.split_at(HEADER_BYTES + text.len());
             // An empty queue accepts even a record that exceeds the limit.
-            if self.queued() == 0 || self.queued() + record.len() <= self.queue_bytes_max {
+            let is_empty = self.queued_bytes() == 0;
+            if is_empty || self.queued_bytes() + record.len() <= self.queue_bytes_max {
                 self.queue.extend_from_slice(record);
             } else {
-                self.dropped += 1;
+                self.dropped_records += 1;
             }
             records = rest;
         }
@@ -104,20 +104,20 @@ impl Sender {
 
     /// Whether more records can be added. If not, the container has to wait.
     pub(super) fn has_room(&self) -> bool {
-        !self.may_wait() || self.queued() < BLOCKING_BYTES_MAX
+        !self.may_wait() || self.queued_bytes() < BLOCKING_BYTES_MAX
     }
 
-    fn queued(&self) -> usize {
+    fn queued_bytes(&self) -> usize {
         self.queue.len() - self.head
     }
 
     fn is_idle(&self) -> bool {
-        self.message.is_empty() && self.queued() == 0
+        self.message.is_empty() && self.queued_bytes() == 0
     }
 
-    /// The event after which [`Self::advance`] can continue.
-    pub(super) fn event(&self) -> Option<PollFd<'_>> {
-        if self.is_idle() { None } else { self.connection.as_ref().map(Connection::event) }
+    /// The descriptor to poll before [`Self::advance`] can continue.
+    pub(super) fn poll_fd(&self) -> Option<PollFd<'_>> {
+        if self.is_idle() { None } else { self.connection.as_ref().map(Connection::poll_fd) }
     }
 
     /// Monotonic time of the next attempt to connect, if records wait for one.
@@ -138,9 +138,10 @@ impl Sender {
             match self.send_next() {
                 Ok(()) => {}
                 Err(Errno::AGAIN | Errno::INTR) => return,
+                // After any error, the message is sent again from its start on a new connection.
                 Err(_) => {
                     self.connection = None;
-                    self.sent = 0;
+                    self.sent_bytes = 0;
                     self.retry_at_ms = Some(now_ms + RETRY_MS);
                     return;
                 }
@@ -155,10 +156,11 @@ impl Sender {
         {
             self.connection = Some(Connection::open(address)?);
         }
+        // The process that writes files cannot be connected again.
         let connection = self.connection.as_mut().ok_or(Errno::PIPE)?;
         if self.message.is_empty() {
             let waiting = &self.queue[self.head..];
-            let taken_bytes = match (&self.server, record::first(waiting)) {
+            let taken_bytes = match (&self.server, record::parse_first(waiting)) {
                 (Some((_, encoder)), Some((header, text))) => {
                     encoder.encode(&header, text, &mut self.message);
                     if connection.is_stream {
@@ -170,7 +172,7 @@ impl Sender {
                 (_, oldest) => {
                     let minimum =
                         oldest.map_or(waiting.len(), |(_, text)| HEADER_BYTES + text.len());
-                    let size = record::fitting(waiting, BATCH_BYTES_MAX).max(minimum);
+                    let size = record::fitting_bytes(waiting, BATCH_BYTES_MAX).max(minimum);
                     self.message.extend_from_slice(&waiting[..size]);
                     size
                 }
@@ -182,30 +184,31 @@ impl Sender {
                 self.head = 0;
             }
         }
-        let rest = &self.message[self.sent..];
-        let sent = match (connection.send(rest), &self.server) {
+        let rest = &self.message[self.sent_bytes..];
+        let result = match (connection.send(rest), &self.server) {
             // The message is too large for a datagram.
             (Err(Errno::MSGSIZE), Some((_, Encoder::Journald { .. }))) => {
-                connection.send_file(rest)
+                connection.send_as_memfd(rest)
             }
-            (sent, _) => sent,
+            (result, _) => result,
         };
-        match sent {
-            Ok(count) => self.sent += count,
+        match result {
+            Ok(count) => self.sent_bytes += count,
             // The message is too large, and can never be sent.
             Err(Errno::MSGSIZE) => {
-                self.dropped += 1;
-                self.sent = self.message.len();
+                self.dropped_records += 1;
+                self.sent_bytes = self.message.len();
             }
             Err(errno) => return Err(errno),
         }
-        if self.sent >= self.message.len() {
+        if self.sent_bytes >= self.message.len() {
             self.message.clear();
-            self.sent = 0;
+            self.sent_bytes = 0;
         }
         Ok(())
     }
 
+    /// Frees the memory of a burst of output.
     pub(super) fn shrink(&mut self) {
         self.queue.shrink_to_fit();
         self.message.shrink_to_fit();
@@ -213,26 +216,26 @@ impl Sender {
 
     /// Takes the number of dropped records once the queue is empty, so one notice covers them all.
     pub(super) fn take_dropped(&mut self) -> Option<u64> {
-        if self.dropped == 0 || !self.is_idle() {
+        if self.dropped_records == 0 || !self.is_idle() {
             return None;
         }
-        Some(std::mem::take(&mut self.dropped))
+        Some(std::mem::take(&mut self.dropped_records))
     }
 
     /// Sends the remaining records while the server accepts some, but not longer than until
     /// `end_ms`. Returns the number of dropped ones.
     pub(super) fn flush(&mut self, end_ms: u64) -> u64 {
-        let mut give_up_at_ms = 0;
-        let mut unsent_before = None;
+        let mut give_up_at_ms = end_ms;
+        let mut unsent_before = usize::MAX;
         loop {
             let now_ms = monotonic_ms();
             self.advance(now_ms);
-            let unsent = Some(self.queued() + self.message.len() - self.sent);
+            let unsent = self.queued_bytes() + self.message.len() - self.sent_bytes;
             if unsent != unsent_before {
                 give_up_at_ms = end_ms.min(now_ms + FLUSH_STALLED_MS);
                 unsent_before = unsent;
             }
-            match self.event() {
+            match self.poll_fd() {
                 Some(event) if now_ms < give_up_at_ms => wait_for(event, give_up_at_ms - now_ms),
                 Some(_) | None => break,
             }
@@ -240,18 +243,19 @@ impl Sender {
         // A message to a server is one record, and one to the process is a batch of records.
         let in_message = match &self.server {
             Some(_) => u64::from(!self.message.is_empty()),
-            None => record::count(&self.message),
+            None => record::count_records(&self.message),
         };
-        let unsent_records = in_message + record::count(&self.queue[self.head..]);
+        let unsent_records = in_message + record::count_records(&self.queue[self.head..]);
         self.message.clear();
         self.queue.clear();
         self.head = 0;
-        self.sent = 0;
-        std::mem::take(&mut self.dropped) + unsent_records
+        self.sent_bytes = 0;
+        std::mem::take(&mut self.dropped_records) + unsent_records
     }
 
     /// Flushes and closes the connection. Waits for a process that writes files until `end_ms`.
     pub(super) fn close(mut self, end_ms: u64) {
+        // No destination is left for a notice about dropped records.
         self.flush(end_ms);
         if let Some(connection) = &mut self.connection {
             let closed = connection.finish();
@@ -265,10 +269,6 @@ impl Sender {
 
 /// Waits for an event, or for a closed connection.
 fn wait_for(event: PollFd<'_>, timeout_ms: u64) {
-    let timeout = Timespec {
-        tv_sec: i64::try_from(timeout_ms / 1000).unwrap_or(i64::MAX),
-        tv_nsec: i64::try_from(timeout_ms % 1000 * 1_000_000).unwrap_or(0),
-    };
     // After an error or a timeout, the caller continues as after the event.
-    let _ = poll(&mut [event], Some(&timeout));
+    let _ = poll(&mut [event], Some(&timespec_of_ms(timeout_ms)));
 }

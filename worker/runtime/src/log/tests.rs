@@ -1,7 +1,6 @@
-//! Splitting lines, rotation, and reading incomplete or removed files.
+//! Lines, rotation, tails, compression, dropped output, and reading damaged or removed files.
 //!
-//! Small numbers before texts and records are timestamps in nanoseconds. `new_writer` takes the
-//! size of a file in bytes, and the number of files. A file of 200 bytes holds seven short lines.
+//! Small numbers before texts and records are timestamps in nanoseconds.
 
 use std::io::Write;
 use std::path::Path;
@@ -12,11 +11,13 @@ use super::writer::Writer;
 use super::*;
 use crate::spec::LogOptions;
 
-/// Size of a file without lines: the magic, and the notice with the size of earlier files.
+/// Size of a file without lines: `MAGIC`, and the first record, whose text is a `u64`.
 const START_BYTES: usize = MAGIC.len() + HEADER_BYTES + size_of::<u64>();
+/// Size of a file that holds seven short lines.
+const SEVEN_LINES_BYTES: u64 = 200;
 
 fn writer_without_rotation(dir: &Path) -> Writer {
-    new_writer(dir, 1 << 20, 5)
+    new_writer(dir, 1 << 20, LogOptions::default().files_max)
 }
 
 fn new_writer(dir: &Path, file_bytes_max: u64, files_max: u32) -> Writer {
@@ -32,6 +33,11 @@ fn write_lines(writer: &mut Writer, range: std::ops::Range<u64>) {
         records.add(number, Stream::Stdout, LineEnd::Newline, &[line.as_bytes()]);
         writer.write(number, records.as_bytes());
     }
+}
+
+/// The texts that [`write_lines`] writes.
+fn lines_of(range: std::ops::Range<u64>) -> Vec<String> {
+    range.map(|number| format!("line {number}")).collect()
 }
 
 fn open_reader(dir: &Path, start: Start) -> Reader {
@@ -58,13 +64,14 @@ fn output_is_split_into_lines() {
     let mut out = LineSplitter::new(Stream::Stdout);
     let mut err = LineSplitter::new(Stream::Stderr);
     let long = vec![b'x'; TEXT_BYTES_MAX];
-    out.take(1, b"one\ntw", &mut records);
-    err.take(2, b"oops\n", &mut records);
-    out.take(3, b"o\n\n", &mut records);
-    out.take(4, &long, &mut records);
-    out.take(5, b"y\n", &mut records);
-    out.take(6, &long[1..], &mut records);
-    out.take(7, b"\nlast", &mut records);
+    out.push(1, b"one\ntw", &mut records);
+    err.push(2, b"oops\n", &mut records);
+    out.push(3, b"o\n\n", &mut records);
+    // A line of the maximum length is continued. One with a byte less fits into a record.
+    out.push(4, &long, &mut records);
+    out.push(5, b"y\n", &mut records);
+    out.push(6, &long[1..], &mut records);
+    out.push(7, b"\nlast", &mut records);
     out.finish(8, &mut records);
     err.finish(8, &mut records);
     writer_without_rotation(dir.path()).write(8, records.as_bytes());
@@ -95,7 +102,7 @@ fn records_contain_exactly_the_output() {
         let dir = tempfile::tempdir().unwrap();
         let mut records = Records::default();
         let mut splitter = LineSplitter::new(Stream::Stdout);
-        splitter.take(1, output, &mut records);
+        splitter.push(1, output, &mut records);
         splitter.finish(2, &mut records);
         writer_without_rotation(dir.path()).write(2, records.as_bytes());
         let mut reader = open_reader(dir.path(), Start::Oldest);
@@ -114,41 +121,39 @@ fn records_contain_exactly_the_output() {
 #[test]
 fn rotation_keeps_the_newest_files() {
     let dir = tempfile::tempdir().unwrap();
-    let mut writer = new_writer(dir.path(), 200, 3);
+    let mut writer = new_writer(dir.path(), SEVEN_LINES_BYTES, 3);
     write_lines(&mut writer, 0..100);
     assert_eq!(file_numbers(dir.path()).unwrap().len(), 3);
     let texts = read_all(dir.path(), Start::Oldest);
     assert_eq!(texts.last().unwrap(), "line 99");
     // Seven lines fit into a file, so two files are full and the third is started.
     assert!(texts.len() > 14 && texts.len() < 22, "{}", texts.len());
-    let first: usize = texts[0].strip_prefix("line ").unwrap().parse().unwrap();
-    let expected: Vec<_> = (first..100).map(|number| format!("line {number}")).collect();
-    assert_eq!(texts, expected);
+    let first: u64 = texts[0].strip_prefix("line ").unwrap().parse().unwrap();
+    assert_eq!(texts, lines_of(first..100));
 }
 
 #[test]
 fn next_run_continues_the_last_file() {
     let dir = tempfile::tempdir().unwrap();
     for run in 0..20 {
-        let mut writer = new_writer(dir.path(), 200, 3);
+        let mut writer = new_writer(dir.path(), SEVEN_LINES_BYTES, 3);
         write_lines(&mut writer, run..run + 1);
         if run == 10 {
-            // A power failure leaves an incomplete record.
+            // A power failure leaves an incomplete header.
             let last = file_name(*file_numbers(dir.path()).unwrap().last().unwrap());
             let file = std::fs::File::options().append(true).open(dir.path().join(last));
             file.unwrap().write_all(&[7; 9]).unwrap();
         }
     }
-    let texts = read_all(dir.path(), Start::Oldest);
+    // Twenty lines fill three files only if no run has started a new one.
     assert_eq!(file_numbers(dir.path()).unwrap(), [1, 2, 3]);
-    let expected: Vec<String> = (0..20).map(|run| format!("line {run}")).collect();
-    assert_eq!(texts, expected);
+    assert_eq!(read_all(dir.path(), Start::Oldest), lines_of(0..20));
 }
 
 #[test]
-fn tail_and_since() {
+fn tail_and_since_select_the_last_lines() {
     let dir = tempfile::tempdir().unwrap();
-    let mut writer = new_writer(dir.path(), 200, 3);
+    let mut writer = new_writer(dir.path(), SEVEN_LINES_BYTES, 3);
     assert!(read_all(dir.path(), Start::Tail(5)).is_empty());
     write_lines(&mut writer, 0..100);
     for (start, since_ns, expected) in [
@@ -162,9 +167,9 @@ fn tail_and_since() {
         let mut reader = Reader::open(dir.path(), start, since_ns).unwrap();
         assert_eq!(read_rest(&mut reader), expected, "{start:?} {since_ns}");
     }
-    // More lines than exist, across all files.
+    // A tail with more lines than exist returns those of all files.
     assert_eq!(read_all(dir.path(), Start::Tail(1000)), read_all(dir.path(), Start::Oldest));
-    // Every line of every file as start of the tail.
+    // A tail can start at any line of any file.
     let all = read_all(dir.path(), Start::Oldest);
     for lines in 1..all.len() {
         assert_eq!(read_all(dir.path(), Start::Tail(lines)), all[all.len() - lines..]);
@@ -189,9 +194,9 @@ fn tail_counts_lines_not_parts() {
 }
 
 #[test]
-fn reader_continues_during_rotation() {
+fn readers_and_positions_continue_during_rotation() {
     let dir = tempfile::tempdir().unwrap();
-    let mut writer = new_writer(dir.path(), 200, 4);
+    let mut writer = new_writer(dir.path(), SEVEN_LINES_BYTES, 4);
     let mut reader = open_reader(dir.path(), Start::Oldest);
     assert!(read_rest(&mut reader).is_empty());
     let mut seen = Vec::new();
@@ -199,8 +204,7 @@ fn reader_continues_during_rotation() {
         write_lines(&mut writer, start..start + 7);
         seen.extend(read_rest(&mut reader));
     }
-    let expected: Vec<_> = (0..105).map(|number| format!("line {number}")).collect();
-    assert_eq!(seen, expected);
+    assert_eq!(seen, lines_of(0..105));
     // Another reader can continue at an earlier position.
     let position = reader.position();
     write_lines(&mut writer, 105..107);
@@ -213,16 +217,15 @@ fn reader_continues_during_rotation() {
 #[test]
 fn reader_sees_how_much_it_has_missed() {
     let dir = tempfile::tempdir().unwrap();
-    let mut writer = new_writer(dir.path(), 200, 2);
+    let mut writer = new_writer(dir.path(), SEVEN_LINES_BYTES, 2);
     write_lines(&mut writer, 100..110);
     let mut reader = open_reader(dir.path(), Start::Oldest);
     assert_eq!(reader.next().unwrap().unwrap().text, b"line 100");
     write_lines(&mut writer, 110..130);
-    // The reader finishes its open file, although that was removed, and misses the next two.
-    let mut expected: Vec<_> = (101..107).map(|number| format!("line {number}")).collect();
+    // The reader finishes its open file, although that was removed, and misses the next two: lines
+    // 107 to 120, or twice 200 bytes.
     let missing = "400 bytes of logs are missing, because they were removed before they were read";
-    expected.push(missing.to_owned());
-    expected.extend((121..130).map(|number| format!("line {number}")));
+    let expected = [lines_of(101..107), vec![missing.to_owned()], lines_of(121..130)].concat();
     assert_eq!(read_rest(&mut reader), expected);
 }
 
@@ -269,10 +272,8 @@ fn truncated_record_ends_only_its_file() {
         assert_eq!(texts.len(), complete + 3, "cut to {length} bytes");
         // Zeros and noise, as after a power failure, are not records.
         for garbage in [[0; 64], [0xa5; 64]] {
-            let mut file = std::fs::OpenOptions::new()
-                .append(true)
-                .open(dir.path().join(file_name(1)))
-                .unwrap();
+            let mut file =
+                std::fs::File::options().append(true).open(dir.path().join(file_name(1))).unwrap();
             file.write_all(&garbage).unwrap();
             assert!(read_all(dir.path(), Start::Oldest).len() >= 3);
             file.set_len(length as u64).unwrap();
@@ -283,6 +284,7 @@ fn truncated_record_ends_only_its_file() {
 #[test]
 fn logs_of_a_newer_version_are_not_skipped() {
     let dir = tempfile::tempdir().unwrap();
+    // This is `MAGIC` with the next version number.
     std::fs::write(dir.path().join(file_name(1)), b"swlog 2\nlater").unwrap();
     let error = open_reader(dir.path(), Start::Oldest).next().unwrap_err().to_string();
     assert!(error.contains("newer version"), "{error}");
@@ -293,7 +295,8 @@ fn dropped_output_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let log = dir.path().join("log");
     let mut writer = writer_without_rotation(&log);
-    write_lines(&mut writer, 0..2); // the directory is missing: as good as a full disk
+    // The directory is missing, so writing fails as on a full disk.
+    write_lines(&mut writer, 0..2);
     std::fs::create_dir(&log).unwrap();
     write_lines(&mut writer, 2..4);
     let mut reader = open_reader(&log, Start::Oldest);
@@ -309,7 +312,8 @@ fn reading_ends_while_the_container_writes_faster() {
     let dir = tempfile::tempdir().unwrap();
     let mut writer = writer_without_rotation(dir.path());
     write_lines(&mut writer, 1..4);
-    let mut reader = open_reader(dir.path(), Start::Oldest).until(3);
+    let until_ns = 3;
+    let mut reader = open_reader(dir.path(), Start::Oldest).until(until_ns);
     let mut seen = Vec::new();
     let mut written = 4;
     while let Some(record) = reader.next().unwrap() {
@@ -333,7 +337,7 @@ fn compressed_files_are_read_like_others() {
         reader.next().unwrap();
     }
     let numbers = file_numbers(dir.path()).unwrap();
-    let (latest, complete) = numbers.split_last().unwrap();
+    let complete = &numbers[..numbers.len() - 1];
     assert!(complete.len() > 1);
     let size = |name: String| std::fs::metadata(dir.path().join(name)).unwrap().len();
     for number in complete {
@@ -344,11 +348,10 @@ fn compressed_files_are_read_like_others() {
     }
     assert_eq!(file_numbers(dir.path()).unwrap(), numbers);
     assert_eq!(read_all(dir.path(), Start::Oldest), expected);
-    let tail_start = expected.len() - 150;
-    assert_eq!(read_all(dir.path(), Start::Tail(150)), expected[tail_start..]);
+    // This tail reaches back into the compressed files.
+    assert_eq!(read_all(dir.path(), Start::Tail(150)), lines_of(50..200));
     // Positions stay valid, also for a file that is already open.
-    let position = Start::At(reader.position());
-    assert_eq!(read_all(dir.path(), position), expected[10..]);
+    assert_eq!(read_all(dir.path(), Start::At(reader.position())), expected[10..]);
     assert_eq!(read_rest(&mut reader), expected[10..]);
     // Damage ends only its file.
     let first = dir.path().join(compressed_name(complete[0]));
@@ -356,20 +359,22 @@ fn compressed_files_are_read_like_others() {
     for damaged in [&whole[..whole.len() / 2], &[0; 100], &[]] {
         std::fs::write(&first, damaged).unwrap();
         let texts = read_all(dir.path(), Start::Oldest);
-        assert!(texts.len() < expected.len() && expected.ends_with(&texts[texts.len() - 20..]));
+        assert!(texts.len() < expected.len(), "lines of the damaged file are missing");
+        assert!(texts.ends_with(&lines_of(180..200)), "the last file is still read");
     }
-    // Rotation removes a file while it is compressed.
+    // A file that rotation has removed cannot be compressed.
     std::fs::remove_file(&first).unwrap();
     assert!(compress(dir.path(), complete[0]).is_err());
-    assert!(!first.exists() && *latest > complete[0]);
+    assert!(!first.exists());
 }
 
 #[test]
-fn tail_starts_near_the_end_also_if_output_looks_like_records() {
+fn tail_is_not_misled_by_forged_records() {
     let mut forged = Records::default();
     for _ in 0..40 {
         forged.add(0, Stream::Notice, LineEnd::Newline, &[b"forged"]);
     }
+    // The log of about 2 MB is in one file, in a few, and in files smaller than one search.
     for file_bytes_max in [1 << 30, 700_000, 50_000] {
         let dir = tempfile::tempdir().unwrap();
         let mut writer = new_writer(dir.path(), file_bytes_max, 1000);
@@ -379,19 +384,18 @@ fn tail_starts_near_the_end_also_if_output_looks_like_records() {
             writer.write(number, records.as_bytes());
             write_lines(&mut writer, number..number + 1);
         }
-        // The search ends beyond the first MiB of file 1, or in a later file.
-        assert!(tail::before_end(dir.path(), tail::DISTANCE_MIN).unwrap() > (1, 1 << 20));
+        // Reading a tail starts near the end: beyond the first MiB of file 1, or in a later file.
+        let near_end = tail::before_end(dir.path(), tail::DISTANCE_MIN).unwrap();
+        assert!(near_end > Position { file: 1, offset: 1 << 20 });
         // One file in the middle is compressed. With the largest size, there is no file 2.
         drop(compress(dir.path(), 2));
         let all = read_all(dir.path(), Start::Oldest);
-        // Around 45 to 75 lines, the first search of the reader no longer finds enough of them.
+        // Between 45 and 75 lines, the tail becomes longer than `DISTANCE_MIN` bytes.
         for lines in [0, 1, 600, 1999, 2000, 5000].into_iter().chain(45..75) {
             // Each line consists of two records: the forged text, and `line N`.
             let found = read_all(dir.path(), Start::Tail(lines));
-            assert!(
-                found == all[all.len().saturating_sub(2 * lines)..],
-                "{lines} of {file_bytes_max}"
-            );
+            let is_equal = found == all[all.len().saturating_sub(2 * lines)..];
+            assert!(is_equal, "{lines} of {file_bytes_max}; the texts are too long to print");
         }
     }
 }

@@ -11,12 +11,11 @@ use rustls::pki_types::ServerName;
 use tls_client::{PemFile, TrustedCertificates, client_certificate};
 use types::log_driver::SyslogTls;
 
-/// The TLS part of a connection.
 #[derive(Debug)]
 pub(super) struct TlsSession {
     client: ClientConnection,
-    /// Plaintext size of the message that is encrypted but not sent completely; 0 if there is none.
-    pending_message_bytes: usize,
+    /// Plaintext size of the message that is encrypted but not sent completely.
+    pending_message_bytes: Option<usize>,
 }
 
 /// Checks that the certificate and key files in `options` are usable, without connecting. `host` is
@@ -28,38 +27,16 @@ pub fn check_tls(host: &str, options: &SyslogTls) -> Result<(), String> {
 impl TlsSession {
     /// Reads the certificates, which may have been renewed since the last connection.
     pub(super) fn new(host: &str, options: &SyslogTls) -> Result<Self, String> {
-        let read = |path: &String| PemFile::read(Path::new(path));
-        let to_message = |error: tls_client::PemFileError| error.to_string();
-        let trusted = if options.skip_verify {
-            TrustedCertificates::default()
-        } else if let Some(ca) = &options.ca {
-            let mut trusted = TrustedCertificates::default();
-            read(ca).and_then(|ca| ca.add_to(&mut trusted)).map_err(to_message)?;
-            trusted
-        } else {
-            tls_client::system_certificates()
-        };
-        let client_identity = options
-            .client
-            .as_ref()
-            .map(|(certificate, key)| {
-                read(certificate)
-                    .and_then(|certificate| client_certificate(&certificate, &read(key)?))
-            })
-            .transpose()
-            .map_err(to_message)?;
-        let config = tls_client::config(trusted.into(), client_identity, options.skip_verify);
-        let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
-        let mut client = config
-            .and_then(|config| ClientConnection::new(Arc::new(config), name))
-            .map_err(|error| error.to_string())?;
+        let config = client_config(options)?;
+        let name = ServerName::try_from(host.to_owned()).map_err(to_text)?;
+        let mut client = ClientConnection::new(Arc::new(config), name).map_err(to_text)?;
         // `send` passes a whole message of any size to rustls at once.
         client.set_buffer_limit(None);
-        Ok(Self { client, pending_message_bytes: 0 })
+        Ok(Self { client, pending_message_bytes: None })
     }
 
     /// The poll event of the socket after which [`Self::send`] can continue.
-    pub(super) fn event(&self) -> PollFlags {
+    pub(super) fn awaited_event(&self) -> PollFlags {
         if self.client.is_handshaking() && !self.client.wants_write() {
             PollFlags::IN
         } else {
@@ -79,12 +56,12 @@ impl TlsSession {
             if self.client.is_handshaking() {
                 return Err(ErrorKind::WouldBlock.into());
             }
-            if self.pending_message_bytes > 0 {
-                return Ok(std::mem::take(&mut self.pending_message_bytes));
+            if let Some(bytes) = self.pending_message_bytes.take() {
+                return Ok(bytes);
             }
             // This only encrypts the message. The next iteration sends it.
             self.client.writer().write_all(message)?;
-            self.pending_message_bytes = message.len();
+            self.pending_message_bytes = Some(message.len());
         }
     }
 
@@ -107,7 +84,7 @@ impl TlsSession {
                     }
                 }
                 Err(error) => {
-                    // Sends the TLS alert that rustls has queued for this error.
+                    // Sends the TLS alert that rustls has queued. The first error is reported.
                     let _ = self.client.write_tls(&mut socket);
                     return Err(io::Error::new(ErrorKind::InvalidData, error));
                 }
@@ -121,4 +98,25 @@ impl TlsSession {
         // If the alert cannot be sent, the server still notices the closed socket.
         let _ = self.client.write_tls(&mut socket);
     }
+}
+
+fn client_config(options: &SyslogTls) -> Result<rustls::ClientConfig, String> {
+    let read_pem = |path: &str| PemFile::read(Path::new(path)).map_err(to_text);
+    let mut trusted = TrustedCertificates::default();
+    match &options.ca {
+        _ if options.skip_verify => {}
+        Some(path) => read_pem(path)?.add_to(&mut trusted).map_err(to_text)?,
+        None => trusted = tls_client::system_certificates(),
+    }
+    let identity = match &options.client {
+        Some((certificate, key)) => {
+            Some(client_certificate(&read_pem(certificate)?, &read_pem(key)?).map_err(to_text)?)
+        }
+        None => None,
+    };
+    tls_client::config(trusted.into(), identity, options.skip_verify).map_err(to_text)
+}
+
+fn to_text(error: impl std::fmt::Display) -> String {
+    format!("{error}")
 }

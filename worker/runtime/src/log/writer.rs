@@ -10,12 +10,14 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 
 use super::compress::Compressor;
-use super::reader::end_of_file;
-use super::record::{HEADER_BYTES, LineEnd, Records, Stream, first, fitting};
+use super::reader::sizes_at_end;
+use super::record::{self, HEADER_BYTES, LineEnd, Records, Stream};
 use super::{MAGIC, compressed_name, file_name, file_numbers};
 use crate::spec::LogOptions;
 
-/// Appends records to the files of a log directory.
+/// The timestamp of a record that users never see.
+const NO_TIME: u64 = 0;
+
 #[derive(Debug)]
 pub(crate) struct Writer {
     dir: PathBuf,
@@ -58,10 +60,10 @@ impl Writer {
     fn resume(&mut self) -> io::Result<()> {
         let Some(number) = file_numbers(&self.dir)?.pop() else { return Ok(()) };
         self.file_number = number;
-        let (earlier_bytes, last_record_end) = end_of_file(&self.dir, number)?;
+        let (earlier_bytes, last_record_end) = sizes_at_end(&self.dir, number)?;
+        // A file without a valid start is not continued.
         if last_record_end > 0 {
-            let mut options = std::fs::OpenOptions::new();
-            let file = options.append(true).open(self.dir.join(file_name(number)))?;
+            let file = File::options().append(true).open(self.dir.join(file_name(number)))?;
             file.set_len(last_record_end)?;
             self.earlier_bytes = earlier_bytes;
             self.file_bytes = last_record_end;
@@ -96,22 +98,23 @@ impl Writer {
 
     /// Appends the records that fit into a file, at least one. Returns their size.
     fn append(&mut self, records: &[u8]) -> io::Result<usize> {
-        let mut size = fitting(records, self.room());
+        let mut size = record::fitting_bytes(records, self.room());
         if self.file.is_none() || size == 0 {
             self.start_next_file()?;
+            let first = record::parse_first(records);
+            // Bytes that are no record are written at once, so that the caller makes progress.
             let first_record_bytes =
-                first(records).map_or(records.len(), |(_, text)| HEADER_BYTES + text.len());
-            size = fitting(records, self.room()).max(first_record_bytes);
+                first.map_or(records.len(), |(_, text)| HEADER_BYTES + text.len());
+            size = record::fitting_bytes(records, self.room()).max(first_record_bytes);
         }
-        let file = self.file.as_mut().ok_or(io::ErrorKind::NotFound)?;
-        let result = file.write_all(&records[..size]);
-        match result {
-            Ok(()) => self.file_bytes += size as u64,
-            // The file may end with an incomplete record, after which nothing can be read. Continue
-            // in a new file.
-            Err(_) => self.file = None,
+        let file = self.file.as_mut().expect("a missing file was started above");
+        if let Err(error) = file.write_all(&records[..size]) {
+            // The file may end with an incomplete record, so writing continues in a new file.
+            self.file = None;
+            return Err(error);
         }
-        result.map(|()| size)
+        self.file_bytes += size as u64;
+        Ok(size)
     }
 
     /// Number of bytes until the current file is full.
@@ -128,12 +131,12 @@ impl Writer {
             .mode(0o600)
             .open(self.dir.join(file_name(number)))?;
         let earlier_bytes = self.earlier_bytes + self.file_bytes;
-        // The first record of a file holds the size of all earlier files, from which readers
-        // compute how much they have missed. It has no time (0), and is an unfinished line, so that
-        // readers that do not know it never show it.
-        let mut size_notice = Records::default();
-        size_notice.add(0, Stream::Notice, LineEnd::Continued, &[&earlier_bytes.to_le_bytes()]);
-        file.write_all(&[MAGIC, size_notice.as_bytes()].concat())?;
+        // Readers compute from the first record, the size of all earlier files, how much they have
+        // missed. It is an unfinished line, so that readers that do not know it never show it.
+        let mut size_record = Records::default();
+        let text = earlier_bytes.to_le_bytes();
+        size_record.add(NO_TIME, Stream::Notice, LineEnd::Continued, &[&text]);
+        file.write_all(&[MAGIC, size_record.as_bytes()].concat())?;
         if let Some(compressor) = &mut self.compressor
             && self.file_number > 0
         {
@@ -142,15 +145,12 @@ impl Writer {
         self.file_number = number;
         self.file = Some(file);
         self.earlier_bytes = earlier_bytes;
-        self.file_bytes = (MAGIC.len() + size_notice.as_bytes().len()) as u64;
+        self.file_bytes = (MAGIC.len() + size_record.as_bytes().len()) as u64;
         if let Some(expired) = number.checked_sub(u64::from(self.files_max)) {
-            // The file may already be gone.
+            // At most one of the two exists. A file that cannot be removed only wastes space.
             let _ = std::fs::remove_file(self.dir.join(file_name(expired)));
             let _ = std::fs::remove_file(self.dir.join(compressed_name(expired)));
         }
         Ok(())
     }
 }
-
-// The size of a record's header is part of the format on disk, which the parent module describes.
-const _: () = assert!(HEADER_BYTES == 16, "the format says so");

@@ -19,12 +19,12 @@ use rustix::mount::{
 use rustix::process::fchdir;
 
 use super::mount::{NewMount, attach};
-use crate::cgroup::unescape;
-use crate::container_root::{ContainerRoot, Leaf};
+use crate::cgroup::unescape_mountinfo;
+use crate::container_root::Leaf;
 use crate::syscall::{MountAttributes, Scope, mount_setattr};
 
 /// Bits of read-only, nosuid, nodev and noexec, equal in `statvfs`, `mount` and `mount_setattr`.
-const RESTRICTIONS: u64 = 0xf;
+const RESTRICTIONS: u64 = libc::MS_RDONLY | libc::MS_NOSUID | libc::MS_NODEV | libc::MS_NOEXEC;
 /// From `linux/statfs.h`.
 const ST_NOSYMFOLLOW: u64 = 0x2000;
 
@@ -42,6 +42,7 @@ impl DetachedMount {
         Self { mount, leaf, pending: Vec::new() }
     }
 
+    /// Applies a change, or on an old kernel defers it to [`Self::attach`].
     pub(super) fn change(
         &mut self,
         attributes: MountAttributes,
@@ -54,8 +55,8 @@ impl DetachedMount {
         Ok(())
     }
 
-    pub(super) fn attach(&self, at: impl AsFd) -> io::Result<()> {
-        attach(&self.mount, at)?;
+    pub(super) fn attach(&self, mount_point: impl AsFd) -> io::Result<()> {
+        attach(&self.mount, mount_point)?;
         for (attributes, scope) in &self.pending {
             change_by_path(&self.mount, *attributes, *scope)?;
         }
@@ -81,9 +82,10 @@ pub(super) fn change_attached(mount: &OwnedFd, attributes: MountAttributes) -> i
     }
 }
 
-/// Replaces `mount_setattr` on old kernels. The working directory is temporarily a new procfs.
+/// Replaces `mount_setattr` on old kernels, but only sets the propagation and [`RESTRICTIONS`]. The
+/// working directory is temporarily a new procfs.
 fn change_by_path(mount: &OwnedFd, attributes: MountAttributes, scope: Scope) -> io::Result<()> {
-    let previous_cwd = ContainerRoot::at(".")?;
+    let previous_cwd = rustix::fs::open(".", OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
     fchdir(NewMount::new("proc", MountAttrFlags::empty()).make()?)?;
     let changed = change_in_proc(mount, attributes, scope);
     fchdir(previous_cwd)?;
@@ -114,6 +116,7 @@ fn restrict(mount: &OwnedFd, added: u64) -> rustix::io::Result<()> {
     let current_flags = fstatvfs(mount)?.f_flag.bits();
     let bits = u32::try_from((current_flags | added) & RESTRICTIONS).map_err(|_| Errno::INVAL)?;
     let mut flags = MountFlags::BIND | MountFlags::from_bits_retain(bits);
+    // A remount would clear this flag, whose bit differs between `statvfs` and `mount`.
     flags.set(MountFlags::NOSYMFOLLOW, current_flags & ST_NOSYMFOLLOW != 0);
     mount_remount(path_in_proc(mount), flags, "")
 }
@@ -123,27 +126,32 @@ fn restrict(mount: &OwnedFd, added: u64) -> rustix::io::Result<()> {
 /// the mount by renaming a directory.
 fn restrict_below(top_id: u64, added: u64) -> io::Result<()> {
     let mountinfo = std::fs::read("self/mountinfo")?;
-    let table: BTreeMap<_, _> =
-        String::from_utf8_lossy(&mountinfo).lines().filter_map(parse_mount).collect();
+    let table: BTreeMap<u64, MountEntry> = String::from_utf8_lossy(&mountinfo)
+        .lines()
+        .filter_map(parse_mount)
+        .map(|entry| (entry.id, entry))
+        .collect();
     let ancestors = |id: u64| -> Vec<u64> {
-        let parent = |id: &u64| table.get(id).map(|(parent_id, _)| *parent_id);
+        let parent = |id: &u64| table.get(id).map(|entry| entry.parent_id);
         // The limit ends a cycle, such as a root mount that is its own parent.
         std::iter::successors(parent(&id), parent).take(table.len()).collect()
     };
-    let below: Vec<_> = table.iter().filter(|(id, _)| ancestors(**id).contains(&top_id)).collect();
-    for &(&id, (_, path)) in &below {
+    let below: Vec<_> =
+        table.values().filter(|entry| ancestors(entry.id).contains(&top_id)).collect();
+    for MountEntry { id, path, .. } in below.iter().copied() {
         let flags = OFlags::PATH | OFlags::CLOEXEC;
         let found = openat2(CWD, path, flags, Mode::empty(), ResolveFlags::NO_SYMLINKS);
         if let Ok(mount) = found
-            && mount_id(&mount) == Ok(id)
+            && mount_id(&mount) == Ok(*id)
         {
             restrict(&mount, added)?;
             continue;
         }
-        let ancestor_ids = ancestors(id);
-        let is_covered = below.iter().any(|(other_id, (_, other_path))| {
-            **other_id != id && !ancestor_ids.contains(other_id) && path.starts_with(other_path)
-        });
+        // A mount on this path or above it that is no ancestor was mounted later, on top of it.
+        let ancestor_ids = ancestors(*id);
+        let mut others = below.iter().filter(|other| other.id != *id);
+        let is_covered =
+            others.any(|other| !ancestor_ids.contains(&other.id) && path.starts_with(&other.path));
         if !is_covered {
             let path = path.display();
             return Err(io::Error::other(format!("failed to write-protect the mount at {path}")));
@@ -152,12 +160,17 @@ fn restrict_below(top_id: u64, added: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Parses a line of `mountinfo` into `(mount ID, (parent ID, mount point))`.
-fn parse_mount(line: &str) -> Option<(u64, (u64, PathBuf))> {
-    let mut fields = line.split(' ');
-    let id = fields.next()?.parse().ok()?;
-    let parent = fields.next()?.parse().ok()?;
-    Some((id, (parent, unescape(fields.nth(2)?).into())))
+struct MountEntry {
+    id: u64,
+    parent_id: u64,
+    path: PathBuf,
+}
+
+fn parse_mount(line: &str) -> Option<MountEntry> {
+    let fields: Vec<&str> = line.split(' ').collect();
+    let [id, parent_id, _device, _root, point, ..] = fields[..] else { return None };
+    let path = unescape_mountinfo(point).into();
+    Some(MountEntry { id: id.parse().ok()?, parent_id: parent_id.parse().ok()?, path })
 }
 
 fn mount_id(file: &OwnedFd) -> rustix::io::Result<u64> {

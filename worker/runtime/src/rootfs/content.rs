@@ -11,22 +11,23 @@ use std::time::Duration;
 
 use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid, chownat, fchmod, fchown, mkdirat, openat};
 use rustix::io::Errno;
-use rustix::mount::{FsPickFlags, MountAttrFlags, fsconfig_reconfigure, fsconfig_set_flag, fspick};
+use rustix::mount::{FsPickFlags, fsconfig_reconfigure, fsconfig_set_flag, fspick};
 
+use super::RESTRICTED;
+use super::attributes::write_protection;
 use super::mount::NewMount;
 use crate::error::{ErrorContext, Result, Step};
-use crate::syscall::{MountAttributes, Scope, mount_setattr};
+use crate::syscall::{Scope, mount_setattr};
 use crate::user_namespace::{IdRange, host_id};
 
-/// The largest page of all supported machines. A tmpfs counts whole pages, and allocates only those
-/// in use.
+/// The largest page of all supported machines, for the size limit of the tmpfs. A limit that is too
+/// high costs nothing, because only pages in use are allocated.
 const PAGE_BYTES: usize = 64 << 10;
 
 /// How long other processes may keep a file open for writing, and the time between two checks.
 const WRITERS_WAIT_MAX: Duration = Duration::from_secs(30);
 const WRITERS_POLL: Duration = Duration::from_millis(1);
 
-/// A file to create.
 #[derive(Debug)]
 pub struct ContentFile<'a> {
     /// Path in the file system without leading `/`. Parent directories are created.
@@ -45,11 +46,12 @@ pub(crate) fn content_mount(
     ids: Option<IdRange>,
     label: Option<&str>,
 ) -> Result<OwnedFd> {
-    let mount = create_mount(files, label).during(Step::Mount, "secrets in memory")?;
+    let subject = "secrets in memory";
+    let mount = create_mount(files, label).during(Step::Mount, subject)?;
     let root_id = host_id(ids, 0)?;
-    let root_uid = Some(Uid::from_raw(root_id));
-    chownat(&mount, ".", root_uid, Some(Gid::from_raw(root_id)), AtFlags::empty())
-        .during(Step::Mount, "secrets in memory")?;
+    let uid = Uid::from_raw(root_id);
+    let gid = Gid::from_raw(root_id);
+    chownat(&mount, ".", Some(uid), Some(gid), AtFlags::empty()).during(Step::Mount, subject)?;
     for file in files {
         let owner = (host_id(ids, file.uid)?, host_id(ids, file.gid)?);
         write_file(&mount, file, owner, root_id).during(Step::Mount, &file.path)?;
@@ -62,10 +64,7 @@ pub(crate) fn content_mount(
 /// that another thread forks during [`write_file`] keeps the file open until it executes its
 /// program.
 fn make_read_only(mount: &OwnedFd, wait_max: Duration) -> rustix::io::Result<()> {
-    let attributes = MountAttributes {
-        set: u64::from(MountAttrFlags::MOUNT_ATTR_RDONLY.bits()),
-        ..MountAttributes::default()
-    };
+    let attributes = write_protection();
     let mut waited = Duration::ZERO;
     loop {
         let changed = match mount_setattr(mount, attributes, Scope::Mount) {
@@ -89,22 +88,19 @@ fn make_file_system_read_only(mount: &OwnedFd) -> rustix::io::Result<()> {
 }
 
 fn create_mount(files: &[ContentFile<'_>], label: Option<&str>) -> rustix::io::Result<OwnedFd> {
-    let attributes = MountAttrFlags::MOUNT_ATTR_NOSUID
-        | MountAttrFlags::MOUNT_ATTR_NODEV
-        | MountAttrFlags::MOUNT_ATTR_NOEXEC;
-    // Generous size for all files and their parent directories.
+    // Each file gets a spare page, and so does the total: a size of zero would mean no limit.
     let file_pages = |file: &ContentFile<'_>| {
         file.data.len().div_ceil(PAGE_BYTES) + file.path.split('/').count() + 1
     };
     let pages: usize = files.iter().map(file_pages).sum();
     let size = ((pages + 1) * PAGE_BYTES).to_string();
-    let options = [("mode", "755"), ("size", size.as_str()), ("noswap", "")];
-    let tmpfs = NewMount::new("tmpfs", attributes).options(&options);
+    let mode_option = ("mode", "755");
+    let options = [mode_option, ("size", size.as_str()), ("noswap", "")];
+    let tmpfs = NewMount::new("tmpfs", RESTRICTED).options(&options);
     match tmpfs.labeled(label).make() {
-        // Before Linux 6.4, tmpfs rejects `noswap`. A ramfs is never swapped, and only takes
-        // the first option, `mode`.
+        // Before Linux 6.4, tmpfs rejects `noswap`. A ramfs is never swapped, and has no size.
         Err(Errno::INVAL) => {
-            NewMount::new("ramfs", attributes).options(&options[..1]).labeled(label).make()
+            NewMount::new("ramfs", RESTRICTED).options(&[mode_option]).labeled(label).make()
         }
         made => made,
     }
@@ -121,28 +117,28 @@ fn write_file(
     (uid, gid): (u32, u32),
     root_id: u32,
 ) -> std::io::Result<()> {
-    let (dirs, name) = file.path.rsplit_once('/').unwrap_or(("", &file.path));
-    let flags = OFlags::DIRECTORY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-    let mut dir = openat(mount.as_fd(), ".", flags, Mode::empty())?;
-    for part in dirs.split('/').filter(|part| !part.is_empty()) {
-        match mkdirat(&dir, part, Mode::from_raw_mode(0o755)) {
-            Ok(()) => {
-                let made = openat(&dir, part, flags, Mode::empty())?;
-                // Independent of the daemon's umask.
-                fchmod(&made, Mode::from_raw_mode(0o755))?;
-                chown(&made, root_id, root_id)?;
-            }
-            Err(Errno::EXIST) => {}
-            Err(errno) => return Err(errno.into()),
+    let mut components = file.path.split('/');
+    let name = components.next_back().unwrap_or_default();
+    let dir_flags = OFlags::DIRECTORY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
+    let dir_mode = Mode::from_raw_mode(0o755);
+    let mut dir = openat(mount.as_fd(), ".", dir_flags, Mode::empty())?;
+    for component in components.filter(|component| !component.is_empty()) {
+        let is_new = match mkdirat(&dir, component, dir_mode) {
+            Err(Errno::EXIST) => false,
+            result => result.map(|()| true)?,
+        };
+        dir = openat(&dir, component, dir_flags, Mode::empty())?;
+        if is_new {
+            // The daemon's umask has reduced the mode.
+            fchmod(&dir, dir_mode)?;
+            chown(&dir, root_id, root_id)?;
         }
-        dir = openat(&dir, part, flags, Mode::empty())?;
     }
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-    let made = openat(&dir, name, flags, Mode::from_raw_mode(0o600))?;
-    let mut made = std::fs::File::from(made);
-    made.write_all(file.data)?;
-    chown(&made, uid, gid)?;
-    fchmod(&made, Mode::from_raw_mode(file.mode))?;
+    let mut output = std::fs::File::from(openat(&dir, name, flags, Mode::from_raw_mode(0o600))?);
+    output.write_all(file.data)?;
+    chown(&output, uid, gid)?;
+    fchmod(&output, Mode::from_raw_mode(file.mode))?;
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! Copies a directory of an image to an empty volume.
+//! Copies a directory of an image to an empty volume. The module `draft` makes the copy atomic.
 //!
 //! Owners, modes, times, extended attributes and hard links are preserved. Every file is opened by
 //! name in its open parent directory, without following links. Sockets and devices are left out: a
@@ -23,6 +23,9 @@ pub(super) use self::draft::{Syncing, fill_empty};
 
 const DIRECTORY_FLAGS: OFlags =
     OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
+/// The mode of a new directory or file until its attributes are copied.
+const PRIVATE_DIR: Mode = Mode::RWXU;
+const PRIVATE_FILE: Mode = Mode::RUSR.union(Mode::WUSR);
 
 /// Maximum size of the names of all extended attributes of a file, and of a value
 /// (`XATTR_SIZE_MAX`).
@@ -50,14 +53,14 @@ fn is_child(name: &CStr) -> bool {
 
 /// Copies the attributes and the content of `from` to the empty directory `to`.
 fn copy_tree(from: &OwnedFd, to: &OwnedFd) -> io::Result<()> {
-    let mut copy = TreeCopy { volume: to.try_clone()?, hard_links: BTreeMap::new() };
+    let mut tree = TreeCopy { volume: to.try_clone()?, hard_links: BTreeMap::new() };
     let mut levels = vec![Level::new(from.try_clone()?, to.try_clone()?, vec![])?];
     while let Some(level) = levels.last_mut() {
         match level.entries.read() {
             Some(entry) => {
                 let entry = entry?;
                 if is_child(entry.file_name()) {
-                    let subdirectory = copy.copy_entry(level, entry.file_name())?;
+                    let subdirectory = tree.copy_entry(level, entry.file_name())?;
                     levels.extend(subdirectory);
                 }
             }
@@ -71,6 +74,7 @@ fn copy_tree(from: &OwnedFd, to: &OwnedFd) -> io::Result<()> {
     Ok(())
 }
 
+/// The state of copying a tree into the directory `volume`.
 struct TreeCopy {
     volume: OwnedFd,
     /// For each file with several hard links, by its device and inode in the image: the directory
@@ -86,11 +90,11 @@ impl TreeCopy {
         let stat = statat(from, name, AtFlags::SYMLINK_NOFOLLOW)?;
         match FileType::from_raw_mode(stat.st_mode) {
             FileType::Directory => {
-                mkdirat(to, name, Mode::from_raw_mode(0o700))?;
+                mkdirat(to, name, PRIVATE_DIR)?;
                 let path = [&level.path, name.to_bytes(), b"/"].concat();
-                let from = openat(from, name, DIRECTORY_FLAGS, Mode::empty())?;
-                let to = openat(to, name, DIRECTORY_FLAGS, Mode::empty())?;
-                return Ok(Some(Level::new(from, to, path)?));
+                let source = openat(from, name, DIRECTORY_FLAGS, Mode::empty())?;
+                let target = openat(to, name, DIRECTORY_FLAGS, Mode::empty())?;
+                return Ok(Some(Level::new(source, target, path)?));
             }
             FileType::RegularFile => self.copy_file(level, name, &stat)?,
             FileType::Symlink => {
@@ -98,7 +102,8 @@ impl TreeCopy {
                 copy_owner_and_times(to, name, &stat)?;
             }
             FileType::Fifo => {
-                mknodat(to, name, FileType::Fifo, Mode::from_raw_mode(stat.st_mode), 0)?;
+                let no_device = 0;
+                mknodat(to, name, FileType::Fifo, Mode::from_raw_mode(stat.st_mode), no_device)?;
                 copy_owner_and_times(to, name, &stat)?;
             }
             FileType::Socket
@@ -119,11 +124,11 @@ impl TreeCopy {
             // descriptor.
             return Ok(linkat(dir, first_name, &level.to, name, AtFlags::empty())?);
         }
-        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        let mut from = File::from(openat(&level.from, name, flags, Mode::empty())?);
-        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-        let to = openat(&level.to, name, flags, Mode::from_raw_mode(0o600))?;
-        let mut to = File::from(to);
+        // `NONBLOCK` keeps the call from waiting if the file has been replaced by a named pipe.
+        let read_flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let mut from = File::from(openat(&level.from, name, read_flags, Mode::empty())?);
+        let create_flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+        let mut to = File::from(openat(&level.to, name, create_flags, PRIVATE_FILE)?);
         io::copy(&mut from, &mut to)?;
         copy_attributes(&from, &to)?;
         if stat.st_nlink > 1 {
@@ -137,9 +142,7 @@ impl TreeCopy {
 
 fn copy_attributes(from: impl AsFd, to: impl AsFd) -> io::Result<()> {
     let stat = fstat(&from)?;
-    let uid = Uid::from_raw(stat.st_uid);
-    let gid = Gid::from_raw(stat.st_gid);
-    fchown(&to, Some(uid), Some(gid))?;
+    fchown(&to, Some(Uid::from_raw(stat.st_uid)), Some(Gid::from_raw(stat.st_gid)))?;
     // The mode is set after the owner, whose change removes set-user-ID bits and file capabilities.
     fchmod(&to, Mode::from_raw_mode(stat.st_mode))?;
     copy_xattrs(&from, &to)?;
@@ -149,19 +152,19 @@ fn copy_attributes(from: impl AsFd, to: impl AsFd) -> io::Result<()> {
 
 fn copy_xattrs(from: impl AsFd, to: impl AsFd) -> rustix::io::Result<()> {
     let mut names = vec![0; XATTR_BYTES_MAX];
-    let length = match flistxattr(&from, &mut names) {
+    let names_length = match flistxattr(&from, &mut names) {
         Ok(0) | Err(Errno::OPNOTSUPP) => return Ok(()),
         listed => listed?,
     };
     let mut value = vec![0; XATTR_BYTES_MAX];
-    for name in names[..length].split(|byte| *byte == 0) {
+    for name in names[..names_length].split(|byte| *byte == 0) {
         // The SELinux label depends on the machine, and `trusted.overlay.*` belongs to overlayfs.
         let is_reserved = name == b"security.selinux" || name.starts_with(b"trusted.overlay.");
         if name.is_empty() || is_reserved {
             continue;
         }
-        let length = fgetxattr(&from, name, &mut value)?;
-        match fsetxattr(&to, name, &value[..length], XattrFlags::empty()) {
+        let value_length = fgetxattr(&from, name, &mut value)?;
+        match fsetxattr(&to, name, &value[..value_length], XattrFlags::empty()) {
             // Not every file system has attributes of all kinds.
             Ok(()) | Err(Errno::OPNOTSUPP) => {}
             Err(errno) => return Err(errno),
@@ -170,7 +173,7 @@ fn copy_xattrs(from: impl AsFd, to: impl AsFd) -> rustix::io::Result<()> {
     Ok(())
 }
 
-/// Copies the owner and the times of a link or a named pipe, which cannot be opened.
+/// Copies the owner and the times of a link or a named pipe without opening it.
 fn copy_owner_and_times(dir: &OwnedFd, name: &CStr, stat: &Stat) -> rustix::io::Result<()> {
     let uid = Uid::from_raw(stat.st_uid);
     let gid = Gid::from_raw(stat.st_gid);

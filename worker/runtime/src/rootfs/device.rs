@@ -76,30 +76,35 @@ pub(super) fn mount(root: &ContainerRoot, label: Option<&str>) -> Result<()> {
 
 /// On a node in a user namespace, clones the node's devices as bind mounts, each with its target.
 /// Other nodes can create devices, so their list is empty. Called before the root is changed.
-pub(super) fn open_for_binding(added: &[DeviceNode]) -> Result<Vec<(String, OwnedFd)>> {
+pub(super) fn open_for_binding(spec_devices: &[DeviceNode]) -> Result<Vec<(String, OwnedFd)>> {
     if !is_in_user_namespace() {
         return Ok(Vec::new());
     }
-    let defaults = DEVICES.map(|(name, major, minor)| {
-        (format!("/dev/{name}"), FileType::CharacterDevice, makedev(major, minor))
-    });
-    let added = added.iter().map(|device| {
-        (device.path.clone(), file_type(device), makedev(device.major, device.minor))
-    });
-    let opened = defaults.into_iter().chain(added).map(|(target, kind, device_number)| {
-        let found = find_device(Path::new(&target), kind, device_number)
-            .or_else(|| find_device(Path::new("/dev"), kind, device_number));
-        let Some(source) = found else {
-            let reason = "a node in a user namespace can only use the devices in its own /dev";
-            return Err(RuntimeError::refuse(Step::Device, target, reason));
-        };
-        let mount = clone_mount(rustix::fs::CWD, source).during(Step::Device, &target)?;
-        Ok((target, mount))
-    });
-    opened.collect()
+    let mut mounts = Vec::new();
+    for (name, major, minor) in DEVICES {
+        let target = format!("/dev/{name}");
+        mounts.push(clone_device(target, FileType::CharacterDevice, makedev(major, minor))?);
+    }
+    for device in spec_devices {
+        let number = makedev(device.major, device.minor);
+        mounts.push(clone_device(device.path.clone(), file_type(device), number)?);
+    }
+    Ok(mounts)
 }
 
-/// Searches a device at a path and below it. Skips links, and directories such as `/dev/.lxc`.
+fn clone_device(target: String, kind: FileType, device_number: u64) -> Result<(String, OwnedFd)> {
+    // The node can have the device under another name.
+    let found = find_device(Path::new(&target), kind, device_number)
+        .or_else(|| find_device(Path::new("/dev"), kind, device_number));
+    let Some(source) = found else {
+        let reason = "a node in a user namespace can only use the devices in its own /dev";
+        return Err(RuntimeError::refuse(Step::Device, target, reason));
+    };
+    let mount = clone_mount(rustix::fs::CWD, source).during(Step::Device, &target)?;
+    Ok((target, mount))
+}
+
+/// Searches a device at a path and below. Skips links, and hidden entries such as LXC's `.lxc`.
 fn find_device(path: &Path, kind: FileType, device_number: u64) -> Option<PathBuf> {
     let metadata = path.symlink_metadata().ok()?;
     if !metadata.is_dir() {
@@ -137,14 +142,16 @@ fn file_type(device: &DeviceNode) -> FileType {
 }
 
 /// Creates the file for a device of the host in the container, replacing an existing file.
-fn create(root: &ContainerRoot, device: &DeviceNode, ids: Option<IdRange>) -> Result<()> {
-    let (parent, name) = device.path.rsplit_once('/').unwrap_or(("", &device.path));
-    let parent = if parent.is_empty() { "/" } else { parent };
+fn create(root: &ContainerRoot, device: &DeviceNode, id_range: Option<IdRange>) -> Result<()> {
+    let (parent, name) = match device.path.rsplit_once('/') {
+        Some(("", name)) => ("/", name),
+        parts => parts.unwrap_or(("/", &device.path)),
+    };
     let dir = root.ensure(Step::Device, parent, Leaf::Directory)?;
     let kind = file_type(device);
     let mode = Mode::from_raw_mode(device.mode & 0o777);
-    let uid = Uid::from_raw(host_id(ids, device.uid)?);
-    let gid = Gid::from_raw(host_id(ids, device.gid)?);
+    let uid = Uid::from_raw(host_id(id_range, device.uid)?);
+    let gid = Gid::from_raw(host_id(id_range, device.gid)?);
     let make = || -> rustix::io::Result<()> {
         match unlinkat(&dir, name, AtFlags::empty()) {
             Ok(()) | Err(Errno::NOENT) => {}

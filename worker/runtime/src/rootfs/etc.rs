@@ -1,6 +1,6 @@
-//! Generated files in `/etc`: hostname, hosts and resolv.conf.
+//! Generated files: hostname, hosts and resolv.conf in `/etc`, `/etc/mtab` and `/.dockerenv`.
 
-use std::fmt::Write as _;
+use std::io::Write as _;
 use std::net::IpAddr;
 use std::os::unix::fs::OpenOptionsExt;
 
@@ -9,7 +9,7 @@ use rustix::fs::{Mode, OFlags};
 use crate::container_root::{ContainerRoot, Leaf};
 use crate::error::{ErrorContext, Result, Step};
 use crate::selinux;
-use crate::spec::{Namespace, RuntimeSpec};
+use crate::spec::{HostEntry, Namespace, RuntimeSpec};
 use crate::state::ShimConfig;
 
 /// Each file as its path in the container, and its path in the container's directory on the host.
@@ -31,22 +31,23 @@ ff02::2\tip6-allrouters
 
 /// Adds `/.dockerenv` and `/etc/mtab`, as in a container of Docker. Errors are ignored: an image
 /// can have something else at these paths, and the container also runs without them.
-pub(super) fn add_markers(root: &ContainerRoot, spec: &RuntimeSpec) {
-    // Only containers with an ID in Docker's API get these files.
+pub(super) fn add_dockerenv_and_mtab(root: &ContainerRoot, spec: &RuntimeSpec) {
+    // Programs detect Docker by these files. Containers that its API does not show have no ID.
     if spec.docker_id.is_empty() {
         return;
     }
     let flags = OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
     let mode = Mode::from_raw_mode(0o755);
-    drop(rustix::fs::openat(root, ".dockerenv", flags, mode));
+    let _ = rustix::fs::openat(root, ".dockerenv", flags, mode);
     if let Ok(etc) = root.ensure(Step::Mount, "/etc", Leaf::Directory) {
         let _ = rustix::fs::symlinkat("/proc/mounts", &etc, "mtab");
     }
 }
 
-/// Writes the files to `etc/` in the working directory.
+/// Writes the files to `etc/` in the container's directory, which must be the working directory.
 pub(crate) fn write(config: &ShimConfig, hostname: &str) -> Result<()> {
     let spec = &config.spec;
+    // A host can lack these files, and its containers must start all the same.
     let read_host_file = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let base_hosts = match spec.network {
         Namespace::Host => read_host_file("/etc/hosts"),
@@ -59,22 +60,22 @@ pub(crate) fn write(config: &ShimConfig, hostname: &str) -> Result<()> {
             without_loopback_servers(&read_host_file("/etc/resolv.conf"))
         }
     };
-    // In the order of `FILES`.
-    let texts = [hosts_file(base_hosts, spec, hostname), format!("{hostname}\n"), resolv];
-    for ((target, path), text) in FILES.into_iter().zip(texts) {
-        let write = || -> std::io::Result<()> {
-            let mut options = std::fs::OpenOptions::new();
-            let mut file =
-                options.write(true).create(true).truncate(true).mode(0o644).open(path)?;
-            std::io::Write::write_all(&mut file, text.as_bytes())?;
-            Ok(selinux::set_label(&file, config.file_label())?)
-        };
-        write().during(Step::EtcFiles, target)?;
-    }
-    Ok(())
+    let [hosts_paths, hostname_paths, resolv_paths] = FILES;
+    write_file(config, hosts_paths, &hosts_file(base_hosts, spec, hostname))?;
+    write_file(config, hostname_paths, &format!("{hostname}\n"))?;
+    write_file(config, resolv_paths, &resolv)
 }
 
-fn hosts_file(mut text: String, spec: &RuntimeSpec, hostname: &str) -> String {
+fn write_file(config: &ShimConfig, (target, path): (&str, &str), text: &str) -> Result<()> {
+    let opened =
+        std::fs::File::options().write(true).create(true).truncate(true).mode(0o644).open(path);
+    let mut file = opened.during(Step::EtcFiles, target)?;
+    file.write_all(text.as_bytes()).during(Step::EtcFiles, target)?;
+    selinux::set_label(&file, config.file_label()).during(Step::EtcFiles, target)
+}
+
+fn hosts_file(base: String, spec: &RuntimeSpec, hostname: &str) -> String {
+    let mut text = base;
     if !text.is_empty() && !text.ends_with('\n') {
         text.push('\n');
     }
@@ -82,36 +83,28 @@ fn hosts_file(mut text: String, spec: &RuntimeSpec, hostname: &str) -> String {
     let has_hostname_entry =
         spec.extra_hosts.iter().any(|entry| entry.names.iter().any(|name| name == hostname));
     if spec.network == Namespace::Own && !has_hostname_entry {
-        let _ = writeln!(text, "127.0.0.1\t{hostname}");
+        text.extend(["127.0.0.1\t", hostname, "\n"]);
     }
-    for entry in &spec.extra_hosts {
-        let _ = writeln!(text, "{}\t{}", entry.address, entry.names.join(" "));
-    }
+    let to_line = |entry: &HostEntry| format!("{}\t{}\n", entry.address, entry.names.join(" "));
+    text.extend(spec.extra_hosts.iter().map(to_line));
     text
 }
 
 /// Removes name servers with loopback addresses from the host's `resolv.conf`, because another
 /// network namespace cannot reach them.
 fn without_loopback_servers(text: &str) -> String {
-    let is_reachable = |line: &&str| {
-        let mut words = line.split_ascii_whitespace();
-        let address = match (words.next(), words.next()) {
-            (Some("nameserver"), Some(address)) => address.parse::<IpAddr>(),
-            _ => return true,
-        };
-        !address.is_ok_and(|address| address.is_loopback())
+    let is_loopback_server = |line: &str| {
+        let words: Vec<&str> = line.split_ascii_whitespace().collect();
+        let ["nameserver", address, ..] = words[..] else { return false };
+        address.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
     };
-    let mut kept: String = text.lines().filter(is_reachable).collect::<Vec<_>>().join("\n");
-    if !kept.is_empty() {
-        kept.push('\n');
-    }
-    kept
+    text.lines().filter(|line| !is_loopback_server(line)).flat_map(|line| [line, "\n"]).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::spec::{Dns, HostEntry};
+    use crate::spec::Dns;
 
     #[test]
     fn hosts_file_contains_hostname_and_extra_hosts() {
@@ -134,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn resolvers() {
+    fn resolv_conf_has_configured_or_reachable_servers() {
         let dns = Dns {
             nameservers: vec!["127.0.0.11".parse().unwrap()],
             search: vec!["a".into(), "b".into()],

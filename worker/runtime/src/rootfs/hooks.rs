@@ -22,9 +22,12 @@ use crate::state::{ROOTFS_DIR, ShimConfig};
 use crate::syscall::{self, Forked};
 
 /// Time limit for a hook without its own.
-const DEFAULT_TIMEOUT_SECONDS: u32 = 30;
+const TIMEOUT_DEFAULT_SECONDS: u32 = 30;
 /// Maximum length of the output in an error message.
 const OUTPUT_BYTES_MAX: u64 = 1000;
+const OCI_VERSION: &str = "1.2.0";
+/// As in a shell, the exit code of a hook that could not be executed.
+const NOT_EXECUTED: i32 = 127;
 
 /// The host as seen by hooks, opened before the root is changed.
 pub(super) struct Host {
@@ -39,16 +42,16 @@ pub(super) struct Host {
 impl Host {
     /// Writes the bundle's configuration and opens the host's file system.
     pub(super) fn open(config: &ShimConfig) -> Result<Self> {
-        let open = || -> std::io::Result<Self> {
+        let prepare = || -> std::io::Result<Self> {
             let bundle = getcwd(Vec::new())?.to_string_lossy().into_owned();
             // Hooks need the PID on the host, which `getpid` hides. This `/proc` is the host's.
-            let pid = std::fs::read_link("/proc/self")?;
-            let pid: u32 = pid.to_string_lossy().parse().unwrap_or_default();
-            let version = "1.2.0";
-            let spec = serde_json::json!({ "ociVersion": version, "root": { "path": ROOTFS_DIR } });
+            let pid: u32 = std::fs::read_link("/proc/self")?.to_string_lossy().parse().unwrap_or(0);
+            // Hooks find the container's root in this minimal configuration.
+            let spec =
+                serde_json::json!({ "ociVersion": OCI_VERSION, "root": { "path": ROOTFS_DIR } });
             std::fs::write("config.json", spec.to_string())?;
             let state = serde_json::json!({
-                "ociVersion": version,
+                "ociVersion": OCI_VERSION,
                 "id": config.id,
                 "status": "creating",
                 "pid": pid,
@@ -56,20 +59,16 @@ impl Host {
                 "annotations": config.spec.annotations,
             });
             let root = openat(CWD, "/", OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
-            let trees = config.spec.hooks.iter().map(|_| clone_tree(&root));
-            Ok(Self {
-                trees: trees.collect::<rustix::io::Result<_>>()?,
-                bundle,
-                state: state.to_string().into_bytes(),
-            })
+            let clones = config.spec.hooks.iter().map(|_| clone_tree(&root));
+            let trees = clones.collect::<rustix::io::Result<_>>()?;
+            Ok(Self { trees, bundle, state: state.to_string().into_bytes() })
         };
-        open().during(Step::Hook, "the host's file system")
+        prepare().during(Step::Hook, "the host's file system")
     }
 
     /// Runs the hooks in their order.
     pub(super) fn run(&self, hooks: &[Hook]) -> Result<()> {
-        let mut hooks = hooks.iter().zip(&self.trees);
-        hooks.try_for_each(|(hook, tree)| self.run_one(hook, tree))
+        hooks.iter().zip(&self.trees).try_for_each(|(hook, tree)| self.run_one(hook, tree))
     }
 
     fn run_one(&self, hook: &Hook, tree: &OwnedFd) -> Result<()> {
@@ -80,33 +79,32 @@ impl Host {
         };
         let mut input = memory_file("state")?;
         let mut output = memory_file("output")?;
-        let filled = input.write_all(&self.state).and_then(|()| input.rewind());
-        filled.during(Step::Hook, &hook.path)?;
+        input.write_all(&self.state).during(Step::Hook, &hook.path)?;
+        input.rewind().during(Step::Hook, &hook.path)?;
         let pid = match syscall::fork().during(Step::Hook, &hook.path)? {
             Forked::Child => {
                 let error = self.execute(hook, tree, &input.into(), &output.into());
+                // The parent reports this text as the hook's output, or else only the exit code.
                 let _ = rustix::io::write(rustix::stdio::stderr(), error.to_string().as_bytes());
-                syscall::exit_now(127)
+                syscall::exit_now(NOT_EXECUTED)
             }
             Forked::Parent(pid) => pid,
         };
-        let status = wait_or_kill(pid, hook.timeout_seconds.unwrap_or(DEFAULT_TIMEOUT_SECONDS));
-        let reason = match status.during(Step::Hook, &hook.path)? {
+        let status = wait_or_kill(pid, hook.timeout_seconds.unwrap_or(TIMEOUT_DEFAULT_SECONDS));
+        let problem = match status.during(Step::Hook, &hook.path)? {
             Some(0) => return Ok(()),
             Some(code) => format!("exit code {code}"),
             None => "it did not end in time".to_owned(),
         };
-        let mut text = Vec::new();
-        let read = output
-            .rewind()
-            .and_then(|()| (&mut output).take(OUTPUT_BYTES_MAX).read_to_end(&mut text));
-        read.during(Step::Hook, &hook.path)?;
-        let text = String::from_utf8_lossy(&text);
-        let reason = format!("{reason}: {}", text.trim());
+        let mut bytes = Vec::new();
+        output.rewind().during(Step::Hook, &hook.path)?;
+        output.take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes).during(Step::Hook, &hook.path)?;
+        let reason = format!("{problem}: {}", String::from_utf8_lossy(&bytes).trim());
         Err(RuntimeError::refuse(Step::Hook, &hook.path, reason))
     }
 
-    /// Makes `tree`, the host's file system, the root and executes the hook. Returns on errors.
+    /// Executes the hook with `tree`, the host's file system, as its root, and the container's file
+    /// system mounted below `rootfs` in the bundle. Only returns on errors.
     fn execute(
         &self,
         hook: &Hook,
@@ -119,7 +117,7 @@ impl Host {
             dup2_stdout(output)?;
             dup2_stderr(output)?;
             syscall::unshare(UnshareFlags::NEWNS)?;
-            // Opened here, because only mounts of the current namespace can be changed.
+            // The root is opened after `unshare`, because only own mounts can be changed.
             let root = openat(CWD, "/", OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
             let container_tree = clone_tree(&root)?;
             attach(tree, &root)?;
@@ -136,16 +134,17 @@ impl Host {
         // A hook belongs to the host, so it runs without the container's AppArmor profile and
         // SELinux label. The write fails on a host without AppArmor.
         let _ = std::fs::write("/proc/self/attr/apparmor/exec", "exec unconfined");
-        selinux::release_next_program();
+        selinux::unconfine_next_program();
         let c_strings = |texts: &[String]| -> std::result::Result<Vec<CString>, _> {
             texts.iter().map(|text| CString::new(text.as_str())).collect()
         };
-        let path = CString::new(hook.path.as_str());
-        let (Ok(path), Ok(args), Ok(env)) = (path, c_strings(&hook.args), c_strings(&hook.env))
-        else {
+        let converted =
+            (CString::new(hook.path.as_str()), c_strings(&hook.args), c_strings(&hook.env));
+        let (Ok(path), Ok(mut args), Ok(env)) = converted else {
             return RuntimeError::refuse(Step::Hook, &hook.path, "it contains a NUL byte");
         };
-        let args = if args.is_empty() { vec![path.clone()] } else { args };
+        // Programs expect their name as the first argument.
+        args.extend(args.is_empty().then(|| path.clone()));
         RuntimeError::errno(Step::Hook, &hook.path, syscall::execve(&path, &args, &env))
     }
 }
@@ -155,12 +154,11 @@ fn wait_or_kill(pid: i32, seconds: u32) -> rustix::io::Result<Option<i32>> {
     let pid = Pid::from_raw(pid).ok_or(rustix::io::Errno::SRCH)?;
     let process = pidfd_open(pid, PidfdFlags::empty())?;
     let timeout = Timespec { tv_sec: seconds.into(), tv_nsec: 0 };
-    let mut ended = [PollFd::new(&process, PollFlags::IN)];
-    let has_ended = poll(&mut ended, Some(&timeout))? > 0;
+    let has_ended = poll(&mut [PollFd::new(&process, PollFlags::IN)], Some(&timeout))? > 0;
     if !has_ended {
         syscall::kill(pid.as_raw_pid(), libc::SIGKILL)?;
     }
     let status = waitpid(Some(pid), WaitOptions::empty())?;
-    let code = status.map(|(_, status)| status.exit_status().unwrap_or(255));
+    let code = status.map(|(_, status)| status.exit_status().unwrap_or(syscall::UNKNOWN_EXIT_CODE));
     Ok(if has_ended { code } else { None })
 }

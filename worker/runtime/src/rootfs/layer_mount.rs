@@ -3,7 +3,6 @@
 //! Builds copy files from and to images with it. The mount ends with its descriptor, also if the
 //! process is killed.
 
-use std::io::Read;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
@@ -14,24 +13,26 @@ use super::mount::clone_mount;
 use super::{ROOTFS_DIR, make_private, overlay};
 use crate::container_root::ContainerRoot;
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
+use crate::selinux::NO_LABEL;
+use crate::spec::RuntimeSpec;
 use crate::syscall;
 use crate::user;
 
-/// The root of an image's files. Untrusted paths and links are resolved inside of it.
+/// The root of an image's files, usually a mount. Untrusted paths and links stay inside of it.
 #[derive(Debug)]
 pub struct LayerMount(ContainerRoot);
 
 impl LayerMount {
     /// Uses a directory of the host as the root, without mounting anything.
     pub fn directory(path: &Path) -> Result<Self> {
-        let root = ContainerRoot::at(path);
-        Ok(Self(root.during(Step::Overlay, path.display())?))
+        ContainerRoot::at_path(path).map(Self).during(Step::Overlay, path.display())
     }
 
     /// Mounts layers, topmost first, without a writable one. `dir` is an empty directory, which is
     /// not needed afterwards.
     pub fn read_only(layers: &[PathBuf], dir: &Path) -> Result<Self> {
         match layers {
+            // Without a writable layer, overlayfs needs at least two layers.
             [only] => Self::directory(only),
             layers => in_mount_namespace(dir, || {
                 overlay::mount_read_only(layers)?;
@@ -44,7 +45,7 @@ impl LayerMount {
     /// must also contain the empty directories `work` and `rootfs`.
     pub fn writable(layers: &[PathBuf], dir: &Path) -> Result<Self> {
         in_mount_namespace(dir, || {
-            overlay::mount(layers, overlay::UpperLayer::ForImage, None)?;
+            overlay::mount(layers, overlay::UpperLayer::ForImage, NO_LABEL)?;
             mounted_root()
         })
     }
@@ -61,11 +62,8 @@ impl LayerMount {
         if let Ok(number) = text.parse() {
             return Ok((number, number));
         }
-        let open = |path: &str| -> Result<Option<Box<dyn Read>>> {
-            let file = self.0.open_file(Step::User, path)?;
-            Ok(file.map(|file| Box::new(file) as Box<dyn Read>))
-        };
-        let user = user::resolve(text, &[], &open)?;
+        let user =
+            user::find(&self.0, &RuntimeSpec { user: text.to_owned(), ..RuntimeSpec::default() })?;
         Ok((user.uid, user.gid))
     }
 }
@@ -76,9 +74,10 @@ impl AsFd for LayerMount {
     }
 }
 
+/// Clones the mounted layers as a detached mount, which outlives the mount namespace.
 fn mounted_root() -> Result<LayerMount> {
     let root = clone_mount(CWD, ROOTFS_DIR).during(Step::Overlay, ROOTFS_DIR)?;
-    Ok(LayerMount(ContainerRoot::of(root)))
+    Ok(LayerMount(ContainerRoot::from_mount(root)))
 }
 
 /// Runs `mount` in a thread with its own mount namespace and the working directory `dir`. Its
@@ -90,27 +89,25 @@ fn in_mount_namespace<T: Send>(dir: &Path, mount: impl FnOnce() -> Result<T> + S
         chdir(dir).during(Step::Overlay, dir.display())?;
         mount()
     };
-    let joined = std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().name("mount layers".to_owned());
-        let thread = thread.spawn_scoped(scope, work);
-        thread.map(std::thread::ScopedJoinHandle::join)
-    });
-    match joined {
-        Ok(Ok(mounted)) => mounted,
-        Ok(Err(panic)) => std::panic::resume_unwind(panic),
-        Err(error) => Err(RuntimeError::refuse(Step::Overlay, "thread", error.to_string())),
-    }
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new()
+            .name("mount layers".to_owned())
+            .spawn_scoped(scope, work)
+            .map_err(|error| RuntimeError::refuse(Step::Overlay, "thread", error))?;
+        thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use rustix::fs::{Mode, openat};
 
+    use super::*;
+
     #[test]
-    fn new_files_are_only_in_the_writable_layer() {
+    fn layers_are_read_and_written_without_leaving_mounts() {
         if !rustix::process::geteuid().is_root() {
-            eprintln!("skipped: needs root to mount");
+            test_machine::skip("needs root to mount");
             return;
         }
         let dir = tempfile::tempdir().unwrap();

@@ -14,8 +14,8 @@ use crate::container_root::{ContainerRoot, Leaf, is_directory};
 use crate::error::{ErrorContext, Result, Step};
 use crate::syscall::Scope;
 
-/// Makes paths appear empty, and skips missing ones. A component `*` matches any directory whose
-/// name has no leading dot. `label` is the SELinux label of the covering directories.
+/// Makes paths appear empty, and skips missing ones. The first `/*/` in a path matches any
+/// directory whose name has no leading dot. The covering directories get the SELinux `label`.
 pub(super) fn mask(root: &ContainerRoot, paths: &[String], label: Option<&str>) -> Result<()> {
     let mut expanded = Vec::with_capacity(paths.len());
     for path in paths {
@@ -25,19 +25,19 @@ pub(super) fn mask(root: &ContainerRoot, paths: &[String], label: Option<&str>) 
         }
     }
     // One empty tmpfs covers the first directory, and clones of it cover all further ones.
-    let mut empty_dir: Option<OwnedFd> = None;
+    let mut first_tmpfs: Option<OwnedFd> = None;
     for path in &expanded {
-        let Some(at) = root.find(Step::Mask, path)? else { continue };
-        if !is_directory(&at).during(Step::Mask, path)? {
-            let null = clone_tree(root.open_null(Step::Mask)?).during(Step::Mask, path)?;
-            attach(&null, &at).during(Step::Mask, path)?;
-        } else if let Some(empty_dir) = &empty_dir {
-            let clone = clone_tree(empty_dir).during(Step::Mask, path)?;
-            attach(&clone, &at).during(Step::Mask, path)?;
-        } else {
-            let first = make_empty(label).during(Step::Mask, path)?;
-            attach(&first, &at).during(Step::Mask, path)?;
-            empty_dir = Some(first);
+        let Some(target) = root.find(Step::Mask, path)? else { continue };
+        let is_dir = is_directory(&target).during(Step::Mask, path)?;
+        let cover = match &first_tmpfs {
+            _ if !is_dir => clone_tree(root.open_null(Step::Mask)?),
+            Some(tmpfs) => clone_tree(tmpfs),
+            None => empty_tmpfs(label),
+        }
+        .during(Step::Mask, path)?;
+        attach(&cover, &target).during(Step::Mask, path)?;
+        if is_dir {
+            first_tmpfs.get_or_insert(cover);
         }
     }
     Ok(())
@@ -45,9 +45,10 @@ pub(super) fn mask(root: &ContainerRoot, paths: &[String], label: Option<&str>) 
 
 /// Expands `parent/*/rest`: appends one path to `paths` for each directory that `*` matches.
 fn expand(root: &ContainerRoot, parent: &str, rest: &str, paths: &mut Vec<String>) -> Result<()> {
-    let Some(directory) = root.find(Step::Mask, parent)? else { return Ok(()) };
+    let Some(handle) = root.find(Step::Mask, parent)? else { return Ok(()) };
+    // An `O_PATH` handle cannot be read, so the directory is opened through it.
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    let directory = openat(directory, ".", flags, Mode::empty()).during(Step::Mask, parent)?;
+    let directory = openat(handle, ".", flags, Mode::empty()).during(Step::Mask, parent)?;
     for entry in Dir::new(directory).during(Step::Mask, parent)? {
         let entry = entry.during(Step::Mask, parent)?;
         let name = entry.file_name().to_string_lossy();
@@ -61,12 +62,11 @@ fn expand(root: &ContainerRoot, parent: &str, rest: &str, paths: &mut Vec<String
 /// Write-protects paths with everything mounted below them.
 pub(super) fn write_protect(root: &ContainerRoot, paths: &[String]) -> Result<()> {
     for path in paths {
-        let Some(at) = root.find(Step::Mask, path)? else { continue };
+        let Some(target) = root.find(Step::Mask, path)? else { continue };
         let protect = || -> std::io::Result<()> {
-            let leaf = if is_directory(&at)? { Leaf::Directory } else { Leaf::File };
-            let mut copy = DetachedMount::new(clone_tree(&at)?, leaf);
+            let mut copy = DetachedMount::new(clone_tree(&target)?, Leaf::of(&target)?);
             copy.change(write_protection(), Scope::Tree)?;
-            copy.attach(&at)
+            copy.attach(&target)
         };
         protect().during(Step::Mask, path)?;
     }
@@ -79,14 +79,10 @@ pub(super) fn write_protect_root() -> std::io::Result<()> {
     change_attached(&root, write_protection())
 }
 
-/// Creates an empty read-only directory.
-fn make_empty(label: Option<&str>) -> rustix::io::Result<OwnedFd> {
-    let attributes = MountAttrFlags::MOUNT_ATTR_RDONLY
-        | MountAttrFlags::MOUNT_ATTR_NOSUID
-        | MountAttrFlags::MOUNT_ATTR_NODEV
-        | MountAttrFlags::MOUNT_ATTR_NOEXEC;
+/// Creates a detached mount of an empty read-only tmpfs.
+fn empty_tmpfs(label: Option<&str>) -> rustix::io::Result<OwnedFd> {
     // One inode for the root; 0 would mean unlimited.
-    NewMount::new("tmpfs", attributes)
+    NewMount::new("tmpfs", super::RESTRICTED | MountAttrFlags::MOUNT_ATTR_RDONLY)
         .options(&[("size", "4k"), ("nr_inodes", "1"), ("mode", "755")])
         .labeled(label)
         .make()

@@ -11,13 +11,16 @@ use rustix::mount::{
 
 use super::RESTRICTED;
 use super::attributes::{DetachedMount, adding, change_attached, write_protection};
-use crate::cgroup::View;
-use crate::container_root::{ContainerRoot, Leaf, is_directory};
+use crate::cgroup::CgroupView;
+use crate::container_root::{ContainerRoot, Leaf};
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::selinux::{self, SelinuxLabels};
 use crate::spec::{MountSource, Propagation, RuntimeMount};
 use crate::syscall::{MountAttributes, Scope};
 use crate::user_namespace::{IdRange, host_id};
+
+/// As for `/tmp`, all users can create files, but only remove their own.
+const TMPFS_MODE_DEFAULT: u32 = 0o1777;
 
 /// Builder of a new instance of a file system, as opposed to a bind mount of an existing one.
 pub(super) struct NewMount<'a> {
@@ -63,7 +66,7 @@ impl<'a> NewMount<'a> {
     }
 
     /// Creates and attaches it at a path that must not contain symbolic links, because the runtime
-    /// writes to files below it (CVE-2019-19921 and similar, CVE-2026-41579).
+    /// writes to files below it (as in CVE-2019-19921 and CVE-2026-41579).
     pub(super) fn mount_on(&self, root: &ContainerRoot, target: &str) -> Result<OwnedFd> {
         let subject = format!("{} on {target}", self.fs_type);
         let mount = self.make().during(Step::Mount, subject)?;
@@ -78,8 +81,8 @@ pub(super) fn attach_without_links(
     root: &ContainerRoot,
     target: &str,
 ) -> Result<()> {
-    let at = root.ensure_without_links(Step::Mount, target)?;
-    attach(mount, &at).during(Step::Mount, target)
+    let mount_point = root.ensure_without_links(Step::Mount, target)?;
+    attach(mount, &mount_point).during(Step::Mount, target)
 }
 
 /// Clones the mount at a path as a detached mount.
@@ -100,14 +103,14 @@ pub(super) fn clone_tree(fd: impl AsFd) -> rustix::io::Result<OwnedFd> {
 }
 
 /// Attaches a detached mount to a file or directory.
-pub(super) fn attach(mount: impl AsFd, at: impl AsFd) -> rustix::io::Result<()> {
+pub(super) fn attach(mount: impl AsFd, mount_point: impl AsFd) -> rustix::io::Result<()> {
     let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;
-    move_mount(mount, "", at, "", flags)
+    move_mount(mount, "", mount_point, "", flags)
 }
 
 /// Creates or opens the source of a mount. Called before the root is changed. `ids` is the range of
 /// host IDs of the container's user namespace, if it has one.
-pub(super) fn open(
+pub(super) fn open_source(
     mount: &RuntimeMount,
     labels: Option<&SelinuxLabels>,
     ids: Option<IdRange>,
@@ -115,22 +118,21 @@ pub(super) fn open(
     let file_label = labels.map(|labels| labels.files.as_str());
     let target = &mount.target;
     check_target(target)?;
+    let create = |new: NewMount<'_>| -> Result<DetachedMount> {
+        let detached = new.make().during(Step::Mount, format!("{} on {target}", new.fs_type))?;
+        Ok(DetachedMount::new(detached, Leaf::Directory))
+    };
     match &mount.source {
         MountSource::Tmpfs { size_bytes, mode } => {
             let size = size_bytes.map(|bytes| bytes.to_string());
-            let mode = format!("{:o}", mode.unwrap_or(0o1777));
+            let mode = format!("{:o}", mode.unwrap_or(TMPFS_MODE_DEFAULT));
             let mut options = vec![("mode", mode.as_str())];
             options.extend(size.as_deref().map(|size| ("size", size)));
             let attributes = RESTRICTED | read_only_flag(mount.readonly);
-            let tmpfs = NewMount::new("tmpfs", attributes).options(&options);
-            let made = tmpfs
-                .labeled(file_label)
-                .make()
-                .during(Step::Mount, format!("tmpfs on {target}"))?;
-            Ok(DetachedMount::new(made, Leaf::Directory))
+            create(NewMount::new("tmpfs", attributes).options(&options).labeled(file_label))
         }
         MountSource::Bind { path, propagation, recursive, writable_below, relabel } => {
-            selinux::relabel(path, *relabel, labels)?;
+            selinux::relabel_bind_source(path, *relabel, labels)?;
             let mut source = open_bind(mount, path, *propagation, *recursive)?;
             if mount.readonly {
                 let scope = if *writable_below { Scope::Mount } else { Scope::Tree };
@@ -139,22 +141,18 @@ pub(super) fn open(
             Ok(source)
         }
         MountSource::Filesystem { fs_type, source, options } => {
-            let (attributes, options) = split_options(options, ids)?;
-            let mut pairs: Vec<(&str, &str)> = options
+            let (mut attributes, fs_options) = split_options(options, ids)?;
+            attributes |= read_only_flag(mount.readonly);
+            let mut pairs: Vec<(&str, &str)> = fs_options
                 .iter()
                 .map(|option| option.split_once('=').unwrap_or((option, "")))
                 .collect();
             if !source.is_empty() {
                 pairs.push(("source", source));
             }
-            let attributes = attributes | read_only_flag(mount.readonly);
+            // Only a tmpfs belongs to this container alone, so only it gets the container's label.
             let label = if fs_type == "tmpfs" { file_label } else { None };
-            let made = NewMount::new(fs_type, attributes)
-                .options(&pairs)
-                .labeled(label)
-                .make()
-                .during(Step::Mount, format!("{fs_type} on {target}"))?;
-            Ok(DetachedMount::new(made, Leaf::Directory))
+            create(NewMount::new(fs_type, attributes).options(&pairs).labeled(label))
         }
     }
 }
@@ -196,46 +194,38 @@ fn open_bind(
     propagation: Propagation,
     recursive: bool,
 ) -> Result<DetachedMount> {
-    let subject = || format!("{} on {}", path.display(), mount.target);
+    let subject = format!("{} on {}", path.display(), mount.target);
+    let refuse = |reason: &str| Err(RuntimeError::refuse(Step::Mount, &subject, reason));
     if !path.is_absolute() {
-        return Err(RuntimeError::refuse(
-            Step::Mount,
-            subject(),
-            "the source is not an absolute path",
-        ));
+        return refuse("the source is not an absolute path");
     }
     let mut flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
     if recursive {
         flags |= OpenTreeFlags::AT_RECURSIVE;
     }
-    let source = open_tree(CWD, path, flags).during(Step::Mount, subject())?;
-    let is_directory = is_directory(&source).during(Step::Mount, subject())?;
-    let leaf = if is_directory { Leaf::Directory } else { Leaf::File };
-    let mut source = DetachedMount::new(source, leaf);
-    let propagation = match propagation {
-        Propagation::Private => Some(libc::MS_PRIVATE),
-        Propagation::Slave => Some(libc::MS_SLAVE),
+    let clone = open_tree(CWD, path, flags).during(Step::Mount, &subject)?;
+    let leaf = Leaf::of(&clone).during(Step::Mount, &subject)?;
+    let mut source = DetachedMount::new(clone, leaf);
+    let propagation_flag = match propagation {
+        Propagation::Private => libc::MS_PRIVATE,
+        Propagation::Slave => libc::MS_SLAVE,
         // A clone of a shared mount is already a peer of it.
-        Propagation::Shared => None,
+        Propagation::Shared if is_shared(path).during(Step::Mount, &subject)? => return Ok(source),
+        Propagation::Shared => return refuse("the source is not on a shared mount"),
     };
-    if let Some(propagation) = propagation {
-        let attributes = MountAttributes { propagation, ..MountAttributes::default() };
-        source.change(attributes, Scope::Tree).during(Step::Mount, subject())?;
-    } else if !is_shared(path).during(Step::Mount, subject())? {
-        let reason = "the source is not on a shared mount";
-        return Err(RuntimeError::refuse(Step::Mount, subject(), reason));
-    }
+    let attributes =
+        MountAttributes { propagation: propagation_flag, ..MountAttributes::default() };
+    source.change(attributes, Scope::Tree).during(Step::Mount, &subject)?;
     Ok(source)
 }
 
 /// Whether mounts below a path of the host propagate to other mounts of the same file system.
 fn is_shared(path: &Path) -> std::io::Result<bool> {
-    let directory = openat(CWD, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
-    let info = format!("/proc/self/fdinfo/{}", directory.as_raw_fd());
-    let info = std::fs::read_to_string(info)?;
-    let id = info.lines().find_map(|line| line.strip_prefix("mnt_id:")).unwrap_or_default().trim();
+    let handle = openat(CWD, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+    let fdinfo = std::fs::read_to_string(format!("/proc/self/fdinfo/{}", handle.as_raw_fd()))?;
+    let id = fdinfo.lines().find_map(|line| line.strip_prefix("mnt_id:")).map(str::trim);
     let mounts = std::fs::read_to_string("/proc/self/mountinfo")?;
-    let mount = mounts.lines().find(|line| line.split(' ').next() == Some(id));
+    let mount = mounts.lines().find(|line| line.split(' ').next() == id);
     Ok(mount.is_some_and(|line| line.split(' ').any(|field| field.starts_with("shared:"))))
 }
 
@@ -245,50 +235,51 @@ pub(super) fn check_target(target: &str) -> Result<()> {
     if !target.starts_with('/') {
         return refuse("the target is not an absolute path");
     }
-    let mut parts = target.split('/').filter(|part| !part.is_empty() && *part != ".");
-    match parts.next() {
-        None => refuse("cannot mount over the root directory"),
-        Some("proc") => refuse("nothing can be mounted over /proc"),
-        Some(_) if target.split('/').any(|part| part == "..") => refuse("the target has a `..`"),
-        Some(_) => Ok(()),
+    let parts: Vec<&str> = target.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
+    match parts[..] {
+        [] => refuse("cannot mount over the root directory"),
+        ["proc", ..] => refuse("nothing can be mounted over /proc"),
+        _ if parts.contains(&"..") => refuse("the target has a `..`"),
+        _ => Ok(()),
     }
 }
 
-/// Mounts the container's cgroups. `views` has its cgroup in each hierarchy.
+/// Mounts the container's cgroup of each hierarchy, with [`RESTRICTED`] and `extra_attributes`.
 pub(super) fn mount_cgroups(
     root: &ContainerRoot,
-    views: Vec<View>,
-    is_read_only: bool,
+    views: Vec<CgroupView>,
+    extra_attributes: MountAttrFlags,
     label: Option<&str>,
 ) -> Result<()> {
     const TARGET: &str = "/sys/fs/cgroup";
-    let attributes = adding(RESTRICTED | read_only_flag(is_read_only));
+    let attributes = adding(RESTRICTED | extra_attributes);
     let mut mounts = Vec::with_capacity(views.len());
     for view in views {
-        let name = view.controllers.join(",");
         let controllers = view.controllers.clone();
-        let mount = view.into_mount().during(Step::Mount, format!("{TARGET}/{name}"))?;
-        let mut mount = DetachedMount::new(mount, Leaf::Directory);
+        let subject = format!("{TARGET}/{}", controllers.join(","));
+        let mut mount =
+            DetachedMount::new(view.into_mount().during(Step::Mount, subject)?, Leaf::Directory);
         mount.change(attributes, Scope::Mount).during(Step::Mount, TARGET)?;
-        mounts.push((name, controllers, mount));
+        mounts.push((controllers, mount));
     }
     // Cgroup v2 has one hierarchy, without a list of controllers. It is mounted on `TARGET` itself.
-    if let [(_, controllers, mount)] = mounts.as_slice()
+    if let [(controllers, mount)] = mounts.as_slice()
         && controllers.is_empty()
     {
-        let at = root.ensure_without_links(Step::Mount, TARGET)?;
-        return mount.attach(&at).during(Step::Mount, TARGET);
+        let mount_point = root.ensure_without_links(Step::Mount, TARGET)?;
+        return mount.attach(&mount_point).during(Step::Mount, TARGET);
     }
     let dir = NewMount::new("tmpfs", RESTRICTED)
         .options(&[("mode", "755")])
         .labeled(label)
         .mount_on(root, TARGET)?;
-    for (name, controllers, mount) in &mounts {
+    for (controllers, mount) in &mounts {
+        let name = controllers.join(",");
         let attach_hierarchy = || -> std::io::Result<()> {
             mkdirat(&dir, name.as_str(), Mode::from_raw_mode(0o755))?;
             mount.attach(openat(&dir, name.as_str(), OFlags::PATH, Mode::empty())?)?;
             // A combined hierarchy such as `cpu,cpuacct` gets a link for each of its controllers.
-            for controller in controllers.iter().filter(|controller| *controller != name) {
+            for controller in controllers.iter().filter(|controller| **controller != name) {
                 symlinkat(name.as_str(), &dir, controller.as_str())?;
             }
             Ok(())
@@ -298,7 +289,7 @@ pub(super) fn mount_cgroups(
     change_attached(&dir, attributes).during(Step::Mount, TARGET)
 }
 
-fn read_only_flag(readonly: bool) -> MountAttrFlags {
+pub(super) fn read_only_flag(readonly: bool) -> MountAttrFlags {
     if readonly { MountAttrFlags::MOUNT_ATTR_RDONLY } else { MountAttrFlags::empty() }
 }
 

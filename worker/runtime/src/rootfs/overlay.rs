@@ -14,6 +14,7 @@ use rustix::mount::{
 
 use super::mount::{attach, clone_mount};
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
+use crate::selinux::NO_LABEL;
 use crate::spec::RuntimeSpec;
 use crate::state::{ROOTFS_DIR, UPPER_DIR, WORK_DIR};
 use crate::user_namespace::UserNamespace;
@@ -24,12 +25,14 @@ const LAYERS_MAX: usize = 500;
 const VALUE_BYTES_MAX: usize = 255;
 /// Longest option string for `mount` in bytes, without its terminator: the smallest page.
 const DATA_BYTES_MAX: usize = 4095;
+/// Options of [`UpperLayer::ForImage`], which turn off references to files of the lower layers.
+const FULL_COPY_UP: [(&str, &str); 2] = [("redirect_dir", "off"), ("metacopy", "off")];
 
 /// The writable layer of a mount.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum UpperLayer {
-    /// The mount is read-only.
-    None,
+    /// The mount has no writable layer.
+    ReadOnly,
     /// The layer is useless after a crash of the machine, so it is never synced.
     Volatile,
     /// The layer is synced as usual, so it survives a crash of the machine.
@@ -53,7 +56,7 @@ impl UpperLayer {
         } else if self == Self::ForImage {
             options.extend(FULL_COPY_UP);
         }
-        if self != Self::None {
+        if self != Self::ReadOnly {
             options.extend([("upperdir", UPPER_DIR), ("workdir", WORK_DIR)]);
         }
         options
@@ -70,11 +73,8 @@ impl UpperLayer {
     }
 }
 
-/// Options of [`UpperLayer::ForImage`], which turn off references to files of the lower layers.
-const FULL_COPY_UP: [(&str, &str); 2] = [("redirect_dir", "off"), ("metacopy", "off")];
-
-/// Mounts the layers, topmost first, on [`ROOTFS_DIR`] in the working directory, with [`UPPER_DIR`]
-/// as writable layer. All files get the SELinux label.
+/// Mounts the layers, topmost first, on [`ROOTFS_DIR`] in the working directory. Unless `upper` is
+/// read-only, [`UPPER_DIR`] is the writable layer. All files get the SELinux `label`, if any.
 pub(super) fn mount(layers: &[PathBuf], upper: UpperLayer, label: Option<&str>) -> Result<()> {
     if layers.is_empty() || layers.len() > LAYERS_MAX {
         let reason = format!("{} layers: use 1 to {LAYERS_MAX}", layers.len());
@@ -91,66 +91,68 @@ pub(super) fn mount(layers: &[PathBuf], upper: UpperLayer, label: Option<&str>) 
     }
     match mount_one_by_one(layers, upper, label) {
         // Falls back to the older interface if the kernel rejects an option of the newer one.
-        Err(fault) if fault.errno == Some(libc::EINVAL) => mount_at_once(layers, upper, label),
+        Err(error) if error.errno == Some(libc::EINVAL) => mount_at_once(layers, upper, label),
         result => result,
     }
 }
 
-/// Mounts at least two layers without a writable one on [`ROOTFS_DIR`].
+/// Mounts layers without a writable one on [`ROOTFS_DIR`]. Overlayfs then requires at least two.
 pub(super) fn mount_read_only(layers: &[PathBuf]) -> Result<()> {
-    mount(layers, UpperLayer::None, None)
+    mount(layers, UpperLayer::ReadOnly, NO_LABEL)
 }
 
-/// Covers each layer with an idmapped mount of itself, whose files belong to the container's users.
+/// Mounts an idmapped clone over each layer, so that its files belong to the container's users.
 pub(super) fn map_owners<'a>(
     namespace: &UserNamespace,
     layers: impl Iterator<Item = &'a PathBuf>,
 ) -> Result<()> {
     // An image can be both the root file system and a volume, so duplicate layers are removed.
     for layer in layers.collect::<BTreeSet<_>>() {
-        let cover = || -> rustix::io::Result<()> {
-            let mount = clone_mount(CWD, layer)?;
-            namespace.map_owners(&mount)?;
-            let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-            attach(mount, openat(CWD, layer, flags, Mode::empty())?)
+        let mount_clone = || -> rustix::io::Result<()> {
+            let clone = clone_mount(CWD, layer)?;
+            namespace.map_owners(&clone)?;
+            attach(clone, open_layer(layer)?)
         };
-        cover().during(Step::Overlay, format!("owners of {}", layer.display()))?;
+        mount_clone().during(Step::Overlay, format!("owners of {}", layer.display()))?;
     }
     Ok(())
 }
 
 /// Whether a kernel release has the option `lowerdir+`, which Linux 6.7 introduced.
 fn supports_lowerdir_append(release: &str) -> bool {
-    let mut numbers = release.split(|c: char| !c.is_ascii_digit());
-    let mut next = || numbers.next()?.parse::<u32>().ok();
-    (next(), next()) >= (Some(6), Some(7))
+    let mut parts = release.split(|character: char| !character.is_ascii_digit());
+    let major = parts.next().and_then(|part| part.parse::<u32>().ok());
+    let minor = parts.next().and_then(|part| part.parse::<u32>().ok());
+    (major, minor) >= (Some(6), Some(7))
 }
 
 /// Mounts with `fsconfig`, which takes each layer in a call of its own.
 fn mount_one_by_one(layers: &[PathBuf], upper: UpperLayer, label: Option<&str>) -> Result<()> {
-    let context =
+    let builder =
         fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC).during(Step::Overlay, "overlay")?;
     // Descriptors for paths that are too long; open until the mount exists.
     let mut open_dirs = Vec::new();
     for layer in layers {
-        let path = short_path(layer, VALUE_BYTES_MAX, &mut open_dirs)?;
-        fsconfig_set_string(&context, "lowerdir+", path).during(Step::Overlay, layer.display())?;
+        let is_too_long = layer.as_os_str().len() > VALUE_BYTES_MAX;
+        let path =
+            if is_too_long { descriptor_path(layer, &mut open_dirs)? } else { layer.clone() };
+        fsconfig_set_string(&builder, "lowerdir+", path).during(Step::Overlay, layer.display())?;
     }
     let create_and_attach = || -> rustix::io::Result<()> {
-        fsconfig_set_string(&context, "source", "overlay")?;
+        fsconfig_set_string(&builder, "source", "overlay")?;
         for option in upper.options() {
             match option {
-                (flag, "") => fsconfig_set_flag(&context, flag)?,
-                (name, value) => fsconfig_set_string(&context, name, value)?,
+                (flag, "") => fsconfig_set_flag(&builder, flag)?,
+                (name, value) => fsconfig_set_string(&builder, name, value)?,
             }
         }
         if let Some(label) = label {
-            fsconfig_set_string(&context, "context", label)?;
+            fsconfig_set_string(&builder, "context", label)?;
         }
-        fsconfig_create(&context)?;
+        fsconfig_create(&builder)?;
         let flags = FsMountFlags::FSMOUNT_CLOEXEC;
-        let mount = fsmount(&context, flags, MountAttrFlags::empty())?;
-        move_mount(mount, "", CWD, ROOTFS_DIR, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)
+        let detached = fsmount(&builder, flags, MountAttrFlags::empty())?;
+        move_mount(detached, "", CWD, ROOTFS_DIR, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)
     };
     create_and_attach().during(Step::Overlay, describe(layers))
 }
@@ -158,12 +160,10 @@ fn mount_one_by_one(layers: &[PathBuf], upper: UpperLayer, label: Option<&str>) 
 /// Mounts with the older `mount`, which takes all layers in one string of options.
 fn mount_at_once(layers: &[PathBuf], upper: UpperLayer, label: Option<&str>) -> Result<()> {
     let mut open_dirs = Vec::new();
-    let mut data = option_string(layers.iter().map(|layer| escape(layer)), upper, label);
+    let mut data = option_string(layers, upper, label);
     if data.len() > DATA_BYTES_MAX {
-        // The options exceed one page, so the limit 0 replaces every path with a short one.
-        let short: Result<Vec<PathBuf>> =
-            layers.iter().map(|layer| short_path(layer, 0, &mut open_dirs)).collect();
-        data = option_string(short?.iter().map(|layer| escape(layer)), upper, label);
+        let short_paths = layers.iter().map(|layer| descriptor_path(layer, &mut open_dirs));
+        data = option_string(&short_paths.collect::<Result<Vec<_>>>()?, upper, label);
     }
     let data = CString::new(data).map_err(|_| {
         RuntimeError::refuse(Step::Overlay, describe(layers), "a path contains a NUL byte")
@@ -172,11 +172,7 @@ fn mount_at_once(layers: &[PathBuf], upper: UpperLayer, label: Option<&str>) -> 
         .during(Step::Overlay, describe(layers))
 }
 
-fn option_string(
-    layers: impl Iterator<Item = Vec<u8>>,
-    upper: UpperLayer,
-    label: Option<&str>,
-) -> Vec<u8> {
+fn option_string(layers: &[PathBuf], upper: UpperLayer, label: Option<&str>) -> Vec<u8> {
     let mut data = Vec::new();
     if let Some(label) = label {
         // The label is quoted, because it can contain commas.
@@ -187,7 +183,8 @@ fn option_string(
         data.extend_from_slice(format!("{name}{separator}{value},").as_bytes());
     }
     data.extend_from_slice(b"lowerdir=");
-    data.extend_from_slice(&layers.collect::<Vec<_>>().join(&b':'));
+    let escaped: Vec<_> = layers.iter().map(|layer| escape(layer)).collect();
+    data.extend_from_slice(&escaped.join(&b':'));
     data
 }
 
@@ -203,13 +200,13 @@ fn escape(path: &Path) -> Vec<u8> {
     escaped
 }
 
-/// Returns the path, or a short one through a descriptor if it is longer than `bytes_max`.
-fn short_path(layer: &Path, bytes_max: usize, open_dirs: &mut Vec<OwnedFd>) -> Result<PathBuf> {
-    if layer.as_os_str().len() <= bytes_max {
-        return Ok(layer.to_owned());
-    }
-    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    let fd = openat(CWD, layer, flags, Mode::empty()).during(Step::Overlay, layer.display())?;
+fn open_layer(layer: &Path) -> rustix::io::Result<OwnedFd> {
+    openat(CWD, layer, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
+}
+
+/// Returns a short path to a layer, which is valid while `open_dirs` keeps its descriptor.
+fn descriptor_path(layer: &Path, open_dirs: &mut Vec<OwnedFd>) -> Result<PathBuf> {
+    let fd = open_layer(layer).during(Step::Overlay, layer.display())?;
     let path = PathBuf::from(format!("/proc/self/fd/{}", fd.as_raw_fd()));
     open_dirs.push(fd);
     Ok(path)
@@ -228,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn single_layers_need_linux_6_7() {
+    fn lowerdir_append_needs_linux_6_7() {
         for (release, expected) in [
             ("6.7.0", true),
             ("6.12.43+deb13-cloud-amd64", true),
@@ -243,20 +240,17 @@ mod tests {
     }
 
     #[test]
-    fn separators_in_paths_are_escaped() {
+    fn options_are_joined_and_separators_escaped() {
         assert_eq!(escape(Path::new(r"/a:b,c\d")), br"/a\:b\,c\\d");
-        let data = |upper, label| {
-            let layers = ["/a", "/b"].iter().map(|path| escape(Path::new(path)));
-            option_string(layers, upper, label)
-        };
+        let data = |upper, label| option_string(&["/a".into(), "/b".into()], upper, label);
         assert_eq!(
             data(UpperLayer::Volatile, None),
             b"volatile,upperdir=upper,workdir=work,lowerdir=/a:/b"
         );
         assert_eq!(data(UpperLayer::Durable, None), b"upperdir=upper,workdir=work,lowerdir=/a:/b");
-        assert_eq!(data(UpperLayer::None, None), b"lowerdir=/a:/b");
+        assert_eq!(data(UpperLayer::ReadOnly, None), b"lowerdir=/a:/b");
         let labeled = b"context=\"u:r:t:s0:c1,c2\",lowerdir=/a:/b";
-        assert_eq!(data(UpperLayer::None, Some("u:r:t:s0:c1,c2")), labeled);
+        assert_eq!(data(UpperLayer::ReadOnly, Some("u:r:t:s0:c1,c2")), labeled);
     }
 
     /// Mounts the layers in a thread with its own mount namespace, and returns the content of the
@@ -266,24 +260,22 @@ mod tests {
         mount_layers: fn(&[PathBuf], UpperLayer, Option<&str>) -> Result<()>,
         upper: UpperLayer,
     ) -> Option<String> {
-        use rustix::mount::{MountPropagationFlags, mount_change};
         if !rustix::process::geteuid().is_root() {
-            eprintln!("skipped: needs root to mount");
+            test_machine::skip("needs root to mount");
             return None;
         }
-        let work = move || -> Result<String> {
-            let dir = tempfile::tempdir().during(Step::Overlay, "test")?;
-            crate::syscall::unshare_thread_mounts().during(Step::Overlay, "test")?;
-            mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)
-                .during(Step::Overlay, "test")?;
-            rustix::process::chdir(dir.path()).during(Step::Overlay, "test")?;
+        let thread = std::thread::spawn(move || {
+            let dir = tempfile::tempdir().unwrap();
+            crate::syscall::unshare_thread_mounts().unwrap();
+            crate::rootfs::make_private().unwrap();
+            rustix::process::chdir(dir.path()).unwrap();
             for name in [UPPER_DIR, WORK_DIR, ROOTFS_DIR] {
-                std::fs::create_dir(name).during(Step::Overlay, name)?;
+                std::fs::create_dir(name).unwrap();
             }
-            mount_layers(&layers, upper, None)?;
-            std::fs::read_to_string("rootfs/which").during(Step::Overlay, "rootfs/which")
-        };
-        Some(std::thread::spawn(work).join().unwrap().unwrap())
+            mount_layers(&layers, upper, NO_LABEL).unwrap();
+            std::fs::read_to_string("rootfs/which").unwrap()
+        });
+        Some(thread.join().unwrap())
     }
 
     /// Creates layers, each with a file `which` that contains its index. The topmost layer has 0.
@@ -302,13 +294,13 @@ mod tests {
     fn layers_are_stacked_in_order() {
         let dir = tempfile::tempdir().unwrap();
         // This path exceeds `VALUE_BYTES_MAX`, and 40 of them exceed `DATA_BYTES_MAX`.
-        let long = format!("{}/l", ["y".repeat(200), "z".repeat(200)].join("/"));
+        let long_name = format!("{}/l", ["y".repeat(200), "z".repeat(200)].join("/"));
         for (count, name, upper) in [
             (1, "a", UpperLayer::Volatile),
             (3, "with:colon,comma", UpperLayer::Durable),
-            (3, "b", UpperLayer::None),
+            (3, "b", UpperLayer::ReadOnly),
             (2, "c", UpperLayer::ForImage),
-            (40, long.as_str(), UpperLayer::Volatile),
+            (40, long_name.as_str(), UpperLayer::Volatile),
         ] {
             for mount_layers in [mount_one_by_one, mount_at_once] {
                 let layers = create_layers(dir.path(), count, name);

@@ -18,7 +18,9 @@ use super::{ROOTFS_DIR, etc, make_private, mask, mount, overlay, volume};
 use crate::container_root::{ContainerRoot, Leaf};
 use crate::error::{ErrorContext, Result, Step};
 use crate::files::FileMounts;
+use crate::init::UMASK;
 use crate::quota;
+use crate::selinux::NO_LABEL;
 use crate::state::{StoredFiles, UPPER_DIR, WORK_DIR};
 use crate::syscall;
 use crate::user_namespace::{OwnNetwork, UserNamespace};
@@ -33,10 +35,10 @@ const COPY_DIR: &str = "copy";
 pub(crate) enum Access<'a> {
     Read,
     Write,
-    /// Only copies files of the image to empty volumes. Creates no mount points.
+    /// Only copies files of the image to empty volumes before a start. Creates no mount points.
     Fill,
-    /// Like [`Self::Fill`], and creates the mount points and the working directory `cwd`, unless
-    /// that is empty.
+    /// Like [`Self::Fill`] before the first start. Also creates the mount points, and the working
+    /// directory unless `cwd` is empty.
     Prepare {
         cwd: &'a str,
     },
@@ -51,12 +53,15 @@ pub(crate) struct View {
 
 /// Makes two read-only mounts: the image alone, and the image with the writable layer on top.
 pub(crate) fn view(stored: &StoredFiles) -> Result<View> {
-    let _user_namespace = isolate(stored, &[])?;
+    let no_volumes = &[];
+    let _user_namespace = isolate(stored, no_volumes)?;
     let image = match stored.layers.as_slice() {
+        // Without a writable layer, overlayfs needs at least two layers.
         [only] => open_directory(only)?,
         layers => {
             overlay::mount_read_only(layers)?;
             let image = open_directory(Path::new(ROOTFS_DIR))?;
+            // The descriptor keeps the mount alive, and the mount point is free for the next one.
             unmount(ROOTFS_DIR, UnmountFlags::DETACH).during(Step::Mount, ROOTFS_DIR)?;
             image
         }
@@ -76,26 +81,27 @@ pub(crate) fn enter(
     access: Access<'_>,
 ) -> Result<ContainerRoot> {
     // With the umask of the daemon, the users of the container could not enter new directories.
-    umask(Mode::from_raw_mode(0o022));
+    umask(UMASK);
     let file_systems = volume::mount_file_systems(&file_mounts.volumes)?;
-    let namespace = isolate(stored, &file_mounts.volumes)?;
+    let user_namespace = isolate(stored, &file_mounts.volumes)?;
+    let no_labels = None;
     let mut mounts = Vec::with_capacity(file_mounts.binds.len() + file_mounts.volumes.len());
     for bind in &file_mounts.binds {
-        mounts.push((bind.target.as_str(), mount::open(bind, None, stored.ids)?));
+        mounts.push((bind.target.as_str(), mount::open_source(bind, no_labels, stored.ids)?));
     }
-    let volumes = volume::open(&file_mounts.volumes, &file_systems, namespace.as_ref(), None)?;
+    let volumes =
+        volume::open(&file_mounts.volumes, &file_systems, user_namespace.as_ref(), no_labels)?;
     let root = enter_layers(stored, access)?;
-    if let Some(namespace) = namespace
+    if let Some(user_namespace) = user_namespace
         && access != Access::Read
     {
-        namespace.own_new_files()?;
+        user_namespace.create_files_as_root()?;
     }
-    let fills_etc =
-        |volume: &VolumeMount| volume.copy && plain_path(&volume.target) == plain_path("/etc");
+    let fills_etc = |volume: &VolumeMount| volume.copy && plain_path(&volume.target) == "/etc";
     if access != Access::Read && file_mounts.volumes.iter().any(fills_etc) {
-        // A volume on `/etc` may be read-only, so these mount points are created in the image
-        // first, from which `volume::fill` copies them to the volume.
-        for (target, _) in etc::FILES {
+        // A volume on `/etc` may be read-only, so the mount points of `/etc/hosts` and the other
+        // generated files are created in the image, from which `volume::fill` copies them.
+        for (target, _source) in etc::FILES {
             root.ensure(Step::Mount, target, Leaf::File)?;
         }
     }
@@ -103,17 +109,16 @@ pub(crate) fn enter(
     for volume in volumes {
         mounts.push(volume.into_mount()?);
     }
-    // Parent directories are mounted before their subdirectories.
-    mounts.sort_by_key(|(target, ..)| target.split('/').filter(|part| !part.is_empty()).count());
+    super::sort_parents_first(&mut mounts);
     for (target, source) in mounts {
-        let at = match access {
+        let mount_point = match access {
             // The mount point can be missing if the start has failed; the mount is then skipped.
             Access::Read => root.find(Step::Mount, target)?,
             Access::Fill => None,
             Access::Write | Access::Prepare { .. } => Some(root.mount_point(target, source.leaf)?),
         };
-        if let Some(at) = at {
-            source.attach(&at).during(Step::Mount, target)?;
+        if let Some(mount_point) = mount_point {
+            source.attach(&mount_point).during(Step::Mount, target)?;
         }
     }
     if let Access::Prepare { cwd } = access
@@ -129,17 +134,15 @@ pub(crate) fn enter(
 
 /// Makes the layers of a container the root of this process.
 fn enter_layers(stored: &StoredFiles, access: Access<'_>) -> Result<ContainerRoot> {
-    let upper = match access {
-        Access::Read => UpperLayer::None,
-        Access::Write => UpperLayer::Durable,
-        // No sync is needed: the container's start creates directories again that a crash has lost.
-        Access::Fill | Access::Prepare { .. } => UpperLayer::Volatile,
-    };
-    if upper == UpperLayer::None {
-        overlay::mount_read_only(&all_layers(stored)?)?;
-    } else {
+    let mount_writable = |upper| -> Result<()> {
         enter_copy_dir().during(Step::Overlay, COPY_DIR)?;
-        overlay::mount(&stored.layers, upper, None)?;
+        overlay::mount(&stored.layers, upper, NO_LABEL)
+    };
+    match access {
+        Access::Read => overlay::mount_read_only(&all_layers(stored)?)?,
+        Access::Write => mount_writable(UpperLayer::Durable)?,
+        // No sync is needed: if a crash loses the new mount points, the start creates them again.
+        Access::Fill | Access::Prepare { .. } => mount_writable(UpperLayer::Volatile)?,
     }
     let enter = || -> rustix::io::Result<ContainerRoot> {
         chdir(ROOTFS_DIR)?;
@@ -156,15 +159,15 @@ pub(crate) fn leave(container_dir: impl AsFd) -> std::io::Result<()> {
 }
 
 /// Separates the mounts of this process from those of the host. If the container has a user
-/// namespace, returns an equal one, and maps the owners of the layers to its users.
+/// namespace, returns a new one with the same IDs, and maps the owners of the layers to them.
 fn isolate(stored: &StoredFiles, volumes: &[VolumeMount]) -> Result<Option<UserNamespace>> {
     syscall::unshare(UnshareFlags::NEWNS).during(Step::Mount, "namespace")?;
     make_private().during(Step::Mount, "make / private")?;
     make_dir(ROOTFS_DIR).during(Step::Mount, ROOTFS_DIR)?;
     let namespace = stored.ids.map(|ids| UserNamespace::create(ids, OwnNetwork::No)).transpose()?;
     if let Some(namespace) = &namespace {
-        let volumes = volumes.iter().filter_map(|volume| volume.data.layers());
-        overlay::map_owners(namespace, stored.layers.iter().chain(volumes.flatten()))?;
+        let volume_layers = volumes.iter().filter_map(|volume| volume.data.layers());
+        overlay::map_owners(namespace, stored.layers.iter().chain(volume_layers.flatten()))?;
     }
     Ok(namespace)
 }
@@ -176,7 +179,7 @@ fn all_layers(stored: &StoredFiles) -> Result<Vec<PathBuf>> {
 }
 
 /// Changes to a directory in which overlayfs finds the writable layer and an empty work directory.
-/// Overlayfs could refuse the container's own work directory, as not cleanly unmounted.
+/// Overlayfs refuses the container's own work directory after a `volatile` mount.
 fn enter_copy_dir() -> std::io::Result<()> {
     // A previous process may have been killed.
     files::remove_tree(Path::new(COPY_DIR))?;

@@ -12,14 +12,13 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{Dir, OFlags, fstat, stat};
 use rustix::io::Errno;
 use rustix::mount::{MountAttrFlags, UnmountFlags, unmount};
-use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
-use rustix::process::{Pid, WaitOptions, chdir, fchdir, waitpid};
+use rustix::process::{chdir, fchdir};
 
 use super::attributes::{DetachedMount, write_protection};
 use super::copy::{Syncing, fill_empty};
 use super::mount::{NewMount, attach, check_target, clone_tree};
 use super::overlay;
-use crate::container_root::{ContainerRoot, Leaf, is_directory};
+use crate::container_root::{ContainerRoot, Leaf};
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::selinux::{self, SelinuxLabels};
 use crate::state::ROOTFS_DIR;
@@ -36,7 +35,8 @@ pub(super) struct OpenVolume<'a> {
     mount: OwnedFd,
     /// Whether it needs a file or a directory as mount point.
     leaf: Leaf,
-    /// Whether it is outside the container's own file system, so other machines may mount it too.
+    /// Whether it is on another device than the container's directory. Other machines may then
+    /// mount it too, so a copy to it is synced.
     is_external: bool,
 }
 
@@ -71,45 +71,42 @@ pub(crate) fn mount_file_systems(volumes: &[VolumeMount]) -> Result<Vec<OwnedFd>
 
 /// Mounts a file system in a process of its own, which can be killed.
 fn mount_with_timeout(file_system: &FileSystem, subject: &str) -> Result<OwnedFd> {
-    let flags = SocketFlags::CLOEXEC;
-    let pair = socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None);
-    let (ours, theirs) = pair.during(Step::Mount, subject)?;
-    let pid = match syscall::fork().during(Step::Mount, subject)? {
-        Forked::Child => {
-            let _ = syscall::die_with_parent();
-            // The reply is the errno (4 bytes), or 0 with the mount. The parent notices its loss.
-            let _ = match create_mount(file_system) {
-                Ok(mount) => fd_socket::send(&theirs, &[0; 4], &[mount.as_fd()]),
-                Err(errno) => fd_socket::send(&theirs, &errno.raw_os_error().to_le_bytes(), &[]),
-            };
-            syscall::exit_now(0)
-        }
-        Forked::Parent(pid) => pid,
+    let (ours, theirs) = syscall::message_channel().during(Step::Mount, subject)?;
+    let Forked::Parent(pid) = syscall::fork().during(Step::Mount, subject)? else {
+        mount_and_reply(file_system, &theirs)
     };
     drop(theirs);
     let mut ready = [PollFd::new(&ours, PollFlags::IN)];
+    // An error of `poll` counts as a timeout.
     let has_replied = poll(&mut ready, Some(&MOUNT_TIMEOUT)).is_ok_and(|count| count > 0);
-    let pid = Pid::from_raw(pid);
     if !has_replied {
-        if let Some(pid) = pid {
-            let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
-        }
+        // The child may have exited, or be stuck in the kernel, so it is not waited for.
+        let _ = syscall::kill(pid, libc::SIGKILL);
         let reason = format!("no response within {} s", MOUNT_TIMEOUT.tv_sec);
         return Err(RuntimeError::refuse(Step::Mount, subject, reason));
     }
-    let mut errno = [0; 4];
+    let mut reply = [0; size_of::<i32>()];
     let mut mounts = vec![];
-    let received = fd_socket::receive(&ours, &mut errno, &mut mounts);
-    let _ = waitpid(pid, WaitOptions::empty());
+    let received = fd_socket::receive(&ours, &mut reply, &mut mounts);
+    syscall::reap(pid);
     received.during(Step::Mount, subject)?;
-    match (mounts.pop(), i32::from_le_bytes(errno)) {
-        (Some(mount), _) => Ok(mount),
-        (None, 0) => Err(RuntimeError::errno(Step::Mount, subject, Errno::IO)),
-        (None, errno) => {
-            let errno = Errno::from_raw_os_error(errno);
-            Err(RuntimeError::errno(Step::Mount, subject, errno))
-        }
-    }
+    let errno = match (mounts.pop(), i32::from_le_bytes(reply)) {
+        (Some(mount), _) => return Ok(mount),
+        // The child has died without a reply.
+        (None, 0) => Errno::IO,
+        (None, number) => Errno::from_raw_os_error(number),
+    };
+    Err(RuntimeError::errno(Step::Mount, subject, errno))
+}
+
+/// Sends 0 with the mount, or the errno, and exits. The parent notices if this fails.
+fn mount_and_reply(file_system: &FileSystem, socket: &OwnedFd) -> ! {
+    let _ = syscall::die_with_parent();
+    let _ = match create_mount(file_system) {
+        Ok(mount) => fd_socket::send(socket, &0_i32.to_le_bytes(), &[mount.as_fd()]),
+        Err(errno) => fd_socket::send(socket, &errno.raw_os_error().to_le_bytes(), &[]),
+    };
+    syscall::exit_now(0)
 }
 
 fn create_mount(file_system: &FileSystem) -> rustix::io::Result<OwnedFd> {
@@ -120,7 +117,7 @@ fn create_mount(file_system: &FileSystem) -> rustix::io::Result<OwnedFd> {
     NewMount::new(&file_system.fs_type, attributes).options(&options).make()
 }
 
-/// Separates the options that apply to any mount from those of the file system.
+/// Separates the options of any mount from those of the file system, where flags have no value.
 fn split_options(options: &str) -> (MountAttrFlags, Vec<(&str, &str)>) {
     let mut attributes = MountAttrFlags::MOUNT_ATTR_NODEV;
     let mut fs_options = vec![];
@@ -132,7 +129,7 @@ fn split_options(options: &str) -> (MountAttrFlags, Vec<(&str, &str)>) {
             "noatime" => attributes |= MountAttrFlags::MOUNT_ATTR_NOATIME,
             "nodiratime" => attributes |= MountAttrFlags::MOUNT_ATTR_NODIRATIME,
             "strictatime" => attributes |= MountAttrFlags::MOUNT_ATTR_STRICTATIME,
-            // These are the defaults, except for `dev`. It is ignored: volumes are always `nodev`.
+            // These are defaults or only matter at boot. `dev` is ignored: volumes are `nodev`.
             "defaults" | "rw" | "suid" | "exec" | "dev" | "nodev" | "relatime" | "_netdev" => {}
             option => fs_options.push(option.split_once('=').unwrap_or((option, ""))),
         }
@@ -140,8 +137,8 @@ fn split_options(options: &str) -> (MountAttrFlags, Vec<(&str, &str)>) {
     (attributes, fs_options)
 }
 
-/// Opens all volumes. `file_systems` is the result of [`mount_file_systems`] for them. Mounts of
-/// this process must no longer propagate to the host.
+/// Opens all volumes. `file_systems` is the result of [`mount_file_systems`] for them. The working
+/// directory is the container's, and mounts of this process must no longer propagate to the host.
 pub(super) fn open<'a>(
     volumes: &'a [VolumeMount],
     file_systems: &[OwnedFd],
@@ -156,44 +153,44 @@ pub(super) fn open<'a>(
         let mount = match &volume.data {
             VolumeData::Directory(path) | VolumeData::HostDirectory(path) => {
                 let subject = format!("{} on {target}", path.display());
+                // A directory that the host also uses keeps its labels.
                 if let (VolumeData::Directory(_), Some(labels)) = (&volume.data, labels) {
                     selinux::share(path, &labels.shared).during(Step::Mount, &subject)?;
                 }
-                let volume_root = ContainerRoot::at(path).during(Step::Mount, subject)?;
+                let volume_root = ContainerRoot::at_path(path).during(Step::Mount, subject)?;
                 clone_part(&volume_root, volume)?
             }
             VolumeData::FileSystem(_) => {
                 let mount = file_systems.next().ok_or(Errno::BADF).during(Step::Mount, target)?;
-                let mount_point = ContainerRoot::at(ROOTFS_DIR).during(Step::Mount, target)?;
+                let mount_point = ContainerRoot::at_path(ROOTFS_DIR).during(Step::Mount, target)?;
                 attach(mount, mount_point).during(Step::Mount, target)?;
                 clone_part_and_unmount(volume)?
             }
             VolumeData::Image(layers) => match layers.as_slice() {
+                // Without a writable layer, overlayfs needs at least two layers.
                 [only] => {
-                    clone_part(&ContainerRoot::at(only).during(Step::Mount, target)?, volume)?
+                    clone_part(&ContainerRoot::at_path(only).during(Step::Mount, target)?, volume)?
                 }
                 layers => {
                     overlay::mount_read_only(layers)?;
                     clone_part_and_unmount(volume)?
                 }
             },
+            // The overlay is mounted on `ROOTFS_DIR` in the working directory.
             VolumeData::Overlay { layers, scratch } => in_directory(scratch, || {
                 let label = labels.map(|labels| labels.files.as_str());
                 overlay::mount(layers, overlay::UpperLayer::ForImage, label)?;
                 clone_part_and_unmount(volume)
             })?,
         };
+        // Layers are already mapped, and a directory of the host keeps its owners.
         if let Some(namespace) = namespace
             && matches!(volume.data, VolumeData::Directory(_) | VolumeData::FileSystem(_))
         {
             let mapped = namespace.map_owners_if_supported(&mount);
             mapped.during(Step::Mount, format!("owners of {target}"))?;
         }
-        let leaf = if is_directory(&mount).during(Step::Mount, target)? {
-            Leaf::Directory
-        } else {
-            Leaf::File
-        };
+        let leaf = Leaf::of(&mount).during(Step::Mount, target)?;
         let container_dir = stat(".").during(Step::Mount, ".")?;
         opened.push(OpenVolume {
             is_external: fstat(&mount).during(Step::Mount, target)?.st_dev != container_dir.st_dev,
@@ -207,7 +204,7 @@ pub(super) fn open<'a>(
 
 /// Runs `work` with another working directory.
 fn in_directory<T>(dir: &Path, work: impl FnOnce() -> Result<T>) -> Result<T> {
-    let previous_cwd = ContainerRoot::at(".").during(Step::Mount, ".")?;
+    let previous_cwd = ContainerRoot::at_path(".").during(Step::Mount, ".")?;
     chdir(dir).during(Step::Mount, dir.display())?;
     let result = work();
     fchdir(&previous_cwd).during(Step::Mount, ".")?;
@@ -217,7 +214,7 @@ fn in_directory<T>(dir: &Path, work: impl FnOnce() -> Result<T>) -> Result<T> {
 /// Clones the requested part of a volume, and unmounts the volume. The caller has mounted it on
 /// [`ROOTFS_DIR`], because the kernel clones only from attached mounts.
 fn clone_part_and_unmount(volume: &VolumeMount) -> Result<OwnedFd> {
-    let volume_root = ContainerRoot::at(ROOTFS_DIR).during(Step::Mount, ROOTFS_DIR);
+    let volume_root = ContainerRoot::at_path(ROOTFS_DIR).during(Step::Mount, ROOTFS_DIR);
     let cloned = volume_root.and_then(|volume_root| clone_part(&volume_root, volume));
     unmount(ROOTFS_DIR, UnmountFlags::DETACH).during(Step::Mount, ROOTFS_DIR)?;
     cloned
@@ -231,7 +228,7 @@ fn clone_part(volume_root: &ContainerRoot, volume: &VolumeMount) -> Result<Owned
         return clone_tree(volume_root).during(Step::Mount, target);
     }
     // In an image, absolute links refer to its own root.
-    if !matches!(volume.data, VolumeData::Image(_)) && volume_root.is_left_by(subpath) {
+    if !matches!(volume.data, VolumeData::Image(_)) && volume_root.is_escaped_by(subpath) {
         let reason = format!("a link on the subpath {subpath:?} leads out of the volume");
         return Err(RuntimeError::refuse(Step::Mount, target, reason));
     }
@@ -246,24 +243,25 @@ fn clone_part(volume_root: &ContainerRoot, volume: &VolumeMount) -> Result<Owned
 /// with nothing mounted in it: otherwise a link in the image could lead to files of the kernel or
 /// of another volume.
 pub(super) fn fill(root: &ContainerRoot, volumes: &[OpenVolume<'_>]) -> Result<()> {
-    for volume in volumes {
+    let wants_copy = |volume: &&OpenVolume<'_>| volume.spec.copy && volume.leaf == Leaf::Directory;
+    for volume in volumes.iter().filter(wants_copy) {
         let target = &volume.spec.target;
-        if volume.spec.copy && volume.leaf == Leaf::Directory {
-            let syncing = if volume.is_external { Syncing::Required } else { Syncing::Skipped };
-            match root.open(target.as_str(), OFlags::RDONLY | OFlags::DIRECTORY) {
-                Ok(files) if looks_like_mount_point(root, &files) => {}
-                Ok(files) => fill_empty(&files, &volume.mount, syncing)
-                    .during(Step::Mount, format!("copy {target} of the image to its volume"))?,
-                Err(Errno::NOENT | Errno::NOTDIR) => {}
-                Err(errno) => return Err(RuntimeError::errno(Step::Mount, target, errno)),
-            }
+        let syncing = if volume.is_external { Syncing::Required } else { Syncing::Skipped };
+        match root.open(target.as_str(), OFlags::RDONLY | OFlags::DIRECTORY) {
+            Ok(files) if looks_like_mount_point(root, &files) => {}
+            Ok(files) => fill_empty(&files, &volume.mount, syncing)
+                .during(Step::Mount, format!("copy {target} of the image to its volume"))?,
+            // The image has no such directory.
+            Err(Errno::NOENT | Errno::NOTDIR) => {}
+            Err(errno) => return Err(RuntimeError::errno(Step::Mount, target, errno)),
         }
     }
     Ok(())
 }
 
-/// Whether a directory of the image looks like a mount point that the runtime has created. It is
-/// not copied, because that would replace the owner that a user has given to an empty volume.
+/// Whether a directory of the image looks like a mount point that the runtime has created: empty,
+/// owned by root, with mode 0755. Copying it would replace the owner that a user has given to an
+/// empty volume. After an error it does not, and is copied.
 fn looks_like_mount_point(root: &ContainerRoot, dir: &OwnedFd) -> bool {
     let check = || -> rustix::io::Result<bool> {
         let dir_stat = fstat(dir)?;

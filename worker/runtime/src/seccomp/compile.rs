@@ -20,11 +20,11 @@ pub(super) const ERRNO: u32 = 0x0005_0000;
 pub(super) const KILL_PROCESS: u32 = 0x8000_0000;
 
 // Offsets in struct seccomp_data.
-const NUMBER: u32 = 0;
-const ARCHITECTURE: u32 = 4;
-/// Low half of the first argument. The kernel also ignores the upper half of the filtered
-/// arguments; comparing both would allow a bypass by setting upper bits.
-pub(super) const FIRST_ARGUMENT: u32 = 16;
+const NUMBER_OFFSET: u32 = 0;
+const ARCHITECTURE_OFFSET: u32 = 4;
+/// Low half of the first argument. The kernel truncates the filtered arguments to 32 bits, so a
+/// filter that also compared the upper half could be bypassed by setting bits there.
+pub(super) const FIRST_ARGUMENT_OFFSET: u32 = 16;
 
 // Architectures, from linux/audit.h.
 const X86_64: u32 = 0xc000_003e;
@@ -49,9 +49,9 @@ pub(crate) fn compile(capabilities: CapabilitySet) -> Vec<Instruction> {
 
 fn compile_for(architectures: &[Architecture], capabilities: CapabilitySet) -> Vec<Instruction> {
     let search_for = |(architecture, number_of): &Architecture| {
-        let mut search = Vec::with_capacity(256);
-        let ranges = ranges(*number_of, capabilities);
-        append_search(&mut search, &ranges, &|program, action| push_action(program, *action));
+        let mut search = Vec::new();
+        let actions = action_ranges(*number_of, capabilities);
+        append_search(&mut search, &actions, &|program, action| append_action(program, *action));
         (*architecture, search)
     };
     combine(architectures.iter().map(search_for).collect())
@@ -59,14 +59,14 @@ fn compile_for(architectures: &[Architecture], capabilities: CapabilitySet) -> V
 
 /// Builds the filter from one search per architecture. Other architectures kill the process.
 pub(super) fn combine(searches: Vec<(u32, Vec<Instruction>)>) -> Vec<Instruction> {
-    let mut program = Vec::with_capacity(512);
-    program.push(load(ARCHITECTURE));
+    let mut program = vec![load(ARCHITECTURE_OFFSET)];
     for (architecture, mut search) in searches {
-        // For another architecture, the jump skips the search and the load of the call number.
+        // A match skips the `JUMP`, which skips the search and the load of the call number. That
+        // distance can exceed the 255 instructions of a conditional jump.
         let length = u32::try_from(search.len() + 1).expect("a search is limited in length");
         program.push(jump(JUMP_EQUAL, architecture, 1, 0));
         program.push(statement(JUMP, length));
-        program.push(load(NUMBER));
+        program.push(load(NUMBER_OFFSET));
         program.append(&mut search);
     }
     program.push(statement(RETURN, KILL_PROCESS));
@@ -78,13 +78,14 @@ pub(super) fn combine(searches: Vec<(u32, Vec<Instruction>)>) -> Vec<Instruction
 /// # Panics
 /// If the kernel would reject the filter.
 pub(crate) fn check(program: &[Instruction]) {
-    for (at, instruction) in program.iter().enumerate() {
-        let targets = match instruction.code {
+    for (index, instruction) in program.iter().enumerate() {
+        let distances = match instruction.code {
             JUMP => [instruction.operand as usize; 2],
             _ => [instruction.jump_true.into(), instruction.jump_false.into()],
         };
-        let is_inside = targets.iter().all(|target| at + 1 + target < program.len());
-        assert!(is_inside || instruction.code == RETURN, "instruction {at} jumps behind the end");
+        let is_inside = distances.iter().all(|distance| index + 1 + distance < program.len());
+        let is_valid = is_inside || instruction.code == RETURN;
+        assert!(is_valid, "instruction {index} jumps behind the end");
     }
     assert_eq!(program.last().map(|last| last.code), Some(RETURN));
 }
@@ -92,14 +93,15 @@ pub(crate) fn check(program: &[Instruction]) {
 /// Start of a range of calls with the same action; it ends before the next one.
 type Range = (u32, Action);
 
-fn ranges(number_of: fn(&SystemCall) -> u32, capabilities: CapabilitySet) -> Vec<Range> {
+/// The actions of the default profile for all call numbers of one architecture.
+fn action_ranges(number_of: fn(&SystemCall) -> u32, capabilities: CapabilitySet) -> Vec<Range> {
     let numbered = |call: &SystemCall| {
         let number = number_of(call);
-        (number != ABSENT).then(|| (number, call.class.action(capabilities)))
+        (number != ABSENT).then(|| (number, call.condition.action(capabilities)))
     };
     let mut calls: Vec<_> = SYSTEM_CALLS.iter().filter_map(numbered).collect();
     calls.sort_unstable_by_key(|(number, _)| *number);
-    let mut ranges: Vec<Range> = Vec::with_capacity(128);
+    let mut ranges: Vec<Range> = Vec::new();
     let mut push = |start: u32, action: Action| {
         if ranges.last().is_none_or(|(_, last)| *last != action) {
             ranges.push((start, action));
@@ -108,8 +110,8 @@ fn ranges(number_of: fn(&SystemCall) -> u32, capabilities: CapabilitySet) -> Vec
     let mut next_number = 0;
     for (number, action) in calls {
         if number > next_number {
-            // Numbers between known calls belong to removed or unimplemented calls, except in the
-            // gap before the private calls of ARM, where future calls get their numbers.
+            // A gap between known calls has removed ones (`EPERM`), except the gap before the calls
+            // that only ARM has, where future calls get their numbers (`ENOSYS`).
             push(next_number, if number < ARM_PRIVATE { REFUSED } else { UNKNOWN });
         }
         push(number, action);
@@ -120,35 +122,35 @@ fn ranges(number_of: fn(&SystemCall) -> u32, capabilities: CapabilitySet) -> Vec
 }
 
 /// Appends a binary search for the call number in the accumulator. Each range is its first number
-/// and its action, for which `append_action` appends the instructions.
+/// and its action, for which `append_leaf` appends the instructions.
 pub(super) fn append_search<A>(
     program: &mut Vec<Instruction>,
     ranges: &[(u32, A)],
-    append_action: &dyn Fn(&mut Vec<Instruction>, &A),
+    append_leaf: &dyn Fn(&mut Vec<Instruction>, &A),
 ) {
-    let [(_, action)] = ranges else {
-        let (low, high) = ranges.split_at(ranges.len() / 2);
-        let (pivot, _) = high[0];
-        let at = program.len();
-        program.push(jump(JUMP_GREATER_EQUAL, pivot, 0, 0));
-        append_search(program, low, append_action);
-        let distance = program.len() - at - 1;
-        match u8::try_from(distance) {
-            Ok(distance) => program[at].jump_true = distance,
-            Err(_) => {
-                // A conditional jump skips at most 255 instructions, so a `JUMP` is added.
-                let distance = u32::try_from(distance).expect("a search is limited in length");
-                program[at].jump_false = 1;
-                program.insert(at + 1, statement(JUMP, distance));
-            }
-        }
-        append_search(program, high, append_action);
+    if let [(_, action)] = ranges {
+        append_leaf(program, action);
         return;
-    };
-    append_action(program, action);
+    }
+    let (low, high) = ranges.split_at(ranges.len() / 2);
+    let (pivot, _) = high[0];
+    let index = program.len();
+    // The distances of this jump are filled in when the length of the lower half is known.
+    program.push(statement(JUMP_GREATER_EQUAL, pivot));
+    append_search(program, low, append_leaf);
+    let distance = program.len() - index - 1;
+    if let Ok(short_distance) = u8::try_from(distance) {
+        program[index].jump_true = short_distance;
+    } else {
+        // A conditional jump skips at most 255 instructions, so a `JUMP` is added.
+        let long_distance = u32::try_from(distance).expect("a search is limited in length");
+        program[index].jump_false = 1;
+        program.insert(index + 1, statement(JUMP, long_distance));
+    }
+    append_search(program, high, append_leaf);
 }
 
-fn push_action(program: &mut Vec<Instruction>, action: Action) {
+fn append_action(program: &mut Vec<Instruction>, action: Action) {
     let allow = statement(RETURN, ALLOW);
     let refuse = |errno: u16| statement(RETURN, ERRNO | u32::from(errno));
     let not_permitted = refuse(libc::EPERM as u16);
@@ -163,20 +165,18 @@ fn push_action(program: &mut Vec<Instruction>, action: Action) {
             skip_if_first_argument_in(program, values);
             program.extend([not_permitted, allow]);
         }
-        Action::AllowIfFirstLacks(bits) => program.extend([
-            load(FIRST_ARGUMENT),
-            jump(JUMP_BITS, bits, 0, 1),
-            not_permitted,
-            allow,
-        ]),
+        Action::AllowIfFirstLacks(bits) => {
+            let skip_if_clear = jump(JUMP_BITS, bits, 0, 1);
+            program.extend([load(FIRST_ARGUMENT_OFFSET), skip_if_clear, not_permitted, allow]);
+        }
     }
 }
 
 /// Appends comparisons that skip the instruction after them if the first argument is in `values`.
 fn skip_if_first_argument_in(program: &mut Vec<Instruction>, values: &[u32]) {
-    program.push(load(FIRST_ARGUMENT));
+    program.push(load(FIRST_ARGUMENT_OFFSET));
     for (index, value) in values.iter().enumerate() {
-        let match_distance = u8::try_from(values.len() - index).expect("few values");
+        let match_distance = u8::try_from(values.len() - index).expect("a rule has few values");
         program.push(jump(JUMP_EQUAL, *value, match_distance, 0));
     }
 }

@@ -4,7 +4,7 @@ use crate::capability::CapabilitySet;
 
 /// Condition for permitting a system call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Class {
+pub(super) enum Condition {
     Always,
     Never,
     /// Requires any of these capabilities.
@@ -22,15 +22,15 @@ pub(super) enum Class {
     Clone3,
 }
 
-/// Action of the filter.
+/// Action of the filter. A call that does not meet a condition fails with `EPERM`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {
     Allow,
     /// Fail with this errno.
     Refuse(u16),
-    /// Allow unless the low half of the first argument is one of these values.
+    /// Allow unless the low 32 bits of the first argument are one of these values.
     AllowUnlessFirstIs(&'static [u32]),
-    /// Allow if the low half of the first argument is one of these values.
+    /// Allow if the low 32 bits of the first argument are one of these values.
     AllowIfFirstIs(&'static [u32]),
     /// Allow if none of these bits is set in the first argument.
     AllowIfFirstLacks(u32),
@@ -41,15 +41,23 @@ pub(super) const REFUSED: Action = Action::Refuse(libc::EPERM as u16);
 /// Action for calls newer than the table of system calls, so that programs use older ones.
 pub(super) const UNKNOWN: Action = Action::Refuse(libc::ENOSYS as u16);
 
-/// `AF_ALG`, the kernel's cryptography, which can reach the page cache of other containers
-/// (CVE-2026-31431), and `AF_VSOCK`, which reaches the hypervisor.
-const FAMILIES_REFUSED: [u32; 2] = [38, 40];
-/// `PER_LINUX` and `PER_LINUX32`, each with and without `UNAME26`, and the value that only queries.
-const PERSONALITIES: [u32; 5] = [0x0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];
-/// `CLONE_NEW{NS,CGROUP,UTS,IPC,USER,PID,NET}`.
-const NEW_NAMESPACE_FLAGS: u32 = 0x7e02_0000;
+/// The kernel's cryptography can reach the page cache of other containers (CVE-2026-31431), and
+/// `AF_VSOCK` reaches the hypervisor.
+const FAMILIES_REFUSED: [u32; 2] = [libc::AF_ALG as u32, libc::AF_VSOCK as u32];
+const PER_LINUX: u32 = 0;
+const PER_LINUX32: u32 = 0x8;
+const UNAME26: u32 = 0x2_0000;
+/// `u32::MAX` only queries the personality.
+const PERSONALITIES: [u32; 5] = [PER_LINUX, PER_LINUX32, UNAME26, PER_LINUX32 | UNAME26, u32::MAX];
+const NEW_NAMESPACE_FLAGS: u32 = (libc::CLONE_NEWNS
+    | libc::CLONE_NEWCGROUP
+    | libc::CLONE_NEWUTS
+    | libc::CLONE_NEWIPC
+    | libc::CLONE_NEWUSER
+    | libc::CLONE_NEWPID
+    | libc::CLONE_NEWNET) as u32;
 
-impl Class {
+impl Condition {
     /// Returns the action for a container with these capabilities.
     pub(super) fn action(self, capabilities: CapabilitySet) -> Action {
         let is_admin = capabilities.intersects(CapabilitySet::SYS_ADMIN);

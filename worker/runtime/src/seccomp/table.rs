@@ -4,14 +4,14 @@
 //! The numbers are from the kernel's `unistd` headers up to 6.17. The conditions follow Docker's
 //! default profile of version 29 (without `io_uring`).
 
-use super::profile::Class;
+use super::profile::Condition;
 use crate::capability::CapabilitySet;
 
 #[derive(Debug)]
 pub(super) struct SystemCall {
     pub(super) name: &'static str,
     /// The condition under which the default profile permits the call.
-    pub(super) class: Class,
+    pub(super) condition: Condition,
     pub(super) x86_64: u32,
     pub(super) i386: u32,
     pub(super) aarch64: u32,
@@ -27,33 +27,34 @@ pub(super) const ARM_PRIVATE: u32 = 0xf_0000;
 
 const fn row(
     name: &'static str,
-    class: Class,
+    condition: Condition,
     x86_64: u32,
     i386: u32,
     aarch64: u32,
     arm: u32,
 ) -> SystemCall {
-    SystemCall { name, class, x86_64, i386, aarch64, arm }
+    SystemCall { name, condition, x86_64, i386, aarch64, arm }
 }
 
-const ALWAYS: Class = Class::Always;
-const NEVER: Class = Class::Never;
-const DAC_READ_SEARCH: Class = Class::Needs(CapabilitySet::DAC_READ_SEARCH);
-const SYS_ADMIN: Class = Class::Needs(CapabilitySet::SYS_ADMIN);
-const SYS_ADMIN_OR_BPF: Class = Class::Needs(CapabilitySet::SYS_ADMIN.union(CapabilitySet::BPF));
-const SYS_ADMIN_OR_PERFMON: Class =
-    Class::Needs(CapabilitySet::SYS_ADMIN.union(CapabilitySet::PERFMON));
-const SYS_ADMIN_OR_SYSLOG: Class =
-    Class::Needs(CapabilitySet::SYS_ADMIN.union(CapabilitySet::SYSLOG));
-const SYS_BOOT: Class = Class::Needs(CapabilitySet::SYS_BOOT);
-const SYS_CHROOT: Class = Class::Needs(CapabilitySet::SYS_CHROOT);
-const SYS_MODULE: Class = Class::Needs(CapabilitySet::SYS_MODULE);
-const SYS_NICE: Class = Class::Needs(CapabilitySet::SYS_NICE);
-const SYS_PACCT: Class = Class::Needs(CapabilitySet::SYS_PACCT);
-const SYS_PTRACE: Class = Class::Needs(CapabilitySet::SYS_PTRACE);
-const SYS_RAWIO: Class = Class::Needs(CapabilitySet::SYS_RAWIO);
-const SYS_TIME: Class = Class::Needs(CapabilitySet::SYS_TIME);
-const SYS_TTY_CONFIG: Class = Class::Needs(CapabilitySet::SYS_TTY_CONFIG);
+const ALWAYS: Condition = Condition::Always;
+const NEVER: Condition = Condition::Never;
+const DAC_READ_SEARCH: Condition = Condition::Needs(CapabilitySet::DAC_READ_SEARCH);
+const SYS_ADMIN: Condition = Condition::Needs(CapabilitySet::SYS_ADMIN);
+const SYS_ADMIN_OR_BPF: Condition =
+    Condition::Needs(CapabilitySet::SYS_ADMIN.union(CapabilitySet::BPF));
+const SYS_ADMIN_OR_PERFMON: Condition =
+    Condition::Needs(CapabilitySet::SYS_ADMIN.union(CapabilitySet::PERFMON));
+const SYS_ADMIN_OR_SYSLOG: Condition =
+    Condition::Needs(CapabilitySet::SYS_ADMIN.union(CapabilitySet::SYSLOG));
+const SYS_BOOT: Condition = Condition::Needs(CapabilitySet::SYS_BOOT);
+const SYS_CHROOT: Condition = Condition::Needs(CapabilitySet::SYS_CHROOT);
+const SYS_MODULE: Condition = Condition::Needs(CapabilitySet::SYS_MODULE);
+const SYS_NICE: Condition = Condition::Needs(CapabilitySet::SYS_NICE);
+const SYS_PACCT: Condition = Condition::Needs(CapabilitySet::SYS_PACCT);
+const SYS_PTRACE: Condition = Condition::Needs(CapabilitySet::SYS_PTRACE);
+const SYS_RAWIO: Condition = Condition::Needs(CapabilitySet::SYS_RAWIO);
+const SYS_TIME: Condition = Condition::Needs(CapabilitySet::SYS_TIME);
+const SYS_TTY_CONFIG: Condition = Condition::Needs(CapabilitySet::SYS_TTY_CONFIG);
 
 /// In alphabetical order. Columns: name, condition, and the number on x86-64, i386, aarch64, arm.
 pub(super) static SYSTEM_CALLS: [SystemCall; 479] = [
@@ -95,8 +96,8 @@ pub(super) static SYSTEM_CALLS: [SystemCall; 479] = [
     row("clock_nanosleep_time64", ALWAYS, ABSENT, 407, ABSENT, 407),
     row("clock_settime", SYS_TIME, 227, 264, 112, 262),
     row("clock_settime64", SYS_TIME, ABSENT, 404, ABSENT, 404),
-    row("clone", Class::Clone, 56, 120, 220, 120),
-    row("clone3", Class::Clone3, 435, 435, 435, 435),
+    row("clone", Condition::Clone, 56, 120, 220, 120),
+    row("clone3", Condition::Clone3, 435, 435, 435, 435),
     row("close", ALWAYS, 3, 6, 57, 6),
     row("close_range", ALWAYS, 436, 436, 436, 436),
     row("connect", ALWAYS, 42, 362, 203, 283),
@@ -321,7 +322,7 @@ pub(super) static SYSTEM_CALLS: [SystemCall; 479] = [
     row("pciconfig_read", NEVER, ABSENT, ABSENT, ABSENT, 272),
     row("pciconfig_write", NEVER, ABSENT, ABSENT, ABSENT, 273),
     row("perf_event_open", SYS_ADMIN_OR_PERFMON, 298, 336, 241, 364),
-    row("personality", Class::Personality, 135, 136, 92, 136),
+    row("personality", Condition::Personality, 135, 136, 92, 136),
     row("pidfd_getfd", SYS_PTRACE, 438, 438, 438, 438),
     row("pidfd_open", ALWAYS, 434, 434, 434, 434),
     row("pidfd_send_signal", ALWAYS, 424, 424, 424, 424),
@@ -464,9 +465,9 @@ pub(super) static SYSTEM_CALLS: [SystemCall; 479] = [
     row("sigprocmask", ALWAYS, ABSENT, 126, ABSENT, 126),
     row("sigreturn", ALWAYS, ABSENT, 119, ABSENT, 119),
     row("sigsuspend", NEVER, ABSENT, 72, ABSENT, 72),
-    row("socket", Class::Socket, 41, 359, 198, 281),
+    row("socket", Condition::Socket, 41, 359, 198, 281),
     row("socketcall", ALWAYS, ABSENT, 102, ABSENT, ABSENT),
-    row("socketpair", Class::Socket, 53, 360, 199, 288),
+    row("socketpair", Condition::Socket, 53, 360, 199, 288),
     row("splice", ALWAYS, 275, 313, 76, 340),
     row("ssetmask", NEVER, ABSENT, 69, ABSENT, ABSENT),
     row("stat", ALWAYS, 4, 106, ABSENT, 106),

@@ -10,6 +10,7 @@ use super::SelinuxLabels;
 
 /// Number of categories in a policy. A level such as `s0:c1,c2` has two of them.
 const CATEGORIES: u64 = 1024;
+const POLICY_NAME_DEFAULT: &str = "targeted";
 
 /// A label: `user:role:type:level`. Some policies have no levels.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,7 +27,7 @@ struct Label {
 pub(crate) struct Policy {
     process: Label,
     files: Label,
-    /// Files that containers only read.
+    /// Files that containers only read: the layers of images.
     read_only: Label,
 }
 
@@ -57,10 +58,14 @@ impl std::fmt::Display for Label {
 
 /// Whether the kernel has a policy.
 pub(crate) fn is_enabled() -> bool {
-    let current = std::fs::read_to_string("/proc/self/attr/current").unwrap_or_default();
     // Without a policy, all processes have the label `kernel`.
     Path::new("/sys/fs/selinux/enforce").exists()
-        && current.trim_end_matches(['\0', '\n']) != "kernel"
+        && process_label("self").as_deref() != Some("kernel")
+}
+
+fn process_label(pid: impl std::fmt::Display) -> Option<String> {
+    let text = std::fs::read_to_string(format!("/proc/{pid}/attr/current")).ok()?;
+    Some(text.trim_end_matches(['\0', '\n']).to_owned())
 }
 
 impl Policy {
@@ -69,12 +74,14 @@ impl Policy {
         if !is_enabled() {
             return Err("the kernel of this node runs without SELinux".to_owned());
         }
+        // Without this file, the policy has its default name.
         let config = std::fs::read_to_string("/etc/selinux/config").unwrap_or_default();
-        let files = [
+        // The first file comes from the package container-selinux, the second from the policy.
+        let context_paths = [
             PathBuf::from("/usr/share/containers/selinux/contexts"),
             Path::new("/etc/selinux").join(policy_name(&config)).join("contexts/lxc_contexts"),
         ];
-        let contexts = files.iter().find_map(|file| std::fs::read_to_string(file).ok());
+        let contexts = context_paths.iter().find_map(|path| std::fs::read_to_string(path).ok());
         let policy = contexts.and_then(|contexts| Self::parse(&contexts));
         policy.filter(Self::is_known).ok_or_else(|| {
             "the SELinux policy of this node has no labels for containers: install the package \
@@ -106,15 +113,15 @@ impl Policy {
         })
     }
 
-    /// The labels of the container `id`. `context` has the parts that its user has requested; empty
-    /// parts get the default. `used_levels` contains the levels of all other containers.
+    /// The labels of the container `id`. `context` has the parts that its user has requested, if
+    /// any, or disables confinement. `used_levels` are those of all other containers.
     pub(crate) fn labels(
         &self,
         id: &str,
         context: &SelinuxContext,
         used_levels: &BTreeSet<String>,
     ) -> SelinuxLabels {
-        let shared = self.files.to_string();
+        let shared = self.shared_label();
         let layers = self.read_only.to_string();
         if context.disable {
             return SelinuxLabels { process: None, files: shared.clone(), shared, layers };
@@ -142,7 +149,7 @@ impl Policy {
     }
 
     /// The label of files that all containers can access.
-    pub(crate) fn shared(&self) -> String {
+    pub(crate) fn shared_label(&self) -> String {
         self.files.to_string()
     }
 }
@@ -151,7 +158,7 @@ impl Policy {
 fn policy_name(config: &str) -> &str {
     let mut lines = config.lines().map(str::trim);
     let name = lines.find_map(|line| line.strip_prefix("SELINUXTYPE="));
-    name.map_or("targeted", str::trim)
+    name.map_or(POLICY_NAME_DEFAULT, str::trim)
 }
 
 /// A level with two categories that no other container has.
@@ -162,7 +169,7 @@ fn unused_level(id: &str, used_levels: &BTreeSet<String>) -> String {
         let hash = hasher.finish();
         let first = hash % CATEGORIES;
         // The offset is never 0, so the two categories differ.
-        let offset = hash / CATEGORIES % (CATEGORIES - 1) + 1;
+        let offset = (hash / CATEGORIES) % (CATEGORIES - 1) + 1;
         let second = (first + offset) % CATEGORIES;
         format!("s0:c{},c{}", first.min(second), first.max(second))
     };
@@ -176,8 +183,7 @@ fn unused_level(id: &str, used_levels: &BTreeSet<String>) -> String {
 
 /// The level of a process; `None` if it has no label.
 pub(crate) fn level_of(pid: i32) -> Option<String> {
-    let label = std::fs::read_to_string(format!("/proc/{pid}/attr/current")).ok()?;
-    Label::parse(label.trim_end_matches(['\0', '\n']))?.level
+    Label::parse(&process_label(pid)?)?.level
 }
 
 #[cfg(test)]
@@ -217,21 +223,25 @@ ro_file="system_u:object_r:container_ro_file_t:s0""#;
             level: "s0:c1,c2".to_owned(),
             disable: false,
         };
-        let custom = labels(&custom, &[]);
-        assert_eq!(custom.process.as_deref(), Some("u:r:t:s0:c1,c2"));
-        assert_eq!(custom.files, "system_u:object_r:container_file_t:s0:c1,c2");
+        let custom_labels = labels(&custom, &[]);
+        assert_eq!(custom_labels.process.as_deref(), Some("u:r:t:s0:c1,c2"));
+        assert_eq!(custom_labels.files, "system_u:object_r:container_file_t:s0:c1,c2");
         let disabled = SelinuxContext { disable: true, ..default };
         assert_eq!(labels(&disabled, &[]).process, None);
     }
 
     #[test]
-    fn policies_without_levels_or_containers() {
+    fn policies_need_no_levels_but_valid_labels() {
         let without_levels = CONTEXTS.replace(":s0", "");
         let policy = Policy::parse(&without_levels).unwrap();
         let labels = policy.labels("a", &SelinuxContext::default(), &BTreeSet::new());
         assert_eq!(labels.process.as_deref(), Some("system_u:system_r:container_t"));
         assert_eq!(Policy::parse("process = \"\"\nfile = \"a:b:c\""), None);
         assert_eq!(Policy::parse(""), None);
+    }
+
+    #[test]
+    fn policy_name_is_read_from_the_configuration() {
         let config = "# SELINUXTYPE= comment\nSELINUX=enforcing\nSELINUXTYPE=default\n";
         assert_eq!(policy_name(config), "default");
         assert_eq!(policy_name(""), "targeted");

@@ -1,4 +1,8 @@
 //! Clients that are attached to the container's main program, as by `docker attach`.
+//!
+//! A client sends two pipes for the output, and a socket on which it receives the program's input
+//! descriptor. Output that does not fit into a pipe is a *backlog*, which either blocks the program
+//! or disconnects the client.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
@@ -22,7 +26,7 @@ pub(super) struct AttachedClient {
     id: u64,
     stdout: OutputCopy,
     stderr: OutputCopy,
-    /// Passes the program's input descriptor to the client, which closes it when its input ends.
+    /// The client closes its end of this socket when its input ends.
     input_socket: OwnedFd,
     /// Whether the program's input ends with that of the client.
     pub(super) ends_input: bool,
@@ -53,8 +57,8 @@ impl AttachedClients {
         }
     }
 
-    /// Whether the program may continue to write: no client has a backlog.
-    pub(super) fn has_room(&self) -> bool {
+    /// Whether no client has a backlog.
+    pub(super) fn may_read_output(&self) -> bool {
         !self.all.iter().any(AttachedClient::has_backlog)
     }
 
@@ -76,29 +80,29 @@ impl AttachedClients {
 
     /// Writes waiting output, and removes clients that are too slow or have disconnected. Returns
     /// whether one of them has ended the program's input.
-    pub(super) fn advance(&mut self, clients: &mut Clients) -> bool {
-        let mut has_ended_input = false;
+    pub(super) fn advance(&mut self, connections: &mut Clients) -> bool {
+        let mut ends_program_input = false;
         self.all.retain_mut(|client| {
             let has_backlog = client.flush();
             let is_too_slow = has_backlog && !client.blocks_program;
             if is_too_slow {
-                clients.send_reply(client.id, &Reply::Disconnected);
+                connections.send_reply(client.id, &Reply::Disconnected);
             }
-            let is_connected = !is_too_slow && clients.is_connected(client.id);
-            if client.ends_input && !(is_connected && is_open(&client.input_socket)) {
+            let is_connected = !is_too_slow && connections.is_connected(client.id);
+            if client.ends_input && (!is_connected || is_closed(&client.input_socket)) {
+                // The end is reported only once.
                 client.ends_input = false;
-                has_ended_input = true;
+                ends_program_input = true;
             }
             is_connected
         });
-        has_ended_input
+        ends_program_input
     }
 
     /// Writes the remaining output after the container has exited, and closes the pipes. The shim
-    /// must not wait for clients that read slowly, so a forked process writes the rest to them.
+    /// must not wait for slow clients, so a forked process writes the rest. Errors lose that rest.
     pub(super) fn finish(&mut self) {
-        // Only the clients that still have a backlog remain.
-        self.all.retain_mut(AttachedClient::flush);
+        self.flush_and_drop_finished();
         if !self.all.is_empty()
             && let Ok(Forked::Child) = syscall::fork()
         {
@@ -106,6 +110,10 @@ impl AttachedClients {
             syscall::exit_now(0);
         }
         self.all.clear();
+    }
+
+    fn flush_and_drop_finished(&mut self) {
+        self.all.retain_mut(AttachedClient::flush);
     }
 
     fn write_backlogs_blocking(&mut self) {
@@ -124,7 +132,7 @@ impl AttachedClients {
             if poll(&mut full, None).is_err_and(|errno| errno != Errno::INTR) {
                 return;
             }
-            self.all.retain_mut(AttachedClient::flush);
+            self.flush_and_drop_finished();
         }
     }
 }
@@ -164,7 +172,7 @@ impl AttachedClient {
     }
 
     fn has_backlog(&self) -> bool {
-        !(self.stdout.backlog.is_empty() && self.stderr.backlog.is_empty())
+        !self.stdout.backlog.is_empty() || !self.stderr.backlog.is_empty()
     }
 
     /// Writes waiting output. Returns whether some is left.
@@ -179,7 +187,7 @@ impl AttachedClient {
 
 impl OutputCopy {
     fn new(pipe: OwnedFd) -> Result<Self> {
-        rustix::io::ioctl_fionbio(&pipe, true).during(Step::Stdio, "attach")?;
+        syscall::set_nonblocking(&pipe).during(Step::Stdio, "attach")?;
         Ok(Self { pipe, backlog: Vec::new() })
     }
 
@@ -197,9 +205,8 @@ impl OutputCopy {
     }
 }
 
-/// Whether the other end of a socket is open. Clients send no data, so readable means closed.
-fn is_open(socket: &OwnedFd) -> bool {
-    let no_wait = rustix::event::Timespec { tv_sec: 0, tv_nsec: 0 };
-    let mut closed = [PollFd::new(socket, PollFlags::IN)];
-    poll(&mut closed, Some(&no_wait)).is_ok_and(|count| count == 0)
+/// Clients send no data, so a readable socket is closed. So is one that cannot be polled.
+fn is_closed(socket: &OwnedFd) -> bool {
+    let no_wait = syscall::timespec_of_ms(0);
+    poll(&mut [PollFd::new(socket, PollFlags::IN)], Some(&no_wait)) != Ok(0)
 }

@@ -4,13 +4,12 @@ use std::io::{ErrorKind, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::{UnixListener, UnixStream};
 
-use rustix::io::Errno;
-
-use crate::control::{REQUEST_BYTES_MAX, Reply, Request, line};
+use crate::control::{REQUEST_BYTES_MAX, Reply, Request, encode_line};
 
 /// Maximum number of connections; a daemon needs a few. Further ones wait to be accepted. Attach
 /// and exec sessions do not count: they have their own limits, so they never delay other requests.
 const CLIENTS_MAX: usize = 64;
+const READ_BYTES: usize = 4096;
 
 #[derive(Default)]
 pub(super) struct Clients {
@@ -25,16 +24,15 @@ struct Client {
     unparsed: Vec<u8>,
     /// Descriptors that have arrived for the next request.
     descriptors: Vec<OwnedFd>,
-    /// Whether it is an attach or exec session, which does not count towards [`CLIENTS_MAX`].
     is_session: bool,
     /// Number of requests that wait for the container's exit.
-    exit_waits: usize,
+    exit_wait_count: usize,
 }
 
 /// A request of a connection.
 pub(super) struct ClientRequest {
     /// ID of the connection, for the reply.
-    pub(super) client: u64,
+    pub(super) client_id: u64,
     pub(super) request: Request,
     pub(super) descriptors: Vec<OwnedFd>,
 }
@@ -53,14 +51,18 @@ impl Clients {
         self.clients.iter().any(|client| client.id == id)
     }
 
-    /// Marks a client as an attach or exec session, which does not count towards [`CLIENTS_MAX`].
+    fn client_mut(&mut self, id: u64) -> Option<&mut Client> {
+        self.clients.iter_mut().find(|client| client.id == id)
+    }
+
     pub(super) fn mark_as_session(&mut self, id: u64) {
-        if let Some(client) = self.clients.iter_mut().find(|client| client.id == id) {
+        if let Some(client) = self.client_mut(id) {
             client.is_session = true;
         }
     }
 
-    /// Accepts waiting connections up to the limit.
+    /// Accepts waiting connections up to the limit. Closes those of other users than root and this
+    /// one, and those that fail; their clients notice that.
     pub(super) fn accept(&mut self, listener: &UnixListener) {
         while self.has_room()
             && let Ok((stream, _)) = listener.accept()
@@ -77,7 +79,7 @@ impl Clients {
                     unparsed: Vec::new(),
                     descriptors: Vec::new(),
                     is_session: false,
-                    exit_waits: 0,
+                    exit_wait_count: 0,
                 });
             }
         }
@@ -92,22 +94,21 @@ impl Clients {
 
     /// Sends a reply. A client that does not read is disconnected.
     pub(super) fn send_reply(&mut self, id: u64, reply: &Reply) {
-        let line = line(reply);
+        let line = encode_line(reply);
         self.clients.retain_mut(|client| client.id != id || client.stream.write_all(&line).is_ok());
     }
 
-    /// Registers a client that waits for the container's exit.
-    pub(super) fn add_exit_waiter(&mut self, id: u64) {
-        if let Some(client) = self.clients.iter_mut().find(|client| client.id == id) {
-            client.exit_waits += 1;
+    pub(super) fn add_exit_wait(&mut self, id: u64) {
+        if let Some(client) = self.client_mut(id) {
+            client.exit_wait_count += 1;
         }
     }
 
     /// Sends `reply` once for each request that waits for the container's exit.
     pub(super) fn report_exit(&mut self, reply: &Reply) {
-        let line = line(reply);
+        let line = encode_line(reply);
         for client in &mut self.clients {
-            for _ in 0..client.exit_waits {
+            for _ in 0..client.exit_wait_count {
                 // A disconnected client finds the exit status in the container's directory.
                 let _ = client.stream.write_all(&line);
             }
@@ -119,13 +120,13 @@ impl Client {
     /// Appends the complete requests that have arrived. An error means that the connection has
     /// closed, possibly after its last requests, or has sent invalid data.
     fn read(&mut self, requests: &mut Vec<ClientRequest>) -> std::io::Result<()> {
-        let mut buffer = [0; 4096];
-        let connection_state = loop {
+        let mut buffer = [0; READ_BYTES];
+        let read_result = loop {
             match fd_socket::receive(&self.stream, &mut buffer, &mut self.descriptors) {
                 Ok(0) => break Err(ErrorKind::UnexpectedEof.into()),
                 Ok(count) => self.unparsed.extend_from_slice(&buffer[..count]),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break Ok(()),
-                Err(error) if error.raw_os_error() == Some(Errno::INTR.raw_os_error()) => {}
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => break Err(error),
             }
             if self.unparsed.len() > REQUEST_BYTES_MAX
@@ -136,16 +137,16 @@ impl Client {
         };
         let rest = match self.unparsed.iter().rposition(|byte| *byte == b'\n') {
             Some(end) => self.unparsed.split_off(end + 1),
-            None => return connection_state,
+            None => return read_result,
         };
         let lines = std::mem::replace(&mut self.unparsed, rest);
         for line in lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
             requests.push(ClientRequest {
-                client: self.id,
+                client_id: self.id,
                 request: serde_json::from_slice(line)?,
                 descriptors: std::mem::take(&mut self.descriptors),
             });
         }
-        connection_state
+        read_result
     }
 }

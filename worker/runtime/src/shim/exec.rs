@@ -1,17 +1,17 @@
 //! Programs executed in the container at a client's request.
 //!
-//! The shim forks an *entering process*, which joins the container and forks the program's process
-//! as a child of the shim.
+//! The shim forks an *entering process*, which joins the container and sends `Ready` on a channel.
+//! After the shim's `ADMITTED`, it forks the program's process as a child of the shim, and sends
+//! `Program` with its PID. The channel closes at `execve`, or carries `Failed` after an error.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use rustix::io::Errno;
-use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
 use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::process::{Pid, WaitId, WaitIdOptions, WaitStatus, waitid};
 
 use super::clients::Clients;
-use super::launch::{read_available_message, read_message};
+use super::launch::read_message;
 use crate::cgroup::Cgroup;
 use crate::control::{EXEC_OUTPUT_BYTES_MAX, EXECS_MAX, Reply, SPAWNED_MAX};
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
@@ -19,9 +19,8 @@ use crate::init::enter_container::{EnterContainer, Streams};
 use crate::init::{ADMITTED, Message};
 use crate::spec::ExecSpec;
 use crate::state::ShimConfig;
-use crate::syscall::{self, Forked};
+use crate::syscall::{self, Forked, NO_FLAGS};
 
-/// Bytes per read.
 const READ_BYTES: usize = 4 << 10;
 /// Maximum number of reads per program in one turn of the shim's main loop.
 const TURN_READS_MAX: usize = 64;
@@ -31,8 +30,7 @@ const HANGUP_GRACE_MS: u64 = 10_000;
 /// The container that programs enter.
 pub(super) struct RunningContainer<'a> {
     pub(super) config: &'a ShimConfig,
-    /// PID of its init process.
-    pub(super) init: i32,
+    pub(super) init_pid: i32,
     pub(super) cgroup: &'a Cgroup,
 }
 
@@ -45,7 +43,7 @@ enum Kind {
 }
 
 struct Exec {
-    /// `None` after the client has detached or disconnected.
+    /// ID of the connection; `None` after the client has detached or disconnected.
     client: Option<u64>,
     kind: Kind,
     /// PID of the entering process, or of the program once `has_program_pid` is set.
@@ -54,17 +52,17 @@ struct Exec {
     /// Socket to the entering process and the program's process. It closes when `execve` succeeds.
     channel: Option<OwnedFd>,
     /// The reason why the program could not be executed.
-    fault: Option<RuntimeError>,
-    /// Its output, unless the client reads it.
-    pipe: Option<OwnedFd>,
+    error: Option<RuntimeError>,
+    /// `None` if the client reads the output.
+    output_pipe: Option<OwnedFd>,
     /// Whether all processes have closed the output.
     is_output_closed: bool,
-    /// Start of its output.
+    /// The first [`EXEC_OUTPUT_BYTES_MAX`] bytes of the output.
     output: Vec<u8>,
     /// Monotonic time of SIGKILL: the end of the time limit, or of the grace period after SIGHUP.
     kill_at_ms: Option<u64>,
     /// Whether SIGKILL was sent at `kill_at_ms`.
-    timed_out: bool,
+    was_killed: bool,
 }
 
 /// The programs that were executed in the container and have not exited.
@@ -83,13 +81,11 @@ impl Execs {
         let running = self.0.iter().filter(|exec| exec.kind == Kind::Timed).count();
         check_exec_limit(running, EXECS_MAX)?;
         let program = ExecSpec { args, ..ExecSpec::default() };
-        let (pipe, streams) = shim_read_streams()?;
-        let exec = container.enter(client, &program, streams)?;
-        self.0.push(Exec {
-            pipe: Some(pipe),
-            kill_at_ms: Some(syscall::monotonic_ms().saturating_add(timeout_ms)),
-            ..exec
-        });
+        let (pipe, streams) = piped_streams()?;
+        let mut exec = container.enter(client, Kind::Timed, &program, streams)?;
+        exec.output_pipe = Some(pipe);
+        exec.kill_at_ms = Some(syscall::monotonic_ms().saturating_add(timeout_ms));
+        self.0.push(exec);
         Ok(())
     }
 
@@ -107,12 +103,12 @@ impl Execs {
         let (pipe, streams) = match client_streams(program, descriptors)? {
             Some(streams) => (None, streams),
             None => {
-                let (pipe, streams) = shim_read_streams()?;
+                let (pipe, streams) = piped_streams()?;
                 (Some(pipe), streams)
             }
         };
-        let exec = container.enter(client, program, streams)?;
-        self.0.push(Exec { kind: Kind::Session, pipe, ..exec });
+        let exec = container.enter(client, Kind::Session, program, streams)?;
+        self.0.push(Exec { output_pipe: pipe, ..exec });
         Ok(())
     }
 
@@ -135,8 +131,8 @@ impl Execs {
     pub(super) fn detach(&mut self, client: u64, terminal: Option<OwnedFd>) -> Result<()> {
         let exec = self.session_of(client)?;
         if let Some(terminal) = terminal {
-            rustix::io::ioctl_fionbio(&terminal, true).during(Step::Stdio, "terminal")?;
-            exec.pipe = Some(terminal);
+            syscall::set_nonblocking(&terminal).during(Step::Stdio, "terminal")?;
+            exec.output_pipe = Some(terminal);
         }
         exec.client = None;
         Ok(())
@@ -154,26 +150,27 @@ impl Execs {
         }
     }
 
+    /// The descriptors to poll before the next [`Self::advance`].
     pub(super) fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         let channels = self.0.iter().filter_map(|exec| exec.channel.as_ref());
         let open = self.0.iter().filter(|exec| !exec.is_output_closed);
-        let pipes = open.filter_map(|exec| exec.pipe.as_ref());
+        let pipes = open.filter_map(|exec| exec.output_pipe.as_ref());
         pipes.chain(channels).map(AsFd::as_fd)
     }
 
     /// Time of the next timeout.
     pub(super) fn deadline_ms(&self) -> Option<u64> {
-        let waiting = self.0.iter().filter(|exec| !exec.timed_out);
+        let waiting = self.0.iter().filter(|exec| !exec.was_killed);
         waiting.filter_map(|exec| exec.kill_at_ms).min()
     }
 
-    /// Reads output, and kills programs after their timeout.
-    pub(super) fn pump(&mut self, now_ms: u64, clients: &mut Clients) {
+    /// Reads output, continues the start of programs, and kills those whose time is up.
+    pub(super) fn advance(&mut self, now_ms: u64, clients: &mut Clients) {
         for exec in &mut self.0 {
             exec.read();
-            exec.advance(clients);
-            if !exec.timed_out && exec.kill_at_ms.is_some_and(|at_ms| at_ms <= now_ms) {
-                exec.timed_out = true;
+            exec.advance_start(clients);
+            if !exec.was_killed && exec.kill_at_ms.is_some_and(|at_ms| at_ms <= now_ms) {
+                exec.was_killed = true;
                 // The program may have exited.
                 let _ = exec.signal(libc::SIGKILL);
             }
@@ -182,33 +179,14 @@ impl Execs {
 
     /// Answers the client that waits for this process.
     pub(super) fn on_process_exit(&mut self, pid: i32, status: WaitStatus, clients: &mut Clients) {
-        let Some(at) = self.0.iter().position(|exec| exec.pid == pid) else { return };
-        let mut exec = self.0.swap_remove(at);
+        let Some(index) = self.0.iter().position(|exec| exec.pid == pid) else { return };
+        let mut exec = self.0.swap_remove(index);
         exec.read();
         // An error may have arrived right before the exit.
-        exec.advance(clients);
+        exec.advance_start(clients);
         exec.finish_start(clients);
         let Some(client) = exec.client else { return };
-        let code = match (status.terminating_signal(), status.exit_status()) {
-            (Some(signal), _) => 128 + signal,
-            (None, code) => code.unwrap_or(255),
-        };
-        let reply = match exec.fault {
-            Some(fault) if exec.kind == Kind::Session => Reply::Failed { fault },
-            None if exec.kind == Kind::Session && !exec.has_program_pid => {
-                let reason = "it exited before it was ready, possibly because it ran out of memory";
-                Reply::Failed { fault: RuntimeError::refuse(Step::Clone, "exec process", reason) }
-            }
-            fault => {
-                let output = String::from_utf8_lossy(&exec.output);
-                Reply::Executed {
-                    code,
-                    output: fault.map_or_else(|| output.into_owned(), |fault| fault.to_string()),
-                    timed_out: exec.timed_out,
-                }
-            }
-        };
-        clients.send_reply(client, &reply);
+        clients.send_reply(client, &exec.into_final_reply(status));
     }
 
     /// Answers all clients after the container has exited.
@@ -224,25 +202,23 @@ impl RunningContainer<'_> {
     /// nested cgroups admits no processes, so the process then joins the cgroup of the init
     /// process.
     fn fork(&self) -> rustix::io::Result<Forked> {
-        match syscall::clone3(0, self.cgroup.initial_cgroup()) {
+        match syscall::clone3(NO_FLAGS, self.cgroup.clone_target()) {
             Err(Errno::BUSY) => {
-                let nested = self.cgroup.containing(self.init).ok_or(Errno::BUSY)?;
-                syscall::clone3(0, Some(nested.as_fd()))
+                let nested = self.cgroup.containing(self.init_pid).ok_or(Errno::BUSY)?;
+                syscall::clone3(NO_FLAGS, Some(nested.as_fd()))
             }
             forked => forked,
         }
     }
 
     /// Starts a process that enters the container and executes the program.
-    fn enter(&self, client: u64, program: &ExecSpec, streams: Streams) -> Result<Exec> {
-        let (channel, theirs) =
-            socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)
-                .during(Step::Shim, "channel")?;
+    fn enter(&self, client: u64, kind: Kind, program: &ExecSpec, streams: Streams) -> Result<Exec> {
+        let (channel, child_channel) = syscall::message_channel().during(Step::Shim, "channel")?;
         let entering = EnterContainer {
             config: self.config,
-            program,
-            init: self.init,
-            channel: theirs,
+            exec_spec: program,
+            init_pid: self.init_pid,
+            channel: child_channel,
             streams,
         };
         let entering_pid = match self.fork() {
@@ -250,24 +226,25 @@ impl RunningContainer<'_> {
             Ok(Forked::Parent(pid)) => pid,
             Err(errno) => return Err(errno).during(Step::Clone, "exec process"),
         };
+        // This closes the shim's copies of the child's descriptors.
         drop(entering);
-        if let Err(fault) = self.cgroup.admit(entering_pid) {
+        if let Err(error) = self.cgroup.admit(entering_pid) {
             // The shim's main loop reaps the killed process.
             let _ = syscall::kill(entering_pid, libc::SIGKILL);
-            return Err(fault);
+            return Err(error);
         }
         Ok(Exec {
             client: Some(client),
-            kind: Kind::Timed,
+            kind,
             pid: entering_pid,
             has_program_pid: false,
             channel: Some(channel),
-            fault: None,
-            pipe: None,
+            error: None,
+            output_pipe: None,
             is_output_closed: false,
             output: Vec::new(),
             kill_at_ms: None,
-            timed_out: false,
+            was_killed: false,
         })
     }
 }
@@ -282,9 +259,9 @@ fn check_exec_limit(running: usize, max: usize) -> Result<()> {
 }
 
 /// Creates a pipe: its reading end for the shim, and the program's streams, which write to it.
-fn shim_read_streams() -> Result<(OwnedFd, Streams)> {
+fn piped_streams() -> Result<(OwnedFd, Streams)> {
     let (pipe, output) = pipe_with(PipeFlags::CLOEXEC).during(Step::Stdio, "pipe")?;
-    rustix::io::ioctl_fionbio(&pipe, true).during(Step::Stdio, "pipe")?;
+    syscall::set_nonblocking(&pipe).during(Step::Stdio, "pipe")?;
     let streams = Streams { input: None, output, errors: None };
     Ok((pipe, streams))
 }
@@ -312,10 +289,26 @@ fn client_streams(program: &ExecSpec, descriptors: Vec<OwnedFd>) -> Result<Optio
 }
 
 impl Exec {
+    fn into_final_reply(self, status: WaitStatus) -> Reply {
+        let is_session = self.kind == Kind::Session;
+        let output = match self.error {
+            Some(fault) if is_session => return Reply::Failed { fault },
+            // For a timed program, the error takes the place of the output.
+            Some(error) => error.to_string(),
+            None if is_session && !self.has_program_pid => {
+                let reason = "it exited before it was ready, possibly because it ran out of memory";
+                let fault = RuntimeError::refuse(Step::Clone, "exec process", reason);
+                return Reply::Failed { fault };
+            }
+            None => String::from_utf8_lossy(&self.output).into_owned(),
+        };
+        Reply::Executed { code: syscall::exit_code(status), output, timed_out: self.was_killed }
+    }
+
     /// Reads available output, also beyond the limit, so that the program does not block. Programs
     /// can write faster than the shim reads, so it continues in the next turn.
     fn read(&mut self) {
-        let Some(pipe) = &self.pipe else { return };
+        let Some(pipe) = &self.output_pipe else { return };
         if self.is_output_closed {
             return;
         }
@@ -338,18 +331,19 @@ impl Exec {
 
     /// Starts the program when the entering process is ready, and notes when it is executed. Does
     /// not wait: entering can take long, because it resolves files of the container.
-    fn advance(&mut self, clients: &mut Clients) {
-        let Some(channel) = &self.channel else { return };
-        let Some(message) = read_available_message(channel) else { return };
-        match message {
+    fn advance_start(&mut self, clients: &mut Clients) {
+        let readable = self.channel.as_ref().filter(|channel| syscall::is_readable(channel));
+        let Some(channel) = readable else { return };
+        match read_message(channel) {
             Ok(Some(Message::Ready)) if !self.has_program_pid => {
-                let (pid, fault) = start_program(channel);
+                let (pid, error) = start_program(channel);
                 // Without a program, the exit of the entering process is the result.
                 self.pid = pid.unwrap_or(self.pid);
                 self.has_program_pid = pid.is_some();
-                self.fault = fault;
+                self.error = error;
             }
-            Ok(Some(Message::Failed(fault))) => self.fault = Some(fault),
+            Ok(Some(Message::Failed(error))) => self.error = Some(error),
+            // These messages belong to the init process, or were handled in `start_program`.
             Ok(Some(Message::Terminal | Message::Ready | Message::Program { .. })) => {}
             // The channel has closed.
             Ok(None) | Err(_) => self.finish_start(clients),
@@ -362,7 +356,7 @@ impl Exec {
         if was_starting
             && self.kind == Kind::Session
             && self.has_program_pid
-            && self.fault.is_none()
+            && self.error.is_none()
             && let Some(client) = self.client
         {
             let pid = Some(self.pid);
@@ -379,22 +373,23 @@ impl Exec {
 /// Lets the entering process start the program. Returns the PID of the program's process, if one
 /// was created as a child of the shim, and the error, if executing the program has already failed.
 fn start_program(channel: &OwnedFd) -> (Option<i32>, Option<RuntimeError>) {
+    // If the write fails, the entering process has exited, which the shim notices by itself.
     if rustix::io::write(channel, &[ADMITTED]).is_err() {
         return (None, None);
     }
     // The program's process can report its error before the entering process reports the PID.
-    let (message, fault) = match read_message(channel) {
-        Ok(Some(Message::Failed(fault))) => (read_message(channel), Some(fault)),
-        message => (message, None),
+    let (received, error) = match read_message(channel) {
+        Ok(Some(Message::Failed(error))) => (read_message(channel), Some(error)),
+        received => (received, None),
     };
-    let pid = match message {
+    let pid = match received {
         Ok(Some(Message::Program { pid })) => Pid::from_raw(pid),
         Ok(_) | Err(_) => None,
     };
     // The container could have sent any PID. `waitid` only succeeds for a child of the shim.
     let flags = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
     let child = pid.filter(|pid| waitid(WaitId::Pid(*pid), flags).is_ok());
-    (child.map(Pid::as_raw_pid), fault)
+    (child.map(Pid::as_raw_pid), error)
 }
 
 #[cfg(test)]
@@ -412,7 +407,7 @@ mod tests {
     /// Polling a closed pipe would use a whole processor until the program exits.
     #[test]
     fn closed_output_is_no_longer_polled() {
-        let (pipe, streams) = shim_read_streams().unwrap();
+        let (pipe, streams) = piped_streams().unwrap();
         let mut execs = Execs(vec![exec_with_output(pipe)]);
         assert_eq!(execs.descriptors().count(), 1);
         drop(streams);
@@ -424,19 +419,17 @@ mod tests {
     /// health check whose program does not exist would pass.
     #[test]
     fn error_can_arrive_before_the_pid() {
-        let (channel, theirs) =
-            socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)
-                .unwrap();
+        let (channel, theirs) = syscall::message_channel().unwrap();
         let mut program = std::process::Command::new("true").spawn().unwrap();
         let pid = i32::try_from(program.id()).unwrap();
-        let fault = RuntimeError::errno(Step::Exec, "/missing", Errno::NOENT);
-        for message in [Message::Failed(fault), Message::Program { pid }] {
+        let error = RuntimeError::errno(Step::Exec, "/missing", Errno::NOENT);
+        for message in [Message::Failed(error), Message::Program { pid }] {
             rustix::io::write(&theirs, &serde_json::to_vec(&message).unwrap()).unwrap();
         }
-        let (started, fault) = start_program(&channel);
+        let (started, error) = start_program(&channel);
         program.wait().unwrap();
         assert_eq!(started, Some(pid));
-        assert!(fault.unwrap().to_string().contains("/missing"));
+        assert!(error.unwrap().to_string().contains("/missing"));
     }
 
     fn exec_with_output(pipe: OwnedFd) -> Exec {
@@ -446,12 +439,12 @@ mod tests {
             pid: 0,
             has_program_pid: false,
             channel: None,
-            fault: None,
-            pipe: Some(pipe),
+            error: None,
+            output_pipe: Some(pipe),
             is_output_closed: false,
             output: Vec::new(),
             kill_at_ms: None,
-            timed_out: false,
+            was_killed: false,
         }
     }
 }

@@ -4,10 +4,10 @@
 
 use std::time::SystemTime;
 
-use crate::cgroup::Cgroup;
+use crate::cgroup::{Cgroup, FreezerState};
 use crate::state::HELD_FILE;
 
-/// The container is unpaused if the marker has not changed for this long.
+/// The container is unpaused if the marker has not changed between two checks at this interval.
 const CHECK_INTERVAL_MS: u64 = 10_000;
 
 #[derive(Default)]
@@ -29,7 +29,7 @@ impl HoldWatch {
     pub(super) fn start_watching(&mut self, now_ms: u64) {
         if self.next_check.is_none() {
             let due_ms = now_ms + CHECK_INTERVAL_MS;
-            self.next_check = touched_at().map(|last_touch| Check { last_touch, due_ms });
+            self.next_check = marker_touched_at().map(|last_touch| Check { last_touch, due_ms });
         }
     }
 
@@ -40,15 +40,18 @@ impl HoldWatch {
     /// If a check is due, unpauses the container unless the daemon has touched the marker.
     pub(super) fn advance(&mut self, cgroup: &Cgroup, now_ms: u64) {
         let Some(check) = self.next_check.take_if(|check| check.due_ms <= now_ms) else { return };
-        // The marker is removed first, so that a slow daemon never takes the hold for intact.
-        if touched_at() == Some(check.last_touch) && std::fs::remove_file(HELD_FILE).is_ok() {
+        let is_abandoned = marker_touched_at() == Some(check.last_touch);
+        // The marker is removed before the thaw, so that a slow daemon notices that its hold has
+        // ended. If it is already gone, the daemon has ended the hold itself.
+        if is_abandoned && std::fs::remove_file(HELD_FILE).is_ok() {
             // The container may have ended.
-            let _ = cgroup.set_paused(false);
+            let _ = cgroup.set_freezer_state(FreezerState::Thawed);
         }
         self.start_watching(now_ms);
     }
 }
 
-fn touched_at() -> Option<SystemTime> {
+/// `None` if there is no marker.
+fn marker_touched_at() -> Option<SystemTime> {
     std::fs::metadata(HELD_FILE).ok()?.modified().ok()
 }

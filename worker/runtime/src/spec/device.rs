@@ -1,4 +1,4 @@
-//! Devices of the host that a container can use.
+//! Devices of the host that a container can use, and its I/O limits for block devices.
 
 use std::borrow::Cow;
 
@@ -13,8 +13,9 @@ pub struct DeviceNode {
     pub kind: DeviceKind,
     pub major: u32,
     pub minor: u32,
+    /// Permission bits, without the type.
     pub mode: u32,
-    /// Owner, as the container sees it.
+    /// Owner and group, as the container sees them.
     pub uid: u32,
     pub gid: u32,
 }
@@ -35,7 +36,7 @@ pub struct DeviceRule {
 impl std::fmt::Display for DeviceRule {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let or_wildcard =
-            |number: Option<u32>| number.map_or("*".to_owned(), |number| number.to_string());
+            |part: Option<u32>| part.map_or_else(|| "*".to_owned(), |number| number.to_string());
         let kind = match self.kind {
             DeviceKind::Character => 'c',
             DeviceKind::Block => 'b',

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{CapabilityChanges, RuntimeSpec};
 
-/// A program for a running container. Its user, environment, directory and restrictions are those
-/// of the container's own program, except for these changes.
+/// A program for a running container. It runs like the container's own program, except for these
+/// changes. Absent texts are empty, because shims of earlier releases share this format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ExecSpec {
@@ -20,11 +20,11 @@ pub struct ExecSpec {
     pub cwd: String,
     /// As in [`RuntimeSpec::user`], but empty means that of the container.
     pub user: String,
-    /// Whether it has all capabilities, and can use the system calls that need them.
+    /// Whether the program has all capabilities, and can use the system calls that need them.
     pub privileged: bool,
-    /// Initial size of its terminal, if it has one.
+    /// Initial size of the program's terminal, if it has one.
     pub terminal: Option<TerminalSize>,
-    /// Whether its standard input is connected, instead of being the null device.
+    /// Whether the program's standard input is connected, instead of being the null device.
     pub has_input: bool,
 }
 
@@ -57,7 +57,7 @@ pub struct TerminalSize {
 
 impl TerminalSize {
     /// Resizes a terminal. Its programs receive SIGWINCH.
-    pub(crate) fn set(self, terminal: impl AsFd) -> rustix::io::Result<()> {
+    pub(crate) fn apply_to(self, terminal: impl AsFd) -> rustix::io::Result<()> {
         let size = Winsize { ws_row: self.rows, ws_col: self.columns, ws_xpixel: 0, ws_ypixel: 0 };
         tcsetwinsize(terminal, size)
     }

@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use types::log_driver::{LogFiles, SyslogFormat, SyslogTls};
 
-/// Destinations of the output of a container.
+/// Options for writing a container's logs. Shims of earlier releases share this format, in which
+/// zero and empty texts stand for absent values.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LogOptions {
@@ -14,12 +15,12 @@ pub struct LogOptions {
     pub file_bytes_max: u64,
     /// Maximum number of files; the oldest ones are removed. With zero, no log files are written.
     pub files_max: u32,
-    /// Whether complete files are compressed.
+    /// Whether rotated files are compressed.
     pub compress: bool,
     /// A log server, such as syslog or journald, that receives the logs in addition to the files.
     pub receiver: Option<LogReceiver>,
-    /// Size in bytes of the buffer for output that cannot be written immediately. More output is
-    /// dropped. Without a buffer, the container waits.
+    /// Size in bytes of the buffer for output that cannot be written immediately. If it is full,
+    /// further output is dropped. With `None`, the container blocks until its output is written.
     pub buffer_bytes: Option<u64>,
 }
 
@@ -43,7 +44,6 @@ pub struct LogReceiver {
     pub format: LogFormat,
 }
 
-/// Address of a [`LogReceiver`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LogAddress {
@@ -56,7 +56,7 @@ pub enum LogAddress {
         address: SocketAddr,
         /// Name or address in the certificate of the server.
         host: String,
-        /// Files with certificates.
+        /// The files with certificates, and whether the server is verified.
         options: SyslogTls,
     },
 }
@@ -71,7 +71,7 @@ pub enum LogFormat {
         fields: Vec<(String, String)>,
     },
     Syslog {
-        /// The variant of the syslog message format.
+        /// The version of the message format: RFC 3164 or RFC 5424.
         version: SyslogFormat,
         /// The syslog facility code, such as 3 for `daemon`.
         facility: u8,

@@ -1,8 +1,8 @@
 //! Fills a volume completely or not at all, also if several nodes try at once or crash.
 //!
-//! Locks do not work on all network file systems, so the volume itself has the state:
+//! Locks do not work on all network file systems, so directories in the volume record the progress:
 //!
-//! 1. Each container copies the files to its own *draft*, a directory that is not content.
+//! 1. Each container copies the files to its own *draft*. A volume with only drafts is still empty.
 //! 2. It renames the draft to [`COMPLETE_DIR`]. Only the first one succeeds.
 //! 3. Each container that finds this directory removes all drafts, so that none can be renamed to
 //!    it later, and then moves the files from it to the root of the volume.
@@ -34,15 +34,17 @@ pub(crate) enum Syncing {
 
 /// Copies the attributes and the content of the directory `image` to `volume`, if that is empty.
 pub(crate) fn fill_empty(image: &OwnedFd, volume: &OwnedFd, syncing: Syncing) -> io::Result<()> {
+    // The descriptor of a mount cannot be used to read or change its directory.
     let volume = openat(volume, c".", DIRECTORY_FLAGS, Mode::empty())?;
     if is_empty_except_drafts(&volume)? {
+        // An empty directory of the image has only attributes to copy.
         if is_empty_except_drafts(image)? {
             return copy_attributes(image, &volume);
         }
         if let Err(error) = write_draft(image, &volume, syncing) {
             // The drafts of containers that have crashed may fill the disk.
             let discarded = discard_drafts(&volume);
-            // If the volume has content now, another container was faster: the error is harmless.
+            // Only a volume that is still empty means failure. Else another container was faster.
             if is_empty_except_drafts(&volume)? {
                 return Err(error);
             }
@@ -56,7 +58,8 @@ pub(crate) fn fill_empty(image: &OwnedFd, volume: &OwnedFd, syncing: Syncing) ->
 fn write_draft(image: &OwnedFd, volume: &OwnedFd, syncing: Syncing) -> io::Result<()> {
     let name = loop {
         // The name uses the time, because random numbers can need `/dev`, which is not mounted yet.
-        let name = format!("{DRAFT_PREFIX}{}", Timestamp::now().0);
+        let Timestamp(now_ns) = Timestamp::now();
+        let name = format!("{DRAFT_PREFIX}{now_ns}");
         match mkdirat(volume, &name, Mode::from_raw_mode(0o700)) {
             Err(Errno::EXIST) => {}
             created => break created.map(|()| name)?,
@@ -91,9 +94,9 @@ fn publish(image: &OwnedFd, volume: &OwnedFd) -> io::Result<()> {
     }
     copy_attributes(image, volume)?;
     match remove_tree_at(volume.as_fd(), COMPLETE_DIR) {
-        Err(error) if error.kind() != io::ErrorKind::StaleNetworkFileHandle => return Err(error),
         // A stale NFS handle means that another container has removed the directory first.
-        Ok(()) | Err(_) => {}
+        Err(error) if error.kind() == io::ErrorKind::StaleNetworkFileHandle => {}
+        result => result?,
     }
     // The removal has changed the times of the volume's root.
     Ok(futimens(volume, &times(&fstat(image)?))?)

@@ -1,4 +1,4 @@
-//! Copies of real directories, which need root for owners and devices.
+//! Copies of real directories.
 
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _, chown, symlink};
 use std::path::Path;
@@ -6,14 +6,17 @@ use std::path::Path;
 use super::draft::{COMPLETE_DIR, DRAFT_PREFIX};
 use super::*;
 
+const UID: u32 = 999;
+const GID: u32 = 998;
+
 fn open(path: &Path) -> OwnedFd {
     File::open(path).unwrap().into()
 }
 
 #[test]
-fn attributes_and_links_are_preserved() {
+fn only_an_empty_volume_gets_attributes_and_links_without_devices() {
     if !rustix::process::geteuid().is_root() {
-        println!("skipped: not root");
+        test_machine::skip("needs root");
         return;
     }
     let dir = tempfile::tempdir().unwrap();
@@ -28,30 +31,30 @@ fn attributes_and_links_are_preserved() {
     let mode = Mode::from_raw_mode(0o666);
     mknodat(open(&image), "null", FileType::CharacterDevice, mode, null_device).unwrap();
     mknodat(open(&image), "fifo", FileType::Fifo, mode, 0).unwrap();
-    chown(image.join("sub/file"), Some(999), Some(998)).unwrap();
-    chown(&image, Some(999), Some(999)).unwrap();
+    chown(image.join("sub/file"), Some(UID), Some(GID)).unwrap();
+    chown(&image, Some(UID), Some(GID)).unwrap();
     let set_mode = |path: &Path, mode| {
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).unwrap();
     };
     set_mode(&image.join("sub/file"), 0o4750);
     set_mode(&image, 0o700);
-    let file = open(&image.join("sub/file"));
-    // The capability CAP_NET_BIND_SERVICE, as in `setcap`.
+    let original = open(&image.join("sub/file"));
+    // Revision 2 with the effective flag, and bit 10 (`CAP_NET_BIND_SERVICE`) as permitted.
     let capability = [1, 0, 0, 2, 0, 4, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
-    fsetxattr(&file, "security.capability", &capability, XattrFlags::empty()).unwrap();
+    fsetxattr(&original, "security.capability", &capability, XattrFlags::empty()).unwrap();
 
     fill_empty(&open(&image), &open(&volume), Syncing::Skipped).unwrap();
     let root = volume.metadata().unwrap();
-    assert_eq!((root.uid(), root.mode() & 0o7777), (999, 0o700));
+    assert_eq!((root.uid(), root.mode() & 0o7777), (UID, 0o700));
     assert_eq!(root.mtime(), image.metadata().unwrap().mtime());
     let copied = volume.join("sub/file").metadata().unwrap();
-    assert_eq!((copied.uid(), copied.gid(), copied.mode() & 0o7777), (999, 998, 0o4750));
+    assert_eq!((copied.uid(), copied.gid(), copied.mode() & 0o7777), (UID, GID, 0o4750));
     assert_eq!(copied.ino(), volume.join("sub/deep/same").metadata().unwrap().ino());
     assert_eq!(std::fs::read(volume.join("sub/deep/same")).unwrap(), b"text");
-    let mut value = [0; 64];
-    let file = open(&volume.join("sub/file"));
-    let length = fgetxattr(&file, "security.capability", &mut value).unwrap();
-    assert_eq!(&value[..length], capability);
+    let mut copied_capability = [0; 64];
+    let copy = open(&volume.join("sub/file"));
+    let length = fgetxattr(&copy, "security.capability", &mut copied_capability).unwrap();
+    assert_eq!(&copied_capability[..length], capability);
     let link = std::fs::read_link(volume.join("link")).unwrap();
     assert_eq!(link, Path::new("/etc/passwd"));
     assert!(volume.join("fifo").metadata().unwrap().file_type().is_fifo());
@@ -72,7 +75,7 @@ fn write_files(dir: &Path, files: &[String]) {
     }
 }
 
-/// The entries of a directory as `NAME=TEXT`, in order.
+/// The entries of a directory as `NAME=TEXT`, in order. A directory has an empty text.
 fn read_files(dir: &Path) -> Vec<String> {
     let mut files: Vec<String> = std::fs::read_dir(dir)
         .unwrap()
@@ -86,6 +89,7 @@ fn read_files(dir: &Path) -> Vec<String> {
     files
 }
 
+/// A copy is written to a draft, renamed to `COMPLETE_DIR`, and then moved to the volume's root.
 #[test]
 fn interrupted_copies_are_completed_by_the_next_container() {
     let draft = format!("{DRAFT_PREFIX}1");
@@ -114,31 +118,33 @@ fn interrupted_copies_are_completed_by_the_next_container() {
 
 #[test]
 fn containers_that_fill_a_volume_at_once_see_all_files() {
+    const CONTAINERS: usize = 4;
+    /// The names of files are numbers with two digits, so that they sort like numbers.
+    const FIRST_NAME: usize = 10;
     let dir = tempfile::tempdir().unwrap();
     let image = dir.path().join("image");
-    let files: Vec<String> = (10..40).map(|number| format!("{number}=image")).collect();
+    let files: Vec<String> = (FIRST_NAME..40).map(|name| format!("{name}=image")).collect();
     write_files(&image, &files);
-    // The names have two digits, so they sort like numbers. The race is repeated on new volumes.
+    // The race is repeated on new volumes.
     for round in 0..20 {
         let volume = dir.path().join(round.to_string());
         std::fs::create_dir(&volume).unwrap();
-        // Each of four containers fills the volume, and then overwrites one of the first four
-        // files. No slower container may undo that change.
-        let start = std::sync::Barrier::new(4);
-        let container = |number: usize| {
+        // Each container fills the volume, and then overwrites a file. No slower one may undo that.
+        let start = std::sync::Barrier::new(CONTAINERS);
+        let run_container = |number: usize| {
             start.wait();
             fill_empty(&open(&image), &open(&volume), Syncing::Skipped).unwrap();
             let seen = read_files(&volume);
-            assert!(files[4..].iter().all(|file| seen.contains(file)), "{seen:?}");
-            std::fs::write(volume.join((10 + number).to_string()), "program").unwrap();
+            assert!(files[CONTAINERS..].iter().all(|file| seen.contains(file)), "{seen:?}");
+            std::fs::write(volume.join((FIRST_NAME + number).to_string()), "program").unwrap();
         };
         std::thread::scope(|scope| {
-            for number in 0..4 {
-                scope.spawn(move || container(number));
+            for number in 0..CONTAINERS {
+                scope.spawn(move || run_container(number));
             }
         });
-        let changed = (10..14).map(|number| format!("{number}=program"));
-        let expected: Vec<String> = changed.chain(files[4..].iter().cloned()).collect();
+        let changed = (0..CONTAINERS).map(|number| format!("{}=program", FIRST_NAME + number));
+        let expected: Vec<String> = changed.chain(files[CONTAINERS..].iter().cloned()).collect();
         assert_eq!(read_files(&volume), expected);
     }
 }

@@ -21,6 +21,7 @@ pub(crate) const STALE_RETRIES_MAX: usize = 8;
 /// Implements the requests of users. Clones share all data.
 #[derive(Clone)]
 pub struct ControlApi {
+    /// The kind of sender of the request, which decides what the results may contain.
     pub(crate) caller: Caller,
     /// The user for the audit log, see [`Self::on_behalf_of`].
     pub(crate) author: Option<Arc<Author>>,
@@ -30,13 +31,14 @@ pub struct ControlApi {
     /// Lets concurrent requests share the check that the store of this manager is up to date.
     pub(crate) confirmations: Arc<Confirmations>,
     /// The state of the Raft group, as this manager sees it.
-    pub(crate) status: Arc<dyn MembershipStatus>,
+    pub(crate) membership: Arc<dyn MembershipStatus>,
+    /// Sends the requests that only the leader can answer.
     pub(crate) leader: Arc<dyn LeaderRequests>,
-    /// The client for registries; `None` if images are not resolved.
+    /// The client for registries; `None` if the nodes run no containers, so that images are unused.
     pub(crate) registry: Option<registry::Client>,
     /// Looks up images in the image store of this machine, if it has one.
     pub(crate) own_images: Option<crate::OwnImages>,
-    /// The access to ACME authorities and to DNS.
+    /// Reaches the ACME authorities that issue the certificates of routes, and resolves hosts.
     pub(crate) internet: Arc<dyn acme::Internet>,
     /// The minimum validity that users can set for node certificates.
     pub(crate) cert_expiry_min: Duration,
@@ -44,7 +46,7 @@ pub struct ControlApi {
     pub(crate) tls: Option<Tls>,
     /// Time and random numbers.
     pub(crate) system: System,
-    /// Decrypts the secrets that users send. Valid as long as the daemon runs.
+    /// The private half of [`Self::seal_key`]. It decrypts the secrets that users send.
     pub(crate) open_key: Arc<OpenKey>,
 }
 
@@ -55,7 +57,7 @@ impl ControlApi {
     pub fn new(
         store: Store,
         proposer: Arc<dyn Propose>,
-        status: Arc<dyn MembershipStatus>,
+        membership: Arc<dyn MembershipStatus>,
         leader: Arc<dyn LeaderRequests>,
     ) -> Self {
         Self {
@@ -65,7 +67,7 @@ impl ControlApi {
             store,
             proposer,
             confirmations: Arc::default(),
-            status,
+            membership,
             leader,
             registry: None,
             own_images: None,
@@ -77,7 +79,7 @@ impl ControlApi {
         }
     }
 
-    /// The API on behalf of this caller, which must be authorized to send the request.
+    /// The API whose results contain only what this caller may see. It must already be authorized.
     pub fn as_caller(&self, caller: Caller) -> Self {
         Self { caller, ..self.clone() }
     }
@@ -110,7 +112,7 @@ impl ControlApi {
         self
     }
 
-    /// Sets the lookup in this machine's image store, which is ahead of what the node has reported.
+    /// Sets the lookup in this machine's image store, which has a new image before it is reported.
     #[must_use]
     pub fn with_own_images(mut self, own_images: Option<crate::OwnImages>) -> Self {
         self.own_images = own_images;
@@ -145,30 +147,21 @@ impl ControlApi {
     /// the request and, if it begins a deployment, with the user and the time.
     pub(crate) async fn propose(&self, mut actions: Vec<Action>) -> Result<Version, Error> {
         self.record_deployments(&self.state(), &mut actions, self.system.now());
-        let trace = self.trace();
-        for action in &mut actions {
-            if let Action::Create(Object::Service(service))
-            | Action::Update(Object::Service(service)) = action
-                && service.trace != trace
-            {
-                Arc::make_mut(service).trace = trace;
-            }
-        }
+        attach_trace(&mut actions, self.trace());
         let proposal = self.proposer.propose_recorded(actions, self.audit_record());
         Span::child("Raft write").run(proposal).await.map_err(Error::from_propose)
     }
 
-    /// Proposes the actions that `plan` derives from the current state, and returns the value that
-    /// came with them. If an object has changed in the meantime, `plan` is called again, at most
-    /// [`STALE_RETRIES_MAX`] times. An error of `plan` is final. Without actions, nothing is
-    /// written.
+    /// Proposes the actions that `prepare` derives from the current state. Its second value is the
+    /// result for the caller. If an object has changed in the meantime, `prepare` is called again,
+    /// at most [`STALE_RETRIES_MAX`] times. Its errors are final, and no actions mean no write.
     pub(crate) async fn propose_with_retries<T>(
         &self,
-        plan: impl Fn() -> Result<(Vec<Action>, T), Error>,
+        prepare: impl Fn() -> Result<(Vec<Action>, T), Error>,
     ) -> Result<T, Error> {
         let mut retries = 0;
         loop {
-            let (actions, value) = plan()?;
+            let (actions, value) = prepare()?;
             if actions.is_empty() {
                 return Ok(value);
             }
@@ -180,7 +173,7 @@ impl ControlApi {
         }
     }
 
-    /// The user of a change, for the audit log.
+    /// The user of a change, for the audit log. The field `events` is only for events of nodes.
     pub(crate) fn audit_record(&self) -> EventRecord {
         EventRecord { author: self.author.as_deref().cloned(), events: vec![] }
     }
@@ -193,9 +186,22 @@ impl ControlApi {
     }
 }
 
+/// Stores the trace in each service that the actions write. A shared service is only copied if its
+/// trace differs.
+fn attach_trace(actions: &mut [Action], trace: Option<TraceContext>) {
+    for action in actions {
+        if let Action::Create(Object::Service(service)) | Action::Update(Object::Service(service)) =
+            action
+            && service.trace != trace
+        {
+            Arc::make_mut(service).trace = trace;
+        }
+    }
+}
+
 impl std::fmt::Debug for ControlApi {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ControlApi").field("version", &self.store.state().version()).finish()
+        f.debug_struct("ControlApi").field("version", &self.state_version()).finish()
     }
 }
 
@@ -204,41 +210,43 @@ mod tests {
     use types::{ConfigSpec, SecretBytes, Service, ServiceId};
 
     use super::*;
-    use crate::testing::{Fixture, spec};
+    use crate::testing::{Fixture, service_named};
     use crate::{NewJoinToken, UpdateService};
+
+    const CONFIDENTIAL: &[u8] = b"hunter2";
 
     #[tokio::test]
     async fn only_operators_and_local_users_see_join_tokens() {
         let fixture = Fixture::single_manager().await;
-        let new = NewJoinToken {
+        let request = NewJoinToken {
             name: "batch".to_owned(),
             role: types::NodeRole::Worker,
             expires_in: None,
             uses_max: None,
             node: None,
         };
-        fixture.api.create_join_token(new).await.unwrap();
+        fixture.api.create_join_token(request).await.unwrap();
         for caller in Caller::ALL {
             let api = fixture.api.as_caller(caller);
             let cluster = api.cluster().unwrap();
-            let named = api.list_join_tokens().unwrap().remove(0).token.token;
-            let tokens = [cluster.worker_token, cluster.manager_token, named];
+            let named = api.list_join_tokens().unwrap().remove(0).token;
             let sees_tokens = matches!(caller, Caller::Local | Caller::Operator);
-            assert!(tokens.iter().all(|token| token.is_empty() != sees_tokens), "{caller}");
+            for token in [cluster.worker_token, cluster.manager_token, named.token] {
+                assert_eq!(!token.is_empty(), sees_tokens, "{caller}");
+            }
         }
     }
 
     #[tokio::test]
-    async fn no_caller_sees_credentials_and_contents() {
+    async fn services_are_returned_without_their_credentials() {
         let fixture = Fixture::single_manager().await;
         let id = ServiceId::from_number(9);
-        let stored =
-            Service { registry_auth: SecretBytes::new(vec![7]), ..Service::new(id, spec("web")) };
-        fixture.insert(stored).await;
+        let registry_auth = SecretBytes::new(CONFIDENTIAL.to_vec());
+        fixture.insert(Service { registry_auth, ..Service::new(id, service_named("web")) }).await;
         let api = &fixture.api;
         let progress = api.watch_service("web").unwrap().next().await.unwrap();
         let read = api.get_service("web").unwrap().service;
-        let update = UpdateService::to(id, read.meta.version, spec("web"));
+        let update = UpdateService::to(id, read.meta.version, service_named("web"));
         let views = [
             api.update_service(update).await.unwrap().service,
             api.list_services(&[]).unwrap().remove(0).service,
@@ -247,9 +255,13 @@ mod tests {
         ];
         assert!(views.iter().all(|service| service.registry_auth.is_empty()));
         let stored = fixture.store.state().service(id).cloned().unwrap();
-        assert_eq!(stored.registry_auth.bytes(), [7], "updates keep the stored credentials");
+        assert_eq!(stored.registry_auth.bytes(), CONFIDENTIAL, "updates keep the credentials");
+    }
 
-        let sealed = api.seal_key().seal(b"db", seal::Plain::new(vec![7]));
+    #[tokio::test]
+    async fn only_the_request_for_a_single_config_returns_data() {
+        let api = Fixture::single_manager().await.api;
+        let sealed = api.seal_key().seal(b"db", seal::Plain::new(CONFIDENTIAL.to_vec()));
         let secret = types::SecretSpec { name: "db".to_owned(), ..Default::default() };
         let created = api.create_secret(secret, Some(sealed.unwrap())).await;
         let secrets = [created.unwrap(), api.get_secret("db").unwrap()];
@@ -259,10 +271,8 @@ mod tests {
         assert!(versions.all(|version| version.data.is_empty()));
 
         let config = ConfigSpec { name: "app".to_owned(), ..Default::default() };
-        api.create_config(config, vec![7]).await.unwrap();
+        api.create_config(config, CONFIDENTIAL.to_vec()).await.unwrap();
         assert!(api.list_configs(&[]).unwrap()[0].versions[0].data.is_empty());
-        // The one exception: a request for a single config returns its content.
-        let config = api.get_config("app").unwrap();
-        assert_eq!(config.versions[0].data.bytes(), [7]);
+        assert_eq!(api.get_config("app").unwrap().versions[0].data.bytes(), CONFIDENTIAL);
     }
 }

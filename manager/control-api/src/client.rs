@@ -1,4 +1,4 @@
-//! Certificates for users on other hosts: issue, list and revoke.
+//! Certificates for users on other hosts, and the certificate with which they verify this manager.
 
 use std::time::Duration;
 
@@ -8,13 +8,13 @@ use types::{ClientId, Cluster, ClusterId, Timestamp};
 
 use crate::{ControlApi, Error, Invalid, validate};
 
-/// Maximum number of clients. Every change of the cluster settings contains all clients.
+/// Maximum number of clients. They are in the cluster object, which must fit into a Raft entry.
 const CLIENTS_MAX: usize = 256;
 /// Minimum validity of a client certificate.
-const EXPIRY_MIN: Duration = Duration::from_secs(60);
+const VALIDITY_MIN: Duration = Duration::from_secs(60);
 
 /// The word for a client in error messages.
-const ENTRY_KIND: &str = "client";
+const KIND: &str = "client";
 
 /// Request for a client certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,11 +60,12 @@ impl ControlApi {
         validate::name("Name", &new.name)?;
         let validity = match new.expires_in {
             Duration::ZERO => NODE_VALIDITY_DEFAULT,
-            expiry if expiry < EXPIRY_MIN => {
-                let problem = format!("{expiry:?} is too short: it must be {EXPIRY_MIN:?} or more");
+            short if short < VALIDITY_MIN => {
+                let problem =
+                    format!("{short:?} is too short: it must be {VALIDITY_MIN:?} or more");
                 return Err(Invalid::new("Expires", problem).into());
             }
-            expiry => expiry,
+            requested => requested,
         };
         let id = ClientId::generate(&mut self.system.random());
         let client = Client {
@@ -99,7 +100,8 @@ impl ControlApi {
     /// # Errors
     /// Fails if the managers have no signing key, or a name is not ASCII.
     pub fn issue_server(&self, names: &[String]) -> Result<identity::ServerCredential, Error> {
-        let issued = signer(&*self.stored_cluster()?)?.issue_server(names, self.system.now());
+        let cluster = self.stored_cluster()?;
+        let issued = signer(&cluster)?.issue_server(names, self.system.now());
         issued.map_err(|error| Invalid::new("Names", error).into())
     }
 
@@ -109,7 +111,7 @@ impl ControlApi {
         let clients = cluster.access.clients.iter();
         let mut views: Vec<_> =
             clients.map(|(id, client)| ClientView { id: *id, client: client.clone() }).collect();
-        views.sort_by(|a, b| a.client.name.cmp(&b.client.name));
+        views.sort_by_cached_key(|view| view.client.name.clone());
         Ok(views)
     }
 
@@ -132,10 +134,9 @@ fn add_client(
     now: Timestamp,
 ) -> Result<(), Error> {
     let clients = &mut cluster.access.clients;
-    clients.retain(|_, client| client.expires_at > now);
+    clients.retain(|_, existing| existing.expires_at > now);
     if clients.values().any(|existing| existing.name == client.name) {
-        let name = client.name.clone();
-        return Err(Error::Exists { what: ENTRY_KIND, name });
+        return Err(Error::Exists { what: KIND, name: client.name.clone() });
     }
     if clients.len() >= CLIENTS_MAX {
         return Err(Error::Precondition(format!(
@@ -146,7 +147,7 @@ fn add_client(
     Ok(())
 }
 
-/// The root CA with its private key. Fails if only an external CA has that key.
+/// The root CA with its private key. Fails if only an external CA has it: then `key_pem` is empty.
 fn signer(cluster: &Cluster) -> Result<RootCa, Error> {
     if cluster.root_ca.key_pem.is_empty() {
         return Err(Error::Precondition(
@@ -166,21 +167,22 @@ fn find_client(cluster: &Cluster, key: &str) -> Result<ClientId, Error> {
     if let Some((id, _)) = by_id.or_else(by_name) {
         return Ok(*id);
     }
-    let mut matching = clients.keys().filter(|id| !key.is_empty() && id.as_str().starts_with(key));
-    match (matching.next(), matching.next()) {
-        (Some(id), None) => Ok(*id),
-        (Some(_), Some(_)) => Err(Invalid::new(
-            "Client",
-            format!("{key} is ambiguous: use more characters of the ID"),
-        )
-        .into()),
-        (None, _) => Err(Error::Unknown { what: ENTRY_KIND, key: key.to_owned() }),
+    let has_prefix = |id: &ClientId| !key.is_empty() && id.as_str().starts_with(key);
+    let matching: Vec<ClientId> = clients.keys().copied().filter(has_prefix).collect();
+    match matching[..] {
+        [] => Err(Error::Unknown { what: KIND, key: key.to_owned() }),
+        [id] => Ok(id),
+        _ => {
+            let problem = format!("{key} is ambiguous: use more characters of the ID");
+            Err(Invalid::new("Client", problem).into())
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use identity::PrivateKey;
+    use types::id::SHORT_ID_LEN;
 
     use super::*;
     use crate::testing::Fixture;
@@ -201,7 +203,7 @@ mod tests {
             async |name: &str| fixture.api.create_client(request(name)).await.unwrap().view;
         let first = create("ci").await;
         let id = first.id.as_str();
-        let prefix = &first.id.as_str()[..12];
+        let prefix = &id[..SHORT_ID_LEN];
         // Two more clients are named like the full ID and the ID prefix of the first one.
         let named_like_id = create(id).await;
         let named_like_prefix = create(prefix).await;
@@ -219,7 +221,7 @@ mod tests {
         assert_eq!(listed, std::slice::from_ref(&created.view));
         let again = fixture.api.create_client(request("ci")).await.unwrap_err();
         assert_eq!(again.to_string(), "client ci already exists");
-        let prefix = &created.view.id.as_str()[..12];
+        let prefix = &created.view.id.as_str()[..SHORT_ID_LEN];
         assert_eq!(fixture.api.remove_client(prefix).await.unwrap(), created.view.id);
         let missing = fixture.api.remove_client("ci").await.unwrap_err();
         assert_eq!(missing.to_string(), "client ci not found");

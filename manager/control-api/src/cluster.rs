@@ -29,9 +29,9 @@ pub struct ClusterView {
     pub managers: Vec<String>,
     /// The replacement of the root CA that is in progress, if any.
     pub root_rotation: Option<RootRotationView>,
-    /// Digest of the current root CA, comparable with the trust root that each node reports.
+    /// Digest of the current root CA. A node that trusts this CA reports the same digest.
     pub trust_root_digest: String,
-    /// The current root CA, comparable with the issuer that each node reports for its certificate.
+    /// Subject and public key of the current root CA; `None` if its certificate is invalid.
     pub issuer: Option<Issuer>,
     /// Multiplies the timeouts of Raft on slow networks.
     pub timeout_factor: u32,
@@ -42,13 +42,13 @@ pub struct ClusterView {
 pub struct RootRotationView {
     /// New root CA certificate in PEM format.
     pub cert_pem: String,
-    /// True if the rotation does not wait for nodes that are down.
+    /// Whether the rotation completes without waiting for nodes that are down.
     pub skip_unreachable: bool,
     /// Start of the rotation.
     pub started_at: Timestamp,
-    /// The new root CA, comparable with the issuer that each node reports for its certificate.
+    /// Subject and public key of the new root CA, as a node reports them after its renewal.
     pub issuer: Issuer,
-    /// Digest of the new root CA, comparable with the trust root that each node reports.
+    /// Digest of the new root CA. A node that trusts this CA reports the same digest.
     pub trust_root_digest: String,
 }
 
@@ -61,21 +61,22 @@ impl RootRotationView {
             skip_unreachable: rotation.skip_unreachable,
             started_at: rotation.started_at,
             issuer,
-            trust_root_digest: digest_of(&rotation.cert_pem),
+            trust_root_digest: root_digest(&rotation.cert_pem).unwrap_or_default(),
         })
     }
 }
 
-/// Digest of a root CA, as nodes report it. Empty if the certificate is invalid.
-fn digest_of(pem: &str) -> String {
-    RootBundle::from_pem(pem).map_or_else(|_| String::new(), |root| root.digest_text())
+/// Digest of a root CA, as nodes report it. `None` if the certificate is invalid.
+fn root_digest(pem: &str) -> Option<String> {
+    RootBundle::from_pem(pem).ok().map(|root| root.digest_text())
 }
 
 impl ControlApi {
     pub fn cluster(&self) -> Result<ClusterView, Error> {
         let cluster = self.stored_cluster()?;
-        let leader = self.status.leader();
-        let mut managers = self.status.managers();
+        let leader = self.membership.leader();
+        let mut managers = self.membership.managers();
+        // `false` sorts before `true`, so the leader comes first.
         let is_follower = |raft_id| Some(raft_id) != leader;
         managers.sort_by_key(|manager| (is_follower(manager.raft_id), manager.addr.clone()));
         let rotation = cluster.root_ca.rotation.as_ref();
@@ -89,14 +90,14 @@ impl ControlApi {
             manager_token: self.redact_token(&cluster.root_ca.manager_token),
             managers: managers.into_iter().map(|manager| manager.addr).collect(),
             root_rotation,
-            // A stored factor of 0 means 1.
+            // A cluster that has never stored a factor has 0, which means unchanged timeouts.
             timeout_factor: cluster.timeout_factor.max(1),
-            trust_root_digest: digest_of(&cluster.root_ca.cert_pem),
+            trust_root_digest: root_digest(&cluster.root_ca.cert_pem).unwrap_or_default(),
             issuer: Issuer::of_root(&cluster.root_ca.cert_pem).ok(),
         })
     }
 
-    /// Replaces the join token of a role. Existing nodes stay in the cluster.
+    /// Replaces the join token of a role, and returns the new one. Existing nodes stay.
     pub async fn rotate_join_token(&self, role: NodeRole) -> Result<String, Error> {
         self.change_cluster(|cluster| {
             let token = new_token(&cluster.root_ca.cert_pem)?;
@@ -116,7 +117,7 @@ impl ControlApi {
         change: impl Fn(&mut Cluster) -> Result<T, Error>,
     ) -> Result<T, Error> {
         self.propose_with_retries(move || {
-            let mut cluster = Cluster::clone(&*self.stored_cluster()?);
+            let mut cluster = Arc::unwrap_or_clone(self.stored_cluster()?);
             let value = change(&mut cluster)?;
             Ok((vec![Action::Update(Object::from(cluster))], value))
         })
@@ -130,6 +131,28 @@ impl ControlApi {
 
 /// Generates a join token for the cluster with this root CA.
 pub(crate) fn new_token(root_pem: &str) -> Result<String, Error> {
-    let token = RootBundle::from_pem(root_pem).and_then(|bundle| JoinToken::generate(&bundle));
-    token.map(|token| token.reveal().to_string()).map_err(|error| Error::Token(error.to_string()))
+    RootBundle::from_pem(root_pem)
+        .and_then(|bundle| JoinToken::generate(&bundle))
+        .map(|token| token.reveal().to_string())
+        .map_err(|error| Error::Token(error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::Fixture;
+
+    #[tokio::test]
+    async fn token_rotation_keeps_other_token_and_root() {
+        let fixture = Fixture::with_managers_and_workers(2, 0).await;
+        let before = fixture.api.cluster().unwrap();
+        assert_eq!(before.managers, ["10.0.0.1:2377", "10.0.0.2:2377"], "the leader comes first");
+        let token = fixture.api.rotate_join_token(types::NodeRole::Worker).await.unwrap();
+        let after = fixture.api.cluster().unwrap();
+        assert_eq!(after.worker_token, token);
+        assert_ne!(after.worker_token, before.worker_token);
+        assert_eq!(after.manager_token, before.manager_token);
+        // A token ends with its secret, and the part before contains the digest of the root CA.
+        let root = |token: &str| token[..token.rfind('-').unwrap()].to_owned();
+        assert_eq!(root(&after.worker_token), root(&before.worker_token));
+    }
 }

@@ -7,7 +7,7 @@ use types::filter::Filter;
 use types::secret::CONFIG_BYTES_MAX;
 use types::{Config, ConfigId, ConfigSpec};
 
-use crate::content::{ContentChanged, UpdateContent, list};
+use crate::content::{CheckedUpdate, ContentChanged, UpdateContent, list_without_data};
 use crate::{ControlApi, Error, key, validate};
 
 impl ControlApi {
@@ -20,12 +20,13 @@ impl ControlApi {
         spec: ConfigSpec,
         data: Vec<u8>,
     ) -> Result<Arc<Config>, Error> {
+        // The code that configs share with secrets takes a buffer that is wiped on drop.
         self.create_content::<ConfigId>(spec, Some(Plain::new(data))).await
     }
 
     /// Lists the configs, sorted by ID and without their content.
     pub fn list_configs(&self, filters: &[Filter]) -> Result<Vec<Arc<Config>>, Error> {
-        list(self.state().configs(), filters)
+        list_without_data(self.state().configs(), filters)
     }
 
     /// Returns a config by name, ID or unique ID prefix, with its content.
@@ -38,21 +39,18 @@ impl ControlApi {
     ///
     /// # Errors
     /// Fails if more than labels and content would change, the config changed since it was read, or
-    /// a selected service does not use it.
+    /// a service that `update.services` names does not use it.
     pub async fn update_config(
         &self,
         update: UpdateContent<ConfigId>,
     ) -> Result<ContentChanged<ConfigId>, Error> {
-        let (stored, services) = self.check_update(&update)?;
-        let mut new_content = None;
+        let CheckedUpdate { stored, selected_services } = self.check_update(&update)?;
         if let Some(data) = &update.data {
             validate::data_size(data.len(), CONFIG_BYTES_MAX)?;
-            let newest = stored.versions.last();
-            if newest.is_none_or(|newest| newest.data.bytes() != data) {
-                new_content = Some(data.clone());
-            }
         }
-        self.write_update(update, &stored, services, new_content).await
+        let newest_data = stored.versions.last().map(|newest| newest.data.bytes());
+        let new_data = update.data.clone().filter(|data| newest_data != Some(data.as_slice()));
+        self.write_update(update, &stored, selected_services, new_data).await
     }
 
     /// Removes a config by name, ID or unique ID prefix, and returns its ID.

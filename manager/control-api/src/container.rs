@@ -2,6 +2,7 @@
 //! their nodes.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use store::{Kind, State};
 use types::feature_level::{CONTAINER_REQUESTS_LEVEL, MACHINE_REQUESTS_LEVEL, supports};
@@ -32,12 +33,12 @@ impl ControlApi {
     pub fn find_container(&self, key: &str) -> Result<ContainerTarget, Error> {
         let state = self.state();
         let task = find_task(&state, key)?;
-        let pending = || {
-            let name = task.name();
-            let state = task.status.state;
-            Error::Precondition(format!("task {name} has no node yet: its state is {state}"))
+        let Some(node) = task.node_id else {
+            let problem =
+                format!("task {} has no node yet: its state is {}", task.name(), task.status.state);
+            return Err(Error::Precondition(problem));
         };
-        Ok(ContainerTarget { node: task.node_id.ok_or_else(pending)?, task: Some(task.id) })
+        Ok(ContainerTarget { node, task: Some(task.id) })
     }
 
     /// Finds the first task of any service whose ID satisfies `is_match`. Skips containers
@@ -48,9 +49,9 @@ impl ControlApi {
         tasks.find(|task| is_match(task.id)).map(|task| task.id)
     }
 
-    /// Finds a node by ID, hostname or unique ID prefix.
+    /// Finds a node by ID, hostname or unique ID prefix, as the target for all its containers.
     pub fn find_node(&self, key: &str) -> Result<ContainerTarget, Error> {
-        let node = key::node(&self.state(), key, self.status.self_id())?.id;
+        let node = key::node(&self.state(), key, self.membership.self_id())?.id;
         Ok(ContainerTarget { node, task: None })
     }
 
@@ -59,13 +60,12 @@ impl ControlApi {
     /// # Errors
     /// Fails if the node does not run, or the daemon of the node or the leader is too old.
     pub fn container_node(&self, id: NodeId) -> Result<Option<ContainerNode>, Error> {
-        let self_id = self.status.self_id();
+        let self_id = self.membership.self_id();
         if id == self_id {
             return Ok(None);
         }
         let state = self.state();
-        let missing = || key::not_found(Kind::Node, id.as_str());
-        let node = state.node(id).ok_or_else(missing)?;
+        let node = node_by_id(&state, id)?;
         let hostname = node.hostname();
         let reason = match node.status.state {
             NodeState::Down => Some("is down"),
@@ -75,20 +75,20 @@ impl ControlApi {
         if let Some(reason) = reason {
             return Err(Error::Precondition(format!("node {hostname} {reason}")));
         }
-        let leader_id = self.status.leader();
-        let is_remote_leader = |node: &Node| {
-            let raft_id = node.manager_status.as_ref().map(|status| status.raft_id);
-            raft_id.is_some() && raft_id == leader_id && node.id != self_id
+        let leader_raft_id = self.membership.leader();
+        let is_leader = |node: &Node| {
+            node.manager_status
+                .as_ref()
+                .is_some_and(|status| Some(status.raft_id) == leader_raft_id)
         };
-        let remote_leader = state.nodes().find(|node| is_remote_leader(node));
+        let remote_leader = state.nodes().find(|node| node.id != self_id && is_leader(node));
         // The leader permits the request and the node serves it, so both must support it.
-        let is_too_old = |node: &&Node| !supports(node, CONTAINER_REQUESTS_LEVEL);
-        let mut involved = remote_leader.into_iter().chain([node]).map(|node| -> &Node { node });
-        if let Some(too_old) = involved.find(is_too_old) {
-            let too_old = too_old.hostname();
+        let mut involved = remote_leader.into_iter().chain([node]);
+        if let Some(too_old) = involved.find(|node| !supports(node, CONTAINER_REQUESTS_LEVEL)) {
             return Err(Error::Precondition(format!(
-                "node {too_old} has an earlier version, which does not support requests to containers \
-                 of other nodes: upgrade it"
+                "node {} has an earlier version, which does not support requests to containers of \
+                 other nodes: upgrade it",
+                too_old.hostname()
             )));
         }
         let unknown = || Error::Precondition(format!("the address of node {hostname} is unknown"));
@@ -96,12 +96,11 @@ impl ControlApi {
         Ok(Some(ContainerNode { id, hostname, addr }))
     }
 
-    /// Fails if a node accepts requests for its images, volumes and disk space only on its own
-    /// socket.
+    /// Fails if the daemon of a node is too old to accept requests for its images, volumes and disk
+    /// usage that another node forwards.
     pub fn check_machine_requests(&self, id: NodeId) -> Result<(), Error> {
         let state = self.state();
-        let missing = || key::not_found(Kind::Node, id.as_str());
-        let node = state.node(id).ok_or_else(missing)?;
+        let node = node_by_id(&state, id)?;
         if supports(node, MACHINE_REQUESTS_LEVEL) {
             return Ok(());
         }
@@ -129,42 +128,46 @@ impl ControlApi {
     }
 }
 
+fn node_by_id(state: &State, id: NodeId) -> Result<&Arc<Node>, Error> {
+    state.node(id).ok_or_else(|| key::not_found(Kind::Node, id.as_str()))
+}
+
 fn find_task<'a>(state: &'a State, key: &str) -> Result<&'a Task, Error> {
-    // In Docker, containers of tasks have the name `service.slot.ID`.
+    // The key may be a task ID, or end with one, as Docker's container name `service.slot.ID` does.
     let id = key.rsplit('.').next().and_then(|id| id.parse().ok());
     // The task of a container without a service is hidden: only users of its node may access it.
-    let exact = id.and_then(|id| state.task(id));
-    if let Some(task) = exact.filter(|task| !task.is_local()) {
+    if let Some(task) = id.and_then(|id| state.task(id)).filter(|task| !task.is_local()) {
         return Ok(task);
     }
+    // Otherwise it is `service`, `service.slot` or an ID prefix.
     let service = state.service_by_name(key).or_else(|| {
-        let (service, _) = key.rsplit_once('.')?;
+        let (service, _slot) = key.rsplit_once('.')?;
         state.service_by_name(service)
     });
     let tasks: Vec<&Task> = match service {
-        Some(service) => state.tasks_of_service(service.id).map(|task| &**task).collect(),
+        Some(service) => state.tasks_of_service(service.id).map(Arc::as_ref).collect(),
         None => {
-            let tasks = state.tasks().map(|task| -> &Task { task });
+            let tasks = state.tasks().map(Arc::as_ref);
             tasks.filter(|task| !task.is_local() && task.id.as_str().starts_with(key)).collect()
         }
     };
+    // Among the tasks that the key names, a running one is preferred. An ambiguous key fails.
     let selected =
         task_key::select(&tasks, key).map_err(|error| Error::Precondition(error.to_string()))?;
     if let Some(selected) = selected {
         return Ok(selected.task);
     }
-    Err(match service.filter(|service| service.spec.name.eq_ignore_ascii_case(key)) {
-        Some(_) => Error::Precondition(format!("service {key} has no running task")),
-        None => key::not_found(Kind::Task, key),
-    })
+    if service.is_some_and(|service| service.spec.name.eq_ignore_ascii_case(key)) {
+        return Err(Error::Precondition(format!("service {key} has no running task")));
+    }
+    Err(key::not_found(Kind::Task, key))
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use store::{Action, Object};
     use types::TaskState;
+    use types::id::SHORT_ID_LEN;
     use types::node::NodeDescription;
 
     use super::*;
@@ -177,10 +180,10 @@ mod tests {
         let db = fixture.add_service("db").await;
         fixture.add_service("new").await;
         let tasks = [
-            fixture.task_in_slot(1, &web, "n2", TaskState::Running).await,
-            fixture.task_in_slot(2, &web, "n3", TaskState::Running).await,
-            fixture.task_in_slot(1, &db, "n3", TaskState::Running).await,
-            fixture.task_in_slot(1, &db, "n2", TaskState::Failed).await,
+            fixture.add_task(1, &web, "n2", TaskState::Running).await,
+            fixture.add_task(2, &web, "n3", TaskState::Running).await,
+            fixture.add_task(1, &db, "n3", TaskState::Running).await,
+            fixture.add_task(1, &db, "n2", TaskState::Failed).await,
         ];
         let name_in_docker = format!("web.2.{}", tasks[1]);
         for (key, expected) in [
@@ -188,7 +191,7 @@ mod tests {
             (&name_in_docker, Ok(("n3", tasks[1]))),
             ("db", Ok(("n3", tasks[2]))),
             (tasks[3].as_str(), Ok(("n2", tasks[3]))),
-            (&tasks[1].as_str()[..12], Ok(("n3", tasks[1]))),
+            (&tasks[1].as_str()[..SHORT_ID_LEN], Ok(("n3", tasks[1]))),
             ("web", Err("select one of web.1, web.2")),
             ("new", Err("service new has no running task")),
             ("web.3", Err("task web.3 not found")),
@@ -206,10 +209,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_running_nodes_of_this_version_receive_requests() {
+    async fn only_running_nodes_with_the_feature_level_receive_requests() {
         let addr: IpAddr = [192, 0, 2, 1].into();
         let level = CONTAINER_REQUESTS_LEVEL;
-        // n1 handles the request and n2 leads. `state` and the feature `levels` apply to n2 and
+        // n1 handles the request and n2 (Raft ID 2) leads. `state` and `levels` apply to n2 and
         // n3. `Ok` holds the address of the target, which n1 does not need for itself.
         for (target, state, levels, expected) in [
             ("n1", NodeState::Ready, [0, 0], Ok(None)),
@@ -222,7 +225,7 @@ mod tests {
             ("n4", NodeState::Ready, [level, level], Err("not found")),
         ] {
             let fixture = Fixture::with_managers_and_workers(2, 1).await;
-            fixture.group.set_leader(2);
+            fixture.membership.set_leader(2);
             for (hostname, feature_level) in ["n2", "n3"].into_iter().zip(levels) {
                 let mut node = Node::clone(fixture.api.state().node(node_id(hostname)).unwrap());
                 node.status.state = state;
@@ -232,8 +235,7 @@ mod tests {
                     feature_level,
                     ..NodeDescription::default()
                 });
-                let update = Action::Update(Object::Node(Arc::new(node)));
-                fixture.commit(update).await;
+                fixture.commit(Action::Update(Object::from(node))).await;
             }
             let found = fixture.api.container_node(node_id(target));
             match (found, expected) {

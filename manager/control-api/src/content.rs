@@ -23,8 +23,11 @@ use crate::service::{redacted, settings};
 use crate::{ControlApi, Error, Invalid, key, validate};
 
 pub(crate) use kind::ContentKind;
-pub(crate) use reference::resolve;
+pub(crate) use reference::{NEWEST_VERSION, resolve};
 pub(crate) use vault::Vault;
+
+/// Limit for the encoded objects of a batch. An eighth is left for the actions around them.
+const BATCH_BYTES_MAX: usize = TRANSACTION_BYTES_MAX / 8 * 7;
 
 /// An update of a secret or config.
 #[derive(Clone, Debug)]
@@ -34,7 +37,7 @@ pub struct UpdateContent<Id> {
     pub version: Version,
     /// The new spec. Only labels can change.
     pub spec: ContentSpec,
-    /// New content, if any. For a secret, it is sealed with [`ControlApi::seal_key`].
+    /// New data, if any. For a secret, it is sealed with [`ControlApi::seal_key`].
     pub data: Option<Vec<u8>>,
     /// Services to update to the newest version, by name or ID. `None` selects all services that
     /// use the secret or config.
@@ -44,14 +47,18 @@ pub struct UpdateContent<Id> {
 /// Result of an update of a secret or config.
 #[derive(Clone, Debug)]
 pub struct ContentChanged<Id> {
-    /// The stored secret or config, without its content.
+    /// The stored secret or config, without its data.
     pub content: Arc<Content<Id>>,
     /// Services that were updated to its newest version.
     pub services: Vec<Arc<Service>>,
 }
 
-/// The current object, and the services that its update is limited to.
-type CheckedUpdate<Id> = (Arc<Content<Id>>, Option<BTreeSet<ServiceId>>);
+/// The objects that a valid [`UpdateContent`] refers to.
+pub(crate) struct CheckedUpdate<Id> {
+    pub(crate) stored: Arc<Content<Id>>,
+    /// The services that the update is limited to; `None` for all that use the secret or config.
+    pub(crate) selected_services: Option<BTreeSet<ServiceId>>,
+}
 
 impl ControlApi {
     /// Public key for sealing the content of requests to this manager. Changes when the daemon
@@ -66,28 +73,28 @@ impl ControlApi {
         opened.map_err(|error| Error::Invalid(Invalid::new("Data", error)))
     }
 
-    /// The key that encrypts secrets in the store. Creates the key if necessary.
+    /// The key that encrypts secrets in the store. If the cluster has none yet, this creates one
+    /// and reads the cluster again, because the key of a concurrent request may have won.
     pub(crate) async fn store_key(&self) -> Result<StoreKey, Error> {
         loop {
             let stored = self.stored_cluster()?;
             if !stored.content_key.is_empty() {
                 return StoreKey::try_from(stored.content_key.bytes()).map_err(Error::Seal);
             }
-            self.propose_with_retries(|| Ok((self.key_creation()?, ()))).await?;
+            self.propose_with_retries(|| Ok((self.actions_to_create_key()?, ()))).await?;
         }
     }
 
     /// The action that gives the cluster its key for secrets, unless another request was faster.
-    fn key_creation(&self) -> Result<Vec<Action>, Error> {
+    fn actions_to_create_key(&self) -> Result<Vec<Action>, Error> {
         let stored = self.stored_cluster()?;
         if !stored.content_key.is_empty() {
             return Ok(vec![]);
         }
         let mut key = StoreKey::generate().map_err(Error::Seal)?;
-        let cluster = Cluster {
-            content_key: SecretBytes::new(std::mem::take(&mut *key)),
-            ..Cluster::clone(&*stored)
-        };
+        // The bytes are moved out of their buffer, so that no second copy of the key exists.
+        let content_key = SecretBytes::new(std::mem::take(&mut *key));
+        let cluster = Cluster { content_key, ..Cluster::clone(&stored) };
         Ok(vec![Action::Update(Object::from(cluster))])
     }
 
@@ -96,17 +103,18 @@ impl ControlApi {
         spec: ContentSpec,
         plain: Option<Plain>,
     ) -> Result<Arc<Content<Id>>, Error> {
+        // `new_content` repeats this check, but an invalid request must not create the store key.
         Id::check(&spec, plain.as_ref().map(|plain| plain.len()))?;
-        let key = if Id::KIND == Kind::Secret { Some(self.store_key().await?) } else { None };
-        let vault = Vault::new(key);
+        let store_key = if Id::KIND == Kind::Secret { Some(self.store_key().await?) } else { None };
+        let vault = Vault::new(store_key);
         let content = self.new_content::<Id>(&self.state(), spec, plain.as_ref(), &vault)?;
         let id = content.id;
         let action = Action::Create(Id::object(Arc::new(content)));
         self.propose(vec![action]).await?;
-        view(&self.state(), &id.to_string())
+        find_without_data(&self.state(), &id.to_string())
     }
 
-    /// A new secret or config with this content. Its name must be unused.
+    /// A new secret or config with this data. Its name must be unused.
     pub(crate) fn new_content<Id: ContentKind>(
         &self,
         state: &State,
@@ -132,11 +140,13 @@ impl ControlApi {
         Ok(content)
     }
 
+    /// Removes a secret or config, and returns its ID.
     pub(crate) async fn remove_content<Id: ContentKind>(&self, key: &str) -> Result<String, Error> {
         let content = Id::find(&self.state(), key)?;
         let action = Action::Remove { id: Id::object(content.clone()).id(), version: None };
         match self.propose(vec![action]).await {
             Ok(_) => Ok(content.id.to_string()),
+            // The store's refusal does not name the services that prevent the removal.
             Err(error) => Err(self.in_use_error(&content).unwrap_or(error)),
         }
     }
@@ -145,16 +155,14 @@ impl ControlApi {
     fn in_use_error<Id: ContentKind>(&self, content: &Content<Id>) -> Option<Error> {
         let state = self.state();
         let id = content.id.into();
-        let mut names: Vec<&str> = state
-            .services()
-            .filter(|service| {
-                [&service.spec, service.stable_spec()]
-                    .iter()
-                    .any(|spec| uses(&spec.task.container, id))
-            })
-            .chain(state.routes_with(id).map(|(_, service)| service))
-            .map(|service| service.spec.name.as_str())
-            .collect();
+        // During a trial, the stable tasks still run the previous spec.
+        let users_by_spec = state.services().filter(|service| {
+            uses(&service.spec.task.container, id)
+                || uses(&service.stable_spec().task.container, id)
+        });
+        let users_as_certificate = state.routes_with(id).map(|(_route, service)| service);
+        let users = users_by_spec.chain(users_as_certificate);
+        let mut names: Vec<&str> = users.map(|service| service.spec.name.as_str()).collect();
         names.sort_unstable();
         names.dedup();
         let kind = id.kind();
@@ -170,8 +178,7 @@ impl ControlApi {
         )))
     }
 
-    /// Checks an update. Returns the current object, and the services that the update is limited
-    /// to.
+    /// Validates an update, and looks up the objects that it refers to.
     pub(crate) fn check_update<Id: ContentKind>(
         &self,
         update: &UpdateContent<Id>,
@@ -180,40 +187,39 @@ impl ControlApi {
         let stored = find_unchanged(&state, update.id, update.version)?;
         let only_labels = ContentSpec { labels: update.spec.labels.clone(), ..stored.spec.clone() };
         if update.spec != only_labels {
-            return Err(Error::Invalid(Invalid::new(
-                "Spec",
-                "only updates to Labels are allowed, and new content",
-            )));
+            let problem = "only updates to Labels are allowed, and new content";
+            return Err(Invalid::new("Spec", problem).into());
         }
         validate::labels("Labels", &update.spec.labels)?;
-        let services = match &update.services {
-            Some(keys) => Some(selected_services(&state, &stored, keys)?),
+        let selected_services = match &update.services {
+            Some(keys) => Some(find_users(&state, &stored, keys)?),
             None => None,
         };
-        Ok((stored, services))
+        Ok(CheckedUpdate { stored, selected_services })
     }
 
-    /// Writes the labels and the new version of a checked update, and updates the services that use
-    /// the secret or config.
+    /// Writes the labels of a checked update, and updates the services that use the secret or
+    /// config. `encoded_data` is `update.data` in its stored form, if it needs a new version.
     pub(crate) async fn write_update<Id: ContentKind>(
         &self,
         update: UpdateContent<Id>,
         stored: &Content<Id>,
         services: Option<BTreeSet<ServiceId>>,
-        new_version: Option<Vec<u8>>,
+        encoded_data: Option<Vec<u8>>,
     ) -> Result<ContentChanged<Id>, Error> {
+        // The store keeps the data of existing versions, so the transaction can omit it.
         let unchanged = stored.without_data();
         let mut changed = unchanged.clone();
         changed.spec = update.spec;
-        if let Some(data) = new_version {
+        if let Some(data) = encoded_data {
             changed.push_version(self.system.now(), data);
         }
-        // Only labels change, so all services keep the version that they use.
+        // If only labels change, all services keep the version that they use.
         if update.data.is_none() && services.is_none() {
             let action = Action::Update(Id::object(Arc::new(changed)));
             self.propose(vec![action]).await?;
             return Ok(ContentChanged {
-                content: view(&self.state(), &stored.id.to_string())?,
+                content: find_without_data(&self.state(), &stored.id.to_string())?,
                 services: vec![],
             });
         }
@@ -222,26 +228,27 @@ impl ControlApi {
     }
 
     /// Writes an updated secret or config, and updates the services that use it to its newest
-    /// version, in as few transactions as possible. `changed` is `None` if only services change,
+    /// version, in as few transactions as possible. `unwritten` is `None` if only services change,
     /// and `services` is `None` for all of them. Repeating an interrupted update completes it.
     async fn write_content<Id: ContentKind>(
         &self,
         stored: &Content<Id>,
-        changed: Option<Content<Id>>,
+        unwritten: Option<Content<Id>>,
         services: Option<BTreeSet<ServiceId>>,
     ) -> Result<ContentChanged<Id>, Error> {
-        let newest = changed.as_ref().unwrap_or(stored).newest();
-        let mut unwritten = changed.map(Arc::new);
+        let content_id = stored.id.into();
+        let newest = unwritten.as_ref().unwrap_or(stored).newest();
+        let mut unwritten = unwritten.map(Arc::new);
         let mut updated = BTreeSet::new();
         let mut retries = 0;
         loop {
             let state = self.state();
-            let id = stored.id.into();
-            let batch = Batch::plan(&state, id, newest, unwritten.as_ref(), services.as_ref());
+            let batch =
+                Batch::plan(&state, content_id, newest, unwritten.as_ref(), services.as_ref());
             if batch.actions.is_empty() {
                 break;
             }
-            // Services with update steps start a canary deployment, which all nodes must support.
+            // Services with update steps start a trial, whose feature level all nodes must have.
             let mut affected = batch.services.iter().filter_map(|id| state.service(*id));
             if affected.any(|service| !service.spec.update_steps().is_empty()) {
                 settings::check_nodes(&state, RELEASE_LEVEL)?;
@@ -253,7 +260,7 @@ impl ControlApi {
                     updated.extend(batch.services);
                 }
                 // A service changed concurrently. If the content is not written yet, it must be
-                // unchanged, too.
+                // unchanged, too. All batches share one limit of retries.
                 Err(Error::Stale { .. }) if retries < STALE_RETRIES_MAX => {
                     retries += 1;
                     if unwritten.is_some() {
@@ -267,29 +274,28 @@ impl ControlApi {
         let services = updated.into_iter().filter_map(|id| state.service(id).map(redacted));
         Ok(ContentChanged {
             services: services.collect(),
-            content: view(&state, &stored.id.to_string())?,
+            content: find_without_data(&state, &stored.id.to_string())?,
         })
     }
 }
 
-/// A secret or config for users, without its content.
-pub(crate) fn view<Id: ContentKind>(state: &State, key: &str) -> Result<Arc<Content<Id>>, Error> {
+/// Finds a secret or config for the response to a user.
+pub(crate) fn find_without_data<Id: ContentKind>(
+    state: &State,
+    key: &str,
+) -> Result<Arc<Content<Id>>, Error> {
     Id::find(state, key).map(|content| Arc::new(content.without_data()))
 }
 
-/// Selects secrets or configs, without their content.
-pub(crate) fn list<'s, Id: ContentKind + 's>(
+/// Lists the secrets or configs that match the filters.
+pub(crate) fn list_without_data<'s, Id: ContentKind + 's>(
     stored: impl Iterator<Item = &'s Arc<Content<Id>>>,
     filters: &[Filter],
 ) -> Result<Vec<Arc<Content<Id>>>, Error> {
     let filters = Filters::new(filters, filter::CONTENT)?;
     let selected = stored.filter(|content| {
-        crate::filter::content(
-            &filters,
-            &content.id.to_string(),
-            &content.spec.name,
-            &content.spec.labels,
-        )
+        let ContentSpec { name, labels, .. } = &content.spec;
+        crate::filter::content_matches(&filters, &content.id.to_string(), name, labels)
     });
     Ok(selected.map(|content| Arc::new(content.without_data())).collect())
 }
@@ -299,7 +305,7 @@ fn uses(container: &ContainerSpec, id: ContentId) -> bool {
 }
 
 /// Finds the services that an update is limited to. Each must use the secret or config.
-fn selected_services<Id: ContentKind>(
+fn find_users<Id: ContentKind>(
     state: &State,
     content: &Content<Id>,
     keys: &[String],
@@ -321,14 +327,14 @@ fn selected_services<Id: ContentKind>(
     Ok(services)
 }
 
-/// Returns a secret or config if it still has this store version.
+/// Returns a secret or config if it has not changed since `store_version`.
 fn find_unchanged<Id: ContentKind>(
     state: &State,
     id: Id,
-    version: Version,
+    store_version: Version,
 ) -> Result<Arc<Content<Id>>, Error> {
     let stored = Id::find(state, &id.to_string())?;
-    if stored.meta.version == version {
+    if stored.meta.version == store_version {
         return Ok(stored);
     }
     Err(Error::Stale { object: format!("{} {}", id.into().kind(), stored.spec.name) })
@@ -347,25 +353,25 @@ impl Batch {
     fn plan<Id: ContentKind>(
         state: &State,
         id: ContentId,
-        newest: u64,
+        newest_version: u64,
         unwritten: Option<&Arc<Content<Id>>>,
         selected: Option<&BTreeSet<ServiceId>>,
     ) -> Self {
         let mut actions = vec![];
-        // An eighth is left for the field names and lengths that the encoded sizes omit.
-        let mut free_bytes = TRANSACTION_BYTES_MAX / 8 * 7;
-        if let Some(changed) = unwritten {
-            free_bytes = free_bytes.saturating_sub(Id::encoded_bytes(changed));
-            actions.push(Action::Update(Id::object(changed.clone())));
+        let mut free_bytes = BATCH_BYTES_MAX;
+        if let Some(content) = unwritten {
+            free_bytes = free_bytes.saturating_sub(Id::encoded_bytes(content));
+            actions.push(Action::Update(Id::object(content.clone())));
         }
         let mut services = vec![];
         let candidates = state
             .services()
             .filter(|service| selected.is_none_or(|selected| selected.contains(&service.id)));
         for service in candidates {
-            let Some(changed) = with_version(service, id, newest) else { continue };
+            let Some(changed) = with_version(service, id, newest_version) else { continue };
             let size = proto::objects::Service::from(&changed).encoded_len();
             let is_full = actions.len() >= TRANSACTION_ACTIONS_MAX || size > free_bytes;
+            // An oversized service is proposed alone, because an empty batch would end the update.
             if is_full && !actions.is_empty() {
                 break;
             }
@@ -379,7 +385,7 @@ impl Batch {
 
 /// The service with this version of a secret or config, unless it needs no change.
 fn with_version(service: &Service, id: ContentId, version: u64) -> Option<Service> {
-    let updated = |spec: &ServiceSpec| {
+    let with_new_version = |spec: &ServiceSpec| {
         if !spec.task.container.contents().any(|used| used.id == id && used.version != version) {
             return None;
         }
@@ -388,10 +394,10 @@ fn with_version(service: &Service, id: ContentId, version: u64) -> Option<Servic
         Some(spec)
     };
     if uses(&service.spec.task.container, id) {
-        return Some(service.with_spec(updated(&service.spec)?));
+        return Some(service.with_spec(with_new_version(&service.spec)?));
     }
     // The spec being deployed no longer uses the secret, but a rollback would use it again.
-    let previous = updated(fallback_using_secret(service, id)?)?;
+    let previous = with_new_version(fallback_using_secret(service, id)?)?;
     Some(Service { previous_spec: Some(previous), ..service.clone() })
 }
 

@@ -7,8 +7,8 @@ use tokio::sync::Mutex;
 
 use crate::ControlApi;
 
-/// Requests no longer wait for a leader after this time without one. An election is shorter.
-const ELECTION_MAX: Duration = Duration::from_secs(2);
+/// Requests stop waiting after this time without a leader, which outlasts a normal election.
+const LEADERLESS_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The store of this manager may lack changes, because no quorum has confirmed it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,14 +22,14 @@ pub struct Unconfirmed {
 #[derive(Debug, Default)]
 pub(crate) struct Confirmations {
     /// The number of confirmations that have begun.
-    begun: AtomicU64,
+    begun_count: AtomicU64,
     last: Mutex<Confirmation>,
 }
 
-/// A confirmation that has ended.
+/// A confirmation that has ended. The default, with number 0, means that none has run yet.
 #[derive(Debug, Default)]
 struct Confirmation {
-    /// The value of `begun` right after this confirmation began.
+    /// The value of `begun_count` right after this confirmation began.
     number: u64,
     has_succeeded: bool,
 }
@@ -42,20 +42,21 @@ impl ControlApi {
     /// Fails without a quorum. Requests continue with the old state, so that users can examine
     /// the cluster.
     pub async fn catch_up(&self) -> Result<(), Unconfirmed> {
-        let Confirmations { begun, last } = &*self.confirmations;
-        let begun_before_request = begun.load(Ordering::SeqCst);
-        let mut last = last.lock().await;
+        let begun_count = &self.confirmations.begun_count;
+        let begun_before_request = begun_count.load(Ordering::SeqCst);
+        // The lock is held during the barrier, so that only one runs at a time.
+        let mut last = self.confirmations.last.lock().await;
         // A confirmation that began before this request arrived may have missed earlier changes.
         if last.number <= begun_before_request {
-            let number = begun.fetch_add(1, Ordering::SeqCst) + 1;
-            let is_worth_waiting = self.status.time_without_leader() < ELECTION_MAX;
-            let is_confirmed = is_worth_waiting && self.proposer.read_barrier().await.is_ok();
-            *last = Confirmation { number, has_succeeded: is_confirmed };
+            let number = begun_count.fetch_add(1, Ordering::SeqCst) + 1;
+            let is_worth_waiting = self.membership.time_without_leader() < LEADERLESS_WAIT_MAX;
+            let has_succeeded = is_worth_waiting && self.proposer.read_barrier().await.is_ok();
+            *last = Confirmation { number, has_succeeded };
         }
         if last.has_succeeded {
             Ok(())
         } else {
-            Err(Unconfirmed { age: self.status.time_without_leader() })
+            Err(Unconfirmed { age: self.membership.time_without_leader() })
         }
     }
 }
@@ -111,8 +112,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn canceled_request_confirms_nothing() {
         let (api, quorum) = slow_api().await;
+        // This polls the first request once, and drops it during its barrier.
         assert!(api.catch_up().now_or_never().is_none());
         api.catch_up().await.unwrap();
-        assert_eq!(quorum.barriers.load(Ordering::SeqCst), 2);
+        assert_eq!(quorum.barriers.load(Ordering::SeqCst), 2, "each request runs its own barrier");
     }
 }

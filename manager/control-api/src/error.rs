@@ -13,7 +13,7 @@ pub enum Error {
     /// The list does not support a filter.
     #[error(transparent)]
     Filter(#[from] types::filter::InvalidFilter),
-    /// No object has this ID, name or ID prefix.
+    /// No object of the store, such as a service, has this ID, name or ID prefix.
     #[error("{kind} {key} not found")]
     NotFound {
         kind: Kind,
@@ -38,7 +38,7 @@ pub enum Error {
         /// The name, ID or ID prefix in the request.
         key: String,
     },
-    /// No client, join token, registry login or volume move has this name or ID.
+    /// Like `NotFound`, for entries inside the cluster object, such as clients and join tokens.
     #[error("{what} {key} not found")]
     Unknown {
         /// The kind of entry, such as `client`.
@@ -46,14 +46,14 @@ pub enum Error {
         /// The name, ID or ID prefix in the request.
         key: String,
     },
-    /// A client or join token with this name exists.
+    /// Like `NameTaken`, for entries inside the cluster object: clients and join tokens.
     #[error("{what} {name} already exists")]
     Exists {
         /// The kind of entry, such as `client`.
         what: &'static str,
         name: String,
     },
-    /// Another object has this name.
+    /// Another object of the store has this name.
     #[error("name conflicts with an existing object: {kind} {name} already exists")]
     NameTaken { kind: Kind, name: String },
     /// The object changed since it was read.
@@ -65,7 +65,7 @@ pub enum Error {
     /// The current state of the cluster does not allow the request.
     #[error("{0}")]
     Precondition(String),
-    /// The change, such as renaming a service, is never possible, as in Docker Swarm.
+    /// Like Docker Swarm, the API never allows this change, such as renaming a service.
     #[error("{0}")]
     Unsupported(String),
     /// The cluster object does not exist yet, because the first manager is still starting.
@@ -99,7 +99,8 @@ pub enum Error {
     /// Some objects of a stack are invalid.
     #[error("{}", one_per_line(.0))]
     Objects(Vec<ObjectProblem>),
-    /// The change was not committed, or its result is unknown.
+    /// The change was not committed, or its result is unknown. Convert with `from_propose`, not
+    /// with `?`, if the store may have refused it: refusals have more specific variants.
     #[error(transparent)]
     Propose(#[from] ProposeError),
 }
@@ -109,7 +110,7 @@ pub enum Error {
 pub struct ObjectProblem {
     pub kind: Kind,
     pub name: String,
-    /// The field, as in [`Invalid`]; empty if unknown.
+    /// The path of the field in Docker's JSON, such as `ContainerSpec.Image`; empty if unknown.
     pub field: String,
     /// The invalid part of the field, such as a port; empty if the whole field is invalid.
     pub value: String,
@@ -117,10 +118,10 @@ pub struct ObjectProblem {
 }
 
 fn one_per_line(problems: &[ObjectProblem]) -> String {
-    let lines = problems
-        .iter()
-        .map(|problem| format!("{} {}: {}", problem.kind, problem.name, problem.problem));
-    lines.collect::<Vec<_>>().join("\n")
+    let line = |ObjectProblem { kind, name, problem, .. }: &ObjectProblem| {
+        format!("{kind} {name}: {problem}")
+    };
+    problems.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
 impl Error {
@@ -134,19 +135,18 @@ impl Error {
     pub(crate) fn from_propose(error: ProposeError) -> Self {
         let ProposeError::Refused(refusal) = error else { return Self::Propose(error) };
         let Refusal { reason, object, .. } = &refusal;
-        // For a conflict, `object` is a complete message. Otherwise it is a kind and a name.
-        if *reason == RefusalReason::Conflict {
-            return Self::Precondition(object.clone());
-        }
-        let Some((kind, name)) = Kind::split_name(object) else {
-            return Self::Propose(refusal.into());
-        };
-        match reason {
-            RefusalReason::NameTaken => Self::NameTaken { kind, name: name.to_owned() },
-            RefusalReason::NotFound => Self::NotFound { kind, key: name.to_owned() },
-            RefusalReason::Stale => Self::Stale { object: object.clone() },
-            RefusalReason::InUse => Self::Precondition(format!("{object} is in use")),
-            RefusalReason::Malformed | RefusalReason::Exists | RefusalReason::Conflict => {
+        // Except for a conflict, where it is a complete message, `object` is a kind and a name.
+        match (reason, Kind::split_name(object)) {
+            (RefusalReason::Conflict, _) => Self::Precondition(object.clone()),
+            (RefusalReason::NameTaken, Some((kind, name))) => {
+                Self::NameTaken { kind, name: name.to_owned() }
+            }
+            (RefusalReason::NotFound, Some((kind, key))) => {
+                Self::NotFound { kind, key: key.to_owned() }
+            }
+            (RefusalReason::Stale, Some(_)) => Self::Stale { object: object.clone() },
+            (RefusalReason::InUse, Some(_)) => Self::Precondition(format!("{object} is in use")),
+            (RefusalReason::Malformed | RefusalReason::Exists, _) | (_, None) => {
                 Self::Propose(refusal.into())
             }
         }

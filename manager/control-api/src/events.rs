@@ -1,4 +1,4 @@
-//! Events of the cluster, and the audit log.
+//! Streams the events of the cluster, and describes callers for the audit log.
 
 use std::sync::Arc;
 
@@ -15,40 +15,39 @@ impl ControlApi {
     /// # Errors
     /// Fails if the first requested events were already deleted.
     pub fn watch_events(&self, query: EventQuery) -> Result<EventStream, Error> {
-        let watch = |query| self.events.watch(query, self.system.now());
-        let events = crate::watch_as(self.caller, query, watch);
-        events.map_err(|deleted| Error::Precondition(deleted.to_string()))
+        crate::watch_as(self.caller, query, |query| self.events.watch(query, self.system.now()))
+            .map_err(|deleted| Error::Precondition(deleted.to_string()))
     }
 
-    /// The API on behalf of the caller of a request. The audit log names this caller with each
-    /// change.
-    pub fn on_behalf_of(&self, origin: &Origin, request: &str) -> Self {
+    /// The API for the caller of a request. The audit log names this caller with each change.
+    pub fn on_behalf_of(&self, origin: &Origin, operation: &str) -> Self {
         Self {
-            author: Some(Arc::new(self.author(origin, request))),
+            author: Some(Arc::new(self.author(origin, operation))),
             ..self.as_caller(origin.peer.caller())
         }
     }
 
-    /// Describes the caller for the audit log. `request` names the operation that was called.
-    pub fn author(&self, origin: &Origin, request: &str) -> Author {
+    /// Describes the caller of an operation. [`Author`] stores unknown parts as empty texts.
+    pub fn author(&self, origin: &Origin, operation: &str) -> Author {
         let state = self.state();
         let hostname = |id| state.node(id).map(|node| node.hostname()).unwrap_or_default();
         let addr = origin.remote_addr.map(|addr| addr.to_string()).unwrap_or_default();
-        // `source` is a hostname or an address. `certificate` is the ID in the certificate.
-        let (user, source, certificate) = match &origin.peer {
+        let base = Author { origin: addr, request: operation.to_owned(), ..Author::default() };
+        match &origin.peer {
             CallerIdentity::Local(user) => {
-                (format!("user {}", user.uid), hostname(self.status.self_id()), String::new())
+                let this_host = hostname(self.membership.self_id());
+                Author { user: format!("user {}", user.uid), origin: this_host, ..base }
             }
             CallerIdentity::Client(client) => {
                 let id = client.client_id.to_string();
-                let name = self.client_name(client.client_id);
-                (format!("client {}", name.as_ref().unwrap_or(&id)), addr, id)
+                let name = self.client_name(client.client_id).unwrap_or_else(|| id.clone());
+                Author { user: format!("client {name}"), certificate: id, ..base }
             }
             CallerIdentity::Node(node) => {
-                (format!("node {}", hostname(node.node_id)), addr, node.node_id.to_string())
+                let user = format!("node {}", hostname(node.node_id));
+                Author { user, certificate: node.node_id.to_string(), ..base }
             }
-            CallerIdentity::Anonymous => ("unknown".to_owned(), addr, String::new()),
-        };
-        Author { user, origin: source, certificate, request: request.to_owned() }
+            CallerIdentity::Anonymous => Author { user: "unknown".to_owned(), ..base },
+        }
     }
 }

@@ -1,6 +1,8 @@
 //! Raises the feature level of the cluster when a request needs it. The level is a number for the
 //! features that all managers can store, so it only rises once all of them are new enough.
 
+use std::sync::Arc;
+
 use store::{Action, Object};
 use types::feature_level::{STACK_LEVEL, TRACE_LEVEL, required_level, unsupporting_manager};
 use types::{Node, ServiceSpec};
@@ -11,10 +13,9 @@ use crate::{ControlApi, Error};
 const BASE_LEVEL: u32 = 1;
 
 impl ControlApi {
-    /// Raises the cluster's feature level to what this spec needs, or fails if a manager is too
-    /// old. A traced request also raises it to the level for traces, if all managers support that.
+    /// Raises the feature level to what this spec needs, or fails if a manager is too old.
     pub(crate) async fn raise_level_for_spec(&self, spec: &ServiceSpec) -> Result<(), Error> {
-        self.raise_level_also_for_traces(required_level(spec)).await
+        self.raise_level_for_request(required_level(spec)).await
     }
 
     /// Like [`Self::raise_level_for_spec`], for all objects that a transaction creates or updates.
@@ -28,17 +29,19 @@ impl ControlApi {
             Object::Stack(_) => STACK_LEVEL,
             _ => BASE_LEVEL,
         });
-        self.raise_level_also_for_traces(levels.max().unwrap_or(BASE_LEVEL)).await
+        self.raise_level_for_request(levels.max().unwrap_or(BASE_LEVEL)).await
     }
 
-    async fn raise_level_also_for_traces(&self, mut needed: u32) -> Result<(), Error> {
-        if trace::current().is_some() && self.unsupporting_manager(TRACE_LEVEL).is_none() {
+    /// Like [`Self::require_level`]. Services store the OpenTelemetry trace of their last request,
+    /// so a traced request also raises the cluster to the level for that, if all managers have it.
+    async fn raise_level_for_request(&self, mut needed: u32) -> Result<(), Error> {
+        if trace::current().is_some() && self.too_old_manager(TRACE_LEVEL).is_none() {
             needed = needed.max(TRACE_LEVEL);
         }
         self.require_level(needed).await
     }
 
-    /// Raises the feature level of the cluster to `needed` unless it has this level.
+    /// Writes `needed` as the feature level of the cluster, unless it has at least this level.
     pub(crate) async fn require_level(&self, needed: u32) -> Result<(), Error> {
         let must_raise = self.check_feature_level(needed)?;
         if !must_raise {
@@ -56,42 +59,39 @@ impl ControlApi {
         if needed <= BASE_LEVEL || needed <= self.stored_cluster()?.feature_level {
             return Ok(false);
         }
-        match self.unsupporting_manager(needed) {
+        match self.too_old_manager(needed) {
             None => Ok(true),
             Some(manager) => Err(Error::Precondition(format!(
-                "the request uses options of feature level {needed}, which manager {manager} does not \
-                 support: upgrade all managers first"
+                "the request uses options of feature level {needed}, which manager {manager} does \
+                 not support: upgrade all managers first"
             ))),
         }
     }
 
-    /// Name of another manager that does not support this level.
-    fn unsupporting_manager(&self, level: u32) -> Option<String> {
+    /// The hostname of another manager that does not support this level.
+    fn too_old_manager(&self, level: u32) -> Option<String> {
         let state = self.state();
-        let self_id = self.status.self_id();
+        let self_id = self.membership.self_id();
         // This manager is left out, because its stored level can still be from before its upgrade.
         let others = state.nodes().filter(|node| node.id != self_id);
-        let manager = unsupporting_manager(others.map(|node| -> &Node { node }), level);
-        manager.map(Node::hostname)
+        unsupporting_manager(others.map(Arc::as_ref), level).map(Node::hostname)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use types::container_spec::{Mount, MountKind};
     use types::node::NodeDescription;
     use types::{Cluster, FEATURE_LEVEL, NodeId};
 
     use super::*;
-    use crate::testing::{Fixture, spec};
+    use crate::testing::{Fixture, service_named};
 
-    /// A cluster with this level, whose second manager has reported `second_level`.
-    async fn cluster(level: u32, second_level: Option<u32>) -> Fixture {
+    /// A cluster at the base level, whose second manager has reported `second_level`.
+    async fn two_managers(second_level: Option<u32>) -> Fixture {
         let fixture = Fixture::with_managers_and_workers(2, 0).await;
         let mut cluster = Cluster::clone(&*fixture.api.stored_cluster().unwrap());
-        cluster.feature_level = level;
+        cluster.feature_level = BASE_LEVEL;
         fixture.commit(Action::Update(Object::from(cluster))).await;
         let state = fixture.api.state();
         let mut node = Node::clone(state.node(NodeId::from_number(2)).unwrap());
@@ -103,7 +103,7 @@ mod tests {
 
     #[tokio::test]
     async fn level_rises_when_an_object_needs_it_and_all_managers_support_it() {
-        let mut with_volume = spec("db");
+        let mut with_volume = service_named("db");
         let mounts = &mut Arc::make_mut(&mut with_volume.task).container.mounts;
         mounts.push(Mount {
             kind: MountKind::Volume,
@@ -111,23 +111,20 @@ mod tests {
             target: "/data".into(),
             ..Mount::default()
         });
-        // `Ok` holds the level afterward. A volume needs level 2, and a refusal keeps level 1.
+        // A volume needs level 2. The last column is the level afterward, or `None` for a refusal.
         for (name, spec, second_level, expected) in [
-            ("nothing new", &spec("web"), Some(FEATURE_LEVEL), Ok(1)),
-            ("a volume", &with_volume, Some(FEATURE_LEVEL), Ok(2)),
-            ("an older manager", &with_volume, Some(0), Err(())),
-            ("a manager without a report", &with_volume, None, Err(())),
+            ("nothing new", &service_named("web"), Some(FEATURE_LEVEL), Some(BASE_LEVEL)),
+            ("a volume", &with_volume, Some(FEATURE_LEVEL), Some(2)),
+            ("a manager without feature levels", &with_volume, Some(0), None),
+            ("a manager without a report", &with_volume, None, None),
         ] {
-            let fixture = cluster(1, second_level).await;
+            let fixture = two_managers(second_level).await;
             let raised = fixture.api.raise_level_for_spec(spec).await;
             let level = fixture.api.stored_cluster().unwrap().feature_level;
-            match raised {
-                Ok(()) => assert_eq!(Ok(level), expected, "{name}"),
-                Err(error) => {
-                    let text = error.to_string();
-                    assert!(text.contains("upgrade all managers"), "{name}: {text}");
-                    assert_eq!((Err(()), level), (expected, 1), "{name}");
-                }
+            assert_eq!(level, expected.unwrap_or(BASE_LEVEL), "{name}");
+            assert_eq!(raised.is_ok(), expected.is_some(), "{name}");
+            if let Err(error) = raised {
+                assert!(error.to_string().contains("upgrade all managers"), "{name}: {error}");
             }
         }
     }

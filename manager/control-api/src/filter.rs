@@ -1,5 +1,4 @@
-//! Selects the objects of lists by filters, as in Docker. A function that is named after a kind of
-//! object returns whether the object matches. `Filters::any` is true for a key without a filter.
+//! Matches objects against Docker's list filters. `Filters::any` is true for a key without filter.
 
 use store::{Kind, State};
 use types::filter::Filters;
@@ -7,7 +6,7 @@ use types::{Labels, Node, NodeId, Service, Task};
 
 use crate::{Error, NetworkView, key};
 
-pub(crate) fn node(filters: &Filters<'_>, node: &Node) -> bool {
+pub(crate) fn node_matches(filters: &Filters<'_>, node: &Node) -> bool {
     let no_labels = Labels::new();
     let description = node.description.as_ref();
     let engine_labels = description.map_or(&no_labels, |description| &description.engine_labels);
@@ -18,7 +17,7 @@ pub(crate) fn node(filters: &Filters<'_>, node: &Node) -> bool {
         && filters.labels("label", engine_labels)
 }
 
-pub(crate) fn service(filters: &Filters<'_>, service: &Service) -> bool {
+pub(crate) fn service_matches(filters: &Filters<'_>, service: &Service) -> bool {
     let mode = service.spec.mode.as_str();
     filters.any("id", |value| service.id.as_str().starts_with(value))
         && filters.any("name", |value| service.spec.name.starts_with(value))
@@ -26,10 +25,10 @@ pub(crate) fn service(filters: &Filters<'_>, service: &Service) -> bool {
         && filters.labels("label", &service.spec.labels)
 }
 
-pub(crate) fn task(filters: &Filters<'_>, state: &State, task: &Task) -> bool {
+pub(crate) fn task_matches(filters: &Filters<'_>, state: &State, task: &Task) -> bool {
     let has_desired_state = |value: &str| {
-        // `running` also matches tasks that are prepared to start. `complete` matches the tasks of
-        // jobs, to which Docker gives this desired state.
+        // `running` also matches the desired state `ready`. `complete` matches the tasks of jobs,
+        // to which Docker gives this desired state.
         let is_meant_to_run = value.eq_ignore_ascii_case("running") && task.is_runnable();
         let is_job_to_complete =
             value.eq_ignore_ascii_case("complete") && task.is_meant_to_complete();
@@ -37,15 +36,15 @@ pub(crate) fn task(filters: &Filters<'_>, state: &State, task: &Task) -> bool {
             || is_job_to_complete
             || value.eq_ignore_ascii_case(task.desired_state.as_str())
     };
-    let is_on_node = |value: &str| task.node_id.is_some_and(|id| is_node(state, id, value));
+    let is_on_node = |value: &str| task.node_id.is_some_and(|id| node_has_key(state, id, value));
     filters.any("id", |value| task.id.as_str().starts_with(value))
         && filters.any("name", |value| task.name().starts_with(value))
         && filters.any("node", is_on_node)
         && filters.any("desired-state", has_desired_state)
 }
 
-/// True if the node has this ID prefix or hostname.
-fn is_node(state: &State, id: NodeId, value: &str) -> bool {
+/// Whether `value` is an ID prefix or the hostname of the node.
+fn node_has_key(state: &State, id: NodeId, value: &str) -> bool {
     let hostname = state.node(id).map(|node| node.hostname());
     id.as_str().starts_with(value)
         || hostname.is_some_and(|hostname| hostname.eq_ignore_ascii_case(value))
@@ -53,25 +52,31 @@ fn is_node(state: &State, id: NodeId, value: &str) -> bool {
 
 /// Fails if a task filter names a node that does not exist.
 pub(crate) fn check_nodes(filters: &Filters<'_>, state: &State) -> Result<(), Error> {
-    let exists = |value: &&str| state.nodes().any(|node| is_node(state, node.id, value));
-    match filters.values("node").find(|value| !exists(value)) {
+    let names_a_node = |value: &str| state.nodes().any(|node| node_has_key(state, node.id, value));
+    match filters.values("node").find(|value| !names_a_node(value)) {
         Some(missing) => Err(key::not_found(Kind::Node, missing)),
         None => Ok(()),
     }
 }
 
-pub(crate) fn network(filters: &Filters<'_>, view: &NetworkView) -> bool {
+pub(crate) fn network_matches(filters: &Filters<'_>, view: &NetworkView) -> bool {
     let candidate = selection::network::Candidate {
         network: &view.network,
         is_predefined: view.predefined,
+        // The predefined networks are the only local ones that a manager lists.
         is_local: view.predefined,
         is_used: view.in_use,
     };
     candidate.matches(filters)
 }
 
-/// Selects secrets and configs.
-pub(crate) fn content(filters: &Filters<'_>, id: &str, name: &str, labels: &Labels) -> bool {
+/// Whether the secret or config with this ID, name and labels matches.
+pub(crate) fn content_matches(
+    filters: &Filters<'_>,
+    id: &str,
+    name: &str,
+    labels: &Labels,
+) -> bool {
     filters.any("id", |value| id.starts_with(value))
         && filters.any("name", |value| name.starts_with(value))
         && filters.labels("label", labels)

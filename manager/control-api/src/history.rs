@@ -15,7 +15,7 @@ use types::{Node, Service, ServiceSpec, Timestamp};
 use crate::{ControlApi, Error, ImageOptions};
 
 /// A deployment with its stored result.
-pub(crate) struct Entry {
+pub(crate) struct HistoryEntry {
     pub(crate) deployment: Deployment,
     pub(crate) outcome: Outcome,
     /// Whether it has failed because a user has rolled it back.
@@ -23,22 +23,22 @@ pub(crate) struct Entry {
 }
 
 /// The earlier deployments of a service or stack, and then the present one.
-pub(crate) fn entries(earlier: &[Earlier], present: Entry) -> Vec<Entry> {
-    let successors = earlier.iter().skip(1).map(|entry| &entry.deployment);
-    let pairs = earlier.iter().zip(successors.chain([&present.deployment]));
-    let mut entries: Vec<Entry> = pairs
-        .map(|(entry, next)| Entry {
-            deployment: entry.deployment.clone(),
-            outcome: entry.outcome,
-            is_rejected: next.rejects && next.number == entry.deployment.number + 1,
-        })
-        .collect();
+pub(crate) fn entries(earlier: &[Earlier], present: HistoryEntry) -> Vec<HistoryEntry> {
+    let successors =
+        earlier.iter().skip(1).map(|next| &next.deployment).chain([&present.deployment]);
+    let entry = |(old, next): (&Earlier, &Deployment)| HistoryEntry {
+        deployment: old.deployment.clone(),
+        outcome: old.outcome,
+        // The history can have gaps, and a rollback only rejects its direct predecessor.
+        is_rejected: next.rejects && next.number == old.deployment.number + 1,
+    };
+    let mut entries: Vec<_> = earlier.iter().zip(successors).map(entry).collect();
     entries.push(present);
     entries
 }
 
-pub(crate) fn service_entries(state: &State, service: &Service) -> Vec<Entry> {
-    let present = Entry {
+pub(crate) fn service_entries(state: &State, service: &Service) -> Vec<HistoryEntry> {
+    let present = HistoryEntry {
         deployment: service.present_deployment(),
         outcome: service.rollout().outcome,
         is_rejected: false,
@@ -55,26 +55,28 @@ impl ControlApi {
             else {
                 continue;
             };
-            let next = service.deployment.clone().unwrap_or_default();
+            let begun = service.deployment.clone().unwrap_or_default();
             let stored = state.service(service.id);
-            let is_unchanged = stored.is_some_and(|old| old.deployment == service.deployment);
+            let is_unchanged = stored.is_some_and(|stored| stored.deployment == service.deployment);
             // The time is already set if the service is deployed as part of a stack.
-            if next.created_at.is_set() || is_unchanged {
+            if begun.created_at.is_set() || is_unchanged {
                 continue;
             }
-            let service = Arc::make_mut(service);
-            service.rollout = Some(service.rollout());
-            service.deployment = Some(Deployment {
-                restores: next.restores,
-                replaced: next.replaced,
-                rejects: next.rejects,
-                ..self.deployment(next.number.max(1), now)
+            let changed = Arc::make_mut(service);
+            // Without a stored rollout, `rollout()` derives one, which is stored from now on.
+            changed.rollout = Some(changed.rollout());
+            changed.deployment = Some(Deployment {
+                restores: begun.restores,
+                replaced: begun.replaced,
+                rejects: begun.rejects,
+                // A new service has no deployment yet, so its number is 0.
+                ..self.new_deployment(begun.number.max(1), now)
             });
         }
     }
 
     /// A deployment by the user of this request.
-    pub(crate) fn deployment(&self, number: u64, now: Timestamp) -> Deployment {
+    pub(crate) fn new_deployment(&self, number: u64, now: Timestamp) -> Deployment {
         let user = self.author.as_ref().map(|author| author.user.clone());
         Deployment {
             number,
@@ -84,7 +86,13 @@ impl ControlApi {
         }
     }
 
-    pub(crate) fn deployment_view(&self, entry: &Entry, changes: ChangePlan) -> DeploymentView {
+    /// A deployment for users, whose `trial` the caller fills in. The name of the user belongs to
+    /// the audit log, so it is empty for callers that may not read that.
+    pub(crate) fn deployment_view(
+        &self,
+        entry: &HistoryEntry,
+        changes: ChangePlan,
+    ) -> DeploymentView {
         let deployment = &entry.deployment;
         let reads_audit_log = matches!(self.caller, Caller::Local | Caller::Operator);
         DeploymentView {
@@ -101,12 +109,11 @@ impl ControlApi {
     }
 
     /// Fails if neither a running node nor the registry still has the pinned image of an earlier
-    /// spec.
+    /// spec. Only a name with a digest is pinned, and its check needs a client for registries.
     pub(crate) async fn check_earlier_image(&self, spec: &ServiceSpec) -> Result<(), Error> {
         let Ok(ImageName::Reference(name)) = spec.task.container.image.value() else {
             return Ok(());
         };
-        // Without a digest, each node resolves the tag itself, so there is nothing to check.
         if self.registry.is_none() || name.digest().is_none() {
             return Ok(());
         }
@@ -115,14 +122,16 @@ impl ControlApi {
         }
         let mut resolved_spec = spec.clone();
         let options = ImageOptions::default();
+        // The box keeps the future of this function small.
         let resolved = Box::pin(self.resolve_image(&mut resolved_spec, &options)).await;
+        let registry_has_it = resolved_spec.task.image_without_registry().is_none();
         let problem = match resolved {
-            Ok(_) if resolved_spec.task.image_without_registry().is_none() => return Ok(()),
+            Ok(_) if registry_has_it => return Ok(()),
             // The registry lacks the image, but a node has it. That node may be down, or may have
             // reported the image only while `resolve_image` waited, so check the nodes again.
             Ok(_) => match check_holders(&self.state(), name) {
                 Ok(()) => return Ok(()),
-                Err(absent) => format!("only unavailable nodes have: {}", absent.join(", ")),
+                Err(hostnames) => format!("only unavailable nodes have: {}", hostnames.join(", ")),
             },
             Err(Error::NoImage { reason, .. }) => format!("no node has: {reason}"),
             Err(error) => return Err(error),
@@ -134,9 +143,9 @@ impl ControlApi {
     }
 }
 
-/// Succeeds if an available node has the image. The error lists the unavailable nodes that have it.
+/// Succeeds if an available node has the image. The error has the hostnames of unavailable holders.
 fn check_holders(state: &State, name: &Reference) -> Result<(), Vec<String>> {
-    let holders = Holders::of(name, state.nodes().map(|node| &**node));
+    let holders = Holders::of(name, state.nodes().map(Arc::as_ref));
     if holders.available().next().is_some() {
         return Ok(());
     }
@@ -153,7 +162,7 @@ pub(crate) fn rolled_back(
 ) -> Result<(Service, Vec<String>), Error> {
     let changed = state.rolled_back(stored, earlier, now);
     let name = &stored.spec.name;
-    // A rollback to a spec that has not passed its trial, a canary deployment, repeats that trial.
+    // A rollback to a spec that has not passed its trial repeats that trial.
     if changed.open_trial().is_some() {
         crate::service::settings::check(state, Some(stored), &changed)?;
     } else if stored.spec.needs_other_tasks(&changed.spec)
@@ -163,9 +172,9 @@ pub(crate) fn rolled_back(
             "cannot roll back service {name}, because its earlier tasks could not run: {obstacle}"
         )));
     }
+    let restored_secrets = &changed.spec.task.container.secrets;
     let older_secrets = stored.spec.task.container.secrets.iter().filter_map(|present| {
-        let mut secrets = changed.spec.task.container.secrets.iter();
-        secrets.find(|secret| {
+        restored_secrets.iter().find(|secret| {
             secret.secret_id == present.secret_id && secret.version < present.version
         })
     });
@@ -186,24 +195,27 @@ pub(crate) fn rolled_back(
 }
 
 /// The earlier deployment with this number. `present` is the number of the present deployment.
-pub(crate) fn find(history: &[Earlier], present: u64, number: u64) -> Result<&Earlier, Error> {
-    let mut entries = history.iter();
-    if let Some(earlier) = entries.find(|earlier| earlier.deployment.number == number) {
+pub(crate) fn find_earlier(
+    history: &[Earlier],
+    present: u64,
+    number: u64,
+) -> Result<&Earlier, Error> {
+    if let Some(earlier) = history.iter().find(|earlier| earlier.deployment.number == number) {
         return Ok(earlier);
     }
     let problem = if number == present { "is the present one" } else { "is not in the history" };
     let numbers: Vec<String> =
         history.iter().map(|earlier| earlier.deployment.number.to_string()).collect();
-    let valid = if numbers.is_empty() {
+    let hint = if numbers.is_empty() {
         "there is no earlier one".to_owned()
     } else {
         format!("earlier ones are {}", numbers.join(", "))
     };
-    Err(Error::Precondition(format!("deployment {number} {problem}: {valid}")))
+    Err(Error::Precondition(format!("deployment {number} {problem}: {hint}")))
 }
 
 /// The error for an earlier deployment whose settings were too large to keep in the history.
-pub(crate) fn too_large(earlier: &Earlier) -> Error {
+pub(crate) fn too_large_error(earlier: &Earlier) -> Error {
     Error::Precondition(format!(
         "deployment {} was too large to keep: deploy its settings again",
         earlier.deployment.number
@@ -242,7 +254,8 @@ pub(crate) fn check_references(state: &State, spec: &ServiceSpec) -> Result<(), 
         return Ok(());
     }
     Err(Error::Precondition(format!(
-        "the earlier deployment needs objects that were removed since: {}; deploy its settings again instead",
+        "the earlier deployment needs objects that were removed since: {}; deploy its settings \
+         again instead",
         gone.join(", ")
     )))
 }

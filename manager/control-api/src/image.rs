@@ -3,14 +3,17 @@
 //!
 //! The registry has priority. If it does not provide the image, the digest comes from a node that
 //! has the tag, such as the node on which the user has built it. When a node has the image, the
-//! registry only gets a short time to answer.
+//! registry only gets a short time to answer. Nodes report their images to the store with a delay.
+//!
+//! The credentials for registries are also handled here. They are sealed (encrypted) in requests
+//! and in the store, and a context binds each to its purpose.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use oci::manifest::{Document, PlatformFields};
 use registry::Credentials;
-use seal::CREDENTIALS_CONTEXT;
-use seal::{Plain, StoreKey};
+use seal::{CREDENTIALS_CONTEXT, Plain, StoreKey};
 use store::State;
 use types::access::RegistryLogin;
 use types::image::{ImageName, Reference};
@@ -32,10 +35,10 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for this node to report that a name refers to another image.
 const OWN_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The repository under which an image without a name is pinned. It belongs to no public registry.
-const UNNAMED: &str = "localhost/unnamed";
+const UNNAMED_REPOSITORY: &str = "localhost/unnamed";
 
 /// Returns the ID of the image with this name in the image store of this machine.
-pub type OwnImages = std::sync::Arc<dyn Fn(&Reference) -> Option<String> + Send + Sync>;
+pub type OwnImages = Arc<dyn Fn(&Reference) -> Option<String> + Send + Sync>;
 
 /// How the image of a service is resolved.
 #[derive(Clone, Debug, Default)]
@@ -58,7 +61,7 @@ struct Resolved {
 
 impl ControlApi {
     /// Pins the image of a spec to a digest, and sets its platforms. Returns a warning if the
-    /// registry does not respond.
+    /// registry does not respond. A manager without containers has no client and keeps the tag.
     pub(crate) async fn resolve_image(
         &self,
         spec: &mut ServiceSpec,
@@ -72,7 +75,7 @@ impl ControlApi {
             ImageName::Reference(name) => name.clone().with_default_tag(),
             ImageName::Id(id) => {
                 let id = id.clone();
-                return self.resolve_id(spec, id).await;
+                return self.pin_image_id(spec, id).await.map(|()| None);
             }
         };
         self.await_own_report(&name).await;
@@ -102,9 +105,10 @@ impl ControlApi {
             }
             Ok(Err(error)) => {
                 let refuses_at_once = error.is_unavailable() && !is_slow;
-                (error.to_string(), !(error.is_not_found() || error.is_denied() || refuses_at_once))
+                let is_expected = error.is_not_found() || error.is_denied() || refuses_at_once;
+                (error.to_string(), !is_expected)
             }
-            Err(_) => (format!("the registry {} does not respond", name.domain()), true),
+            Err(_timeout) => (format!("the registry {} does not respond", name.domain()), true),
         };
         let Some(resolved) = self.await_report(|state| self.find_on_nodes(state, &name)).await
         else {
@@ -125,27 +129,22 @@ impl ControlApi {
         found.map(|image| image.digest)
     }
 
-    /// Replaces an image ID by a name of the image, so that nodes without the image can download
-    /// it.
-    async fn resolve_id(
-        &self,
-        spec: &mut ServiceSpec,
-        id: String,
-    ) -> Result<Option<String>, Error> {
-        let found = self.await_report(|state| {
-            // A copy with a name is preferred.
+    /// Replaces an image ID by a name and digest of the image, so that nodes without the image can
+    /// download it. If the node reports no valid name or no digest, the spec keeps the ID.
+    async fn pin_image_id(&self, spec: &mut ServiceSpec, id: String) -> Result<(), Error> {
+        let find_copy = |state: &State| {
+            // `false` sorts first, so a copy with a name is preferred.
             let copies = node_images(state).filter(|image| image.id == id);
             copies.min_by_key(|image| image.names.is_empty()).cloned()
-        });
-        let Some(image) = found.await else {
+        };
+        let Some(image) = self.await_report(find_copy).await else {
             return Err(Error::NoImage { image: id, reason: "it is not in a registry".to_owned() });
         };
-        let name = image.names.first().map_or(UNNAMED, String::as_str).parse();
+        let name = image.names.first().map_or(UNNAMED_REPOSITORY, String::as_str).parse();
         if let (Ok(name), Some(digest)) = (name, image.digests.into_iter().next()) {
-            let platforms = vec![];
-            pin(spec, name, Resolved { digest, platforms });
+            pin(spec, name, Resolved { digest, platforms: vec![] });
         }
-        Ok(None)
+        Ok(())
     }
 
     /// Finds an image that a node has. One tag can mean different images on different nodes,
@@ -153,18 +152,21 @@ impl ControlApi {
     /// just have built the image.
     fn find_on_nodes(&self, state: &State, name: &Reference) -> Option<Resolved> {
         let canonical = name.clone().without_digest().canonical();
-        let is_named = |image: &&NodeImage| match name.digest() {
+        let is_requested = |image: &&NodeImage| match name.digest() {
             Some(digest) => image.digests.iter().any(|known| known == digest),
             None => image.names.contains(&canonical),
         };
-        let this_node = state.node(self.status.self_id());
-        let mut images_here = this_node
-            .and_then(|node| node.description.as_ref())
-            .into_iter()
-            .flat_map(|description| &description.images);
-        let image = images_here.find(is_named).or_else(|| node_images(state).find(is_named))?;
+        let image_here = self.reported_here(state).iter().find(is_requested);
+        let image = image_here.or_else(|| node_images(state).find(is_requested))?;
         let digest = name.digest().or(image.digests.first().map(String::as_str))?;
         Some(Resolved { digest: digest.to_owned(), platforms: vec![] })
+    }
+
+    /// The images that this node has reported.
+    fn reported_here<'a>(&self, state: &'a State) -> &'a [NodeImage] {
+        let this_node = state.node(self.membership.self_id());
+        let description = this_node.and_then(|node| node.description.as_ref());
+        description.map(|description| description.images.as_slice()).unwrap_or_default()
     }
 
     /// Waits until this node has reported the image to which the tag now refers in its image store.
@@ -172,18 +174,16 @@ impl ControlApi {
     async fn await_own_report(&self, name: &Reference) {
         let Some(own_images) = &self.own_images else { return };
         let canonical = name.canonical();
-        let is_current = self.wait_until_found(|state| {
-            let this_node = state.node(self.status.self_id());
-            let description = this_node.and_then(|node| node.description.as_ref());
-            let mut images = description.into_iter().flat_map(|description| &description.images);
-            let reported = images.find(|image| image.names.contains(&canonical));
+        let current_report = self.wait_until_found(|state| {
+            let images = self.reported_here(state);
+            let reported = images.iter().find(|image| image.names.contains(&canonical));
             let is_outdated =
                 reported.is_some_and(|reported| own_images(name).as_ref() != Some(&reported.id));
             (!is_outdated).then_some(())
         });
         // A node without a session reports nothing. After the timeout, the previous image is used,
         // because other nodes can only download reported images.
-        tokio::time::timeout(OWN_REPORT_TIMEOUT, is_current).await.ok();
+        tokio::time::timeout(OWN_REPORT_TIMEOUT, current_report).await.ok();
     }
 
     /// Waits at most [`REPORT_TIMEOUT`] until `find` finds an image that a node has reported.
@@ -203,7 +203,7 @@ impl ControlApi {
         }
     }
 
-    /// The credentials in the request, or those of the cluster.
+    /// The credentials in the request, or else the cluster's. Malformed stored ones count as none.
     async fn registry_credentials(
         &self,
         name: &Reference,
@@ -216,8 +216,8 @@ impl ControlApi {
         let Some(login) = cluster.access.registries.get(name.domain()) else { return Ok(None) };
         let context = RegistryLogin::context(name.domain());
         let key = self.store_key().await?;
-        let json = key.open(&context, login.credentials.bytes());
-        Ok(serde_json::from_slice(&json.map_err(Error::Seal)?).ok())
+        let json = key.open(&context, login.credentials.bytes()).map_err(Error::Seal)?;
+        Ok(serde_json::from_slice(&json).ok())
     }
 
     /// Opens credentials that a user has sent.
@@ -253,8 +253,9 @@ pub(crate) fn seal_credentials(
     sealed.map(SecretBytes::new).map_err(Error::Seal)
 }
 
+/// Sets the image of a spec to `name` with the resolved digest, and limits it to its platforms.
 fn pin(spec: &mut ServiceSpec, name: Reference, resolved: Resolved) {
-    let task = std::sync::Arc::make_mut(&mut spec.task);
+    let task = Arc::make_mut(&mut spec.task);
     task.placement.platforms = resolved.platforms;
     // This only fails for a malformed digest, which neither nodes nor registries provide.
     if let Ok(pinned) = name.pinned_to(&resolved.digest) {
@@ -277,30 +278,27 @@ async fn resolve_in_registry(
     let descriptor = client.resolve(name, credentials).await?;
     let bytes = client.manifest(name, &descriptor, credentials).await?;
     let platforms = match Document::parse(&bytes, &descriptor.media_type, &name.to_string())? {
-        Document::Index(index) => {
-            let platforms = index.images().map(|image| image.platform());
-            platforms.collect()
-        }
+        Document::Index(index) => index.images().map(|image| image.platform()).collect(),
         Document::Manifest(manifest) => {
             manifest.check(&name.to_string())?;
             let config = client.document(name, &manifest.config, credentials).await?;
             let platform: PlatformFields = serde_json::from_slice(&config).map_err(|error| {
-                invalid(name, format!("the configuration is malformed: {error}"))
+                invalid_response(name, format!("the configuration is malformed: {error}"))
             })?;
             vec![platform.into()]
         }
     };
-    let known = for_placement(platforms);
-    if known.is_empty() {
+    let node_platforms = for_placement(platforms);
+    if node_platforms.is_empty() {
         // An empty list of platforms would let the tasks run on every node.
-        return Err(invalid(name, "the index contains no image".to_owned()));
+        return Err(invalid_response(name, "the index contains no image".to_owned()));
     }
-    Ok(Resolved { digest: descriptor.digest.to_string(), platforms: known })
+    Ok(Resolved { digest: descriptor.digest.to_string(), platforms: node_platforms })
 }
 
 /// The platforms of nodes that can run an image with these platforms.
 fn for_placement(platforms: Vec<Platform>) -> Vec<Platform> {
-    let mut known: Vec<Platform> = Vec::new();
+    let mut node_platforms: Vec<Platform> = Vec::new();
     for Platform { os, architecture, .. } in platforms {
         let architectures = match architecture.as_str() {
             // Nodes report 32-bit ARM in different ways, so as in Docker it becomes the empty
@@ -308,19 +306,19 @@ fn for_placement(platforms: Vec<Platform>) -> Vec<Platform> {
             "arm" => vec![String::new()],
             // A 64-bit x86 node also runs 32-bit images.
             "386" => vec!["386".to_owned(), "amd64".to_owned()],
-            _other => vec![architecture],
+            _ => vec![architecture],
         };
         for architecture in architectures {
             let platform = Platform::new(&os, &architecture);
-            if !known.contains(&platform) {
-                known.push(platform);
+            if !node_platforms.contains(&platform) {
+                node_platforms.push(platform);
             }
         }
     }
-    known
+    node_platforms
 }
 
-fn invalid(name: &Reference, reason: String) -> registry::Error {
+fn invalid_response(name: &Reference, reason: String) -> registry::Error {
     registry::Error::InvalidResponse {
         subject: name.to_string(),
         registry: name.domain().to_owned(),
@@ -334,7 +332,7 @@ mod tests {
     use types::{Node, NodeId};
 
     use super::*;
-    use crate::testing::{Fixture, spec};
+    use crate::testing::{Fixture, service_named};
 
     fn node_with(number: u128, name: &str, digest: &str) -> Node {
         let image = NodeImage {
@@ -355,11 +353,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_tag_means_the_image_of_this_manager() {
+        // The fixture has no nodes, because the test adds its own.
         let fixture = Fixture::with_managers_and_workers(0, 0).await;
         let name: Reference = "registry.example/web:1".parse().unwrap();
         let digest = |number: u128| format!("sha256:{number:064}");
         // This manager is node 1, so node 0 comes before it in the state.
-        let this_node = fixture.api.status.self_id();
+        let this_node = fixture.api.membership.self_id();
         for number in 0..3 {
             let node = node_with(number, &name.canonical(), &digest(number));
             assert_eq!(node.id == this_node, number == 1);
@@ -377,22 +376,21 @@ mod tests {
         let mut fixture = Fixture::single_manager().await;
         let client = registry::Client::new(registry::Options::default());
         fixture.api = fixture.api.with_registry(Some(client));
-        let mut spec = spec("web");
-        std::sync::Arc::make_mut(&mut spec.task).container.image = name.as_str().into();
+        let mut web = service_named("web");
+        Arc::make_mut(&mut web.task).container.image = name.as_str().into();
         let digest = format!("sha256:{}", "a".repeat(64));
-        let node = node_with(9, &name, &digest);
+        let second_node = node_with(2, &name, &digest);
         let start = tokio::time::Instant::now();
-        let reported = async {
+        let late_report = async {
             tokio::time::sleep(Duration::from_millis(100)).await;
-            fixture.insert(node).await;
+            fixture.insert(second_node).await;
         };
-        let (created, ()) = tokio::join!(fixture.api.create_service(spec), reported);
-        assert!(start.elapsed() < 2 * CONNECT_TIMEOUT_SHORT);
-        let created = created.unwrap();
+        let (result, ()) = tokio::join!(fixture.api.create_service(web), late_report);
+        assert!(start.elapsed() < 2 * CONNECT_TIMEOUT_SHORT, "the registry gets only one attempt");
+        let created = result.unwrap();
         let warnings = created.warnings.concat();
         assert!(warnings.contains("using image"), "{warnings}");
-        let service = created.service;
-        assert!(service.spec.task.container.image.ends_with(&digest));
+        assert!(created.service.spec.task.container.image.ends_with(&digest));
     }
 
     #[test]
@@ -404,9 +402,9 @@ mod tests {
             (&["arm", "arm"], &[""]),
         ] {
             let placed = for_placement(image.iter().map(|text| platform(text)).collect());
-            let placed: Vec<_> =
+            let architectures: Vec<_> =
                 placed.iter().map(|platform| platform.architecture.as_str()).collect();
-            assert_eq!(placed, nodes);
+            assert_eq!(architectures, nodes);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Additional join tokens with an expiry and a usage limit.
+//! Named join tokens. Unlike the two permanent ones, they can have an expiry and a usage limit.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use types::access::NamedToken;
 use crate::cluster::new_token;
 use crate::{ControlApi, Error, Invalid, names, validate};
 
-/// Maximum number of named tokens. Every change of the cluster settings contains all tokens.
+/// Maximum number of named tokens. They are in the cluster object, which each change rewrites.
 const TOKENS_MAX: usize = 64;
 /// Minimum validity of a token. A shorter one leaves no time to use it.
 const EXPIRY_MIN: Duration = Duration::from_secs(1);
@@ -24,7 +24,7 @@ pub struct NewJoinToken {
     pub name: String,
     /// Role that the token grants.
     pub role: NodeRole,
-    /// Validity of the token. Unlimited if `None`.
+    /// Validity of the token. `None` means unlimited, or 24 hours if the token replaces a node.
     pub expires_in: Option<Duration>,
     /// Maximum number of nodes that can join, at least 1. Unlimited if `None`.
     pub uses_max: Option<u64>,
@@ -45,16 +45,15 @@ pub struct JoinTokenView {
 }
 
 impl ControlApi {
-    /// Creates a join token in addition to the two permanent ones.
+    /// Creates a named join token.
     ///
     /// # Errors
     /// Fails if the name is in use, a value is out of range, or the change cannot be committed.
     pub async fn create_join_token(&self, new: NewJoinToken) -> Result<JoinTokenView, Error> {
         let now = self.system.now();
         let name = match new.name.as_str() {
-            // A name that is in use is not tried again. To make that unlikely, this argument
-            // requests a name that ends with a random number.
-            "" => names::random(&mut self.system.random(), names::TRIES_BEFORE_NUMBER),
+            // A name that is in use fails the request. The number makes that unlikely.
+            "" => names::random_with_number(&mut self.system.random()),
             name => name.to_owned(),
         };
         validate::name("Name", &name)?;
@@ -67,12 +66,15 @@ impl ControlApi {
             let problem = format!("{expiry:?} is too short: it must be {EXPIRY_MIN:?} or more");
             return Err(Invalid::new("Expires", problem).into());
         }
-        let replaced =
-            new.node.as_deref().map(|key| self.get_node(key)).transpose()?.map(|view| view.node);
-        let (role, uses_max, expires_in) = match &replaced {
-            Some(node) => (node.spec.role, Some(1), new.expires_in.or(Some(REPLACEMENT_EXPIRY))),
-            None => (new.role, new.uses_max, new.expires_in),
-        };
+        let mut role = new.role;
+        let mut uses_max = new.uses_max;
+        let mut expires_in = new.expires_in;
+        let replaced = new.node.as_deref().map(|key| self.get_node(key)).transpose()?;
+        if let Some(view) = &replaced {
+            role = view.node.spec.role;
+            uses_max = Some(1);
+            expires_in = expires_in.or(Some(REPLACEMENT_EXPIRY));
+        }
         self.change_cluster(|cluster| {
             let token = NamedToken {
                 role,
@@ -81,7 +83,7 @@ impl ControlApi {
                 expires_at: expires_in.map(|expiry| now.plus(expiry)),
                 uses_max,
                 uses: 0,
-                node: replaced.as_ref().map(|node| node.id),
+                node: replaced.as_ref().map(|view| view.node.id),
             };
             let tokens = &mut cluster.access.join_tokens;
             if tokens.contains_key(&name) {
@@ -106,24 +108,20 @@ impl ControlApi {
     pub fn list_join_tokens(&self) -> Result<Vec<JoinTokenView>, Error> {
         let cluster = self.stored_cluster()?;
         let now = self.system.now();
-        let tokens = cluster.access.join_tokens.iter();
-        tokens
-            .map(|(name, token)| {
-                let text = with_current_root(&token.token, &cluster.root_ca.cert_pem)?;
-                let mut token = token.clone();
-                token.token = self.redact_token(&text);
-                Ok(JoinTokenView { name: name.clone(), ended: token.ended(now), token })
-            })
-            .collect()
+        let mut views = vec![];
+        for (name, stored) in &cluster.access.join_tokens {
+            let text = with_current_root(&stored.token, &cluster.root_ca.cert_pem)?;
+            let token = NamedToken { token: self.redact_token(&text), ..stored.clone() };
+            views.push(JoinTokenView { name: name.clone(), ended: token.ended(now), token });
+        }
+        Ok(views)
     }
 
     /// Revokes a named join token. Nodes that joined with it stay in the cluster.
     pub async fn remove_join_token(&self, name: &str) -> Result<(), Error> {
-        self.change_cluster(|cluster| {
-            let removed = cluster.access.join_tokens.remove(name);
-            removed
-                .map(drop)
-                .ok_or_else(|| Error::Unknown { what: "join token", key: name.to_owned() })
+        self.change_cluster(|cluster| match cluster.access.join_tokens.remove(name) {
+            Some(_) => Ok(()),
+            None => Err(Error::Unknown { what: "join token", key: name.to_owned() }),
         })
         .await
     }
@@ -142,12 +140,14 @@ mod tests {
     use super::*;
     use crate::testing::Fixture;
 
+    const USES_MAX: u64 = 2;
+
     fn request(name: &str) -> NewJoinToken {
         NewJoinToken {
             name: name.to_owned(),
             role: NodeRole::Worker,
             expires_in: Some(Duration::from_secs(60)),
-            uses_max: Some(2),
+            uses_max: Some(USES_MAX),
             node: None,
         }
     }
@@ -157,12 +157,12 @@ mod tests {
         let fixture = Fixture::manager_with_workers(1).await;
         let nodes = fixture.api.list_nodes(&[]).unwrap().nodes;
         for view in nodes {
-            let token = NewJoinToken {
+            let replacement = NewJoinToken {
                 node: Some(view.node.id.to_string()),
                 expires_in: None,
                 ..request("")
             };
-            let created = fixture.api.create_join_token(token).await.unwrap().token;
+            let created = fixture.api.create_join_token(replacement).await.unwrap().token;
             assert_eq!(created.role, view.node.spec.role);
             assert_eq!(created.node, Some(view.node.id));
             assert_eq!(created.uses_max, Some(1));
@@ -187,14 +187,14 @@ mod tests {
         let missing = fixture.api.remove_join_token("batch").await.unwrap_err();
         assert_eq!(missing.to_string(), "join token batch not found");
         assert!(fixture.api.list_join_tokens().unwrap().is_empty());
-        let named = fixture.api.create_join_token(request("")).await.unwrap();
-        assert!(!named.name.is_empty());
+        let without_name = fixture.api.create_join_token(request("")).await.unwrap();
+        assert!(!without_name.name.is_empty(), "a name is generated");
     }
 
     #[tokio::test]
     async fn values_out_of_range_are_rejected() {
         let fixture = Fixture::single_manager().await;
-        for (token, expected) in [
+        for (invalid, expected) in [
             (request("no spaces"), "Name: "),
             (NewJoinToken { uses_max: Some(0), ..request("a") }, "Uses: 0 is not"),
             (
@@ -202,27 +202,24 @@ mod tests {
                 "Expires: 0ns is too short",
             ),
         ] {
-            let error = fixture.api.create_join_token(token).await.unwrap_err();
+            let error = fixture.api.create_join_token(invalid).await.unwrap_err();
             assert!(error.to_string().contains(expected), "{error}");
         }
     }
 
     #[tokio::test]
-    async fn only_invalid_tokens_are_replaced() {
+    async fn used_up_tokens_make_room_at_the_limit() {
         let fixture = Fixture::single_manager().await;
         for number in 0..TOKENS_MAX {
-            let token = request(&format!("t{number}"));
-            fixture.api.create_join_token(token).await.unwrap();
+            fixture.api.create_join_token(request(&format!("t{number}"))).await.unwrap();
         }
         let full = fixture.api.create_join_token(request("more")).await;
         assert!(matches!(full, Err(Error::Precondition(_))), "{full:?}");
-        // Both permitted uses of `t0` are spent, so it can make room.
-        let used_up = fixture.api.change_cluster(|cluster| {
-            let token = cluster.access.join_tokens.get_mut("t0");
-            token.expect("the token exists").uses = 2;
+        let use_up_first = |cluster: &mut types::Cluster| {
+            cluster.access.join_tokens.get_mut("t0").unwrap().uses = USES_MAX;
             Ok(())
-        });
-        used_up.await.unwrap();
+        };
+        fixture.api.change_cluster(use_up_first).await.unwrap();
         fixture.api.create_join_token(request("more")).await.unwrap();
         let listed = fixture.api.list_join_tokens().unwrap();
         assert!(!listed.iter().any(|view| view.name == "t0"));

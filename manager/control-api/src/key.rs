@@ -35,13 +35,11 @@ pub(crate) fn node<'a>(
 }
 
 pub(crate) fn service<'a>(state: &'a State, key: &str) -> Result<&'a Arc<Service>, Error> {
-    if let Some(service) = key.parse::<ServiceId>().ok().and_then(|id| state.service(id)) {
-        return Ok(service);
+    let by_id = key.parse::<ServiceId>().ok().and_then(|id| state.service(id));
+    match by_id.or_else(|| state.service_by_name(key)) {
+        Some(service) => Ok(service),
+        None => by_prefix(state.services(), |service| service.id.as_str(), Kind::Service, key),
     }
-    if let Some(service) = state.service_by_name(key) {
-        return Ok(service);
-    }
-    by_prefix(state.services(), |service| service.id.as_str(), Kind::Service, key)
 }
 
 pub(crate) fn secret<'a>(state: &'a State, key: &str) -> Result<&'a Arc<Secret>, Error> {
@@ -62,13 +60,11 @@ pub(crate) fn config<'a>(state: &'a State, key: &str) -> Result<&'a Arc<Config>,
 
 /// Returns a network. Predefined networks are not stored and therefore not found.
 pub(crate) fn network<'a>(state: &'a State, key: &str) -> Result<&'a Arc<Network>, Error> {
-    if let Some(network) = key.parse::<NetworkId>().ok().and_then(|id| state.network(id)) {
-        return Ok(network);
+    let by_id = key.parse::<NetworkId>().ok().and_then(|id| state.network(id));
+    match by_id.or_else(|| state.network_by_name(key)) {
+        Some(network) => Ok(network),
+        None => by_prefix(state.networks(), |network| network.id.as_str(), Kind::Network, key),
     }
-    if let Some(network) = state.network_by_name(key) {
-        return Ok(network);
-    }
-    by_prefix(state.networks(), |network| network.id.as_str(), Kind::Network, key)
 }
 
 /// Returns a task by ID, by `service.slot` or `service.node`, or by ID prefix.
@@ -117,6 +113,7 @@ fn by_prefix<'a, T>(
     key: &str,
 ) -> Result<&'a Arc<T>, Error> {
     if key.is_empty() {
+        // Every ID starts with an empty key. The message shows that key as two quotes.
         return Err(not_found(kind, "\"\""));
     }
     single_match(all.filter(|object| id(object).starts_with(key)), kind, key)?

@@ -9,7 +9,7 @@ use types::{ContainerRequest, NodeId};
 
 use crate::Error;
 
-/// Batches of lines, in order for each task.
+/// Batches of lines from the logs of containers. The lines of each task keep their order.
 pub type LogStream = Pin<Box<dyn Stream<Item = Result<LogBatch, Error>> + Send>>;
 
 /// Requests that involve the nodes. A manager that does not lead forwards them to the leader.
@@ -24,7 +24,7 @@ pub trait LeaderRequests: Send + Sync + 'static {
     async fn check_networks(&self, with_hosts: bool) -> Result<Vec<NodeCheck>, Error>;
 
     /// Allows this manager to send a request, such as `exec`, to the containers of a node. Records
-    /// the user who made the request, and returns the ID of the permission.
+    /// the user, and returns the ID of the permission, which the manager presents to the node.
     async fn permit_container(
         &self,
         node: NodeId,

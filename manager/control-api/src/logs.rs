@@ -22,29 +22,34 @@ impl ControlApi {
             ));
         }
         if keys.is_empty() {
-            return Err(Error::NotFound { kind: Kind::Service, key: "\"\"".to_owned() });
+            // The error is the same as for an empty key: `service "" not found`.
+            return Err(key::not_found(Kind::Service, "\"\""));
         }
         let state = self.state();
         let mut selector = LogSelector::default();
-        for name in keys {
-            match key::service(&state, name) {
-                Ok(service) => {
-                    let tasks = state.tasks_of_service(service.id);
-                    check_readable(&state, name, &service.spec.task, tasks)?;
-                    selector.services.insert(service.id);
-                }
-                Err(Error::NotFound { .. }) => match key::task(&state, name) {
-                    Ok(task) => {
-                        check_readable(&state, name, &task.spec, std::iter::once(task))?;
-                        selector.tasks.insert(task.id);
-                    }
-                    Err(Error::NotFound { .. }) => return Err(not_found(name)),
-                    Err(error) => return Err(error),
-                },
-                Err(error) => return Err(error),
-            }
+        for key in keys {
+            add_to_selector(&state, key, &mut selector)?;
         }
         self.leader.logs(selector, options).await
+    }
+}
+
+/// Adds the service with this key, or else the task.
+fn add_to_selector(state: &State, key: &str, selector: &mut LogSelector) -> Result<(), Error> {
+    match key::service(state, key) {
+        Ok(service) => {
+            selector.services.insert(service.id);
+            check_readable(state, key, &service.spec.task, state.tasks_of_service(service.id))
+        }
+        Err(Error::NotFound { .. }) => {
+            let task = key::task(state, key).map_err(|error| match error {
+                Error::NotFound { .. } => service_or_task_not_found(key),
+                other => other,
+            })?;
+            selector.tasks.insert(task.id);
+            check_readable(state, key, &task.spec, std::iter::once(task))
+        }
+        Err(error) => Err(error),
     }
 }
 
@@ -53,26 +58,26 @@ impl ControlApi {
 /// those nodes report the problem in place of their logs.
 fn check_readable<'a>(
     state: &State,
-    name: &str,
+    key: &str,
     spec: &TaskSpec,
     tasks: impl Iterator<Item = &'a Arc<Task>>,
 ) -> Result<(), Error> {
-    let driver = match &spec.log_driver {
+    let subject = match &spec.log_driver {
         Some(driver) if driver.keeps_logs() => return Ok(()),
-        Some(driver) => format!("the log driver {} of {name}", driver.name),
+        Some(driver) => format!("the log driver {} of {key}", driver.name),
         None => {
-            let mut nodes =
-                tasks.filter_map(|task| state.node(task.node_id?)?.description.as_ref()).peekable();
-            if nodes.peek().is_none() || !nodes.all(|node| node.has_unreadable_logs) {
+            let nodes: Vec<_> =
+                tasks.filter_map(|task| state.node(task.node_id?)?.description.as_ref()).collect();
+            if nodes.is_empty() || nodes.iter().any(|node| !node.has_unreadable_logs) {
                 return Ok(());
             }
-            format!("the default log driver of the nodes of {name}")
+            format!("the default log driver of the nodes of {key}")
         }
     };
-    Err(Error::Precondition(format!("{driver} does not support reading")))
+    Err(Error::Precondition(format!("{subject} does not support reading")))
 }
 
-/// An error that reads "service or task NAME not found".
-fn not_found(name: &str) -> Error {
-    Error::NotFound { kind: Kind::Service, key: format!("or task {name}") }
+/// An error that reads "service or task KEY not found". The variant has room for only one kind.
+fn service_or_task_not_found(key: &str) -> Error {
+    Error::NotFound { kind: Kind::Service, key: format!("or task {key}") }
 }

@@ -12,6 +12,7 @@ const ADJECTIVES: [&str; 64] = [
     "vivid", "warm", "witty",
 ];
 
+// rustfmt would put each name on a line of its own, because some are long.
 #[rustfmt::skip]
 const PEOPLE: [&str; 64] = [
     "aiken", "allen", "antonelli", "babbage", "backus", "bartik", "bell", "boole", "brooks", "cerf",
@@ -23,41 +24,46 @@ const PEOPLE: [&str; 64] = [
     "spaerck", "tarjan", "thompson", "turing", "vaughan", "wilkes", "wing", "wirth", "zuse",
 ];
 
-/// From this number of earlier tries on, a name ends with a random number to avoid conflicts.
-pub(crate) const TRIES_BEFORE_NUMBER: usize = 2;
+/// After this many conflicts, a name ends with a random number.
+const CONFLICTS_BEFORE_NUMBER: usize = 2;
 
-/// Generates a name like `brave_hopper`. `tries` counts the earlier names that were already in use.
-pub(crate) fn random(source: &mut impl RandomSource, tries: usize) -> String {
+/// Generates a name like `brave_hopper`. `conflicts` counts the earlier names that were in use.
+pub(crate) fn random(source: &mut impl RandomSource, conflicts: usize) -> String {
     let bytes = source.bytes();
     let adjective = ADJECTIVES[usize::from(bytes[0]) % ADJECTIVES.len()];
     let person = PEOPLE[usize::from(bytes[1]) % PEOPLE.len()];
-    if tries < TRIES_BEFORE_NUMBER {
-        format!("{adjective}_{person}")
-    } else {
-        let number = u32::from_be_bytes([0, bytes[2], bytes[3], bytes[4]]);
-        format!("{adjective}_{person}{number}")
+    if conflicts < CONFLICTS_BEFORE_NUMBER {
+        return format!("{adjective}_{person}");
     }
+    // The number has 24 random bits, and so at most eight digits.
+    let number = u32::from_be_bytes([0, bytes[2], bytes[3], bytes[4]]);
+    format!("{adjective}_{person}{number}")
+}
+
+/// Generates a name like `brave_hopper4711`.
+pub(crate) fn random_with_number(source: &mut impl RandomSource) -> String {
+    random(source, CONFLICTS_BEFORE_NUMBER)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    struct Counter(u8);
-    impl RandomSource for Counter {
+    /// A source that always returns this byte.
+    struct Constant(u8);
+
+    impl RandomSource for Constant {
         fn bytes(&mut self) -> [u8; 16] {
-            self.0 = self.0.wrapping_add(1);
             [self.0; 16]
         }
     }
 
     #[test]
     fn generated_names_are_valid() {
-        let mut source = Counter(0);
-        // The counter passes all words several times, both with and without a number at the end.
-        for round in 0..600 {
-            let name = random(&mut source, round % 5);
-            assert_eq!(crate::validate::name("Name", &name), Ok(()), "{name}");
+        for mut source in (0..=u8::MAX).map(Constant) {
+            for name in [random(&mut source, 0), random_with_number(&mut source)] {
+                assert_eq!(crate::validate::name("Name", &name), Ok(()), "{name}");
+            }
         }
     }
 }

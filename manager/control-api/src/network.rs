@@ -11,10 +11,10 @@ use std::time::Duration;
 use store::{Action, Kind, Object, ObjectId, PREDEFINED, State, TRANSACTION_ACTIONS_MAX};
 use types::feature_level::NODE_CONFIG_LEVEL;
 use types::filter::{self, Filter, Filters};
-use types::{Meta, Network, NetworkId, NetworkSpec, Node, ServiceId, address_conflict};
+use types::{Meta, Network, NetworkId, NetworkSpec, ServiceId, address_conflict};
 
 use crate::api::STALE_RETRIES_MAX;
-use crate::{ControlApi, Error, key, validate};
+use crate::{ControlApi, Error, Invalid, key, validate};
 
 pub use connect::ConnectOptions;
 pub(crate) use target::resolve;
@@ -22,8 +22,10 @@ pub use view::{
     NetworkDetails, NetworkPeer, NetworkService, NetworkTask, NetworkView, SubnetUsage,
 };
 
+/// The service ID of local containers, which belong to no service.
+const NO_SERVICE: ServiceId = ServiceId::MIN;
 /// How long the removal of a network waits for tasks that stop.
-const TASKS_STOP_MAX: Duration = Duration::from_mins(2);
+const TASKS_STOP_TIMEOUT: Duration = Duration::from_mins(2);
 /// Time between two attempts to remove a network whose tasks are still stopping.
 const REMOVAL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -34,22 +36,18 @@ impl ControlApi {
     /// Fails if the spec is invalid, the name is in use, or a subnet overlaps with another network
     /// or with one that a machine uses.
     pub async fn create_network(&self, spec: NetworkSpec) -> Result<CreatedNetwork, Error> {
-        let state = self.state();
         let config_from = spec.config_from.as_ref();
-        if config_from.is_some_and(|name| state.network_by_name(name).is_none()) {
+        if config_from.is_some_and(|name| self.state().network_by_name(name).is_none()) {
+            // Each node takes the settings from its own network of that name, which older managers
+            // do not support. An invalid spec must not raise the feature level for that.
             validate::network_spec(&spec)?;
-            // `config_from` names no network of the cluster, so each node takes the settings from
-            // its own network of that name. Older managers do not support this.
             self.require_level(NODE_CONFIG_LEVEL).await?;
         }
         let (network, warnings) = self.new_network(&self.state(), spec)?;
         let id = network.id;
         self.propose(vec![Action::Create(Object::from(network))]).await?;
-        let state = self.state();
-        let network = state
-            .network(id)
-            .cloned()
-            .ok_or_else(|| Error::NotFound { kind: Kind::Network, key: id.to_string() })?;
+        let stored = self.state().network(id).cloned();
+        let network = stored.ok_or_else(|| key::not_found(Kind::Network, id.as_str()))?;
         Ok(CreatedNetwork { network, warnings })
     }
 
@@ -62,12 +60,12 @@ impl ControlApi {
     ) -> Result<(Network, Vec<String>), Error> {
         apply_defaults(state, &mut spec);
         validate::network_spec(&spec)?;
-        if validate::is_reserved_label(&spec.labels) {
+        if validate::has_reserved_label(&spec.labels) {
             return Err(Error::Precondition(
                 "label com.docker.swarm.predefined is reserved: omit it".to_owned(),
             ));
         }
-        if state.network_by_name(&spec.name).is_some() || predefined(&spec.name).is_some() {
+        if state.network_by_name(&spec.name).is_some() || predefined_driver(&spec.name).is_some() {
             return Err(Error::NameTaken { kind: Kind::Network, name: spec.name });
         }
         let network = Network {
@@ -77,12 +75,13 @@ impl ControlApi {
             subnets: vec![],
         };
         state.check_network(&network).map_err(Error::from_check)?;
-        let nodes = state.nodes().map(|node| -> &Node { node });
+        let nodes = state.nodes().map(Arc::as_ref);
         if let Some(conflict) = address_conflict::network_conflict(&network, nodes) {
             return Err(Error::Precondition(format!(
                 "subnet {conflict}: choose another subnet, or omit --subnet to allocate a free one"
             )));
         }
+        // This choice only finds problems early. The subnets are allocated after the creation.
         let warnings = match store::subnets::choose(state, &network) {
             Ok(_) => vec![],
             Err(error @ store::subnets::Error::Exhausted { .. }) => {
@@ -98,30 +97,31 @@ impl ControlApi {
         let filters = Filters::new(filters, filter::NETWORK)?;
         let state = self.state();
         let mut networks: Vec<_> = state.networks().cloned().collect();
-        networks.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
-        let built_in = PREDEFINED.iter().map(|driver| view::predefined(*driver));
-        let stored = networks.iter().map(|network| view::stored(&state, network));
-        let views = built_in.chain(stored);
-        Ok(views.filter(|view| crate::filter::network(&filters, view)).collect())
+        networks.sort_by_cached_key(|network| network.spec.name.clone());
+        let predefined = PREDEFINED.into_iter().map(NetworkView::of_predefined);
+        let stored = networks.iter().map(|network| NetworkView::of(&state, network));
+        let views = predefined.chain(stored);
+        Ok(views.filter(|view| crate::filter::network_matches(&filters, view)).collect())
     }
 
     /// Returns a network with its services and tasks.
     pub fn get_network(&self, key: &str) -> Result<NetworkDetails, Error> {
-        if let Some(driver) = predefined(key) {
+        if let Some(driver) = predefined_driver(key) {
             return Ok(NetworkDetails::of_predefined(driver));
         }
         let state = self.state();
         let network = key::network(&state, key)?;
         let mut details = NetworkDetails::of(&state, network);
         if self.caller == transport::authorize::Caller::Reader {
-            // Readers must not see containers without a service, which have the service ID `MIN`.
-            details.services.retain(|service| service.id != ServiceId::MIN);
+            // Local containers are private to their machine, so read-only clients do not see them.
+            details.services.retain(|service| service.id != NO_SERVICE);
         }
         Ok(details)
     }
 
+    /// Removes a network and returns it. Fails if it is predefined or in use.
     pub async fn remove_network(&self, key: &str) -> Result<Arc<Network>, Error> {
-        if predefined(key).is_some() {
+        if predefined_driver(key).is_some() {
             return Err(Error::Precondition(format!(
                 "{key} is a predefined network and cannot be removed"
             )));
@@ -140,17 +140,16 @@ impl ControlApi {
     pub async fn remove_network_after_tasks(&self, key: &str) -> Result<Arc<Network>, Error> {
         let started = tokio::time::Instant::now();
         loop {
-            let in_use = match self.remove_network(key).await {
+            let refusal = match self.remove_network(key).await {
                 Err(error @ Error::Precondition(_)) => error,
                 removed => return removed,
             };
             let services = self.get_network(key)?.services;
-            // It is useless to wait for an existing service, or a container without one (ID `MIN`).
-            let stays =
-                |id: ServiceId| id == ServiceId::MIN || self.get_service(id.as_str()).is_ok();
-            let is_used = services.iter().any(|service| stays(service.id));
-            if is_used || services.is_empty() || started.elapsed() > TASKS_STOP_MAX {
-                return Err(in_use);
+            // Waiting only helps if there are tasks, and all of them belong to removed services.
+            let stays = |id: ServiceId| id == NO_SERVICE || self.get_service(id.as_str()).is_ok();
+            let has_lasting_user = services.iter().any(|service| stays(service.id));
+            if has_lasting_user || services.is_empty() || started.elapsed() > TASKS_STOP_TIMEOUT {
+                return Err(refusal);
             }
             tokio::time::sleep(REMOVAL_INTERVAL).await;
         }
@@ -160,20 +159,15 @@ impl ControlApi {
     /// their names.
     pub async fn prune_networks(&self, filters: &[Filter]) -> Result<Vec<String>, Error> {
         let filters = Filters::new(filters, selection::prune::KEYS)?;
-        let selection =
-            selection::prune::Selection::new(filters, self.system.now()).map_err(|error| {
-                Error::Invalid(crate::Invalid {
-                    field: "filters".to_owned(),
-                    problem: error.to_string(),
-                })
-            })?;
+        let prunable = selection::prune::Selection::new(filters, self.system.now())
+            .map_err(|error| Invalid::new("filters", error))?;
         let mut removed = vec![];
         let mut retries = 0;
         loop {
             let state = self.state();
             let is_unused = |network: &&Arc<Network>| {
                 !network.spec.ingress
-                    && selection.matches(&network.spec.labels, network.meta.created_at)
+                    && prunable.matches(&network.spec.labels, network.meta.created_at)
                     && state.check_network_removal(network.id).is_ok()
             };
             let unused: Vec<_> =
@@ -200,6 +194,7 @@ impl ControlApi {
     }
 }
 
+/// The result of the creation of a network.
 #[derive(Clone, Debug)]
 pub struct CreatedNetwork {
     pub network: Arc<Network>,
@@ -214,7 +209,7 @@ pub(crate) fn apply_defaults(state: &State, spec: &mut NetworkSpec) {
 }
 
 /// The driver of the predefined network with this name: `bridge`, `host` or `none`.
-fn predefined(name: &str) -> Option<types::network::NetworkDriver> {
+fn predefined_driver(name: &str) -> Option<types::network::NetworkDriver> {
     PREDEFINED.into_iter().find(|driver| driver.to_string().eq_ignore_ascii_case(name))
 }
 

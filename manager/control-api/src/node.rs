@@ -17,12 +17,15 @@ use types::{
 
 use crate::{ControlApi, Error, key, validate};
 
-/// Maximum number of tasks in the transaction that removes their node. The removal of the node and
-/// the revocation of its certificate are two more actions.
+/// Maximum number of tasks that the transaction which removes their node marks as orphaned. The
+/// removal of the node and the revocation of its certificate are two more actions.
 const ORPHANS_MAX: usize = TRANSACTION_ACTIONS_MAX - 2;
 
 /// Maximum time to wait until a demoted node has left the Raft group.
 const RAFT_LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Safety margin by which a revocation outlives the certificate.
+const REVOCATION_MARGIN: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// A node with its current Raft status.
 #[derive(Clone, Debug)]
@@ -34,26 +37,28 @@ pub struct NodeView {
     pub reachable: bool,
 }
 
-/// All nodes, and the ID of the current one.
+/// All nodes, and which of them has answered the request.
 #[derive(Clone, Debug)]
 pub struct NodeList {
-    /// The nodes, sorted by ID.
+    /// The nodes, sorted by ID, and then placeholders for Raft members without a node.
     pub nodes: Vec<NodeView>,
     /// ID of the node that handles the request.
     pub self_id: NodeId,
 }
 
 impl ControlApi {
-    /// Lists the nodes by ID, then the Raft members that belong to no node.
+    /// Lists the nodes by ID, then the undeclared Raft members: those that belong to no node.
     pub fn list_nodes(&self, filters: &[Filter]) -> Result<NodeList, Error> {
         let filters = Filters::new(filters, filter::NODE)?;
         let state = self.state();
         let undeclared = self.undeclared_members(&state);
-        let nodes =
-            state.nodes().chain(&undeclared).filter(|node| crate::filter::node(&filters, node));
+        let nodes = state
+            .nodes()
+            .chain(&undeclared)
+            .filter(|node| crate::filter::node_matches(&filters, node));
         Ok(NodeList {
             nodes: nodes.map(|node| self.node_view(node)).collect(),
-            self_id: self.status.self_id(),
+            self_id: self.membership.self_id(),
         })
     }
 
@@ -63,7 +68,7 @@ impl ControlApi {
         if let Some(member) = self.undeclared_member(&state, key) {
             return Ok(self.node_view(&member));
         }
-        key::node(&state, key, self.status.self_id()).map(|node| self.node_view(node))
+        key::node(&state, key, self.membership.self_id()).map(|node| self.node_view(node))
     }
 
     /// Updates the labels, role or availability of a node.
@@ -80,20 +85,19 @@ impl ControlApi {
         validate::node_spec(&spec)?;
         self.propose_with_retries(|| {
             let state = self.state();
-            let node = key::node(&state, id.as_str(), self.status.self_id())?;
+            let node = key::node(&state, id.as_str(), self.membership.self_id())?;
             if node.meta.version != version {
                 return Err(Error::Stale { object: format!("node {id}") });
             }
             let mut actions = vec![];
-            if node.spec.role == NodeRole::Manager && spec.role == NodeRole::Worker {
+            if is_demotion(node, &spec) {
                 self.check_demotion(&state, node)?;
                 // A demotion also writes the cluster object, so that concurrent demotions conflict.
                 // Otherwise, two demotions that are safe individually could lose quorum together.
                 let cluster = state.cluster().ok_or(Error::NotReady)?;
                 actions.push(Action::Update(Object::from(cluster.clone())));
             }
-            let mut changed = Node::clone(node);
-            changed.spec = spec.clone();
+            let changed = Node { spec: spec.clone(), ..Node::clone(node) };
             actions.push(Action::Update(Object::from(changed)));
             Ok((actions, ()))
         })
@@ -101,16 +105,16 @@ impl ControlApi {
         self.get_node(id.as_str())
     }
 
-    /// Returns what the update of a node would do. Its warnings name the services that would stay
-    /// down.
+    /// Returns what the update of a node would do. Its warnings name the services whose tasks would
+    /// have to leave the node, but could run nowhere else.
     ///
     /// # Errors
     /// Fails like the update.
     pub async fn plan_node_update(&self, key: &str, spec: NodeSpec) -> Result<ChangePlan, Error> {
         validate::node_spec(&spec)?;
         let state = self.state();
-        let node = key::node(&state, key, self.status.self_id())?;
-        if node.spec.role == NodeRole::Manager && spec.role == NodeRole::Worker {
+        let node = key::node(&state, key, self.membership.self_id())?;
+        if is_demotion(node, &spec) {
             self.check_demotion(&state, node)?;
         }
         let changed = Node { spec, ..Node::clone(node) };
@@ -118,8 +122,10 @@ impl ControlApi {
     }
 
     /// Removes a node: revokes its certificate and marks its tasks as orphaned. Tasks that replace
-    /// them stay pending if they need a volume of the node. `force` gives these volumes up, so that
-    /// the tasks start without their data; for a node that was already removed, it does only that.
+    /// them stay pending if they need a volume of the node.
+    ///
+    /// `force` permits the removal of a node that is not down. It also abandons the volumes of the
+    /// node, even after an earlier removal, so that these tasks start without their data.
     ///
     /// # Errors
     /// Fails if the node is a manager, or if it is not down and `force` is not set.
@@ -136,14 +142,14 @@ impl ControlApi {
         while !is_removed {
             is_removed = self.propose_with_retries(|| self.removal_step(id, force)).await?;
         }
-        // The scheduler can assign tasks until the node is removed, but not afterward.
+        // The scheduler can assign tasks until the node is removed, so those are orphaned now.
         loop {
-            let remaining = live_tasks(&self.state(), id);
-            if remaining.is_empty() {
+            let mut batch = live_tasks(&self.state(), id);
+            if batch.is_empty() {
                 return Ok(id);
             }
-            self.propose(orphan(&remaining[..remaining.len().min(ORPHANS_MAX)], self.system.now()))
-                .await?;
+            batch.truncate(ORPHANS_MAX);
+            self.propose(orphan(&batch, self.system.now())).await?;
         }
     }
 
@@ -152,13 +158,14 @@ impl ControlApi {
     /// orphaned.
     fn removal_step(&self, id: NodeId, force: bool) -> Result<(Vec<Action>, bool), Error> {
         let state = self.state();
-        let node = key::node(&state, id.as_str(), self.status.self_id())?;
+        let node = key::node(&state, id.as_str(), self.membership.self_id())?;
         check_removal(node, force)?;
         let mut cluster = Cluster::clone(state.cluster().ok_or(Error::NotReady)?);
+        // Each step records what is lost, so that too many lost volumes fail the first one already.
         if !force {
-            lost_volumes::record(&mut cluster, &state, node)?;
+            lost_volumes::record_lost_volumes(&mut cluster, &state, node)?;
         }
-        lost_images::record(&mut cluster, &state, node);
+        lost_images::record_lost_images(&mut cluster, &state, node);
         let live = live_tasks(&state, id);
         let now = self.system.now();
         if live.len() > ORPHANS_MAX {
@@ -184,55 +191,58 @@ impl ControlApi {
     }
 
     fn node_view(&self, node: &Arc<Node>) -> NodeView {
-        let raft_id = node.manager_status.as_ref().map(|manager| manager.raft_id);
+        let raft_id = raft_id_of(node);
         NodeView {
             node: node.clone(),
-            leader: raft_id.is_some() && raft_id == self.status.leader(),
-            reachable: raft_id.is_some_and(|raft_id| self.status.reachable(raft_id)),
+            leader: raft_id.is_some() && raft_id == self.membership.leader(),
+            reachable: raft_id.is_some_and(|raft_id| self.membership.reachable(raft_id)),
         }
     }
 
     /// Fails if the node is the last manager, or the others would have no quorum without it.
     fn check_demotion(&self, state: &State, node: &Node) -> Result<(), Error> {
-        let managers = state.nodes().filter(|node| node.spec.role == NodeRole::Manager).count();
-        if managers <= 1 {
+        let is_manager = |other: &Node| other.spec.role == NodeRole::Manager;
+        if state.nodes().filter(|other| is_manager(other)).count() <= 1 {
             return Err(Error::Precondition(
                 "attempting to demote the last manager of the swarm".to_owned(),
             ));
         }
-        let Some(manager) = node.manager_status.as_ref() else { return Ok(()) };
-        let is_down = |raft_id: u64| {
-            state.nodes().any(|node| {
-                matches!(node.status.state, NodeState::Down | NodeState::Disconnected)
-                    && node.manager_status.as_ref().is_some_and(|status| status.raft_id == raft_id)
-            })
-        };
-        let mut other_members: Vec<u64> =
-            self.status.managers().into_iter().map(|manager| manager.raft_id).collect();
-        if !other_members.contains(&manager.raft_id) {
-            // The node has no vote yet, so its demotion cannot affect the quorum.
+        let mut voters: Vec<u64> =
+            self.membership.managers().iter().map(|voter| voter.raft_id).collect();
+        // The demotion of a node that has no vote yet cannot affect the quorum.
+        let Some(demoted) = raft_id_of(node).filter(|raft_id| voters.contains(raft_id)) else {
             return Ok(());
-        }
-        // Members that were demoted or belong to no node leave the group as well.
-        let stays_member = |raft_id: u64| {
-            let mut managers = state.nodes().filter(|node| node.spec.role == NodeRole::Manager);
-            managers.any(|manager| {
-                manager.manager_status.as_ref().is_some_and(|status| status.raft_id == raft_id)
-            })
         };
-        other_members.retain(|raft_id| *raft_id != manager.raft_id && stays_member(*raft_id));
-        let reachable =
-            other_members.iter().filter(|id| self.status.reachable(**id) && !is_down(**id)).count();
-        let quorum = other_members.len() / 2 + 1;
-        if reachable < quorum {
+        let nodes_of =
+            |raft_id: u64| state.nodes().filter(move |other| raft_id_of(other) == Some(raft_id));
+        // Members that were demoted earlier or belong to no node leave the group as well.
+        voters.retain(|&raft_id| {
+            raft_id != demoted && nodes_of(raft_id).any(|other| is_manager(other))
+        });
+        let is_down = |other: &Arc<Node>| {
+            matches!(other.status.state, NodeState::Down | NodeState::Disconnected)
+        };
+        let can_vote =
+            |raft_id: u64| self.membership.reachable(raft_id) && !nodes_of(raft_id).any(is_down);
+        let reachable_count = voters.iter().filter(|&&raft_id| can_vote(raft_id)).count();
+        let quorum = voters.len() / 2 + 1;
+        if reachable_count < quorum {
             return Err(Error::Precondition(format!(
                 "can't remove member from the raft: this would result in a loss of quorum \
-                 ({reachable} of the {} other managers are reachable, {quorum} are needed)",
-                other_members.len()
+                 ({reachable_count} of the {} other managers are reachable, {quorum} are needed)",
+                voters.len()
             )));
         }
         Ok(())
     }
+}
+
+fn raft_id_of(node: &Node) -> Option<u64> {
+    node.manager_status.as_ref().map(|manager| manager.raft_id)
+}
+
+fn is_demotion(node: &Node, new_spec: &NodeSpec) -> bool {
+    node.spec.role == NodeRole::Manager && new_spec.role == NodeRole::Worker
 }
 
 /// Whether a node was demoted but may still be in the Raft group.
@@ -259,14 +269,14 @@ fn check_removal(node: &Node, force: bool) -> Result<(), Error> {
     }
     if node.status.state == NodeState::Ready && !force {
         return Err(Error::Precondition(format!(
-            "node {} is not down and can't be removed: stop it, run `leave` on it, or use \
-             --force",
+            "node {} is not down and can't be removed: stop it, run `leave` on it, or use --force",
             node.id
         )));
     }
     Ok(())
 }
 
+/// The tasks on a node that have not ended.
 fn live_tasks(state: &State, node: NodeId) -> Vec<Arc<Task>> {
     state.tasks_on_node(node).filter(|task| !task.status.state.is_terminal()).cloned().collect()
 }
@@ -282,17 +292,14 @@ fn orphan(tasks: &[Arc<Task>], now: Timestamp) -> Vec<Action> {
     tasks.iter().map(|task| Action::TaskStatus { task: task.id, status: status(task) }).collect()
 }
 
-/// Time for which a revocation is kept after the certificate expired.
-const REVOCATION_MARGIN: Duration = Duration::from_secs(7 * 24 * 3600);
-
 /// Revokes the certificate of a node until it expires, and removes expired revocations.
 fn revoke(mut cluster: Cluster, node: NodeId, now: Timestamp) -> Action {
-    // The certificate may have been issued before the validity setting was lowered.
-    let expiry = cluster.spec.node_cert_expiry.max(identity::NODE_VALIDITY_DEFAULT);
+    // The certificate may have been issued with the default validity, before that was lowered.
+    let validity = cluster.spec.node_cert_expiry.max(identity::NODE_VALIDITY_DEFAULT);
     cluster.revoked.retain(|_, until| *until > now);
-    // The record of a demotion only rejects the old certificate, which the revocation does too.
+    // `demoted` rejects the old certificate of a former manager. The revocation replaces that.
     cluster.access.demoted.remove(&node);
-    cluster.revoked.insert(node, now.plus(expiry + REVOCATION_MARGIN));
+    cluster.revoked.insert(node, now.plus(validity + REVOCATION_MARGIN));
     Action::Update(Object::from(cluster))
 }
 

@@ -1,4 +1,4 @@
-//! Plans changes: what the leader would do after a transaction that is not written.
+//! Previews changes for dry runs: what the leader would do after a transaction that is not written.
 //!
 //! The transaction is applied to a copy of the state, on which the control loops of the leader then
 //! run until nothing changes (`simulation`). The plan is the difference to the original state.
@@ -28,8 +28,7 @@ impl ControlApi {
         mut spec: ServiceSpec,
         image: ImageOptions,
     ) -> Result<ChangePlan, Error> {
-        let earlier_tries = 0;
-        self.generate_missing_name(&mut spec, earlier_tries);
+        self.generate_missing_name(&mut spec);
         let warnings = self.check_new(&mut spec, &image).await?;
         let service = self.new_service(&self.state(), spec)?;
         let plan = self.plan(vec![Action::Create(service.into())]).await?;
@@ -70,12 +69,8 @@ impl ControlApi {
 
 /// The services whose tasks an action can affect directly.
 fn changed_services(actions: &[Action]) -> BTreeSet<ServiceId> {
-    let ids = actions.iter().filter_map(object_id);
-    let services = ids.filter_map(|id| match id {
-        ObjectId::Service(id) => Some(id),
-        _ => None,
-    });
-    services.collect()
+    let service_id = |id| if let ObjectId::Service(id) = id { Some(id) } else { None };
+    actions.iter().filter_map(object_id).filter_map(service_id).collect()
 }
 
 /// The object that this action changes, unless plans do not list objects of its kind.
@@ -85,8 +80,9 @@ fn object_id(action: &Action) -> Option<ObjectId> {
         Action::Remove { id, .. } => *id,
         _ => return None,
     };
-    (!matches!(id.kind(), Kind::Cluster | Kind::Task | Kind::Stack | Kind::Certificate))
-        .then_some(id)
+    let is_hidden =
+        matches!(id.kind(), Kind::Cluster | Kind::Task | Kind::Stack | Kind::Certificate);
+    (!is_hidden).then_some(id)
 }
 
 /// The effect of the actions on each object that they name, with the changed fields.
@@ -103,7 +99,7 @@ fn object_plans(before: &State, after: &State, actions: &[Action]) -> Vec<Object
         let Some(object) = new.as_ref().or(old.as_ref()) else { continue };
         let fields = match &new {
             Some(new) => {
-                let mut fields = fields::changes(old.as_ref(), new, after);
+                let mut fields = fields::field_changes(old.as_ref(), new, after);
                 fields.extend(trial_steps(old.as_ref(), new));
                 fields
             }
@@ -115,7 +111,12 @@ fn object_plans(before: &State, after: &State, actions: &[Action]) -> Vec<Object
             _ if fields.is_empty() => ObjectEffect::Keep,
             _ => ObjectEffect::Update,
         };
-        plans.push(ObjectPlan { kind: id.kind().to_string(), name: name(object), effect, fields });
+        plans.push(ObjectPlan {
+            kind: id.kind().to_string(),
+            name: object_name(object),
+            effect,
+            fields,
+        });
     }
     plans
 }
@@ -146,7 +147,8 @@ fn trial_steps(old: Option<&Object>, new: &Object) -> Vec<FieldChange> {
     (1..).zip(spec.update_steps()).map(describe).collect()
 }
 
-pub(crate) fn name(object: &Object) -> String {
+/// The name under which users know an object.
+pub(crate) fn object_name(object: &Object) -> String {
     match object {
         Object::Node(node) => node.hostname(),
         Object::Service(service) => service.spec.name.clone(),
@@ -193,6 +195,7 @@ fn plan_with_tasks(
     plan
 }
 
+/// The tasks of a service that are meant to run and have not ended.
 fn active_tasks(state: &State, service: ServiceId) -> BTreeMap<TaskId, &Arc<Task>> {
     let tasks = state.tasks_of_service(service);
     let active = tasks.filter(|task| task.is_runnable() && !task.status.state.is_terminal());

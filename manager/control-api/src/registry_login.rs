@@ -5,7 +5,7 @@ use types::{SecretBytes, Timestamp};
 
 use crate::{ControlApi, Error, Invalid};
 
-/// Maximum number of registries. Every change of the cluster settings contains all of them.
+/// Maximum number of registries. They are in the cluster object, which each change rewrites.
 const REGISTRIES_MAX: usize = 64;
 
 /// Stored credentials, for listings.
@@ -19,27 +19,28 @@ pub struct RegistryView {
 }
 
 impl ControlApi {
-    /// Checks credentials and stores them for all nodes. `sealed` is their JSON, which the user has
-    /// encrypted with [`ControlApi::seal_key`].
+    /// Stores credentials for all nodes. `sealed` is their JSON, which the user has encrypted with
+    /// [`ControlApi::seal_key`]. A manager that runs containers first tries them at the registry.
     pub async fn login_registry(&self, registry: &str, sealed: &[u8]) -> Result<(), Error> {
         // Credentials are looked up by the domain of an image name, so `registry` must be one.
-        let name: Result<types::image::Reference, _> = format!("{registry}/image").parse();
-        if !name.is_ok_and(|name| name.domain() == registry) {
+        let sample_image = format!("{registry}/image").parse::<types::image::Reference>();
+        if !sample_image.is_ok_and(|image| image.domain() == registry) {
             let problem = format!("{registry:?} is not a registry: use HOST[:PORT]");
             return Err(Invalid::new("Registry", problem).into());
         }
         let mut credentials = self.open_credentials(sealed)?;
         if let Some(client) = &self.registry {
+            // The registry may return a token, which then replaces the password.
             let checked = client.login(registry, &credentials).await;
             credentials = checked.map_err(|error| Error::Registry(error.to_string()))?;
         }
-        let username = credentials.username().to_owned();
         let json = serde_json::to_vec(&credentials).expect("credentials contain only strings");
-        let key = self.store_key().await?;
-        let for_store = key.seal(&RegistryLogin::context(registry), json.into());
+        // The credentials are encrypted again for the store, and bound to this registry.
+        let context = RegistryLogin::context(registry);
+        let encrypted = self.store_key().await?.seal(&context, json.into()).map_err(Error::Seal)?;
         let login = RegistryLogin {
-            username,
-            credentials: SecretBytes::new(for_store.map_err(Error::Seal)?),
+            username: credentials.username().to_owned(),
+            credentials: SecretBytes::new(encrypted),
             updated_at: self.system.now(),
         };
         self.change_cluster(|cluster| {
@@ -57,11 +58,9 @@ impl ControlApi {
 
     /// Removes the credentials for a registry.
     pub async fn logout_registry(&self, registry: &str) -> Result<(), Error> {
-        self.change_cluster(|cluster| {
-            let removed = cluster.access.registries.remove(registry);
-            removed
-                .map(drop)
-                .ok_or_else(|| Error::Unknown { what: "registry", key: registry.to_owned() })
+        self.change_cluster(|cluster| match cluster.access.registries.remove(registry) {
+            Some(_) => Ok(()),
+            None => Err(Error::Unknown { what: "registry", key: registry.to_owned() }),
         })
         .await
     }
@@ -69,13 +68,12 @@ impl ControlApi {
     /// Lists the registries with stored credentials.
     pub fn list_registries(&self) -> Result<Vec<RegistryView>, Error> {
         let cluster = self.stored_cluster()?;
-        let registries = cluster.access.registries.iter();
         let view = |(registry, login): (&String, &RegistryLogin)| RegistryView {
             registry: registry.clone(),
             username: login.username.clone(),
             updated_at: login.updated_at,
         };
-        Ok(registries.map(view).collect())
+        Ok(cluster.access.registries.iter().map(view).collect())
     }
 }
 

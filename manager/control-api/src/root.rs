@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use identity::{PrivateKey, RootBundle, RootCa, check_next_root};
 use transport::Tls;
-use transport::external_ca;
+use transport::external_ca::ExternalCa as ExternalCaClient;
 use types::cluster::{ExternalCa, RootCaState, RootRotation};
 use types::{Cluster, ClusterSpec, Timestamp};
 
@@ -30,7 +30,7 @@ pub struct RotateRoot {
     pub external_cas: Vec<ExternalCa>,
     /// New validity of node certificates, if any.
     pub node_cert_expiry: Option<Duration>,
-    /// True if the rotation does not wait for nodes that are down.
+    /// Whether the rotation completes without waiting for nodes that are down.
     pub skip_unreachable: bool,
 }
 
@@ -61,7 +61,7 @@ impl ControlApi {
         let next = self.next_root(&stored.root_ca, &spec, &request).await?;
         let now = self.system.now();
         self.change_cluster(|cluster| {
-            // The cross-signature is valid only for the root CA that was current before.
+            // The cross-signature, the step and the new spec are all derived from the earlier read.
             if cluster.root_ca.cert_pem != stored.root_ca.cert_pem
                 || cluster.root_ca.rotation != stored.root_ca.rotation
                 || cluster.spec != stored.spec
@@ -104,48 +104,43 @@ impl ControlApi {
             if !request.key_pem.is_empty() {
                 return Err(invalid("SigningCAKey", "a certificate is required for the key"));
             }
-            let generated =
-                RootCa::generate(now).map_err(|error| invalid("SigningCACert", error))?;
+            let generated = RootCa::generate(now).map_err(invalid_cert)?;
             (pem_text(generated.bundle()), generated.key_pem().to_string())
         } else {
-            let checked = check_next_root(&request.cert_pem, &request.key_pem, now);
-            checked.map_err(|error| invalid("SigningCACert", error))?;
+            check_next_root(&request.cert_pem, &request.key_pem, now).map_err(invalid_cert)?;
             (request.cert_pem.clone(), as_pkcs8(&request.key_pem)?)
         };
-        let bundle = RootBundle::from_pem(cert_pem.clone())
-            .map_err(|error| invalid("SigningCACert", error))?;
+        let next_roots = RootBundle::from_pem(cert_pem.clone()).map_err(invalid_cert)?;
         let parse = |pem: &str| RootBundle::from_pem(pem.to_owned()).map_err(invalid_root);
-        let root = parse(&current.cert_pem)?;
-        if bundle.is_same_as(&root) {
+        let current_roots = parse(&current.cert_pem)?;
+        if next_roots.is_same_as(&current_roots) {
             return Ok(NextRoot { cert_pem, key_pem, step: Step::Cancel });
         }
         if let Some(rotation) = &current.rotation
-            && bundle.is_same_as(&parse(&rotation.cert_pem)?)
+            && next_roots.is_same_as(&parse(&rotation.cert_pem)?)
         {
             return Ok(NextRoot { cert_pem, key_pem, step: Step::Continue });
         }
-        if bundle.has_key_of(&root) {
-            return Err(invalid(
-                "SigningCACert",
-                "the certificate has the key of the current root CA: a new root CA requires \
-                 a new key",
+        if next_roots.has_key_of(&current_roots) {
+            return Err(invalid_cert(
+                "the certificate has the key of the current root CA: a new root CA requires a new \
+                 key",
             ));
         }
         if key_pem.is_empty() {
             if current.key_pem.is_empty() {
-                return Err(Error::Precondition(
-                    "cannot rotate from one external CA to another directly: provide the new key, \
-                     or rotate to a root CA of the swarm \
-                     first"
-                        .to_owned(),
-                ));
+                let problem = "cannot rotate from one external CA to another directly: provide the \
+                               new key, or rotate to a root CA of the swarm first";
+                return Err(Error::Precondition(problem.to_owned()));
             }
-            self.check_external_ca(spec, &cert_pem, &root, &bundle).await?;
+            self.check_external_ca(spec, &cert_pem, &current_roots, &next_roots).await?;
         }
-        let cross_signed_pem = self.cross_sign(current, spec, &cert_pem, &key_pem, &root).await?;
+        let cross_signed_pem =
+            self.cross_sign(current, spec, &cert_pem, &key_pem, &current_roots).await?;
         // Checks that nodes which trust the current root CA will accept the new one.
-        root.follow(std::slice::from_ref(&cross_signed_pem), bundle, now)
-            .map_err(|error| invalid("SigningCACert", error))?;
+        current_roots
+            .follow(std::slice::from_ref(&cross_signed_pem), next_roots, now)
+            .map_err(invalid_cert)?;
         Ok(NextRoot { cert_pem, key_pem, step: Step::Start { cross_signed_pem } })
     }
 
@@ -155,13 +150,13 @@ impl ControlApi {
         &self,
         spec: &ClusterSpec,
         cert_pem: &str,
-        root: &RootBundle,
-        next: &RootBundle,
+        current_roots: &RootBundle,
+        next_roots: &RootBundle,
     ) -> Result<(), Error> {
         let tls = self.own_tls()?;
         let mut reason = "use --external-ca with cacert=FILE".to_owned();
-        let roots =
-            RootBundle::from_pem([root.pem(), b"\n", next.pem()].concat()).map_err(invalid_root)?;
+        let both_pem = [current_roots.pem(), b"\n", next_roots.pem()].concat();
+        let roots = RootBundle::from_pem(both_pem).map_err(invalid_root)?;
         for external_ca in &spec.external_cas {
             if external_ca.ca_cert_pem.trim() != cert_pem.trim() {
                 continue;
@@ -184,15 +179,14 @@ impl ControlApi {
         spec: &ClusterSpec,
         next_cert: &str,
         next_key: &str,
-        root: &RootBundle,
+        current_roots: &RootBundle,
     ) -> Result<String, Error> {
         if !current.key_pem.is_empty() {
             let ca = RootCa::from_pem(&current.cert_pem, &current.key_pem).map_err(invalid_root)?;
-            let certificate = ca.cross_sign(next_cert, self.system.now());
-            return certificate.map_err(|error| invalid("SigningCACert", error));
+            return ca.cross_sign(next_cert, self.system.now()).map_err(invalid_cert);
         }
-        let next = RootCa::from_pem(next_cert, next_key).map_err(invalid_root)?;
-        let request = next.request_pem().map_err(invalid_root)?;
+        let next_ca = RootCa::from_pem(next_cert, next_key).map_err(invalid_root)?;
+        let request = next_ca.request_pem().map_err(invalid_root)?;
         let tls = self.own_tls()?;
         let mut reason = "no external CA is configured for the current root CA".to_owned();
         for external_ca in &spec.external_cas {
@@ -202,7 +196,10 @@ impl ControlApi {
             if !serves_current_root {
                 continue;
             }
-            match external_client(external_ca, root.clone()).cross_sign(tls, &request).await {
+            match external_client(external_ca, current_roots.clone())
+                .cross_sign(tls, &request)
+                .await
+            {
                 Ok(pem) => return Ok(pem),
                 Err(error) => reason = failure::chain(&error),
             }
@@ -233,6 +230,7 @@ fn apply_step(cluster: &mut Cluster, next: &NextRoot, skip_unreachable: bool, no
     match (&next.step, &mut root.rotation) {
         (Step::Cancel, rotation) => {
             *rotation = None;
+            // The request can bring the key of a root CA that only an external CA had so far.
             if root.key_pem.is_empty() {
                 root.key_pem.clone_from(&next.key_pem);
             }
@@ -243,7 +241,7 @@ fn apply_step(cluster: &mut Cluster, next: &NextRoot, skip_unreachable: bool, no
             }
             rotation.skip_unreachable |= skip_unreachable;
         }
-        // The step was determined for the same state, so this cannot happen.
+        // This cannot happen, because `rotate_root` fails if the rotation has changed.
         (Step::Continue, None) => {}
         (Step::Start { cross_signed_pem }, rotation) => {
             *rotation = Some(RootRotation {
@@ -257,8 +255,9 @@ fn apply_step(cluster: &mut Cluster, next: &NextRoot, skip_unreachable: bool, no
     }
 }
 
-fn external_client(external_ca: &ExternalCa, roots: RootBundle) -> external_ca::ExternalCa<'_> {
-    external_ca::ExternalCa {
+/// The client for an external CA. An empty profile selects the CA's default settings for signing.
+fn external_client(external_ca: &ExternalCa, roots: RootBundle) -> ExternalCaClient<'_> {
+    ExternalCaClient {
         url: &external_ca.url,
         profile: external_ca.options.get("profile").map_or("", String::as_str),
         roots,
@@ -273,6 +272,10 @@ fn invalid(field: &str, problem: impl std::fmt::Display) -> Error {
     Error::Invalid(Invalid::new(format!("CAConfig.{field}"), problem))
 }
 
+fn invalid_cert(problem: impl std::fmt::Display) -> Error {
+    invalid("SigningCACert", problem)
+}
+
 /// Converts the key of a root CA to the only format that older managers read.
 fn as_pkcs8(key_pem: &str) -> Result<String, Error> {
     if key_pem.is_empty() {
@@ -282,6 +285,7 @@ fn as_pkcs8(key_pem: &str) -> Result<String, Error> {
     Ok(key.to_pem().to_string())
 }
 
+/// The error for a root CA that is stored or was validated before, and still cannot be used.
 fn invalid_root(error: identity::Error) -> Error {
     Error::Precondition(format!("invalid current root CA: {error}"))
 }

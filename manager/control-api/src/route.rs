@@ -1,5 +1,6 @@
 //! Lists routes with the state of their certificates and proxies. A route is a host name and path
-//! that lead to a service, and a proxy is the process on a node that serves routes.
+//! that lead to a service, and a proxy is the process on a node that serves routes. With
+//! `tls=auto`, the leader orders the certificate of a route from an ACME authority.
 
 pub(crate) mod check;
 
@@ -10,10 +11,9 @@ use std::time::Duration;
 use acme::schedule;
 use futures::StreamExt as _;
 use store::{Action, State};
-use types::Node;
 use types::node::{NodeState, is_public};
 use types::route::{ProxyStatus, Route, RouteList, RouteStatus, Tls, host_and_path};
-use types::{Certificate, Timestamp};
+use types::{Certificate, Node, Timestamp};
 
 use crate::{ControlApi, Error, Invalid, ServiceView};
 
@@ -27,21 +27,22 @@ impl ControlApi {
     pub async fn list_routes(&self, checks_dns: bool) -> RouteList {
         let state = self.state();
         let mut list = route_list(&state);
-        let routes = list.routes.iter().map(|status| &status.route);
-        let to_check = routes.filter(|route| checks_dns && route.is_in_dns());
-        let hosts: BTreeSet<String> = to_check.map(|route| route.host.clone()).collect();
-        let lookups = futures::stream::iter(hosts)
-            .map(|host| async { (host.clone(), self.internet.resolve(host).await) });
-        let found: BTreeMap<_, _> = lookups
+        if !checks_dns {
+            return list;
+        }
+        // Public DNS cannot know wildcards, IP addresses and local names.
+        let public = list.routes.iter().filter(|status| status.route.is_in_dns());
+        let hosts: BTreeSet<String> = public.map(|status| status.route.host.clone()).collect();
+        let addresses_by_host: BTreeMap<_, _> = futures::stream::iter(hosts)
+            .map(|host| async { (host.clone(), self.internet.resolve(host).await) })
             .buffer_unordered(LOOKUPS_MAX)
             .take_until(tokio::time::sleep(DNS_TIMEOUT))
             .collect()
             .await;
         for status in &mut list.routes {
-            let problem = found
-                .get(&status.route.host)
-                .and_then(|addresses| dns_problem(&state, &status.route.host, addresses));
-            status.dns_problem = problem.unwrap_or_default();
+            let host = &status.route.host;
+            let Some(addresses) = addresses_by_host.get(host) else { continue };
+            status.dns_problem = dns_problem(&state, host, addresses).unwrap_or_default();
         }
         list
     }
@@ -54,23 +55,24 @@ impl ControlApi {
         if !state.routes_of_host(&host).any(|(route, _)| route.tls == Tls::Auto) {
             return Err(Error::Precondition(format!("{host} has no route with tls=auto")));
         }
-        self.stored_cluster()?
-            .acme()
-            .ok_or_else(|| Error::Precondition(check::NO_AUTHORITY.to_owned()))?;
+        if self.stored_cluster()?.acme().is_none() {
+            return Err(Error::Precondition(check::NO_AUTHORITY.to_owned()));
+        }
         let Some(failed) =
             state.certificate(&host).filter(|certificate| !certificate.failures.error.is_empty())
         else {
             return Err(Error::Precondition(format!("no order for {host} has failed")));
         };
-        let earliest = schedule::earliest(&failed.failures);
-        if earliest > now {
+        let allowed_at = schedule::earliest(&failed.failures);
+        if allowed_at > now {
+            let minutes_rounded_up = allowed_at.since(now).as_secs() / 60 + 1;
             return Err(Error::Precondition(format!(
-                "the limits of the authority allow the next attempt for {host} in {} min",
-                earliest.since(now).as_secs() / 60 + 1
+                "the limits of the authority allow the next attempt for {host} in \
+                 {minutes_rounded_up} min"
             )));
         }
         let mut changed = Certificate::clone(failed);
-        // The earliest possible time makes the order due at once.
+        // A time in the past makes the order due at once.
         changed.failures.next_at = Timestamp::default();
         // A client that waits for the new order must not mistake the old error for its result.
         changed.failures.error.clear();
@@ -78,15 +80,14 @@ impl ControlApi {
     }
 }
 
+/// The status of all routes and proxies, without checking DNS.
 #[must_use]
 pub fn route_list(state: &State) -> RouteList {
+    // The tasks of a service are counted only once, even if it has several routes.
     let mut views = BTreeMap::new();
     let routes = state.routes().map(|(route, service)| {
-        route_status(
-            state,
-            route,
-            views.entry(service.id).or_insert_with(|| ServiceView::new(state, service)),
-        )
+        let view = views.entry(service.id).or_insert_with(|| ServiceView::new(state, service));
+        route_status(state, route, view)
     });
     let proxies = state.proxy_nodes().map(|node| ProxyStatus {
         hostname: node.hostname(),
@@ -99,44 +100,49 @@ pub fn route_list(state: &State) -> RouteList {
             .unwrap_or_default(),
     });
     let mut list = RouteList { routes: routes.collect(), proxies: proxies.collect() };
-    list.proxies.sort_by(|a, b| a.hostname.cmp(&b.hostname));
+    list.proxies.sort_by_cached_key(|proxy| proxy.hostname.clone());
     list
 }
 
 fn route_status(state: &State, route: &Route, view: &ServiceView) -> RouteStatus {
-    let mut validity = None;
-    let mut next_order_at = None;
-    let mut problem = None;
-    if route.tls == Tls::Auto {
-        let certificate = state.certificate(&route.host);
-        let settings = state.cluster().and_then(|cluster| cluster.acme());
-        validity = certificate
-            .and_then(|certificate| certificate.issued.as_ref())
-            .map(|issued| (issued.not_before, issued.not_after));
-        next_order_at = certificate.zip(settings).map(|(certificate, settings)| {
-            schedule::order_at(certificate, &settings.acme_directory)
-        });
-        problem = match settings {
-            Some(_) => certificate.map(|certificate| certificate.failures.error.clone()),
-            None => Some(check::NO_AUTHORITY.to_owned()),
-        };
-    } else {
-        match check::secret_chain(state, route) {
-            Ok(chain) => validity = chain.map(|chain| (chain.not_before, chain.not_after)),
-            Err(error) => problem = Some(error),
-        }
-    }
-    let (not_before, not_after) = validity.unwrap_or_default();
-    RouteStatus {
+    let mut status = RouteStatus {
         route: route.clone(),
         service: view.service.spec.name.clone(),
         running_tasks: view.running_tasks,
         desired_tasks: view.desired_tasks,
-        not_before,
-        not_after,
-        next_order_at: next_order_at.unwrap_or_default(),
-        certificate_problem: problem.unwrap_or_default(),
+        not_before: Timestamp::default(),
+        not_after: Timestamp::default(),
+        next_order_at: Timestamp::default(),
+        certificate_problem: String::new(),
         dns_problem: String::new(),
+    };
+    if route.tls == Tls::Auto {
+        describe_ordered_certificate(state, &mut status);
+        return status;
+    }
+    match check::secret_chain(state, route) {
+        Ok(Some(chain)) => {
+            RouteStatus { not_before: chain.not_before, not_after: chain.not_after, ..status }
+        }
+        Ok(None) => status,
+        Err(certificate_problem) => RouteStatus { certificate_problem, ..status },
+    }
+}
+
+/// Fills in the validity, the next order and the last error of a certificate from the authority.
+fn describe_ordered_certificate(state: &State, status: &mut RouteStatus) {
+    let certificate = state.certificate(&status.route.host);
+    if let Some(issued) = certificate.and_then(|certificate| certificate.issued.as_ref()) {
+        status.not_before = issued.not_before;
+        status.not_after = issued.not_after;
+    }
+    let Some(settings) = state.cluster().and_then(|cluster| cluster.acme()) else {
+        check::NO_AUTHORITY.clone_into(&mut status.certificate_problem);
+        return;
+    };
+    if let Some(certificate) = certificate {
+        status.next_order_at = schedule::order_at(certificate, &settings.acme_directory);
+        status.certificate_problem.clone_from(&certificate.failures.error);
     }
 }
 
@@ -147,6 +153,9 @@ fn dns_problem(state: &State, host: &str, found: &BTreeSet<IpAddr>) -> Option<St
     if found.is_empty() {
         return Some("the host has no address in DNS, or the manager's resolver fails".to_owned());
     }
+    if !state.cluster()?.proxy_settings().trusted_proxies.is_empty() {
+        return None;
+    }
     let validated = state
         .certificates()
         .filter(|certificate| certificate.issued.is_some() && certificate.failures.count == 0);
@@ -155,9 +164,6 @@ fn dns_problem(state: &State, host: &str, found: &BTreeSet<IpAddr>) -> Option<St
         .flat_map(|node| addresses_of(node))
         .chain(validated.flat_map(|certificate| certificate.addresses.iter().copied()))
         .collect();
-    if !state.cluster()?.proxy_settings().trusted_proxies.is_empty() {
-        return None;
-    }
     // One wrong record is a problem: browsers choose any record, and ACME authorities prefer AAAA.
     let wrong = found.difference(&known).next()?;
     Some(format!("{host} points to {wrong}, which is not the address of a node with a proxy"))
@@ -170,7 +176,7 @@ fn addresses_of(node: &Node) -> impl Iterator<Item = IpAddr> {
     node.status.addr.into_iter().chain(public.copied())
 }
 
-/// The address that DNS should have for a node. A public one is preferred, because nodes often
+/// The address for the A record of a node. A public one is preferred, because nodes often
 /// communicate in a private network that outside clients do not reach.
 fn address_for_dns(node: &Node) -> Option<IpAddr> {
     let public = addresses_of(node).find(|address| address.is_ipv4() && is_public(*address));

@@ -7,7 +7,8 @@ use types::filter::Filter;
 use types::secret::SECRET_BYTES_MAX;
 use types::{Secret, SecretId, SecretSpec};
 
-use crate::content::{ContentChanged, UpdateContent, Vault, list, view};
+use crate::content::{self, CheckedUpdate, ContentChanged, UpdateContent, Vault};
+use crate::route::check::check_new_content;
 use crate::{ControlApi, Error, key, validate};
 
 impl ControlApi {
@@ -27,13 +28,13 @@ impl ControlApi {
 
     /// Lists the secrets, sorted by ID and without their content.
     pub fn list_secrets(&self, filters: &[Filter]) -> Result<Vec<Arc<Secret>>, Error> {
-        list(self.state().secrets(), filters)
+        content::list_without_data(self.state().secrets(), filters)
     }
 
     /// Returns a secret by name, ID or unique ID prefix, without its content, which never
     /// leaves the managers except to the nodes of its tasks.
     pub fn get_secret(&self, key: &str) -> Result<Arc<Secret>, Error> {
-        view(&self.state(), key)
+        content::find_without_data(&self.state(), key)
     }
 
     /// Updates labels, or creates a new version and updates the services that use the secret.
@@ -41,35 +42,43 @@ impl ControlApi {
     ///
     /// # Errors
     /// Fails if more than labels and content would change, the secret changed since it was read, or
-    /// a selected service does not use it.
+    /// a service that `update.services` names does not use it.
     pub async fn update_secret(
         &self,
         update: UpdateContent<SecretId>,
     ) -> Result<ContentChanged<SecretId>, Error> {
-        let (stored, services) = self.check_update(&update)?;
-        let mut new_content_to_store = None;
-        if let Some(sealed) = &update.data {
-            let plain = self.open_from_user(&stored.spec.name, sealed)?;
-            // A secret with a driver cannot have content, so this check returns the error for that.
-            if stored.spec.driver.is_some() {
-                validate::secret(&stored.spec, Some(plain.len()))?;
-            }
-            validate::data_size(plain.len(), SECRET_BYTES_MAX)?;
-            let id = stored.id.into();
-            let vault = Vault::new(Some(self.store_key().await?));
-            let is_newest = match stored.versions.last() {
-                Some(newest) => vault.contains(id, newest, &plain)?,
-                None => false,
-            };
-            if !is_newest {
-                // Routes that take their certificate from this secret must accept the new content.
-                let deployed_stack = None;
-                let now = self.system.now();
-                crate::route::check::new_content(&self.state(), id, &plain, deployed_stack, now)?;
-                new_content_to_store = Some(vault.encode(id, stored.newest() + 1, &plain)?);
-            }
+        let CheckedUpdate { stored, selected_services } = self.check_update(&update)?;
+        let encrypted = match &update.data {
+            Some(sealed) => self.encrypt_if_changed(&stored, sealed).await?,
+            None => None,
+        };
+        self.write_update(update, &stored, selected_services, encrypted).await
+    }
+
+    /// Validates a user's content, and encrypts it for the store unless it is the newest version.
+    async fn encrypt_if_changed(
+        &self,
+        stored: &Secret,
+        sealed: &[u8],
+    ) -> Result<Option<Vec<u8>>, Error> {
+        let plain = self.open_from_user(&stored.spec.name, sealed)?;
+        // A secret with a driver cannot have content, so this check returns the error for that.
+        if stored.spec.driver.is_some() {
+            validate::secret(&stored.spec, Some(plain.len()))?;
         }
-        self.write_update(update, &stored, services, new_content_to_store).await
+        validate::data_size(plain.len(), SECRET_BYTES_MAX)?;
+        let id = stored.id.into();
+        let vault = Vault::new(Some(self.store_key().await?));
+        if let Some(newest) = stored.versions.last()
+            && vault.has_content(id, newest, &plain)?
+        {
+            return Ok(None);
+        }
+        // All routes that take their certificate from this secret must accept the new content.
+        let exempt_stack = None;
+        check_new_content(&self.state(), id, &plain, exempt_stack, self.system.now())?;
+        let next_number = stored.newest() + 1;
+        vault.encode(id, next_number, &plain).map(Some)
     }
 
     /// Whether the newest version of a secret has this content. Only callers that may update the
@@ -79,7 +88,7 @@ impl ControlApi {
         let Some(newest) = key::secret(&state, id.as_str())?.versions.last() else {
             return Ok(false);
         };
-        Vault::new(Some(self.store_key().await?)).contains(id.into(), newest, plain)
+        Vault::new(Some(self.store_key().await?)).has_content(id.into(), newest, plain)
     }
 
     /// Removes a secret by name, ID or unique ID prefix, and returns its ID.

@@ -26,8 +26,8 @@ pub(crate) use update::check_change;
 pub use update::{UpdateService, UpdateTo};
 pub use watch::{ServiceProgress, ServiceWatch, TaskProgress};
 
-/// Maximum number of random names to try.
-const NAME_TRIES_MAX: usize = 16;
+/// Maximum number of retries with another random name, if the first one is in use.
+const NAME_RETRIES_MAX: usize = 16;
 
 /// A service with its number of tasks.
 #[derive(Clone, Debug)]
@@ -67,19 +67,18 @@ impl ControlApi {
     pub async fn create_service_with(
         &self,
         mut spec: ServiceSpec,
-        image: ImageOptions,
+        image_options: ImageOptions,
     ) -> Result<ServiceChanged, Error> {
-        let unnamed = spec.name.is_empty();
-        let mut tries = 0;
-        self.generate_missing_name(&mut spec, tries);
-        let warnings = self.check_new(&mut spec, &image).await?;
+        let is_unnamed = spec.name.is_empty();
+        self.generate_missing_name(&mut spec);
+        let warnings = self.check_new(&mut spec, &image_options).await?;
         self.raise_level_for_spec(&spec).await?;
+        let mut conflicts = 0;
         loop {
-            match self.create_named(&spec, &image).await {
-                Err(Error::NameTaken { .. }) if unnamed && tries < NAME_TRIES_MAX => {
-                    tries += 1;
-                    spec.name.clear();
-                    self.generate_missing_name(&mut spec, tries);
+            match self.store_new_service(&spec, &image_options).await {
+                Err(Error::NameTaken { .. }) if is_unnamed && conflicts < NAME_RETRIES_MAX => {
+                    conflicts += 1;
+                    spec.name = names::random(&mut self.system.random(), conflicts);
                 }
                 Err(error) => return Err(error),
                 Ok(service) => return Ok(ServiceChanged { service, warnings }),
@@ -87,10 +86,10 @@ impl ControlApi {
         }
     }
 
-    /// Generates a name if the spec has none. `tries` counts earlier names that were in use.
-    pub(crate) fn generate_missing_name(&self, spec: &mut ServiceSpec, tries: usize) {
+    pub(crate) fn generate_missing_name(&self, spec: &mut ServiceSpec) {
         if spec.name.is_empty() {
-            spec.name = names::random(&mut self.system.random(), tries);
+            let conflicts = 0;
+            spec.name = names::random(&mut self.system.random(), conflicts);
         }
     }
 
@@ -98,20 +97,20 @@ impl ControlApi {
     pub(crate) async fn check_new(
         &self,
         spec: &mut ServiceSpec,
-        image: &ImageOptions,
+        image_options: &ImageOptions,
     ) -> Result<Vec<String>, Error> {
-        // `new_service` repeats these checks on a newer state. Here they report errors before the
-        // slow query of the registry, and before the feature level is raised.
+        // `new_service` repeats these checks on a newer state. Here they run on copies, only to
+        // report errors before the slow query of the registry and before the feature level rises.
         resolve(&self.state(), &mut spec.clone())?;
-        let without_id = Service::new(ServiceId::MIN, spec.clone());
-        settings::check(&self.state(), None, &without_id)?;
+        let with_placeholder_id = Service::new(ServiceId::MIN, spec.clone());
+        let replaced = None;
+        settings::check(&self.state(), replaced, &with_placeholder_id)?;
         self.check_feature_level(required_level(spec))?;
-        let image_warning = self.resolve_image(spec, image).await?;
-        let warnings = validate::warnings(spec).into_iter();
-        Ok(warnings
-            .chain(image_warning)
-            .chain(crate::route::check::plaintext_warning(&self.state(), spec))
-            .collect())
+        let image_warning = self.resolve_image(spec, image_options).await?;
+        let mut warnings = validate::warnings(spec);
+        warnings.extend(image_warning);
+        warnings.extend(crate::route::check::plaintext_warning(&self.state(), spec));
+        Ok(warnings)
     }
 
     /// A service with this spec, which can refer to other objects by name. Reports errors early:
@@ -127,27 +126,30 @@ impl ControlApi {
         }
         let id = ServiceId::generate(&mut self.system.random());
         let mut service = Service::new(id, spec);
-        settings::check(state, None, &service)?;
+        let replaced = None;
+        settings::check(state, replaced, &service)?;
         state
             .check_service(id, &service.spec)
             .and_then(|()| state.check_route_conflicts(id, &service.spec))
             .map_err(Error::from_check)?;
         let now = self.system.now();
+        // `Service::new` has no clock, but the schedule of a job counts from its creation.
         if service.job_status.is_some() {
             service.job_status = Some(JobStatus::new(service.spec.schedule.as_ref(), now));
         }
         Ok(service)
     }
 
-    async fn create_named(
+    async fn store_new_service(
         &self,
         spec: &ServiceSpec,
-        image: &ImageOptions,
+        image_options: &ImageOptions,
     ) -> Result<Arc<Service>, Error> {
         let mut service = self.new_service(&self.state(), spec.clone())?;
         let id = service.id;
-        let credentials = self.credentials_for_store(id, image).await?;
-        service.registry_auth = credentials.unwrap_or_default();
+        if let Some(credentials) = self.credentials_for_store(id, image_options).await? {
+            service.registry_auth = credentials;
+        }
         self.propose(vec![Action::Create(Object::from(service))]).await?;
         self.stored_service(id)
     }
@@ -156,7 +158,8 @@ impl ControlApi {
     pub fn list_services(&self, filters: &[Filter]) -> Result<Vec<ServiceView>, Error> {
         let filters = Filters::new(filters, filter::SERVICE)?;
         let state = self.state();
-        let services = state.services().filter(|service| crate::filter::service(&filters, service));
+        let services =
+            state.services().filter(|service| crate::filter::service_matches(&filters, service));
         let now = self.system.now();
         let views = services.map(|service| ServiceView::with_job_runs(&state, service, now));
         Ok(views.collect())
@@ -176,13 +179,10 @@ impl ControlApi {
         Ok(id)
     }
 
+    /// The redacted service for the response to a change. Another user may just have removed it.
     pub(crate) fn stored_service(&self, id: ServiceId) -> Result<Arc<Service>, Error> {
-        let state = self.state();
-        // Another user may have removed the service in the meantime.
-        state
-            .service(id)
-            .map(redacted)
-            .ok_or_else(|| Error::NotFound { kind: Kind::Service, key: id.to_string() })
+        let service = self.state().service(id).map(redacted);
+        service.ok_or_else(|| key::not_found(Kind::Service, id.as_str()))
     }
 }
 
@@ -215,17 +215,17 @@ impl ServiceView {
     /// Counts the tasks of a service.
     #[must_use]
     pub fn new(state: &State, service: &Arc<Service>) -> Self {
+        let is_job = service.job_status.is_some();
         let mut running_tasks = 0;
         let mut desired_running = 0;
         let mut completed_tasks = 0;
         for task in state.tasks_of_service(service.id) {
-            running_tasks +=
-                u64::from(is_running(state, task) && service.side(task) == Side::Stable);
+            let is_stable = service.side(task) == Side::Stable;
+            let is_of_last_run = is_job && task.job_iteration == service.job_iteration();
+            running_tasks += u64::from(is_stable && is_running(state, task));
             desired_running += u64::from(task.desired_state == TaskState::Running);
-            let is_completed = task.status.state == TaskState::Complete;
-            let is_of_last_run = task.job_iteration == service.job_iteration();
-            let is_job = service.job_status.is_some();
-            completed_tasks += u64::from(is_job && is_of_last_run && is_completed);
+            completed_tasks +=
+                u64::from(is_of_last_run && task.status.state == TaskState::Complete);
         }
         let desired_tasks = match service.spec.mode {
             ServiceMode::Replicated { replicas } => replicas,
@@ -241,6 +241,7 @@ impl ServiceView {
         }
     }
 
+    /// Like [`Self::new`], and also describes the runs of a job, which depend on the time.
     fn with_job_runs(state: &State, service: &Arc<Service>, now: Timestamp) -> Self {
         Self { job: JobView::new(state, service, now), ..Self::new(state, service) }
     }
@@ -248,15 +249,16 @@ impl ServiceView {
 
 /// True if the task counts as running. A task on a node that is down or unreachable does not.
 fn is_running(state: &State, task: &Task) -> bool {
-    let node = task.node_id.and_then(|id| state.node(id));
-    task.status.state == TaskState::Running
-        && node.is_some_and(|node| match node.status.state {
-            _ if node.status.is_unreachable => false,
-            NodeState::Down => false,
-            // Until the node reports, a task that was meant to stop may already have stopped.
-            NodeState::Unknown => task.desired_state <= TaskState::Running,
-            NodeState::Ready | NodeState::Disconnected => true,
-        })
+    let Some(node) = task.node_id.and_then(|id| state.node(id)) else { return false };
+    if task.status.state != TaskState::Running || node.status.is_unreachable {
+        return false;
+    }
+    match node.status.state {
+        NodeState::Down => false,
+        // Until the node reports, a task that was meant to stop may already have stopped.
+        NodeState::Unknown => task.is_runnable(),
+        NodeState::Ready | NodeState::Disconnected => true,
+    }
 }
 
 #[cfg(test)]

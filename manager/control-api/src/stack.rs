@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 
 use store::{Action, ObjectId, State};
 use types::StackSpec;
-use types::change_plan::{ChangePlan, ObjectEffect};
+use types::change_plan::{ChangePlan, ObjectEffect, ObjectPlan};
 
 use crate::api::STALE_RETRIES_MAX;
 use crate::content::Vault;
@@ -36,8 +36,7 @@ use write::{Recording, Transactions};
 /// A deployment of a stack.
 #[derive(Clone, Debug, Default)]
 pub struct DeployStack {
-    /// The contents of its secrets are sealed with [`ControlApi::seal_key`] and bound to their
-    /// names.
+    /// The content of each secret is sealed with [`ControlApi::seal_key`] for the secret's name.
     pub spec: StackSpec,
     /// Whether to remove objects of the stack that the spec does not contain.
     pub prune: bool,
@@ -71,20 +70,23 @@ impl ControlApi {
         let dry_run = request.dry_run;
         let cluster_has_key = !self.stored_cluster()?.content_key.is_empty();
         let mut inputs = Inputs::read(self, request).await?;
+        // The vault, which encrypts for the store, only has a key if the stack needs one.
         let needs_key = inputs.vault.key().is_ok();
         if !dry_run && !cluster_has_key && needs_key {
-            // The cluster's key for secrets does not exist yet. Validate with the temporary key
-            // in `inputs` first, so that an invalid stack does not even create the real one.
+            // That key is a temporary one, because the cluster has none yet. Validate with it
+            // first, so that an invalid stack does not even create the real one.
             let mut draft = Draft::new(self, &name);
-            deploy::plan(&mut draft, &inputs)?;
+            deploy::plan(&mut draft, &inputs);
             draft.finish()?;
             inputs.vault = Vault::new(Some(self.store_key().await?));
         }
-        let changes = self
-            .change_stack(&name, dry_run, Recording::AtOnce, |draft| deploy::plan(draft, &inputs));
-        let (mut plan, _) = changes.await?;
-        plan.warnings.splice(0..0, inputs.warnings);
-        Ok(plan)
+        let fill_draft = |draft: &mut Draft<'_>| {
+            deploy::plan(draft, &inputs);
+            Ok(())
+        };
+        let (plan, _ids) =
+            self.change_stack(&name, dry_run, Recording::WithServices, fill_draft).await?;
+        Ok(ChangePlan { warnings: [inputs.warnings, plan.warnings].concat(), ..plan })
     }
 
     /// Restores the objects of the deployment with the number `to`, or else of the latest one that
@@ -96,54 +98,57 @@ impl ControlApi {
         dry_run: bool,
     ) -> Result<ChangePlan, Error> {
         let state = self.state();
+        // If the stack has no earlier deployment, `restore::plan` reports that below.
         if let Some(target) = target::select(&state, name, to)? {
             self.check_earlier_images(&state, &target.objects).await?;
         }
-        let changes =
-            self.change_stack(name, dry_run, Recording::Last, |draft| restore::plan(draft, to));
-        changes.await.map(|(plan, _)| plan)
+        let fill_draft = |draft: &mut Draft<'_>| restore::plan(draft, to);
+        let (plan, _ids) =
+            self.change_stack(name, dry_run, Recording::AfterRemovals, fill_draft).await?;
+        Ok(plan)
     }
 
     /// Removes all objects of a stack. Its networks are removed later, when no task uses them. With
     /// `waits`, returns only after its tasks and networks are gone.
     pub async fn remove_stack(&self, name: &str, waits: bool) -> Result<ChangePlan, Error> {
         let dry_run = false;
-        let removed = self.change_stack(name, dry_run, Recording::AtOnce, |draft| {
-            draft.forget_previous();
-            draft.remove_all_except(&Default::default());
+        let fill_draft = |draft: &mut Draft<'_>| {
+            draft.remove_whole_stack();
             Ok(())
-        });
-        let (plan, ids) = removed.await?;
+        };
+        let (plan, ids) =
+            self.change_stack(name, dry_run, Recording::WithServices, fill_draft).await?;
         if waits {
-            let is_left = |state: &State, id: &ObjectId| match id {
-                ObjectId::Service(id) => state.tasks_of_service(*id).next().is_some(),
-                id => state.object(*id).is_some(),
+            let still_exists = |state: &State, id: ObjectId| match id {
+                ObjectId::Service(service) => state.tasks_of_service(service).next().is_some(),
+                _ => state.object(id).is_some(),
             };
-            let is_gone = |state: &State| !ids.iter().any(|id| is_left(state, id));
+            let is_gone = |state: &State| !ids.iter().any(|id| still_exists(state, *id));
             self.wait_until_found(|state| is_gone(state).then_some(())).await;
         }
         Ok(plan)
     }
 
-    /// Fills a draft with `plan` and writes it, again after a concurrent change. Returns the
-    /// changes, and the IDs of the objects. If the change needs several transactions, `recording`
-    /// decides which of them records the deployment.
+    /// Fills a draft and writes it, again after a concurrent change. Returns the changes and,
+    /// except in a dry run, the IDs of the objects. If the change needs several transactions,
+    /// `recording` decides which of them records the deployment.
     async fn change_stack(
         &self,
         name: &str,
         dry_run: bool,
         recording: Recording,
-        plan: impl Fn(&mut Draft<'_>) -> Result<(), Error>,
+        fill_draft: impl Fn(&mut Draft<'_>) -> Result<(), Error>,
     ) -> Result<(ChangePlan, Vec<ObjectId>), Error> {
         let mut retries = 0;
-        // The changes of the last rejected attempt, which may have completed some removals.
+        // The last rejected attempt. Its earlier transactions may have completed some removals.
         let mut attempted = Changes::default();
         loop {
             let mut draft = Draft::new(self, name);
-            plan(&mut draft)?;
+            fill_draft(&mut draft)?;
             let before = draft.before.clone();
             let (mut changes, actions) = draft.finish()?;
             changes.add_completed_removals(attempted, &before);
+            // A dry run also fails if the change is too large to write.
             let transactions = Transactions::new(&before, actions.clone(), recording)?;
             if dry_run {
                 match self.with_effects(changes, actions).await {
@@ -161,7 +166,8 @@ impl ControlApi {
             self.raise_level_for_actions(&actions).await?;
             match self.write_stack(transactions).await {
                 Ok(()) => return Ok(changes.into_plan()),
-                // The draft was valid, so a refusal means that the state has changed since.
+                // The draft was valid, so a refusal means that the state has changed since. After
+                // `Error::Propose`, the result may be unknown, so the change is not repeated.
                 Err(error)
                     if retries < STALE_RETRIES_MAX && !matches!(error, Error::Propose(_)) =>
                 {
@@ -180,18 +186,16 @@ impl ControlApi {
         actions: Vec<Action>,
     ) -> Result<ChangePlan, Error> {
         let (mut plan, _) = changes.into_plan();
-        let effects = self.plan(actions).await?;
-        for object in &mut plan.objects {
-            let mut planned = effects.objects.iter();
-            let simulated =
-                planned.find(|planned| planned.kind == object.kind && planned.name == object.name);
-            if let Some(simulated) = simulated
-                && object.effect != ObjectEffect::Remove
-            {
-                object.fields.clone_from(&simulated.fields);
+        let simulated = self.plan(actions).await?;
+        for object in plan.objects.iter_mut().filter(|object| object.effect != ObjectEffect::Remove)
+        {
+            let is_same =
+                |other: &&ObjectPlan| other.kind == object.kind && other.name == object.name;
+            if let Some(same) = simulated.objects.iter().find(is_same) {
+                object.fields.clone_from(&same.fields);
             }
         }
-        Ok(ChangePlan { tasks: effects.tasks, kept_tasks: effects.kept_tasks, ..plan })
+        Ok(ChangePlan { tasks: simulated.tasks, kept_tasks: simulated.kept_tasks, ..plan })
     }
 }
 

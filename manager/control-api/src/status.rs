@@ -1,21 +1,21 @@
-//! Interface to the status of the Raft group.
+//! Interface to the Raft group: its status, and the removal of members.
 
 use std::time::Duration;
 
 use types::NodeId;
 
-/// Status of the Raft group from the perspective of this manager.
+/// The Raft group from the perspective of this manager.
 #[boxed::future]
 pub trait MembershipStatus: Send + Sync + 'static {
     /// ID of the node of this manager.
     fn self_id(&self) -> NodeId;
     /// Raft ID of the leader. `None` if there is no leader.
     fn leader(&self) -> Option<u64>;
-    /// Time since this manager last had a leader; zero while it has one.
+    /// Time since this manager last had a leader; zero while it has one, as test doubles always do.
     fn time_without_leader(&self) -> Duration {
         Duration::ZERO
     }
-    /// True if the member with this Raft ID responded recently, to the leader if there is one.
+    /// Whether the member has recently responded to the leader, or without one to this manager.
     fn reachable(&self, raft_id: u64) -> bool;
     /// The voters of the Raft group.
     fn managers(&self) -> Vec<RaftMember>;

@@ -1,11 +1,11 @@
-//! Lists tasks.
+//! Lists and looks up tasks, and checks whether they are up to date.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use store::State;
 use types::filter::{Filter, Filters};
-use types::{NodeId, ServiceId, Task};
+use types::{NodeId, Task};
 
 use crate::{ControlApi, Error, filter, key};
 
@@ -17,49 +17,41 @@ impl ControlApi {
     /// Fails if a key matches nothing or several objects, or a filter has an unknown key or node.
     pub fn list_tasks(
         &self,
-        services: &[String],
-        nodes: &[String],
+        service_keys: &[String],
+        node_keys: &[String],
         filters: &[Filter],
     ) -> Result<Vec<Arc<Task>>, Error> {
-        let mut filters = filters.to_vec();
-        for filter in
-            filters.iter_mut().filter(|filter| filter.is("node") && filter.value == "self")
-        {
-            filter.value = self.status.self_id().to_string();
-        }
-        let filters = Filters::new(&filters, types::filter::TASK)?;
+        let self_id = self.membership.self_id();
+        let resolved_filters = with_own_node(filters, self_id);
+        let matcher = Filters::new(&resolved_filters, types::filter::TASK)?;
         let state = self.state();
-        let services = services
-            .iter()
-            .map(|name| key::service(&state, name).map(|service| service.id))
-            .collect::<Result<BTreeSet<ServiceId>, _>>()?;
-        let nodes = nodes
-            .iter()
-            .map(|name| key::node(&state, name, self.status.self_id()).map(|node| node.id))
-            .collect::<Result<BTreeSet<NodeId>, _>>()?;
-        let on_nodes = |task: &&Arc<Task>| {
-            nodes.is_empty() || task.node_id.is_some_and(|node| nodes.contains(&node))
+        let service_id = |key: &String| key::service(&state, key).map(|service| service.id);
+        let node_id = |key: &String| key::node(&state, key, self_id).map(|node| node.id);
+        let service_ids =
+            service_keys.iter().map(service_id).collect::<Result<BTreeSet<_>, _>>()?;
+        let node_ids = node_keys.iter().map(node_id).collect::<Result<BTreeSet<_>, _>>()?;
+        let is_on_selected_node = |task: &&Arc<Task>| {
+            node_ids.is_empty() || task.node_id.is_some_and(|id| node_ids.contains(&id))
         };
         let mut tasks = vec![];
-        if !services.is_empty() {
-            for id in services {
-                tasks.extend(state.tasks_of_service(id).filter(on_nodes).cloned());
+        if !service_ids.is_empty() {
+            for id in service_ids {
+                tasks.extend(state.tasks_of_service(id).filter(is_on_selected_node).cloned());
             }
-        } else if !nodes.is_empty() {
-            for id in nodes {
+        } else if !node_ids.is_empty() {
+            for id in node_ids {
                 tasks.extend(state.tasks_on_node(id).cloned());
             }
         } else {
             tasks.extend(state.tasks().cloned());
         }
         // Containers without a service have "local" tasks, which are not listed.
-        tasks.retain(|task| !task.is_local() && filter::task(&filters, &state, task));
+        tasks.retain(|task| !task.is_local() && filter::task_matches(&matcher, &state, task));
         // An empty result may come from a filter with an unknown node, which is an error.
         if tasks.is_empty() {
-            filter::check_nodes(&filters, &state)?;
+            filter::check_nodes(&matcher, &state)?;
         }
-        let tasks = tasks.iter().map(|task| with_wait_reason(&state, task));
-        Ok(tasks.collect())
+        Ok(tasks.iter().map(|task| with_wait_reason(&state, task)).collect())
     }
 
     pub fn get_task(&self, key: &str) -> Result<Arc<Task>, Error> {
@@ -71,10 +63,19 @@ impl ControlApi {
     pub fn is_up_to_date(&self, task: &Task) -> Option<bool> {
         let state = self.state();
         let service = state.service(task.service_id)?;
-        // During a trial (a canary deployment) no task counts as up to date. Otherwise Docker's CLI
+        // During a canary or blue-green trial no task counts as up to date. Otherwise Docker's CLI
         // would report the end of the update as soon as each slot has a task with the new spec.
         Some(service.open_trial().is_none() && orchestrator::is_up_to_date(&state, service, task))
     }
+}
+
+/// The filters, with the ID of this node in place of `node=self`.
+fn with_own_node(filters: &[Filter], self_id: NodeId) -> Vec<Filter> {
+    let mut resolved = filters.to_vec();
+    for filter in resolved.iter_mut().filter(|filter| filter.is("node") && filter.value == "self") {
+        filter.value = self_id.to_string();
+    }
+    resolved
 }
 
 /// The task with the reason why it waits for another service, if it does.

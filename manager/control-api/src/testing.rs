@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::StreamExt as _;
 use identity::RootCa;
@@ -20,12 +21,15 @@ use types::{
 
 use crate::{ControlApi, Error, LeaderRequests, LogStream, MembershipStatus, RaftMember};
 
+/// The node ID and Raft ID of the manager to which the API belongs.
+const THIS_MANAGER: u64 = 1;
+
 /// Configurable status of the Raft group.
 #[derive(Debug, Default)]
 pub(crate) struct FakeMembership {
     unreachable: Mutex<BTreeSet<u64>>,
     members: Mutex<Vec<u64>>,
-    /// The Raft ID of the leader; manager 1 leads if it is not set.
+    /// The Raft ID of the leader, if a test has moved the leadership away from this manager.
     leader: Mutex<Option<u64>>,
 }
 
@@ -42,22 +46,18 @@ impl FakeMembership {
 #[boxed::future]
 impl MembershipStatus for FakeMembership {
     fn self_id(&self) -> NodeId {
-        NodeId::from_number(1)
+        NodeId::from_number(THIS_MANAGER.into())
     }
     fn leader(&self) -> Option<u64> {
-        self.leader.lock().or(Some(1))
+        self.leader.lock().or(Some(THIS_MANAGER))
     }
     fn reachable(&self, raft_id: u64) -> bool {
         !self.unreachable.lock().contains(&raft_id)
     }
     fn managers(&self) -> Vec<RaftMember> {
-        let members = self.members.lock();
+        let member = |&raft_id: &u64| RaftMember { raft_id, addr: raft_addr(raft_id) };
         // The order is reversed, so that tests notice if the API fails to list the leader first.
-        members
-            .iter()
-            .rev()
-            .map(|raft_id| RaftMember { raft_id: *raft_id, addr: format!("10.0.0.{raft_id}:2377") })
-            .collect()
+        self.members.lock().iter().rev().map(member).collect()
     }
     async fn remove_member(&self, raft_id: u64) -> Result<(), String> {
         self.members.lock().retain(|id| *id != raft_id);
@@ -78,7 +78,7 @@ impl LeaderRequests for FakeLeader {
         Err(Error::Container("no nodes are connected here".to_owned()))
     }
 
-    async fn check_networks(&self, _: bool) -> Result<Vec<NodeCheck>, Error> {
+    async fn check_networks(&self, _with_hosts: bool) -> Result<Vec<NodeCheck>, Error> {
         Ok(self.checks.lock().clone())
     }
 
@@ -97,12 +97,12 @@ impl LeaderRequests for FakeLeader {
 /// An API with a store that applies transactions immediately.
 pub(crate) struct Fixture {
     pub(crate) api: ControlApi,
-    pub(crate) group: Arc<FakeMembership>,
+    pub(crate) membership: Arc<FakeMembership>,
     pub(crate) leader: Arc<FakeLeader>,
     pub(crate) store: Store,
     proposer: Arc<LocalProposer>,
-    /// The number of tasks that [`Self::task_in_slot`] has stored.
-    task_count: Mutex<u128>,
+    /// The number of tasks that [`Self::add_task`] has stored.
+    task_count: AtomicU64,
 }
 
 impl Fixture {
@@ -110,24 +110,25 @@ impl Fixture {
         Self::with_managers_and_workers(1, 0).await
     }
 
-    pub(crate) async fn manager_with_workers(workers: u64) -> Self {
-        Self::with_managers_and_workers(1, workers).await
+    pub(crate) async fn manager_with_workers(worker_count: u64) -> Self {
+        Self::with_managers_and_workers(1, worker_count).await
     }
 
     /// Creates the managers and then the workers, with the hostnames n1, n2 and so on. These
     /// numbers are also their node IDs and Raft IDs. The API belongs to n1.
-    pub(crate) async fn with_managers_and_workers(managers: u64, workers: u64) -> Self {
+    pub(crate) async fn with_managers_and_workers(manager_count: u64, worker_count: u64) -> Self {
         let store = Store::new();
         let proposer = Arc::new(LocalProposer::new(store.clone()));
-        let group = Arc::new(FakeMembership::default());
+        let membership = Arc::new(FakeMembership::default());
         let leader = Arc::new(FakeLeader::default());
-        group.members.lock().extend(1..=managers);
-        let api = ControlApi::new(store.clone(), proposer.clone(), group.clone(), leader.clone())
-            .as_caller(Caller::Local);
-        let fixture = Self { api, group, leader, store, proposer, task_count: Mutex::new(0) };
+        membership.members.lock().extend(1..=manager_count);
+        let api =
+            ControlApi::new(store.clone(), proposer.clone(), membership.clone(), leader.clone())
+                .as_caller(Caller::Local);
+        let fixture = Self { api, membership, leader, store, proposer, task_count: 0.into() };
         fixture.insert(cluster()).await;
-        for number in 1..=managers + workers {
-            fixture.insert(node(number, managers)).await;
+        for number in 1..=manager_count + worker_count {
+            fixture.insert(node(number, manager_count)).await;
         }
         fixture
     }
@@ -141,20 +142,20 @@ impl Fixture {
     }
 
     pub(crate) async fn add_service(&self, name: &str) -> Arc<Service> {
-        self.api.create_service(spec(name)).await.unwrap().service
+        self.api.create_service(service_named(name)).await.unwrap().service
     }
 
     /// Stores a task of the service on the node with this hostname. Later tasks have higher IDs.
-    pub(crate) async fn task_in_slot(
+    pub(crate) async fn add_task(
         &self,
         slot: u64,
         service: &Service,
         hostname: &str,
         state: TaskState,
     ) -> TaskId {
-        *self.task_count.lock() += 1;
-        // The shift gives each ID its own prefix.
-        let id = TaskId::from_number(*self.task_count.lock() << 100);
+        let number = self.task_count.fetch_add(1, Ordering::Relaxed) + 1;
+        // The shift moves the number into the first characters, so that each ID has its own prefix.
+        let id = TaskId::from_number(u128::from(number) << 100);
         self.insert(Task {
             node_id: Some(node_id(hostname)),
             status: TaskStatus { state, ..TaskStatus::default() },
@@ -182,7 +183,8 @@ pub(crate) fn file_target(name: &str) -> ReferenceTarget {
     ReferenceTarget::File(file)
 }
 
-pub(crate) fn spec(name: &str) -> ServiceSpec {
+/// The spec of a valid service with the image `web:1`.
+pub(crate) fn service_named(name: &str) -> ServiceSpec {
     let mut spec = ServiceSpec { name: name.to_owned(), ..ServiceSpec::default() };
     Arc::make_mut(&mut spec.task).container.image = "web:1".into();
     spec
@@ -203,6 +205,10 @@ pub(crate) fn cluster() -> Cluster {
     }
 }
 
+fn raft_addr(raft_id: u64) -> String {
+    format!("10.0.0.{raft_id}:2377")
+}
+
 fn node(number: u64, manager_count: u64) -> Node {
     let is_manager = number <= manager_count;
     let role = if is_manager { NodeRole::Manager } else { NodeRole::Worker };
@@ -215,7 +221,7 @@ fn node(number: u64, manager_count: u64) -> Node {
         }),
         status: NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },
         manager_status: is_manager
-            .then(|| ManagerStatus { raft_id: number, addr: format!("10.0.0.{number}:2377") }),
+            .then(|| ManagerStatus { raft_id: number, addr: raft_addr(number) }),
         ..Node::new(NodeId::from_number(number.into()))
     }
 }

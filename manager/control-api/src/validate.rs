@@ -2,7 +2,8 @@
 //! values.
 //!
 //! Field names are those of Docker's JSON, without the prefix `TaskTemplate`. Messages use the
-//! terms of Docker Swarm, so that users find help for them.
+//! terms of Docker Swarm, so that users find help for them. An exported check is named after its
+//! subject, so that a call reads `validate::hostname(…)`.
 
 mod cluster;
 mod container;
@@ -21,11 +22,13 @@ mod update;
 mod volume;
 
 use std::fmt::Display;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use orchestrator::Calendar;
 use types::network::{Affinity, EndpointMode};
 use types::service::ServiceMode;
+use types::update::UpdateConfig;
 use types::{Labels, LogDriver, NodeSpec, Schedule, ServiceSpec};
 
 pub use cluster::cluster_spec;
@@ -34,11 +37,10 @@ pub use content::{config, content_name, data_size, references, secret};
 pub use endpoint::endpoint;
 pub use health::healthcheck;
 pub use mount::mounts;
-pub use network::{is_reserved_label, network_spec};
+pub use network::{has_reserved_label, network_spec};
 pub use placement::placement;
 pub use pools::cluster_network;
 pub use resources::resources;
-use text::domain_name;
 pub use text::{alias, hostname, name, user};
 pub use update::update_config;
 
@@ -46,8 +48,8 @@ pub use update::update_config;
 /// to protect the managers' memory from typos.
 pub const REPLICAS_MAX: u64 = 100_000;
 
-/// How late a run of a scheduled job may start at most.
-const SCHEDULE_WINDOW_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+/// Maximum `window` of a schedule: the delay after which a run of a job no longer starts.
+const SCHEDULE_WINDOW_HOURS_MAX: u64 = 7 * 24;
 
 /// A field with an invalid value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -60,7 +62,6 @@ pub struct Invalid {
 }
 
 impl Invalid {
-    /// Creates an error for the value of a field.
     #[must_use]
     pub fn new(field: impl Display, problem: impl Display) -> Self {
         Self { field: field.to_string(), problem: problem.to_string() }
@@ -76,13 +77,24 @@ pub(crate) fn valid<T>(field: impl Display, value: Result<T, impl Display>) -> R
 }
 
 /// Applies `parse` to each item of a list, and reports the first error with the item's index.
-fn each<I, T, E: Display>(
+fn check_each<I, T, E: Display>(
     field: &str,
     items: impl IntoIterator<Item = I>,
     parse: impl Fn(I) -> Result<T, E>,
 ) -> Checked {
-    let mut items = items.into_iter().enumerate();
-    items.try_for_each(|(index, item)| valid(format!("{field}[{index}]"), parse(item)).map(drop))
+    for (index, item) in items.into_iter().enumerate() {
+        valid(format!("{field}[{index}]"), parse(item))?;
+    }
+    Ok(())
+}
+
+fn check_range(field: &str, number: impl Into<i128>, range: RangeInclusive<i128>) -> Checked {
+    let value: i128 = number.into();
+    if range.contains(&value) {
+        return Ok(());
+    }
+    let (min, max) = range.into_inner();
+    Err(Invalid::new(field, format!("{value} is not between {min} and {max}")))
 }
 
 /// Validates a service, as far as possible without the cluster.
@@ -93,10 +105,10 @@ pub fn service_spec(spec: &ServiceSpec) -> Checked {
     container_spec(&spec.task.container)?;
     resources(&spec.task.resources)?;
     check_log_driver(spec.task.log_driver.as_ref())?;
-    placeholders::placeholders(spec)?;
+    placeholders::check_placeholders(spec)?;
     placement(&spec.task.placement, spec.mode)?;
     endpoint(spec)?;
-    if spec.mode.is_job() && spec.update_config != types::update::UpdateConfig::default() {
+    if spec.mode.is_job() && spec.update_config != UpdateConfig::default() {
         let problem = "a job has no updates: every change starts it again";
         return Err(Invalid::new("UpdateConfig", problem));
     }
@@ -114,13 +126,14 @@ pub fn warnings(spec: &ServiceSpec) -> Vec<String> {
     // A step with a share of 1 to 99 percent sends connections to both old and new tasks.
     let divides_connections = spec.update_steps().iter().any(|step| (1..100).contains(&step.share));
     if divides_connections && spec.endpoint.mode == EndpointMode::Dnsrr {
-        warnings.push("with the endpoint mode dnsrr, new tasks receive no connections before a step with 100%".to_owned());
+        let text = "with the endpoint mode dnsrr, new tasks receive no connections before a step \
+                    with 100%";
+        warnings.push(text.to_owned());
     }
     if divides_connections && spec.endpoint.affinity == Affinity::SourceIp {
-        warnings.push(
-            "with the affinity source-ip, each update step moves most clients to another task"
-                .to_owned(),
-        );
+        let text =
+            "with the affinity source-ip, each update step moves most clients to another task";
+        warnings.push(text.to_owned());
     }
     warnings
 }
@@ -133,12 +146,13 @@ fn check_schedule(schedule: &Schedule, mode: ServiceMode) -> Checked {
         );
         return Err(Invalid::new("Schedule", problem));
     }
-    if schedule.window.is_zero() || schedule.window > SCHEDULE_WINDOW_MAX {
-        let problem = format!("{:?} is not from 1ns to 168h", schedule.window);
+    let window = schedule.window;
+    if window.is_zero() || window > Duration::from_hours(SCHEDULE_WINDOW_HOURS_MAX) {
+        let problem = format!("{window:?} is not from 1ns to {SCHEDULE_WINDOW_HOURS_MAX}h");
         return Err(Invalid::new("Schedule.Window", problem));
     }
-    let parsed = Calendar::new(schedule).map(drop);
-    parsed.map_err(|error| Invalid::new(format!("Schedule.{}", error.field), error.problem))
+    let Err(error) = Calendar::new(schedule) else { return Ok(()) };
+    Err(Invalid::new(format!("Schedule.{}", error.field), error.problem))
 }
 
 /// Validates the name and labels of a node. All roles and availabilities are valid.
@@ -147,22 +161,22 @@ pub fn node_spec(spec: &NodeSpec) -> Checked {
     labels("Labels", &spec.labels)
 }
 
-pub(crate) fn labels(field: &str, labels: &Labels) -> Checked {
-    for (key, value) in labels {
+/// Checks that each label has a name, and that no text contains NUL.
+pub(crate) fn labels(field: &str, entries: &Labels) -> Checked {
+    for (key, value) in entries {
         if key.is_empty() {
             return Err(Invalid::new(field, format!("the label with value {value:?} has no name")));
         }
-        text::no_nul(format!("{field}[{key:?}]"), key)?;
-        text::no_nul(format!("{field}[{key:?}]"), value)?;
+        let label_field = format!("{field}[{key:?}]");
+        text::no_nul(&label_field, key)?;
+        text::no_nul(&label_field, value)?;
     }
     Ok(())
 }
 
 fn check_log_driver(driver: Option<&LogDriver>) -> Checked {
-    let parsed = driver.map(LogDriver::parse).transpose();
-    parsed
-        .map(drop)
-        .map_err(|error| Invalid::new(format!("LogDriver.{}", error.field), error.problem))
+    let Some(Err(error)) = driver.map(LogDriver::parse) else { return Ok(()) };
+    Err(Invalid::new(format!("LogDriver.{}", error.field), error.problem))
 }
 
 fn check_mode(mode: ServiceMode) -> Checked {
@@ -171,24 +185,15 @@ fn check_mode(mode: ServiceMode) -> Checked {
             "Mode.Replicated.Replicas",
             format!("{replicas} replicas are too many: the limit is {REPLICAS_MAX} per service"),
         )),
-        ServiceMode::ReplicatedJob { total_completions, .. }
-            if total_completions > REPLICAS_MAX =>
-        {
-            Err(Invalid::new(
-                "Mode.ReplicatedJob.TotalCompletions",
-                format!(
-                    "{total_completions} completions are too many: the limit is {REPLICAS_MAX}"
-                ),
-            ))
+        ServiceMode::ReplicatedJob { total_completions: count, .. } if count > REPLICAS_MAX => {
+            let problem = format!("{count} completions are too many: the limit is {REPLICAS_MAX}");
+            Err(Invalid::new("Mode.ReplicatedJob.TotalCompletions", problem))
         }
         ServiceMode::ReplicatedJob { max_concurrent: 0, .. } => Err(Invalid::new(
             "Mode.ReplicatedJob.MaxConcurrent",
             "a job that runs no task at a time never ends: it must be at least 1",
         )),
-        ServiceMode::Replicated { .. }
-        | ServiceMode::Global {}
-        | ServiceMode::ReplicatedJob { .. }
-        | ServiceMode::GlobalJob {} => Ok(()),
+        _ => Ok(()),
     }
 }
 

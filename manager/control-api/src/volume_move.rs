@@ -50,12 +50,13 @@ impl ControlApi {
         }
         let request =
             MoveRequest { volume, from: self.optional_node(from)?, to: self.optional_node(to)? };
+        // The ID of a new move has 64 random bits.
         let id = (u64::from(self.system.random_u32()) << 32) | u64::from(self.system.random_u32());
         let plan = || {
             let state = self.state();
             scheduler::plan_move(&state, request, id, self.system.now()).map_err(|problem| {
-                let cause = waiting_move_hint(&state, request).unwrap_or_default();
-                Error::Precondition(format!("{problem}{cause}"))
+                let hint = waiting_move_hint(&state, request).unwrap_or_default();
+                Error::Precondition(format!("{problem}{hint}"))
             })
         };
         // A refused request must not raise the feature level.
@@ -68,11 +69,11 @@ impl ControlApi {
         // Concurrent requests conflict in the version of the cluster, and are checked again.
         self.change_cluster(|cluster| {
             let planned = plan()?;
-            let id = planned.id;
-            if !cluster.volume_moves.iter().any(|stored| stored.id == id) {
+            let move_id = planned.id;
+            if !cluster.volume_moves.iter().any(|stored| stored.id == move_id) {
                 cluster.volume_moves.push(planned);
             }
-            Ok(id)
+            Ok(move_id)
         })
         .await
     }
@@ -87,8 +88,7 @@ impl ControlApi {
         let request = MoveRequest { volume, from, to: None };
         // The switch to the target also writes the cluster, so only one of the two succeeds.
         self.change_cluster(|cluster| {
-            let mut moves = cluster.volume_moves.iter();
-            if !moves.any(|moving| moving.volumes.contains(volume)) {
+            if !cluster.volume_moves.iter().any(|moving| moving.volumes.contains(volume)) {
                 return Err(Error::Precondition(format!("volume {volume} is not moving")));
             }
             scheduler::cancel_move(&mut cluster.volume_moves, request, self.system.now())
@@ -124,13 +124,13 @@ impl ControlApi {
     /// The volumes that must leave a node so that their services can run without it.
     pub fn needed_volumes(&self, key: &str) -> Result<BTreeSet<String>, Error> {
         let state = self.state();
-        let node = key::node(&state, key, self.status.self_id())?;
+        let node = key::node(&state, key, self.membership.self_id())?;
         Ok(scheduler::movable_volumes(&state, node))
     }
 
     fn optional_node(&self, key: Option<&str>) -> Result<Option<NodeId>, Error> {
         let Some(key) = key else { return Ok(None) };
-        Ok(Some(key::node(&self.state(), key, self.status.self_id())?.id))
+        Ok(Some(key::node(&self.state(), key, self.membership.self_id())?.id))
     }
 }
 
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn volume_without_a_move_has_not_switched() {
+    async fn volume_without_a_move_cannot_be_canceled() {
         let fixture = Fixture::single_manager().await;
         let any_source = "";
         let error = fixture.api.cancel_volume_move("db", any_source).await.unwrap_err();

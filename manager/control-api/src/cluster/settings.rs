@@ -1,5 +1,5 @@
 //! Updates the settings of the cluster, the data keys and the unlock key. Data keys encrypt the
-//! Raft logs. With autolock, the unlock key encrypts them, and a restarted manager needs it.
+//! Raft logs. With autolock, the unlock key encrypts the data keys, and is needed after a restart.
 
 use types::certificate::AcmeAccount;
 use types::feature_level::cluster_level;
@@ -32,10 +32,10 @@ impl ControlApi {
             self.check_feature_level(cluster_level(spec))?;
             account = self.register_acme_account(spec, version).await?;
         }
+        // The key is generated even if it stays unused, so that `updated_cluster` is pure.
         let new_key = new_unlock_key()?;
         self.change_cluster(|cluster| {
-            // If there are new settings, `plan` compares the version that the user read.
-            *cluster = plan(cluster, &update, &new_key)?;
+            *cluster = updated_cluster(cluster, &update, &new_key)?;
             if account.is_some() {
                 cluster.acme_account.clone_from(&account);
             }
@@ -46,8 +46,9 @@ impl ControlApi {
     }
 
     /// If `spec` names a new ACME authority, registers there, so that a wrong address fails the
-    /// request, and writes its terms of service into `spec`. Returns the new account. Does nothing
-    /// if `version` is stale, because `plan` then rejects the update.
+    /// request, and returns the new account. Writes the terms of service of the new or unchanged
+    /// authority into `spec`, and advances `version` past its own change of the cluster. Does
+    /// nothing if `version` is stale, because [`updated_cluster`] then rejects the update.
     async fn register_acme_account(
         &self,
         spec: &mut ClusterSpec,
@@ -58,15 +59,15 @@ impl ControlApi {
             return Ok(None);
         }
         let Some(settings) = spec.routes.as_mut() else { return Ok(None) };
-        let same_authority = before.acme().filter(|acme| {
-            (&acme.acme_directory, &acme.acme_root)
-                == (&settings.acme_directory, &settings.acme_root)
+        let unchanged = before.acme().filter(|stored| {
+            stored.acme_directory == settings.acme_directory
+                && stored.acme_root == settings.acme_root
         });
-        settings.acme_terms =
-            same_authority.map(|acme| acme.acme_terms.clone()).unwrap_or_default();
-        if same_authority.is_some() || settings.acme_directory.is_empty() {
+        settings.acme_terms = unchanged.map(|stored| stored.acme_terms.clone()).unwrap_or_default();
+        if unchanged.is_some() || settings.acme_directory.is_empty() {
             return Ok(None);
         }
+        // The account is stored encrypted with the cluster's key for secrets.
         let key = self.store_key().await?;
         let registered = acme::register(
             self.internet.clone(),
@@ -83,8 +84,8 @@ impl ControlApi {
             ))
         })?;
         settings.acme_terms = terms;
-        // `store_key` may have created the cluster's key for secrets, and thereby changed its
-        // version. That must not make the user's update stale, unless the settings changed too.
+        // `store_key` may have created that key, and thereby changed the version of the cluster.
+        // That must not make the user's update stale, unless the settings changed too.
         let after = self.stored_cluster()?;
         if after.spec == before.spec {
             *version = after.meta.version;
@@ -106,7 +107,11 @@ fn new_unlock_key() -> Result<Zeroizing<String>, Error> {
 }
 
 /// Returns the updated cluster. Uses `new_key` if a new unlock key is necessary.
-fn plan(cluster: &Cluster, update: &ClusterUpdate, new_key: &str) -> Result<Cluster, Error> {
+fn updated_cluster(
+    cluster: &Cluster,
+    update: &ClusterUpdate,
+    new_key: &str,
+) -> Result<Cluster, Error> {
     let mut cluster = cluster.clone();
     if let Some((spec, version)) = &update.spec {
         if cluster.meta.version != *version {
@@ -126,20 +131,20 @@ fn plan(cluster: &Cluster, update: &ClusterUpdate, new_key: &str) -> Result<Clus
         };
         cluster.feature_level = cluster.feature_level.max(cluster_level(spec));
     }
-    let is_locked = cluster.spec.autolock_managers;
-    if update.rotate_unlock_key && !is_locked {
+    let has_autolock = cluster.spec.autolock_managers;
+    if update.rotate_unlock_key && !has_autolock {
         return Err(Error::Precondition(
             "cannot rotate because autolock is not turned on".to_owned(),
         ));
     }
     let lock = &mut cluster.lock;
     let has_key = !lock.unlock_key.is_empty();
-    if is_locked && (!has_key || update.rotate_unlock_key) {
+    if has_autolock && (!has_key || update.rotate_unlock_key) {
         new_key.clone_into(&mut lock.unlock_key);
         lock.key_version += 1;
-        // A new epoch replaces the data keys, which were in plaintext or under the old unlock key.
+        // The data keys were in plaintext or under the old unlock key, so they are always rotated.
         lock.data_key_epoch += 1;
-    } else if !is_locked && has_key {
+    } else if !has_autolock && has_key {
         lock.unlock_key.clear();
         lock.key_version += 1;
     } else if update.rotate_data_keys {
@@ -158,9 +163,9 @@ mod tests {
     const AUTOLOCK: bool = true;
     const NO_AUTOLOCK: bool = false;
 
-    fn cluster(is_locked: bool, key: &str) -> Cluster {
+    fn cluster(has_autolock: bool, key: &str) -> Cluster {
         let mut cluster = testing::cluster();
-        cluster.spec.autolock_managers = is_locked;
+        cluster.spec.autolock_managers = has_autolock;
         cluster.lock =
             ClusterLock { unlock_key: key.to_owned(), key_version: 3, data_key_epoch: 5 };
         cluster
@@ -171,21 +176,21 @@ mod tests {
         let unlocked = cluster(NO_AUTOLOCK, "");
         let locked = cluster(AUTOLOCK, "old");
         let no_rotation = ClusterUpdate::default();
-        let new_unlock_key = ClusterUpdate { rotate_unlock_key: true, ..ClusterUpdate::default() };
-        let new_data_keys = ClusterUpdate { rotate_data_keys: true, ..ClusterUpdate::default() };
+        let unlock_rotation = ClusterUpdate { rotate_unlock_key: true, ..ClusterUpdate::default() };
+        let data_rotation = ClusterUpdate { rotate_data_keys: true, ..ClusterUpdate::default() };
         // Expected: the unlock key, its version (3 before), the epoch of the data keys (5 before).
         for (before, autolock, rotation, expected) in [
             (&unlocked, NO_AUTOLOCK, &no_rotation, ("", 3, 5)),
-            (&unlocked, NO_AUTOLOCK, &new_data_keys, ("", 3, 6)),
+            (&unlocked, NO_AUTOLOCK, &data_rotation, ("", 3, 6)),
             (&unlocked, AUTOLOCK, &no_rotation, ("new_key", 4, 6)),
             (&locked, AUTOLOCK, &no_rotation, ("old", 3, 5)),
-            (&locked, AUTOLOCK, &new_unlock_key, ("new_key", 4, 6)),
-            (&locked, AUTOLOCK, &new_data_keys, ("old", 3, 6)),
+            (&locked, AUTOLOCK, &unlock_rotation, ("new_key", 4, 6)),
+            (&locked, AUTOLOCK, &data_rotation, ("old", 3, 6)),
             (&locked, NO_AUTOLOCK, &no_rotation, ("", 4, 5)),
         ] {
             let spec = ClusterSpec { autolock_managers: autolock, ..before.spec.clone() };
             let update = ClusterUpdate { spec: Some((spec, before.meta.version)), ..*rotation };
-            let after = plan(before, &update, "new_key").unwrap().lock;
+            let after = updated_cluster(before, &update, "new_key").unwrap().lock;
             let found = (after.unlock_key.as_str(), after.key_version, after.data_key_epoch);
             assert_eq!(found, expected, "{autolock} {rotation:?}");
         }
@@ -194,7 +199,7 @@ mod tests {
     #[test]
     fn unlock_key_rotation_requires_autolock() {
         let update = ClusterUpdate { rotate_unlock_key: true, ..ClusterUpdate::default() };
-        let error = plan(&cluster(NO_AUTOLOCK, ""), &update, "new_key").unwrap_err();
+        let error = updated_cluster(&cluster(NO_AUTOLOCK, ""), &update, "new_key").unwrap_err();
         assert!(error.to_string().contains("not turned on"), "{error}");
     }
 
@@ -205,6 +210,6 @@ mod tests {
             spec: Some((before.spec.clone(), Version { index: before.meta.version.index + 1 })),
             ..ClusterUpdate::default()
         };
-        assert!(matches!(plan(&before, &update, "new_key"), Err(Error::Stale { .. })));
+        assert!(matches!(updated_cluster(&before, &update, "new_key"), Err(Error::Stale { .. })));
     }
 }

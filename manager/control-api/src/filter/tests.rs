@@ -1,4 +1,4 @@
-//! Tests for the filters of the lists of nodes, services, tasks, networks and configs.
+//! Tests for the filters of the lists of nodes, services, tasks, networks, configs and secrets.
 
 use std::sync::Arc;
 
@@ -6,18 +6,20 @@ use types::filter::Filter;
 use types::{ConfigSpec, NetworkSpec, ServiceSpec, TaskState};
 
 use crate::Error;
-use crate::testing::{Fixture, spec};
+use crate::testing::{Fixture, service_named};
 
 fn filters(text: &str) -> Vec<Filter> {
-    text.split_whitespace().map(|text| text.parse().unwrap()).collect()
+    text.split_whitespace().map(|word| word.parse().unwrap()).collect()
 }
 
 #[tokio::test]
 async fn nodes_are_selected() {
+    // n1 and n2 are managers, and n3 is a worker.
     let fixture = Fixture::with_managers_and_workers(2, 1).await;
     for (text, expected) in [
         ("", "n1 n2 n3"),
         ("role=manager", "n1 n2"),
+        // The values of one key are alternatives, and different keys must all match.
         ("name=n1 name=n3 role=Worker", "n3"),
         ("id=0000000000000000000000002", "n2"),
         // No node has this label, neither from its daemon (`label`) nor from a user.
@@ -31,12 +33,13 @@ async fn nodes_are_selected() {
 }
 
 #[tokio::test]
-async fn services_and_tasks_are_selected() {
+async fn services_are_selected() {
     let fixture = Fixture::manager_with_workers(1).await;
-    let mut labeled = spec("web");
+    let mut labeled = service_named("web");
     labeled.labels.insert("owner".into(), "ops".into());
-    let web = fixture.api.create_service(labeled).await.unwrap().service;
-    let agent = ServiceSpec { mode: types::service::ServiceMode::Global {}, ..spec("agent") };
+    fixture.api.create_service(labeled).await.unwrap();
+    let agent =
+        ServiceSpec { mode: types::service::ServiceMode::Global {}, ..service_named("agent") };
     fixture.api.create_service(agent).await.unwrap();
     for (text, expected) in [
         ("mode=global", "agent"),
@@ -48,10 +51,17 @@ async fn services_and_tasks_are_selected() {
         let names = services.iter().map(|view| view.service.spec.name.as_str());
         assert_eq!(names.collect::<Vec<_>>().join(" "), expected, "{text}");
     }
+}
 
+#[tokio::test]
+async fn tasks_are_selected() {
+    let fixture = Fixture::manager_with_workers(1).await;
+    let web = fixture.add_service("web").await;
     // web.1 runs on n1, and web.2 has failed on n2. Both have the desired state `running`.
-    fixture.task_in_slot(1, &web, "n1", TaskState::Running).await;
-    fixture.task_in_slot(2, &web, "n2", TaskState::Failed).await;
+    fixture.add_task(1, &web, "n1", TaskState::Running).await;
+    fixture.add_task(2, &web, "n2", TaskState::Failed).await;
+    // Without keys of services and nodes, only the filters select tasks.
+    let list_tasks = |text: &str| fixture.api.list_tasks(&[], &[], &filters(text));
     for (text, expected_count) in [
         ("desired-state=running", 2),
         ("desired-state=shutdown", 0),
@@ -61,11 +71,9 @@ async fn services_and_tasks_are_selected() {
         ("name=web.2", 1),
         ("id=zz", 0),
     ] {
-        let tasks = fixture.api.list_tasks(&[], &[], &filters(text)).unwrap();
-        assert_eq!(tasks.len(), expected_count, "{text}");
+        assert_eq!(list_tasks(text).unwrap().len(), expected_count, "{text}");
     }
-    let missing = fixture.api.list_tasks(&[], &[], &filters("node=n9"));
-    assert_eq!(missing.unwrap_err().to_string(), "node n9 not found");
+    assert_eq!(list_tasks("node=n9").unwrap_err().to_string(), "node n9 not found");
 }
 
 #[tokio::test]
@@ -73,18 +81,18 @@ async fn networks_are_selected_and_pruned() {
     let fixture = Fixture::single_manager().await;
     let api = &fixture.api;
     for name in ["web", "db", "test"] {
-        let mut spec = NetworkSpec { name: name.to_owned(), ..NetworkSpec::default() };
+        let mut network = NetworkSpec { name: name.to_owned(), ..NetworkSpec::default() };
         if name == "test" {
-            spec.labels.insert("stage".into(), "test".into());
+            network.labels.insert("stage".into(), "test".into());
         }
-        api.create_network(spec).await.unwrap();
+        api.create_network(network).await.unwrap();
     }
-    let mut used = spec("web");
-    Arc::make_mut(&mut used.task).networks =
+    let mut service_on_web = service_named("web");
+    Arc::make_mut(&mut service_on_web.task).networks =
         vec![types::network::NetworkAttachmentSpec { target: "web".into(), ..Default::default() }];
-    api.create_service(used).await.unwrap();
+    api.create_service(service_on_web).await.unwrap();
     // A service uses `web`, so only `db` and `test` are dangling. Three networks are predefined.
-    let names = |text: &str| {
+    let selected_names = |text: &str| {
         let networks = api.list_networks(&filters(text)).unwrap();
         let names = networks.iter().map(|view| view.network.spec.name.clone());
         names.collect::<Vec<_>>().join(" ")
@@ -95,20 +103,21 @@ async fn networks_are_selected_and_pruned() {
         ("scope=local", "bridge host none"),
         ("type=custom", "db test web"),
         ("driver=overlay dangling=false", "web"),
+        // For networks, `name` matches any part of the name.
         ("name=e label=stage", "test"),
     ] {
-        assert_eq!(names(text), expected, "{text}");
+        assert_eq!(selected_names(text), expected, "{text}");
     }
     let pruned = api.prune_networks(&filters("label=stage=test")).await;
     assert_eq!(pruned.unwrap(), ["test"]);
     assert_eq!(api.prune_networks(&[]).await.unwrap(), ["db"]);
-    assert_eq!(names("type=custom"), "web");
+    assert_eq!(selected_names("type=custom"), "web");
     let unknown = api.prune_networks(&filters("name=web")).await.unwrap_err();
     assert!(matches!(unknown, Error::Filter(_)), "{unknown}");
 }
 
 #[tokio::test]
-async fn configs_are_selected() {
+async fn configs_are_selected_and_unknown_filters_are_rejected() {
     let fixture = Fixture::single_manager().await;
     for name in ["app", "web"] {
         let mut spec = ConfigSpec { name: name.to_owned(), ..ConfigSpec::default() };

@@ -43,12 +43,11 @@ impl ControlApi {
             let state = self.state();
             let (network, task) =
                 find_network_and_task(&state, &requested.network, &requested.task)?;
-            let addresses = state.free_addresses(&network, task.id, &requested.addresses).map_err(
-                |(reason, text)| match reason {
-                    RefusalReason::Malformed => Invalid::new("IPAddress", text).into(),
-                    _ => Error::Precondition(text),
-                },
-            )?;
+            let free = state.free_addresses(&network, task.id, &requested.addresses);
+            let addresses = free.map_err(|(reason, text)| match reason {
+                RefusalReason::Malformed => Invalid::new("IPAddress", text).into(),
+                _ => Error::Precondition(text),
+            })?;
             let attachment = NetworkAttachment {
                 network: network.id,
                 addresses,
@@ -56,8 +55,7 @@ impl ControlApi {
             };
             let in_use = |address: String| {
                 Error::Precondition(format!(
-                    "{address} on network {} is in use: omit --ip to allocate a free \
-                     address",
+                    "{address} on network {} is in use: omit --ip to allocate a free address",
                     network.spec.name
                 ))
             };
@@ -95,12 +93,13 @@ impl ControlApi {
     }
 }
 
+/// Looks up both keys. The key of the task can also be the ID of its container.
 fn find_network_and_task(
     state: &State,
     network: &str,
     task: &str,
 ) -> Result<(Arc<Network>, Arc<Task>), Error> {
-    if super::predefined(network).is_some() {
+    if super::predefined_driver(network).is_some() {
         return Err(Error::Precondition(format!(
             "{network} is a predefined network: use an attachable overlay network, created with \
              `network create --attachable`"
@@ -131,7 +130,7 @@ mod tests {
     }
 
     /// Stores the network `side`, whose subnet has five addresses for tasks: 10.0.9.2 to 10.0.9.6.
-    async fn network(fixture: &Fixture) -> Network {
+    async fn add_side_network(fixture: &Fixture) -> Network {
         let network = Network {
             id: types::NetworkId::from_number(5),
             meta: types::Meta::default(),
@@ -162,11 +161,11 @@ mod tests {
     #[tokio::test]
     async fn addresses_are_allocated_and_released() {
         let fixture = Fixture::manager_with_workers(1).await;
-        let network = network(&fixture).await;
+        let network = add_side_network(&fixture).await;
         let service = fixture.add_service("web").await;
         for slot in 1..=6 {
             let state = if slot == 6 { TaskState::Starting } else { TaskState::Running };
-            fixture.task_in_slot(slot, &service, "n2", state).await;
+            fixture.add_task(slot, &service, "n2", state).await;
         }
         let connect = async |task: &str, addresses| outcome(&fixture, task, addresses).await;
         assert_eq!(connect("web.1", &[]).await, "10.0.9.2/29");
@@ -186,7 +185,7 @@ mod tests {
         assert_eq!(connect("web.3", &[]).await, "10.0.9.5/29", "it follows the last allocated one");
         assert_eq!(connect("web.4", &[]).await, "10.0.9.6/29");
         assert_eq!(connect("web.5", &[]).await, "10.0.9.3/29", "the search wraps around");
-        fixture.task_in_slot(7, &service, "n2", TaskState::Running).await;
+        fixture.add_task(7, &service, "n2", TaskState::Running).await;
         let full = connect("web.7", &[]).await;
         assert!(full.contains("has no free address"), "{full}");
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use store::State;
 use types::ServiceSpec;
-use types::network::NetworkTarget;
+use types::network::{NetworkAttachmentSpec, NetworkTarget};
 
 use crate::{Error, Invalid, key};
 
@@ -13,42 +13,7 @@ pub(crate) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Error
     let networks = &spec.task.networks;
     let mut resolved = Vec::with_capacity(networks.len());
     for (index, attachment) in networks.iter().enumerate() {
-        if let Some((key, value)) = attachment.driver_options.iter().next() {
-            let field = format!("Networks[{index}].DriverOpts");
-            let problem = format!(
-                "{key}={value} is not supported: set options with network create --opt instead"
-            );
-            return Err(Invalid::new(field, problem).into());
-        }
-        let requested = attachment.target.to_string();
-        let target = match super::predefined(&requested) {
-            Some(driver) => driver.to_string().into(),
-            None => {
-                let network = key::network(state, &requested).map_err(|error| match error {
-                    Error::NotFound { key, .. } => Error::NoNetwork { key },
-                    other => other,
-                })?;
-                let invalid_target = |problem: String| {
-                    Invalid::new(format!("Networks[{index}].Target"), problem).into()
-                };
-                if network.spec.ingress {
-                    return Err(invalid_target(format!(
-                        "service cannot be explicitly attached to the ingress network {}: publish \
-                         a port instead, which attaches it",
-                        network.spec.name
-                    )));
-                }
-                if network.spec.config_only {
-                    return Err(invalid_target(format!(
-                        "network {} is configuration-only: create a network with --config-from {} \
-                         and use it",
-                        network.spec.name, network.spec.name
-                    )));
-                }
-                NetworkTarget::Id(network.id)
-            }
-        };
-        resolved.push(target);
+        resolved.push(resolve_target(state, index, attachment)?);
     }
     // `make_mut` copies a shared task spec, which is only necessary if a target changes.
     let is_unchanged = networks.iter().map(|attachment| &attachment.target).eq(resolved.iter());
@@ -59,4 +24,43 @@ pub(crate) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Error
         }
     }
     Ok(())
+}
+
+/// Rejects driver options, and networks to which tasks cannot attach. `index` is for messages.
+fn resolve_target(
+    state: &State,
+    index: usize,
+    attachment: &NetworkAttachmentSpec,
+) -> Result<NetworkTarget, Error> {
+    if let Some((option, value)) = attachment.driver_options.iter().next() {
+        let problem = format!(
+            "{option}={value} is not supported: set options with network create --opt instead"
+        );
+        return Err(Invalid::new(format!("Networks[{index}].DriverOpts"), problem).into());
+    }
+    let requested = attachment.target.to_string();
+    if let Some(driver) = super::predefined_driver(&requested) {
+        // A predefined network is named after its driver.
+        return Ok(NetworkTarget::from(driver.to_string()));
+    }
+    let network = key::network(state, &requested).map_err(|error| match error {
+        // The user may mean a local network of a node. This error explains why that cannot work.
+        Error::NotFound { key, .. } => Error::NoNetwork { key },
+        other => other,
+    })?;
+    let name = &network.spec.name;
+    let problem = if network.spec.ingress {
+        format!(
+            "service cannot be explicitly attached to the ingress network {name}: publish a port \
+             instead, which attaches it"
+        )
+    } else if network.spec.config_only {
+        format!(
+            "network {name} is configuration-only: create a network with --config-from {name} and \
+             use it"
+        )
+    } else {
+        return Ok(NetworkTarget::Id(network.id));
+    };
+    Err(Invalid::new(format!("Networks[{index}].Target"), problem).into())
 }

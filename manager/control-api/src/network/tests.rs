@@ -1,4 +1,4 @@
-//! Tests for creating, listing and removing networks, and for invalid requests.
+//! Tests for invalid requests for networks, and the helpers of the tests in the submodules.
 
 mod addresses;
 mod ports;
@@ -6,7 +6,7 @@ mod services;
 
 use std::sync::Arc;
 
-use store::Action;
+use store::{Action, PREDEFINED};
 use types::network::{
     AddressPool, Affinity, Endpoint, EndpointMode, NetworkAttachmentSpec, NetworkDriver,
     PublishMode, PublishedPort, Subnet, VirtualIp,
@@ -14,13 +14,13 @@ use types::network::{
 use types::{Network, NetworkSpec, ServiceSpec};
 
 use crate::Error;
-use crate::testing::{Fixture, spec};
+use crate::testing::{Fixture, service_named};
 
 fn pool(subnet: &str) -> AddressPool {
     AddressPool { subnet: subnet.parse().unwrap(), range: None, gateway: None, aux: [].into() }
 }
 
-fn network(name: &str, change: impl FnOnce(&mut NetworkSpec)) -> NetworkSpec {
+fn network_spec(name: &str, change: impl FnOnce(&mut NetworkSpec)) -> NetworkSpec {
     let mut spec = NetworkSpec { name: name.into(), ..NetworkSpec::default() };
     change(&mut spec);
     spec
@@ -30,8 +30,9 @@ fn set_option(spec: &mut NetworkSpec, key: &str, value: &str) {
     spec.options.insert(key.into(), value.into());
 }
 
+/// The spec of the service `web` on these networks.
 fn service_on(networks: &[&str]) -> ServiceSpec {
-    let mut spec = spec("web");
+    let mut spec = service_named("web");
     let networks = networks.iter().map(|target| NetworkAttachmentSpec {
         target: (*target).into(),
         ..NetworkAttachmentSpec::default()
@@ -40,8 +41,8 @@ fn service_on(networks: &[&str]) -> ServiceSpec {
     spec
 }
 
-fn publishing(name: &str, published: u16, mode: PublishMode) -> ServiceSpec {
-    let mut spec = spec(name);
+fn service_publishing(name: &str, published: u16, mode: PublishMode) -> ServiceSpec {
+    let mut spec = service_named(name);
     spec.endpoint.ports = vec![PublishedPort {
         published_port: published,
         target_port: 80,
@@ -51,85 +52,98 @@ fn publishing(name: &str, published: u16, mode: PublishMode) -> ServiceSpec {
     spec
 }
 
-/// Creates a network. Returns `ok` with its warnings, or the error message.
-async fn create(fixture: &Fixture, spec: NetworkSpec) -> String {
-    match fixture.api.create_network(spec).await {
-        Ok(created) => format!("ok {}", created.warnings.join(" ")).trim().to_owned(),
-        Err(error) => error.to_string(),
-    }
+async fn add_network(fixture: &Fixture, name: &str, change: impl FnOnce(&mut NetworkSpec)) {
+    let created = fixture.api.create_network(network_spec(name, change)).await.unwrap();
+    assert!(created.warnings.is_empty(), "{:?}", created.warnings);
 }
 
-async fn create_service(fixture: &Fixture, spec: ServiceSpec) -> String {
-    let outcome = fixture.api.create_service(spec).await;
-    outcome.map_or_else(|error| error.to_string(), |_| "ok".to_owned())
+async fn network_error(fixture: &Fixture, spec: NetworkSpec) -> String {
+    fixture.api.create_network(spec).await.unwrap_err().to_string()
 }
 
-/// A change to a valid spec, and a part of the result of [`create`] for the changed spec.
+async fn service_error(fixture: &Fixture, spec: ServiceSpec) -> String {
+    fixture.api.create_service(spec).await.unwrap_err().to_string()
+}
+
+/// A change that makes a valid spec invalid, and a part of the expected error.
 type Case = (fn(&mut NetworkSpec), &'static str);
 
-/// Checks each case in a new cluster. Only a valid network is added to the three predefined ones.
-async fn check_cases(table: &[Case]) {
+async fn assert_rejected(table: &[Case]) {
     for (change, expected) in table {
         let fixture = Fixture::single_manager().await;
-        let outcome = create(&fixture, network("net", change)).await;
-        assert!(outcome.contains(expected), "{outcome:?} does not contain {expected:?}");
-        let stored = fixture.api.list_networks(&[]).unwrap().len();
-        assert_eq!(stored, if *expected == "ok" { 4 } else { 3 }, "{expected}");
+        let error = network_error(&fixture, network_spec("net", change)).await;
+        assert!(error.contains(expected), "{error:?} does not contain {expected:?}");
+        assert_eq!(fixture.api.list_networks(&[]).unwrap().len(), PREDEFINED.len(), "{expected}");
     }
 }
 
 #[tokio::test]
-async fn invalid_drivers_and_options_are_rejected() {
+async fn valid_networks_are_stored() {
+    let fixture = Fixture::single_manager().await;
+    add_network(&fixture, "plain", |_| {}).await;
+    add_network(&fixture, "small", |spec| set_option(spec, "mtu", "1400")).await;
+    assert_eq!(fixture.api.list_networks(&[]).unwrap().len(), PREDEFINED.len() + 2);
+}
+
+#[tokio::test]
+async fn invalid_names_drivers_and_options_are_rejected() {
+    const VXLAN_IDS: &str = "com.docker.network.driver.overlay.vxlanid_list";
     let table: &[Case] = &[
-        (|_| {}, "ok"),
-        (|s| s.name.clear(), "Name: name must be provided"),
-        (|s| s.name = "a b".into(), "valid as a DNS name component"),
-        (|s| s.ipv4 = false, "EnableIPv4: IPv4 cannot be disabled"),
-        (|s| s.driver = NetworkDriver::Host, "network \"host\" is predefined on every node"),
-        (|s| s.driver = NetworkDriver::Macvlan, "use --opt parent=NAME"),
-        (|s| set_option(s, "encryption", ""), "valid options are encrypted, com.docker"),
-        (|s| set_option(s, "mtu", "9"), "it must be 576 to 65535"),
-        (|s| set_option(s, "mtu", "1400"), "ok"),
+        (|spec| spec.name.clear(), "Name: name must be provided"),
+        (|spec| spec.name = "a b".into(), "valid as a DNS name component"),
+        (|spec| spec.ipv4 = false, "EnableIPv4: IPv4 cannot be disabled"),
+        (|spec| spec.driver = NetworkDriver::Host, "network \"host\" is predefined on every node"),
+        (|spec| spec.driver = NetworkDriver::Macvlan, "use --opt parent=NAME"),
+        (|spec| set_option(spec, "encryption", ""), "valid options are encrypted, com.docker"),
+        (|spec| set_option(spec, "mtu", "9"), "it must be 576 to 65535"),
+        (|spec| set_option(spec, VXLAN_IDS, "x"), "is not a list of"),
+        (|spec| set_option(spec, VXLAN_IDS, "7,7"), "contains duplicates"),
         (
-            |s| set_option(s, "com.docker.network.driver.overlay.vxlanid_list", "x"),
-            "is not a list of",
-        ),
-        (
-            |s| set_option(s, "com.docker.network.driver.overlay.vxlanid_list", "7,7"),
-            "contains duplicates",
-        ),
-        (
-            |s| {
-                s.ingress = true;
-                s.attachable = true;
+            |spec| {
+                spec.ingress = true;
+                spec.attachable = true;
             },
             "the ingress network cannot be attachable",
         ),
         (
-            |s| {
-                s.driver = NetworkDriver::Bridge;
-                s.ingress = true;
+            |spec| {
+                spec.driver = NetworkDriver::Bridge;
+                spec.ingress = true;
             },
             "an ingress network must be an overlay",
         ),
         (
-            |s| {
-                s.driver = NetworkDriver::Bridge;
-                s.encrypted = true;
+            |spec| {
+                spec.driver = NetworkDriver::Bridge;
+                spec.encrypted = true;
             },
             "only overlay networks support encryption",
         ),
-        (|s| s.config_only = true, "configuration-only networks require driver bridge"),
-        (|s| s.config_from = Some("x".into()), "overlay networks do not support --config-from"),
+        (|spec| spec.config_only = true, "configuration-only networks require driver bridge"),
+        (
+            |spec| spec.config_from = Some("x".into()),
+            "overlay networks do not support --config-from",
+        ),
     ];
-    check_cases(table).await;
+    assert_rejected(table).await;
+}
+
+#[tokio::test]
+async fn predefined_and_unknown_networks_cannot_be_removed() {
+    let api = Fixture::single_manager().await.api;
+    let error = api.remove_network("bridge").await.unwrap_err();
+    assert!(error.to_string().contains("predefined network"), "{error}");
+    assert_eq!(api.remove_network("zzz").await.unwrap_err().to_string(), "network zzz not found");
 }
 
 #[tokio::test]
 async fn reserved_names_and_labels_are_rejected() {
     let table: &[Case] = &[
-        (|s| s.name = "host".into(), "already exists"),
-        (|s| drop(s.labels.insert("com.docker.swarm.predefined".into(), String::new())), "omit it"),
+        (|spec| spec.name = "host".into(), "already exists"),
+        (
+            |spec| spec.labels = [("com.docker.swarm.predefined".into(), String::new())].into(),
+            "omit it",
+        ),
     ];
-    check_cases(table).await;
+    assert_rejected(table).await;
 }

@@ -5,28 +5,31 @@ use types::network_check::NodeCheck;
 use crate::{ControlApi, Error, key};
 
 impl ControlApi {
-    /// Compares the networks of all nodes with the store and repairs differences. If `key` names a
-    /// network, returns only the nodes that are on it or could not be checked, without the
-    /// differences of other networks; an empty `key` selects all networks. `with_hosts` also checks
-    /// the machines and their connections.
+    /// Compares the networks of all nodes with the store and repairs differences. `with_hosts` also
+    /// checks the machines and their connections.
+    ///
+    /// An empty `network_key` selects all networks. Otherwise the result only has the differences
+    /// of that network, and only the nodes that are on it or could not be checked.
     ///
     /// # Errors
     /// Fails if the key matches no network or several, or if the dispatcher is not available.
     pub async fn verify_networks(
         &self,
-        key: &str,
+        network_key: &str,
         with_hosts: bool,
     ) -> Result<Vec<NodeCheck>, Error> {
-        let network_id =
-            if key.is_empty() { None } else { Some(key::network(&self.state(), key)?.id) };
+        let network_id = match network_key {
+            "" => None,
+            _ => Some(key::network(&self.state(), network_key)?.id),
+        };
         let mut checks = self.leader.check_networks(with_hosts).await?;
         if let Some(network_id) = network_id {
-            checks.retain(|node| {
-                let is_unchecked = !node.problem.is_empty();
-                is_unchecked || node.check.networks.contains(&network_id)
+            checks.retain(|node_check| {
+                let is_unchecked = !node_check.problem.is_empty();
+                is_unchecked || node_check.check.networks.contains(&network_id)
             });
-            for node in &mut checks {
-                let differences = &mut node.check.differences;
+            for node_check in &mut checks {
+                let differences = &mut node_check.check.differences;
                 differences.retain(|difference| {
                     difference.network.is_none_or(|network| network == network_id)
                 });
@@ -38,7 +41,6 @@ impl ControlApi {
 
 #[cfg(test)]
 mod tests {
-    use store::Action;
     use types::host_check::{Finding, HostCheck};
     use types::network::AddressPool;
     use types::network_check::{NetworkCheck, NetworkDifference};
@@ -49,13 +51,13 @@ mod tests {
     use crate::testing::Fixture;
 
     /// The check of a node with one difference for each network, and one that concerns no network.
-    fn node(number: u128, problem: &str, networks: Vec<NetworkId>) -> NodeCheck {
+    fn node_check(number: u128, problem: &str, networks: Vec<NetworkId>) -> NodeCheck {
         let difference = |network| NetworkDifference {
             kind: "link".to_owned(),
             network,
             description: String::new(),
         };
-        let found = networks.iter().map(|id| difference(Some(*id)));
+        let per_network = networks.iter().map(|id| difference(Some(*id)));
         NodeCheck {
             node: NodeId::from_number(number),
             hostname: format!("n{number}"),
@@ -64,7 +66,7 @@ mod tests {
             records: 0,
             fingerprint: 0,
             check: NetworkCheck {
-                differences: found.chain([difference(None)]).collect(),
+                differences: per_network.chain([difference(None)]).collect(),
                 networks,
                 ..NetworkCheck::default()
             },
@@ -80,13 +82,16 @@ mod tests {
         let front = api.create_network(spec("front")).await.unwrap().network.id;
         let back = api.create_network(spec("back")).await.unwrap().network.id;
         *fixture.leader.checks.lock() = vec![
-            node(1, "", vec![front, back]),
-            node(2, "", vec![back]),
-            node(3, "the node is down", vec![]),
+            node_check(1, "", vec![front, back]),
+            node_check(2, "", vec![back]),
+            node_check(3, "the node is down", vec![]),
         ];
         let with_hosts = false;
         let difference_counts = |checks: Vec<NodeCheck>| -> Vec<(String, usize)> {
-            checks.into_iter().map(|node| (node.hostname, node.check.differences.len())).collect()
+            checks
+                .into_iter()
+                .map(|result| (result.hostname, result.check.differences.len()))
+                .collect()
         };
         let all = difference_counts(api.verify_networks("", with_hosts).await.unwrap());
         assert_eq!(all, [("n1".into(), 3), ("n2".into(), 2), ("n3".into(), 1)]);
@@ -108,14 +113,14 @@ mod tests {
         fixture.api.create_network(spec).await.unwrap();
         let mut description = NodeDescription::default();
         description.network.machine_subnets = vec![subnet];
-        let action = Action::NodeStatus {
+        let action = store::Action::NodeStatus {
             node: NodeId::from_number(1),
             status: NodeStatus::default(),
             description: Some(description),
         };
         fixture.commit(action).await;
-        let mut check = node(1, "", vec![]);
-        check.host.findings = vec![Finding::warning("addresses", "conflict", "")];
+        let mut check = node_check(1, "", vec![]);
+        check.host.findings = vec![Finding::warning("addresses", "conflict", "use another subnet")];
         *fixture.leader.checks.lock() = vec![check.clone()];
         let with_hosts = true;
         let shown = fixture.api.verify_networks("", with_hosts).await.unwrap();

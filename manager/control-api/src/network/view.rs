@@ -1,6 +1,6 @@
 //! Networks with their free addresses, services and tasks, for users.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -8,9 +8,11 @@ use ipnet::IpNet;
 use store::{AddressRange, State};
 use types::network::{NetworkDriver, PublishedPort};
 use types::{
-    Meta, Network, NetworkId, NetworkSpec, Node, NodeId, Service, ServiceId, Task, TaskId,
-    TaskState, address_conflict,
+    Meta, Network, NetworkId, NetworkSpec, NodeId, Service, ServiceId, Task, TaskId, TaskState,
+    address_conflict,
 };
+
+use super::NO_SERVICE;
 
 /// A network with the usage of its subnets.
 #[derive(Clone, Debug)]
@@ -84,109 +86,99 @@ pub struct NetworkPeer {
     pub data_path: Vec<IpAddr>,
 }
 
-/// Creates the view of a stored network.
-pub(super) fn stored(state: &State, network: &Arc<Network>) -> NetworkView {
-    let subnets = network.subnets.iter().map(|subnet| SubnetUsage {
-        addresses: AddressRange::of(network, subnet).count(),
-        free: state.allocations().free(network, subnet),
-    });
-    let needs_subnet = network.subnets.is_empty() && network.spec.driver.is_global();
-    let exhaustion = if needs_subnet {
-        store::subnets::choose(state, network).err().map(|error| error.to_string())
-    } else {
-        state.allocations().exhaustion(network)
-    };
-    let problem = exhaustion.or_else(|| conflict(state, network)).unwrap_or_default();
-    NetworkView {
-        subnets: subnets.collect(),
-        in_use: state.check_network_removal(network.id).is_err(),
-        problem,
-        predefined: false,
-        network: network.clone(),
+impl NetworkView {
+    pub(super) fn of(state: &State, network: &Arc<Network>) -> Self {
+        let subnets = network.subnets.iter().map(|subnet| SubnetUsage {
+            addresses: AddressRange::of(network, subnet).count(),
+            free: state.allocations().free(network, subnet),
+        });
+        let needs_subnet = network.subnets.is_empty() && network.spec.driver.is_global();
+        let allocation_problem = if needs_subnet {
+            // The allocator's choice of a subnet is repeated only to get its error.
+            store::subnets::choose(state, network).err().map(|error| error.to_string())
+        } else {
+            state.allocations().exhaustion(network)
+        };
+        let problem = allocation_problem.or_else(|| conflict_problem(state, network));
+        Self {
+            subnets: subnets.collect(),
+            in_use: state.check_network_removal(network.id).is_err(),
+            problem: problem.unwrap_or_default(),
+            predefined: false,
+            network: network.clone(),
+        }
+    }
+
+    /// A predefined network is not stored, so its ID is the position of its driver among all
+    /// drivers. It counts as used, because it can never be removed.
+    pub(super) fn of_predefined(driver: NetworkDriver) -> Self {
+        let position = NetworkDriver::ALL.iter().position(|known| *known == driver);
+        let network = Arc::new(Network {
+            id: NetworkId::from_number(position.expect("`ALL` contains every driver") as u128),
+            meta: Meta::default(),
+            spec: NetworkSpec { name: driver.to_string(), driver, ..NetworkSpec::default() },
+            subnets: vec![],
+        });
+        Self { network, subnets: vec![], in_use: true, problem: String::new(), predefined: true }
     }
 }
 
 /// A conflict with the addresses of a machine, and its solution.
-fn conflict(state: &State, network: &Network) -> Option<String> {
-    let nodes = state.nodes().map(|node| -> &Node { node });
-    let conflict = address_conflict::network_conflict(network, nodes)?;
+fn conflict_problem(state: &State, network: &Network) -> Option<String> {
+    let conflict = address_conflict::network_conflict(network, state.nodes().map(Arc::as_ref))?;
     let finding = conflict.finding(network);
     Some(format!("{}: {}", finding.problem, finding.remedy))
 }
 
-/// Creates the view of a predefined network. It is not stored, so its ID comes from its driver.
-pub(super) fn predefined(driver: NetworkDriver) -> NetworkView {
-    let number = NetworkDriver::ALL.iter().position(|known| *known == driver);
-    let network = Network {
-        id: NetworkId::from_number(number.unwrap_or(0) as u128),
-        meta: Meta::default(),
-        spec: NetworkSpec { name: driver.to_string(), driver, ..NetworkSpec::default() },
-        subnets: vec![],
-    };
-    NetworkView {
-        network: Arc::new(network),
-        subnets: vec![],
-        in_use: true,
-        problem: String::new(),
-        predefined: true,
-    }
-}
-
 impl NetworkDetails {
     pub(super) fn of_predefined(driver: NetworkDriver) -> Self {
-        Self { view: predefined(driver), services: vec![], peers: vec![] }
+        Self { view: NetworkView::of_predefined(driver), services: vec![], peers: vec![] }
     }
 
     pub(super) fn of(state: &State, network: &Arc<Network>) -> Self {
-        let mut tasks: BTreeMap<ServiceId, Vec<NetworkTask>> = BTreeMap::new();
-        let mut peers = BTreeMap::new();
+        let mut tasks_by_service: BTreeMap<ServiceId, Vec<NetworkTask>> = BTreeMap::new();
         for task in state.tasks_on_network(network.id) {
-            if let Some(node) = task.node_id.and_then(|id| state.node(id)) {
-                let description = node.description.as_ref();
-                peers.entry(node.id).or_insert_with(|| NetworkPeer {
-                    node: node.id,
-                    name: node.hostname(),
-                    data_path: description
-                        .map(|description| description.network.data_path.clone())
-                        .unwrap_or_default(),
-                });
-            }
-            let service_tasks = tasks.entry(task.service_id).or_default();
-            service_tasks.push(view_of_task(state, network.id, task));
+            let tasks = tasks_by_service.entry(task.service_id).or_default();
+            tasks.push(view_of_task(state, network.id, task));
         }
-        let mut services: Vec<_> = state
-            .services_on_network(network.id)
-            .map(|service| {
-                let tasks = tasks.remove(&service.id).unwrap_or_default();
-                view_of_service(network, service, tasks)
-            })
-            .collect();
-        // Containers without a service share the service ID `MIN`. Each is listed as a service.
-        let local = tasks.remove(&ServiceId::MIN).unwrap_or_default();
-        services.extend(local.into_iter().map(|container| NetworkService {
-            id: ServiceId::MIN,
-            name: container.name.clone(),
-            virtual_ips: vec![],
-            ports: vec![],
-            tasks: vec![container],
-        }));
+        let mut services = vec![];
+        for service in state.services_on_network(network.id) {
+            let tasks = tasks_by_service.remove(&service.id).unwrap_or_default();
+            services.push(view_of_service(network, service, tasks));
+        }
+        // Each local container is listed like a service with one task.
+        for container in tasks_by_service.remove(&NO_SERVICE).unwrap_or_default() {
+            services.push(placeholder_service(NO_SERVICE, container.name.clone(), vec![container]));
+        }
         // The remaining tasks belong to services that were just removed. The name of such a service
         // is taken from that of a task, `service.slot`.
-        for (id, tasks) in tasks {
-            let name = tasks.first().map_or(String::new(), |task| task.name.clone());
-            services.push(NetworkService {
-                id,
-                name: name.rsplit_once('.').map_or(name.clone(), |(service, _)| service.to_owned()),
-                virtual_ips: vec![],
-                ports: vec![],
-                tasks,
-            });
+        for (id, tasks) in tasks_by_service {
+            let task_name = tasks[0].name.as_str();
+            let name = task_name.rsplit_once('.').map_or(task_name, |(service, _slot)| service);
+            services.push(placeholder_service(id, name.to_owned(), tasks));
         }
-        services.sort_by(|a, b| a.name.cmp(&b.name));
-        let mut peers: Vec<_> = peers.into_values().collect();
-        peers.sort_by(|a, b| a.name.cmp(&b.name).then(a.node.cmp(&b.node)));
-        Self { view: stored(state, network), services, peers }
+        services.sort_by_cached_key(|service| service.name.clone());
+        Self { view: NetworkView::of(state, network), services, peers: peers(state, network.id) }
     }
+}
+
+/// The nodes with tasks on a network, sorted by name.
+fn peers(state: &State, network: NetworkId) -> Vec<NetworkPeer> {
+    let node_ids: BTreeSet<_> =
+        state.tasks_on_network(network).filter_map(|task| task.node_id).collect();
+    let mut peers = vec![];
+    for node in node_ids.into_iter().filter_map(|id| state.node(id)) {
+        let reported = node.description.as_ref().map(|description| &description.network);
+        let data_path = reported.map(|reported| reported.data_path.clone()).unwrap_or_default();
+        peers.push(NetworkPeer { node: node.id, name: node.hostname(), data_path });
+    }
+    peers.sort_by_cached_key(|peer| (peer.name.clone(), peer.node));
+    peers
+}
+
+/// An entry for tasks whose service is not in the store.
+fn placeholder_service(id: ServiceId, name: String, tasks: Vec<NetworkTask>) -> NetworkService {
+    NetworkService { id, name, virtual_ips: vec![], ports: vec![], tasks }
 }
 
 fn view_of_service(
@@ -195,14 +187,11 @@ fn view_of_service(
     tasks: Vec<NetworkTask>,
 ) -> NetworkService {
     let endpoint = &service.endpoint;
-    let virtual_ips = endpoint.virtual_ips.iter();
+    let on_network = endpoint.virtual_ips.iter().filter(|vip| vip.network == network.id);
     NetworkService {
         id: service.id,
         name: service.spec.name.clone(),
-        virtual_ips: virtual_ips
-            .filter(|vip| vip.network == network.id)
-            .map(|vip| vip.address)
-            .collect(),
+        virtual_ips: on_network.map(|vip| vip.address).collect(),
         ports: if network.spec.ingress { endpoint.ports.clone() } else { vec![] },
         tasks,
     }
@@ -210,18 +199,13 @@ fn view_of_service(
 
 fn view_of_task(state: &State, network: NetworkId, task: &Task) -> NetworkTask {
     let attachments = task.attachments.iter().filter(|attachment| attachment.network == network);
+    let node = task.node_id.and_then(|id| state.node(id));
     NetworkTask {
         id: task.id,
         name: task.name(),
-        addresses: attachments
-            .flat_map(|attachment| attachment.addresses.iter().copied())
-            .collect(),
+        addresses: attachments.flat_map(|attachment| &attachment.addresses).copied().collect(),
         node: task.node_id,
-        node_name: task
-            .node_id
-            .and_then(|id| state.node(id))
-            .map(|node| node.hostname())
-            .unwrap_or_default(),
+        node_name: node.map(|node| node.hostname()).unwrap_or_default(),
         state: task.status.state,
     }
 }

@@ -9,28 +9,28 @@ use types::{Cluster, Node, NodeId};
 
 use crate::{ControlApi, Error, Invalid, key};
 
-/// Maximum number of lost volumes. Every change of the cluster settings contains all of them.
+/// Maximum number of lost volumes. They are in the cluster object, which each change rewrites.
 const LOST_VOLUMES_MAX: usize = 2_000;
 
 impl ControlApi {
     /// The volumes of a removed node that were not abandoned.
-    pub fn lost_volumes(&self, node: NodeId) -> Vec<LostVolume> {
+    pub fn lost_volumes(&self, node_id: NodeId) -> Vec<LostVolume> {
         let state = self.state();
-        let all = state.cluster().into_iter().flat_map(|cluster| &cluster.lost_volumes);
-        all.filter(|lost| lost.node == node).cloned().collect()
+        let volumes = state.cluster().into_iter().flat_map(|cluster| &cluster.lost_volumes);
+        volumes.filter(|lost| lost.node == node_id).cloned().collect()
     }
 
     /// Abandons volumes of a removed node, or volumes that an existing node reports as missing, so
     /// that the tasks which wait for them start. `key` is the ID or hostname of the node.
     ///
     /// # Errors
-    /// Fails if one of them is not lost. None is abandoned then.
+    /// Fails if one of the volumes is not lost. None is abandoned then.
     pub async fn abandon_volumes(&self, key: &str, names: &[String]) -> Result<(), Error> {
         if names.is_empty() {
             return Err(Invalid::new("Volumes", "name at least one volume").into());
         }
         let state = self.state();
-        if let Ok(node) = key::node(&state, key, self.status.self_id())
+        if let Ok(node) = key::node(&state, key, self.membership.self_id())
             && !node.missing_volumes().is_empty()
         {
             check_all_lost(key, names, node.missing_volumes())?;
@@ -39,13 +39,13 @@ impl ControlApi {
             let changed = Node { description: Some(description), ..Node::clone(node) };
             return self.propose(vec![Action::Update(changed.into())]).await.map(drop);
         }
+        // The key selects no existing node with missing volumes, but it may select a removed one.
         self.change_cluster(|cluster| {
-            let node =
-                removed_node(cluster, key)?.ok_or_else(|| self.no_lost_volumes_error(key))?;
-            let node_volumes = cluster.lost_volumes.iter().filter(|lost| lost.node == node);
+            let id = removed_node(cluster, key)?.ok_or_else(|| self.no_lost_volumes_error(key))?;
+            let node_volumes = cluster.lost_volumes.iter().filter(|lost| lost.node == id);
             let lost_names: Vec<_> = node_volumes.map(|lost| lost.name.clone()).collect();
             check_all_lost(key, names, &lost_names)?;
-            cluster.lost_volumes.retain(|lost| lost.node != node || !names.contains(&lost.name));
+            cluster.lost_volumes.retain(|lost| lost.node != id || !names.contains(&lost.name));
             Ok(())
         })
         .await
@@ -54,10 +54,9 @@ impl ControlApi {
     /// Abandons all volumes of a removed node, and returns its ID.
     pub(super) async fn abandon_all_volumes(&self, key: &str) -> Result<NodeId, Error> {
         self.change_cluster(|cluster| {
-            let node =
-                removed_node(cluster, key)?.ok_or_else(|| key::not_found(Kind::Node, key))?;
-            cluster.lost_volumes.retain(|lost| lost.node != node);
-            Ok(node)
+            let id = removed_node(cluster, key)?.ok_or_else(|| key::not_found(Kind::Node, key))?;
+            cluster.lost_volumes.retain(|lost| lost.node != id);
+            Ok(id)
         })
         .await
     }
@@ -65,29 +64,35 @@ impl ControlApi {
     fn no_lost_volumes_error(&self, key: &str) -> Error {
         Error::Precondition(if self.get_node(key).is_ok() {
             format!(
-                "node {key} is part of the swarm and has lost no volume: if the machine is gone for good, remove it first with `swarmctl node rm {key}`"
+                "node {key} is part of the swarm and has lost no volume: if the machine is gone \
+                 for good, remove it first with `swarmctl node rm {key}`"
             )
         } else {
             format!(
-                "no task waits for a volume of node {key}: `swarmctl service ps --no-trunc SERVICE` \
-                 shows for what a task waits"
+                "no task waits for a volume of node {key}: `swarmctl service ps --no-trunc \
+                 SERVICE` shows for what a task waits"
             )
         })
     }
 }
 
-fn check_all_lost(key: &str, names: &[String], lost_names: &[String]) -> Result<(), Error> {
+/// Fails if one of `names` is not in `lost_names`. `node_key` is only for the message.
+fn check_all_lost(node_key: &str, names: &[String], lost_names: &[String]) -> Result<(), Error> {
     match names.iter().find(|name| !lost_names.contains(name)) {
         None => Ok(()),
         Some(name) => Err(Error::Precondition(format!(
-            "no task waits for volume {name} of node {key}: select one of {}",
+            "no task waits for volume {name} of node {node_key}: select one of {}",
             lost_names.join(", ")
         ))),
     }
 }
 
-/// Records the volumes for which tasks keep waiting after the removal of their node.
-pub(super) fn record(cluster: &mut Cluster, state: &State, node: &Node) -> Result<(), Error> {
+/// Records the volumes for which tasks will wait after the removal of a node. Fails at the limit.
+pub(super) fn record_lost_volumes(
+    cluster: &mut Cluster,
+    state: &State,
+    node: &Node,
+) -> Result<(), Error> {
     let names = scheduler::needed_volumes(state, node);
     cluster.lost_volumes.extend(names.into_iter().map(|name| LostVolume {
         name,
@@ -96,8 +101,8 @@ pub(super) fn record(cluster: &mut Cluster, state: &State, node: &Node) -> Resul
     }));
     if cluster.lost_volumes.len() > LOST_VOLUMES_MAX {
         return Err(Error::Precondition(format!(
-            "tasks would wait for more than {LOST_VOLUMES_MAX} volumes of removed nodes: give up those \
-             of node {} with --force, or those of another one with `swarmctl node abandon`",
+            "tasks would wait for more than {LOST_VOLUMES_MAX} volumes of removed nodes: give up \
+             those of node {} with --force, or those of another one with `swarmctl node abandon`",
             node.id
         )));
     }

@@ -8,7 +8,7 @@ use types::secret::ContentSpec;
 use types::{NetworkId, NetworkSpec, NodeSpec, ServiceSpec};
 
 /// Fields with a duration in nanoseconds.
-const DURATIONS: &[&str] = &[
+const DURATION_FIELDS: &[&str] = &[
     "Delay",
     "Interval",
     "Monitor",
@@ -21,27 +21,30 @@ const DURATIONS: &[&str] = &[
 ];
 
 /// The fields that differ. Without `old`, the object is new and is compared with the defaults.
-pub(crate) fn changes(old: Option<&Object>, new: &Object, state: &State) -> Vec<FieldChange> {
-    let is_new = old.is_none();
-    let mut old = old.map_or_else(|| default_spec_json(new), spec_json);
-    let mut new = spec_json(new);
-    name_networks(&mut old, state);
-    name_networks(&mut new, state);
+pub(crate) fn field_changes(old: Option<&Object>, new: &Object, state: &State) -> Vec<FieldChange> {
+    let mut old_json = old.map_or_else(|| default_spec_json(new), spec_json);
+    let mut new_json = spec_json(new);
+    name_networks(&mut old_json, state);
+    name_networks(&mut new_json, state);
     let mut changes = vec![];
-    compare("", &old, &new, &mut changes);
-    if is_new {
+    compare("", &old_json, &new_json, &mut changes);
+    // A new object only lists what it sets, without the defaults as old values.
+    if old.is_none() {
         changes.retain(|change| change.new.is_some());
-        changes.iter_mut().for_each(|change| change.old = None);
+        for change in &mut changes {
+            change.old = None;
+        }
     }
     changes
 }
 
+/// The spec of an object as JSON; null for the kinds that plans do not list.
 fn spec_json(object: &Object) -> Value {
     match object {
         Object::Node(node) => json(&node.spec),
         Object::Service(service) => json(&service.spec),
-        Object::Secret(secret) => with_version(&secret.spec, secret.newest()),
-        Object::Config(config) => with_version(&config.spec, config.newest()),
+        Object::Secret(secret) => content_json(&secret.spec, secret.newest()),
+        Object::Config(config) => content_json(&config.spec, config.newest()),
         Object::Network(network) => json(&network.spec),
         Object::Task(_) | Object::Cluster(_) | Object::Stack(_) | Object::Certificate(_) => {
             Value::Null
@@ -66,13 +69,13 @@ fn json(value: &impl Serialize) -> Value {
 }
 
 /// The spec with the number of its newest version, which shows new content without revealing it.
-fn with_version(spec: &ContentSpec, newest: u64) -> Value {
+fn content_json(spec: &ContentSpec, newest: u64) -> Value {
     let mut value = json(spec);
     value["Version"] = newest.into();
     value
 }
 
-/// Replaces the IDs of networks by names.
+/// Replaces the IDs of networks by names. IDs are unique, so this need not know their fields.
 fn name_networks(value: &mut Value, state: &State) {
     match value {
         Value::String(text) => {
@@ -93,45 +96,46 @@ fn compare(path: &str, old: &Value, new: &Value, changes: &mut Vec<FieldChange>)
         return;
     }
     match (old, new) {
-        (Value::Object(before), Value::Object(after)) => {
-            let removed = before.keys().filter(|key| !after.contains_key(*key));
-            for key in after.keys().chain(removed) {
-                let inner = if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
-                let [old, new] = [old, new].map(|object| object.get(key).unwrap_or(&Value::Null));
-                compare(&inner, old, new, changes);
+        (Value::Object(old_fields), Value::Object(new_fields)) => {
+            let removed = old_fields.keys().filter(|key| !new_fields.contains_key(*key));
+            for key in new_fields.keys().chain(removed) {
+                let field_path =
+                    if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
+                // Indexing yields null for a missing field.
+                compare(&field_path, &old[key], &new[key], changes);
             }
         }
         // A new JSON object is compared with an empty one, so that each field is listed by itself.
         (Value::Null, Value::Object(_)) => {
             compare(path, &Value::Object(serde_json::Map::new()), new, changes);
         }
-        (Value::Array(before), Value::Array(after)) => {
-            let removed: Vec<_> = before.iter().filter(|item| !after.contains(item)).collect();
-            let added: Vec<_> = after.iter().filter(|item| !before.contains(item)).collect();
+        (Value::Array(old_items), Value::Array(new_items)) => {
+            let removed: Vec<_> =
+                old_items.iter().filter(|item| !new_items.contains(item)).collect();
+            let added: Vec<_> = new_items.iter().filter(|item| !old_items.contains(item)).collect();
             match (&removed[..], &added[..]) {
                 // Only the order or the number of equal entries differs.
-                ([], []) => changes.push(change(path, Some(old), Some(new))),
-                // An entry was changed, such as the version of a secret.
-                ([old @ Value::Object(_)], [new @ Value::Object(_)]) => {
-                    compare(path, old, new, changes);
+                ([], []) => changes.push(field_change(path, Some(old), Some(new))),
+                // One removed and one added object count as a changed entry, such as a secret.
+                ([old_item @ Value::Object(_)], [new_item @ Value::Object(_)]) => {
+                    compare(path, old_item, new_item, changes);
                 }
-                (removed, added) => {
-                    changes.extend(removed.iter().map(|item| change(path, Some(item), None)));
-                    changes.extend(added.iter().map(|item| change(path, None, Some(item))));
+                _ => {
+                    changes.extend(removed.iter().map(|item| field_change(path, Some(item), None)));
+                    changes.extend(added.iter().map(|item| field_change(path, None, Some(item))));
                 }
             }
         }
-        _ => changes.push(change(path, Some(old), Some(new))),
+        _ => changes.push(field_change(path, Some(old), Some(new))),
     }
 }
 
-fn change(path: &str, old: Option<&Value>, new: Option<&Value>) -> FieldChange {
+fn field_change(path: &str, old: Option<&Value>, new: Option<&Value>) -> FieldChange {
     let text = |value: &Value| match value {
         Value::Null => None,
         Value::String(text) => Some(text.clone()),
         Value::Number(nanos) if is_duration(path) => {
-            let time = std::time::Duration::from_nanos(nanos.as_u64()?);
-            Some(format!("{time:?}"))
+            Some(format!("{:?}", std::time::Duration::from_nanos(nanos.as_u64()?)))
         }
         other => Some(other.to_string()),
     };
@@ -140,5 +144,5 @@ fn change(path: &str, old: Option<&Value>, new: Option<&Value>) -> FieldChange {
 
 fn is_duration(path: &str) -> bool {
     let name = path.rsplit('.').next().unwrap_or(path);
-    DURATIONS.contains(&name)
+    DURATION_FIELDS.contains(&name)
 }

@@ -25,8 +25,9 @@ impl ControlApi {
             let mut ids = system.random();
             let mut simulation = Simulation::new(&state, system.now(), &mut ids);
             // A global service may start a task on the node even if it has none there now.
-            let globals = state.services().filter(|service| service.spec.mode.is_global());
-            globals.for_each(|service| simulation.include(service));
+            for service in state.services().filter(|service| service.spec.mode.is_global()) {
+                simulation.include(service);
+            }
             let proxy_warning = last_proxy_warning(&state, &node);
             let actions = [Action::Update(node.into())];
             let changed = simulation
@@ -62,8 +63,8 @@ fn last_proxy_warning(state: &State, changed: &Node) -> Option<String> {
     let is_last = proxies.next()?.id == changed.id && proxies.next().is_none();
     (is_last && !state.has_proxy(&after)).then(|| {
         format!(
-            "no route will be served, such as {}: this is the last node with a proxy; label another one, or use \
-             `swarmctl update --route-constraint`",
+            "no route will be served, such as {}: this is the last node with a proxy; label \
+             another one, or use `swarmctl update --route-constraint`",
             route.name()
         )
     })
@@ -98,9 +99,10 @@ fn outages(before: &State, after: &State, service: &Service, node: NodeId) -> Ve
 fn volumes_clause(service: &Service) -> String {
     let mounts = service.spec.task.container.mounts.iter();
     let named = mounts.filter(|mount| mount.kind == MountKind::Volume && !mount.source.is_empty());
-    match named.map(|mount| &*mount.source).collect::<Vec<_>>()[..] {
+    let names: Vec<&str> = named.map(|mount| &*mount.source).collect();
+    match names[..] {
         [] => String::new(),
         [only] => format!(", and uses volume {only}"),
-        ref several => format!(", and uses volumes {}", several.join(", ")),
+        _ => format!(", and uses volumes {}", names.join(", ")),
     }
 }

@@ -25,7 +25,7 @@ pub(super) struct Simulation<'a> {
     now: Timestamp,
     ids: &'a mut dyn RandomSource,
     planners: [Box<dyn Planner>; 4],
-    /// Services that have changed so far. The simulated nodes only start and stop their tasks.
+    /// Services that have changed so far. Only the tasks of these services start and stop.
     services: BTreeSet<ServiceId>,
     /// Services that the user changes. Only their trials (canary deployments) are promoted to the
     /// next step without a user; other trials keep waiting.
@@ -82,6 +82,7 @@ impl<'a> Simulation<'a> {
                 wake_at = wake_at.into_iter().chain(plan.wake_at).min();
                 for actions in plan.transactions {
                     is_settled = false;
+                    // As on the leader, a planner reads the state again after a refusal.
                     if self.apply(actions).is_err() {
                         self.planners[index].resync(&self.state);
                     }
@@ -92,8 +93,8 @@ impl<'a> Simulation<'a> {
                 is_settled = false;
                 self.apply(reports).expect("reports are never rejected");
             }
-            is_settled &= !self.promote_waiting_trials();
-            if !is_settled {
+            let has_promoted = self.promote_waiting_trials();
+            if has_promoted || !is_settled {
                 continue;
             }
             // The clock jumps to the next time for which a planner waits.
@@ -105,7 +106,7 @@ impl<'a> Simulation<'a> {
         self.state
     }
 
-    /// Promotes the trials that the change starts or continues. Returns false if none waits.
+    /// Advances the waiting trials of the user's services by one step. Returns whether any did.
     fn promote_waiting_trials(&mut self) -> bool {
         let services = self.changed_by_user.iter().filter_map(|id| self.state.service(*id));
         let waiting = services.filter(|service| {
@@ -131,18 +132,17 @@ impl<'a> Simulation<'a> {
     }
 
     fn observe(&mut self, change: &Change) {
-        match change.object() {
-            Object::Service(service) => drop(self.services.insert(service.id)),
-            Object::Task(task) => drop(self.services.insert(task.service_id)),
-            _ => {}
-        }
+        self.services.extend(match change.object() {
+            Object::Service(service) => Some(service.id),
+            Object::Task(task) => Some(task.service_id),
+            _ => None,
+        });
         self.planners.iter_mut().for_each(|planner| planner.observe(change));
     }
 
     /// The status reports of nodes on which each task reaches its desired state at once.
     fn reports(&self) -> Vec<Action> {
-        let services = self.services.iter();
-        let tasks = services.flat_map(|id| self.state.tasks_of_service(*id));
+        let tasks = self.services.iter().flat_map(|id| self.state.tasks_of_service(*id));
         let report = |task: &Arc<Task>| {
             let state = self.next_state(task)?;
             let status = TaskStatus { state, timestamp: self.now, ..task.status.clone() };
@@ -160,6 +160,7 @@ impl<'a> Simulation<'a> {
         }
         let next = match task.desired_state {
             TaskState::Ready => TaskState::Ready,
+            // States are ordered by progress. Up to `Complete`, a desired state lets a task run.
             desired if desired <= TaskState::Complete => TaskState::Running,
             _ => TaskState::Shutdown,
         };

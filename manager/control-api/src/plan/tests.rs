@@ -1,37 +1,38 @@
-//! Tests with complete clusters: the plan of a change, and that nothing is written.
+//! Tests for dry runs: their plan previews the effects of a change, and nothing is written.
 
 use std::sync::Arc;
 
-use types::change_plan::{ChangePlan, ObjectEffect, TaskEffect};
+use types::change_plan::{ChangePlan, FieldChange, ObjectEffect, TaskEffect, TaskPlan};
 use types::node::NodeState;
 use types::resources::Resources;
 use types::service::ServiceMode;
 use types::update::UpdateOrder;
 use types::{Node, NodeId, ServiceSpec, Task, TaskState};
 
-use crate::testing::{Fixture, spec};
+use crate::testing::{Fixture, service_named};
 use crate::{ImageOptions, UpdateService};
 
-/// A cluster with three nodes of 4 CPUs, and `web` with a running task on each.
+/// One CPU in nano CPUs.
+const CPU: u64 = 1_000_000_000;
+
+/// A manager and two workers with 4 CPUs each. `web` has a running task on each, in slot N on nN.
 async fn cluster() -> (Fixture, Arc<types::Service>) {
     let fixture = Fixture::manager_with_workers(2).await;
-    for number in 1..=3 {
-        let mut node =
-            Node::clone(fixture.store.state().node(NodeId::from_number(number)).unwrap());
-        let description = node.description.as_mut().unwrap();
-        description.resources =
-            Resources { nano_cpus: 4_000_000_000, memory_bytes: 8 << 30, ..Resources::default() };
+    for stored in fixture.store.state().nodes() {
+        let mut node = Node::clone(stored);
+        node.description.as_mut().unwrap().resources =
+            Resources { nano_cpus: 4 * CPU, memory_bytes: 8 << 30, ..Resources::default() };
         fixture.commit(store::Action::Update(node.into())).await;
     }
     let web = fixture.api.create_service(web_with_replicas(3)).await.unwrap().service;
     for slot in 1..=3 {
-        fixture.task_in_slot(slot, &web, &format!("n{slot}"), TaskState::Running).await;
+        fixture.add_task(slot, &web, &format!("n{slot}"), TaskState::Running).await;
     }
     (fixture, web)
 }
 
 fn web_with_replicas(replicas: u64) -> ServiceSpec {
-    ServiceSpec { mode: ServiceMode::Replicated { replicas }, ..spec("web") }
+    ServiceSpec { mode: ServiceMode::Replicated { replicas }, ..service_named("web") }
 }
 
 /// Plans an update of `web` with this change of its spec.
@@ -44,8 +45,8 @@ async fn plan(fixture: &Fixture, edit: impl FnOnce(&mut ServiceSpec)) -> ChangeP
 }
 
 /// The planned tasks as lines such as `stop web.1 n1`.
-fn tasks(plan: &ChangePlan) -> Vec<String> {
-    let line = |task: &types::change_plan::TaskPlan| {
+fn task_lines(plan: &ChangePlan) -> Vec<String> {
+    let line = |task: &TaskPlan| {
         let effect = format!("{:?}", task.effect).to_lowercase();
         format!("{effect} {} {}", task.name, task.node)
     };
@@ -53,12 +54,12 @@ fn tasks(plan: &ChangePlan) -> Vec<String> {
 }
 
 /// The changed fields as lines such as `Mode.Replicated.Replicas: 3 -> 5`; `-` means not set.
-fn fields(plan: &ChangePlan) -> Vec<String> {
-    let value = |value: &Option<String>| value.clone().unwrap_or_else(|| "-".to_owned());
-    let fields = plan.objects[0].fields.iter();
-    fields
-        .map(|field| format!("{}: {} -> {}", field.field, value(&field.old), value(&field.new)))
-        .collect()
+fn field_lines(plan: &ChangePlan) -> Vec<String> {
+    let text = |value: &Option<String>| value.clone().unwrap_or_else(|| "-".to_owned());
+    let line = |change: &FieldChange| {
+        format!("{}: {} -> {}", change.field, text(&change.old), text(&change.new))
+    };
+    plan.objects[0].fields.iter().map(line).collect()
 }
 
 #[tokio::test]
@@ -66,9 +67,10 @@ async fn updates_list_changed_fields_and_tasks() {
     let (fixture, _) = cluster().await;
     let version = fixture.store.state().version();
 
-    let scaled = plan(&fixture, |spec| spec.mode = web_with_replicas(4).mode).await;
-    assert_eq!(fields(&scaled), ["Mode.Replicated.Replicas: 3 -> 4"]);
-    assert_eq!((scaled.kept_tasks, scaled.tasks.len()), (3, 1));
+    let scaled = plan(&fixture, |spec| spec.mode = ServiceMode::Replicated { replicas: 4 }).await;
+    assert_eq!(field_lines(&scaled), ["Mode.Replicated.Replicas: 3 -> 4"]);
+    assert_eq!(scaled.kept_tasks, 3);
+    assert_eq!(scaled.tasks.len(), 1);
     assert_eq!(scaled.tasks[0].effect, TaskEffect::Start);
 
     let changed = plan(&fixture, |spec| {
@@ -80,7 +82,7 @@ async fn updates_list_changed_fields_and_tasks() {
     })
     .await;
     assert_eq!(
-        fields(&changed),
+        field_lines(&changed),
         [
             "Labels.tier: - -> front",
             "TaskTemplate.ContainerSpec.Image: web:1 -> web:2",
@@ -89,15 +91,16 @@ async fn updates_list_changed_fields_and_tasks() {
         ]
     );
     let stopped = ["stop web.1 n1", "stop web.2 n2", "stop web.3 n3"];
-    let planned = tasks(&changed);
-    assert_eq!(planned.len(), 6, "{planned:?}");
+    let planned = task_lines(&changed);
+    assert_eq!(planned.len(), 6, "three tasks stop and three start: {planned:?}");
     for line in stopped {
         assert!(planned.iter().any(|shown| shown == line), "{planned:?}");
     }
 
     let same = plan(&fixture, |_| {}).await;
     assert_eq!(same.objects[0].effect, ObjectEffect::Keep);
-    assert_eq!((same.kept_tasks, same.tasks.len()), (3, 0));
+    assert_eq!(same.kept_tasks, 3);
+    assert!(same.tasks.is_empty());
     assert_eq!(fixture.store.state().version(), version, "nothing is written");
 }
 
@@ -105,46 +108,47 @@ async fn updates_list_changed_fields_and_tasks() {
 async fn tasks_without_a_node_have_a_reason() {
     let (fixture, _) = cluster().await;
     fixture.set_node_state("n3", NodeState::Down).await;
-    let mut api = web_with_replicas(3);
-    api.name = "api".to_owned();
+    let mut db = ServiceSpec { name: "db".to_owned(), ..web_with_replicas(3) };
     // Each task reserves 3 of the 4 CPUs of a node, so the two remaining nodes take only two.
-    Arc::make_mut(&mut api.task).resources.reservations.nano_cpus = 3_000_000_000;
-    let created = fixture.api.plan_creation(api, ImageOptions::default()).await.unwrap();
+    Arc::make_mut(&mut db.task).resources.reservations.nano_cpus = 3 * CPU;
+    let created = fixture.api.plan_creation(db, ImageOptions::default()).await.unwrap();
     assert_eq!(created.objects[0].effect, ObjectEffect::Create);
     let waiting: Vec<_> =
         created.tasks.iter().filter(|task| task.effect == TaskEffect::Wait).collect();
-    assert_eq!((created.tasks.len(), waiting.len()), (3, 1));
+    assert_eq!(created.tasks.len(), 3);
+    assert_eq!(waiting.len(), 1);
     let reason = &waiting[0].reason;
     assert!(reason.contains("insufficient resources"), "{reason}");
-    assert!(fixture.api.get_service("api").is_err());
+    assert!(fixture.api.get_service("db").is_err(), "the plan creates nothing");
 }
 
 #[tokio::test]
-async fn plans_are_rejected_like_changes() {
+async fn plans_are_rejected_or_accepted_like_changes() {
     let (fixture, web) = cluster().await;
     let version = fixture.store.state().version();
     let create = |spec| fixture.api.plan_creation(spec, ImageOptions::default());
     let taken = create(web_with_replicas(1)).await.unwrap_err();
     assert!(taken.to_string().contains("already exists"), "{taken}");
     let stale = UpdateService::to(web.id, types::Version::default(), web.spec.clone());
-    let stale = fixture.api.plan_update(stale).await.unwrap_err();
-    assert!(matches!(stale, crate::Error::Stale { .. }), "{stale}");
+    let error = fixture.api.plan_update(stale).await.unwrap_err();
+    assert!(matches!(error, crate::Error::Stale { .. }), "{error}");
     let removal = store::Action::Remove { id: store::ObjectId::Service(web.id), version: None };
     let removed = fixture.api.plan(vec![removal.clone()]).await.unwrap();
     assert_eq!(removed.objects[0].effect, ObjectEffect::Remove);
-    assert_eq!(tasks(&removed).len(), 3);
+    assert_eq!(task_lines(&removed).len(), 3);
     let twice = fixture.api.plan(vec![removal.clone(), removal]).await;
-    assert!(twice.unwrap_err().to_string().contains("not found"));
+    assert!(twice.unwrap_err().to_string().contains("not found"), "the first action removed it");
     assert_eq!(fixture.store.state().version(), version);
 }
 
 #[tokio::test]
-async fn large_updates_are_planned_quickly() {
+async fn large_updates_are_planned_completely() {
     let (fixture, web) = cluster().await;
-    let scaled = UpdateService::to(web.id, web.meta.version, web_with_replicas(1000));
+    let replicas: u64 = 1000;
+    let scaled = UpdateService::to(web.id, web.meta.version, web_with_replicas(replicas));
     fixture.api.update_service(scaled).await.unwrap();
     let service = fixture.store.state().service(web.id).cloned().unwrap();
-    for slot in 4..=1000 {
+    for slot in 4..=replicas {
         let mut task = Task {
             node_id: Some(NodeId::from_number(1)),
             ..Task::new(types::TaskId::from_number(slot.into()), &service, slot)
@@ -152,9 +156,8 @@ async fn large_updates_are_planned_quickly() {
         task.status.state = TaskState::Running;
         fixture.insert(task).await;
     }
-    let changed = plan(&fixture, |spec| {
-        Arc::make_mut(&mut spec.task).container.image = "web:2".into();
-    });
-    // Each of the 1000 slots has a task that stops and one that starts.
-    assert_eq!(changed.await.tasks.len(), 2000);
+    let set_image =
+        |spec: &mut ServiceSpec| Arc::make_mut(&mut spec.task).container.image = "web:2".into();
+    let changed = plan(&fixture, set_image).await;
+    assert_eq!(changed.tasks.len() as u64, 2 * replicas, "each slot has a stop and a start");
 }

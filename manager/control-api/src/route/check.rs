@@ -13,7 +13,9 @@ use types::{Service, ServiceSpec, Timestamp};
 
 use crate::Invalid;
 
-pub(super) const NO_AUTHORITY: &str = "the swarm has no authority for certificates: accept the terms of one with `swarmctl update --acme letsencrypt`";
+/// The problem of a route with `tls=auto` in a cluster without an ACME authority.
+pub(super) const NO_AUTHORITY: &str = "the swarm has no authority for certificates: accept the \
+                                       terms of one with `swarmctl update --acme letsencrypt`";
 /// Maximum length of each of the lists `constraints` and `trusted_proxies` in the settings.
 const LIST_MAX: usize = 100;
 /// The validity of a new certificate may begin this far in the future, because clocks differ.
@@ -21,7 +23,11 @@ const CLOCK_SKEW_MAX: Duration = Duration::from_mins(5);
 
 /// The problem with the routes of `service`, which replaces `stored` unless it is new. The store
 /// checks conflicts between services.
-pub(crate) fn routes(state: &State, stored: Option<&Service>, service: &Service) -> Option<String> {
+pub(crate) fn routes_problem(
+    state: &State,
+    stored: Option<&Service>,
+    service: &Service,
+) -> Option<String> {
     let spec = &service.spec;
     if spec.mode.is_job() {
         return Some("a job cannot have routes".to_owned());
@@ -30,15 +36,16 @@ pub(crate) fn routes(state: &State, stored: Option<&Service>, service: &Service)
         return Some(format!("proxies cannot reach tasks on network {}", network.target));
     }
     let stored_routes = stored.map(|stored| stored.spec.routes()).unwrap_or_default();
-    let stable = service.stable_spec().routes();
+    let stable_routes = service.stable_spec().routes();
     let has_authority = state.cluster().is_some_and(|cluster| cluster.acme().is_some());
     // During a trial (a canary deployment) the old, "stable" tasks also get requests. They need a
     // route with the same port, or with the same host and path.
     let lacks_stable_target = |route: &Route| {
         service.open_trial().is_some()
-            && stable.iter().all(|old| old.port != route.port && !old.has_name_of(route))
+            && !stable_routes.iter().any(|old| old.port == route.port || old.has_name_of(route))
     };
     spec.routes().iter().find_map(|route| match &route.tls {
+        // A route that exists already must not block other updates of its service.
         Tls::Auto if !has_authority && !stored_routes.contains(route) => {
             Some(format!("{NO_AUTHORITY}, or add tls=off or tls=secret:NAME"))
         }
@@ -55,22 +62,22 @@ pub(crate) fn routes(state: &State, stored: Option<&Service>, service: &Service)
              the steps",
             route.port
         )),
+        // The certificate in the secret, if there is one, must match the host.
         _ => secret_chain(state, route).err(),
     })
 }
 
-/// The certificate chain in the secret of a route; `None` if the route uses no secret.
+/// The certificate chain in the secret of a route. `None` if the route uses no secret, or if the
+/// cluster has no key for secrets yet, which happens in the dry run of the first stack with one.
 pub(super) fn secret_chain(state: &State, route: &Route) -> Result<Option<Chain>, String> {
-    // The cluster gets its key for secrets with its first secret. The dry run of a stack does not
-    // store that key, so nothing can be checked then.
     let key =
         state.cluster().and_then(|cluster| StoreKey::try_from(cluster.content_key.bytes()).ok());
     let (Tls::Secret(name), Some(key)) = (&route.tls, key) else { return Ok(None) };
-    let chain = state
+    let stored = state
         .chain(route)
         .ok_or_else(|| format!("secret {name} has a driver, but routes need stored content"))?;
-    let plain = key.open(&chain.context, chain.sealed).map_err(acme::Error::from);
-    plain
+    key.open(&stored.context, stored.sealed)
+        .map_err(acme::Error::from)
         .and_then(|pem| Chain::check(&pem, &route.host))
         .map(Some)
         .map_err(|error| format!("secret {name}: {error}"))
@@ -78,7 +85,7 @@ pub(super) fn secret_chain(state: &State, route: &Route) -> Result<Option<Chain>
 
 /// Checks new content of a secret against the routes that use it. The routes of `stack` need not
 /// match the certificate, because the same deployment can still change their hosts.
-pub(crate) fn new_content(
+pub(crate) fn check_new_content(
     state: &State,
     id: ContentId,
     pem: &[u8],
@@ -86,19 +93,13 @@ pub(crate) fn new_content(
     now: Timestamp,
 ) -> Result<(), Invalid> {
     for (route, service) in state.routes_with(id) {
-        let is_stored_valid = || {
-            secret_chain(state, route)
-                .is_ok_and(|stored| stored.is_some_and(|stored| stored.is_valid_at(now)))
-        };
-        // A certificate that is not valid now may only replace one that is not valid either.
-        let problem = match Chain::check(pem, &route.host) {
-            Ok(chain)
-                if chain.is_valid_at(now)
-                    || chain.is_valid_at(now.plus(CLOCK_SKEW_MAX))
-                    || !is_stored_valid() =>
-            {
-                continue;
-            }
+        let is_stored_valid =
+            || matches!(secret_chain(state, route), Ok(Some(stored)) if stored.is_valid_at(now));
+        let is_valid =
+            |chain: &Chain| chain.is_valid_at(now) || chain.is_valid_at(now.plus(CLOCK_SKEW_MAX));
+        let reason = match Chain::check(pem, &route.host) {
+            // A certificate that is not valid now may only replace one that is not valid either.
+            Ok(chain) if is_valid(&chain) || !is_stored_valid() => continue,
             Ok(chain) => format!(
                 "the certificate is only valid from {} to {}, and the present one is still valid",
                 chain.not_before, chain.not_after
@@ -107,7 +108,7 @@ pub(crate) fn new_content(
             Err(error) => error.to_string(),
         };
         let name = &service.spec.name;
-        let problem = format!("route {} of service {name} cannot use it: {problem}", route.name());
+        let problem = format!("route {} of service {name} cannot use it: {reason}", route.name());
         return Err(Invalid::new("Data", problem));
     }
     Ok(())
@@ -115,9 +116,10 @@ pub(crate) fn new_content(
 
 /// The warning for the first HTTPS route of a cluster whose ingress network is not encrypted.
 pub(crate) fn plaintext_warning(state: &State, spec: &ServiceSpec) -> Option<String> {
-    let is_first = spec.routes().iter().any(|route| route.tls != Tls::Off)
+    let is_first_https_route = spec.routes().iter().any(|route| route.tls != Tls::Off)
         && state.routes().all(|(route, _)| route.tls == Tls::Off);
-    if !is_first || state.ingress()?.spec.encrypted {
+    let has_plaintext_ingress = state.ingress().is_some_and(|ingress| !ingress.spec.encrypted);
+    if !(is_first_https_route && has_plaintext_ingress) {
         return None;
     }
     let warning = "HTTPS ends at the proxy: between nodes, requests are plaintext unless the \
@@ -125,24 +127,22 @@ pub(crate) fn plaintext_warning(state: &State, spec: &ServiceSpec) -> Option<Str
     Some(warning.to_owned())
 }
 
-pub(crate) fn settings(settings: &RouteSettings) -> Result<(), Invalid> {
-    let ports @ [http, https] = settings.proxy.ports();
-    if http == https || ports.iter().any(|port| *port == 0 || PORTS_DYNAMIC.contains(port)) {
-        return Err(Invalid::new(
-            "Routes.Proxy",
-            format!(
-                "cannot use ports {http},{https}: they must differ, and be neither 0 nor among the automatically \
-             published ones, {} to {}",
-                PORTS_DYNAMIC.start(),
-                PORTS_DYNAMIC.end()
-            ),
-        ));
+pub(crate) fn check_settings(settings: &RouteSettings) -> Result<(), Invalid> {
+    let [http, https] = settings.proxy.ports();
+    let is_reserved = |port: u16| port == 0 || PORTS_DYNAMIC.contains(&port);
+    if http == https || is_reserved(http) || is_reserved(https) {
+        let problem = format!(
+            "cannot use ports {http},{https}: they must differ, and be neither 0 nor among the \
+             automatically published ones, {} to {}",
+            PORTS_DYNAMIC.start(),
+            PORTS_DYNAMIC.end()
+        );
+        return Err(Invalid::new("Routes.Proxy", problem));
     }
-    if settings.constraints.len().max(settings.proxy.trusted_proxies.len()) > LIST_MAX {
-        return Err(Invalid::new(
-            "Routes",
-            format!("there can be at most {LIST_MAX} constraints and {LIST_MAX} trusted proxies"),
-        ));
+    if settings.constraints.len() > LIST_MAX || settings.proxy.trusted_proxies.len() > LIST_MAX {
+        let problem =
+            format!("there can be at most {LIST_MAX} constraints and {LIST_MAX} trusted proxies");
+        return Err(Invalid::new("Routes", problem));
     }
     if let Some(constraint) =
         settings.constraints.iter().find(|constraint| !constraint.has_known_key())

@@ -10,10 +10,10 @@ use types::{
     ServiceId, ServiceSpec,
 };
 
-use crate::testing::{Fixture, spec};
-use crate::{ClusterUpdate, Error, UpdateContent, UpdateService};
+use crate::testing::{Fixture, service_named};
+use crate::{ClusterUpdate, ClusterView, ControlApi, Error, UpdateContent, UpdateService};
 
-/// A cluster whose nodes support routes, but whose feature level is still too low for them.
+/// A cluster whose nodes support routes, so that the first route can raise its feature level.
 async fn upgraded_cluster() -> Fixture {
     let fixture = Fixture::manager_with_workers(1).await;
     let mut cluster = Cluster::clone(&fixture.api.stored_cluster().unwrap());
@@ -24,6 +24,7 @@ async fn upgraded_cluster() -> Fixture {
         node.description.as_mut().unwrap().feature_level = FEATURE_LEVEL;
         fixture.commit(Action::Update(node.into())).await;
     }
+    // Proxies reach tasks through the ingress network.
     let spec = NetworkSpec { ingress: true, ..NetworkSpec::default() };
     let id = NetworkId::from_number(1);
     fixture.insert(Network { id, meta: Meta::default(), spec, subnets: vec![] }).await;
@@ -31,11 +32,11 @@ async fn upgraded_cluster() -> Fixture {
 }
 
 fn labeled(name: &str, key: &str, value: &str) -> ServiceSpec {
-    ServiceSpec { labels: [(key.to_owned(), value.to_owned())].into(), ..spec(name) }
+    ServiceSpec { labels: [(key.to_owned(), value.to_owned())].into(), ..service_named(name) }
 }
 
 fn publishing(name: &str, published_port: u16) -> ServiceSpec {
-    let mut spec = spec(name);
+    let mut spec = service_named(name);
     spec.endpoint.ports =
         vec![PublishedPort { published_port, target_port: 80, ..PublishedPort::default() }];
     spec
@@ -47,17 +48,22 @@ fn assert_refused<T>(result: Result<T, Error>, problem: &str) {
     assert!(error.contains(problem), "{error}");
 }
 
-async fn set_proxy_ports(fixture: &Fixture, http: u16, https: u16) -> Result<(), Error> {
+/// Stores the spec of this view as the settings of the cluster.
+async fn store_settings(api: &ControlApi, cluster: ClusterView) -> Result<ClusterView, Error> {
+    let spec = Some((cluster.spec, cluster.meta.version));
+    api.update_cluster(ClusterUpdate { spec, ..ClusterUpdate::default() }).await
+}
+
+async fn set_proxy_ports(fixture: &Fixture, http: u16, https: u16) -> Result<ClusterView, Error> {
     let mut cluster = fixture.api.cluster()?;
     let proxy = &mut cluster.spec.routes.get_or_insert_default().proxy;
     proxy.http_port = http;
     proxy.https_port = https;
-    let spec = Some((cluster.spec, cluster.meta.version));
-    fixture.api.update_cluster(ClusterUpdate { spec, ..ClusterUpdate::default() }).await.map(drop)
+    store_settings(&fixture.api, cluster).await
 }
 
 #[tokio::test]
-async fn conflicting_routes_are_refused_with_their_owner() {
+async fn invalid_or_conflicting_routes_and_labels_without_a_route_are_refused() {
     let Fixture { api, .. } = upgraded_cluster().await;
     let web = api.create_service(labeled("web", ROUTE, "a.test,tls=off")).await.unwrap().service;
     let job =
@@ -65,7 +71,7 @@ async fn conflicting_routes_are_refused_with_their_owner() {
     for (spec, problem) in [
         (labeled("x", ROUTE, "A.test./,tls=off"), "belongs to service web"),
         (labeled("x", ROUTE, "b.test"), "--acme letsencrypt"),
-        (labeled("x", ROUTE, "b.test,tls=secret:no"), "secret no not found"),
+        (labeled("x", ROUTE, "b.test,tls=secret:missing"), "secret missing not found"),
         (labeled("x", ROUTE, "b.test,prot=1"), "the options are"),
         (job, "a job cannot"),
         (publishing("x", 443), "route a.test of service web"),
@@ -77,7 +83,7 @@ async fn conflicting_routes_are_refused_with_their_owner() {
         assert_refused(api.create_service(spec).await, problem);
     }
     // After `web` has released its route to `next`, it cannot roll back to that route.
-    let without_route = UpdateService::to(web.id, web.meta.version, spec("web"));
+    let without_route = UpdateService::to(web.id, web.meta.version, service_named("web"));
     let web = api.update_service(without_route).await.unwrap().service;
     api.create_service(labeled("next", ROUTE, "a.test,tls=off")).await.unwrap();
     let rollback = UpdateService::rollback(web.id, web.meta.version);
@@ -94,6 +100,7 @@ async fn routes_use_other_ports_beside_traefik() {
     assert_refused(api.create_service(web.clone()).await, "service traefik");
     set_proxy_ports(&fixture, 81, 444).await.unwrap();
     api.create_service(web).await.unwrap();
+    // Managers listen on port 2377, and automatically published ports begin at 30000.
     for (port, problem) in
         [(80, "service traefik"), (2377, "managers"), (444, "must differ"), (30000, "30000 to")]
     {
@@ -102,21 +109,16 @@ async fn routes_use_other_ports_beside_traefik() {
     // An older client omits the settings for routes, which must keep their values.
     let mut cluster = api.cluster().unwrap();
     let settings = cluster.spec.routes.take();
-    let update = ClusterUpdate {
-        spec: Some((cluster.spec, cluster.meta.version)),
-        ..ClusterUpdate::default()
-    };
-    assert_eq!(api.update_cluster(update).await.unwrap().spec.routes, settings);
+    assert_eq!(store_settings(api, cluster).await.unwrap().spec.routes, settings);
 }
 
 #[tokio::test]
-async fn label_from_an_earlier_manager_is_applied_as_it_was() {
+async fn route_labels_have_no_effect_below_the_feature_level() {
     let fixture = upgraded_cluster().await;
-    // Below the feature level for routes, the label has no meaning, so the two do not conflict.
+    // These two would conflict if their labels had a meaning.
     for (id, name) in [(1, "a"), (2, "b")] {
-        fixture
-            .insert(Service::new(ServiceId::from_number(id), labeled(name, ROUTE, "a.test")))
-            .await;
+        let service = Service::new(ServiceId::from_number(id), labeled(name, ROUTE, "a.test"));
+        fixture.insert(service).await;
     }
     let checks_dns = false;
     assert_eq!(fixture.api.list_routes(checks_dns).await.routes, []);
@@ -125,12 +127,15 @@ async fn label_from_an_earlier_manager_is_applied_as_it_was() {
 #[tokio::test]
 async fn secret_of_a_route_always_has_a_certificate_for_its_host() {
     let Fixture { api, .. } = upgraded_cluster().await;
-    let sealed_certificate = |host: &str| {
-        let new = rcgen::generate_simple_self_signed([host.to_owned()]).unwrap();
-        let pem = new.cert.pem() + &new.signing_key.serialize_pem();
-        api.seal_key().seal(b"Cert", pem.into_bytes().into()).ok()
+    let secret_name = "Cert";
+    let sealed = |pem: String| {
+        Some(api.seal_key().seal(secret_name.as_bytes(), pem.into_bytes().into()).unwrap())
     };
-    let spec = SecretSpec { name: "Cert".to_owned(), ..SecretSpec::default() };
+    let sealed_certificate = |host: &str| {
+        let generated = rcgen::generate_simple_self_signed([host.to_owned()]).unwrap();
+        sealed(generated.cert.pem() + &generated.signing_key.serialize_pem())
+    };
+    let spec = SecretSpec { name: secret_name.to_owned(), ..SecretSpec::default() };
     let secret = api.create_secret(spec.clone(), sealed_certificate("a.test")).await.unwrap();
     let other_host = labeled("web", ROUTE, "b.test,tls=secret:Cert");
     assert_refused(api.create_service(other_host).await, "not for b.test");
@@ -139,7 +144,7 @@ async fn secret_of_a_route_always_has_a_certificate_for_its_host() {
     assert!(created.warnings.concat().contains("plaintext"));
     let same_host_without_tls = labeled("api", ROUTE, "a.test/api,tls=off");
     assert_refused(api.create_service(same_host_without_tls).await, "must agree");
-    assert_refused(api.remove_secret("Cert").await, "in use by the following service: web");
+    assert_refused(api.remove_secret(secret_name).await, "in use by the following service: web");
     let update = |host| UpdateContent {
         id: secret.id,
         version: secret.meta.version,
@@ -153,13 +158,13 @@ async fn secret_of_a_route_always_has_a_certificate_for_its_host() {
     expired.not_after = rcgen::date_time_ymd(1976, 1, 1);
     let key = rcgen::KeyPair::generate().unwrap();
     let pem = expired.self_signed(&key).unwrap().pem() + &key.serialize_pem();
-    let data = api.seal_key().seal(b"Cert", pem.into_bytes().into()).ok();
-    let to_expired = UpdateContent { data, ..update("a.test") };
+    let to_expired = UpdateContent { data: sealed(pem), ..update("a.test") };
     assert_refused(api.update_secret(to_expired).await, "the present one is still valid");
     assert_eq!(api.update_secret(update("a.test")).await.unwrap().services, []);
     let checks_dns = true;
     let list = api.list_routes(checks_dns).await;
-    assert!(list.routes[0].not_after.is_set() && list.routes[0].dns_problem.contains("no address"));
+    assert!(list.routes[0].not_after.is_set());
+    assert!(list.routes[0].dns_problem.contains("no address"));
     assert_eq!(list.proxies.len(), 1);
 }
 
@@ -191,18 +196,13 @@ async fn services_of_a_stack_exchange_their_routes() {
 }
 
 #[tokio::test]
-async fn plan_of_a_node_names_the_loss_of_the_last_proxy() {
+async fn preview_of_a_node_update_warns_of_the_loss_of_the_last_proxy() {
     let Fixture { api, .. } = upgraded_cluster().await;
-    let web = labeled("web", ROUTE, "a.test,tls=off");
-    api.create_service(web).await.unwrap();
+    api.create_service(labeled("web", ROUTE, "a.test,tls=off")).await.unwrap();
     let mut cluster = api.cluster().unwrap();
     let routes = cluster.spec.routes.get_or_insert_default();
     routes.constraints = vec!["node.labels.inner!=true".into()];
-    let update = ClusterUpdate {
-        spec: Some((cluster.spec, cluster.meta.version)),
-        ..ClusterUpdate::default()
-    };
-    api.update_cluster(update).await.unwrap();
+    store_settings(&api, cluster).await.unwrap();
     // The label `inner` takes the proxy from a node, first from n2 and then from n1.
     for (name, is_last) in [("n2", false), ("n1", true)] {
         let node = api.get_node(name).unwrap().node;
@@ -225,8 +225,7 @@ async fn dns_must_name_only_addresses_of_proxies() {
     node.description.as_mut().unwrap().network.public_addresses = vec![public];
     assert_eq!(super::address_for_dns(&node), Some(public));
     fixture.commit(Action::Update(node.into())).await;
-    let spec = labeled("web", ROUTE, "a.test,tls=off");
-    fixture.api.create_service(spec).await.unwrap();
+    fixture.api.create_service(labeled("web", ROUTE, "a.test,tls=off")).await.unwrap();
 
     let state = fixture.store.state();
     assert_eq!(super::dns_problem(&state, "a.test", &[public].into()), None);

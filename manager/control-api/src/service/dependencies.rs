@@ -10,6 +10,9 @@ use types::{Service, ServiceSpec};
 
 use crate::{Error, Invalid, key};
 
+/// The field of the dependencies, for error messages.
+const FIELD: &str = "DependsOn";
+
 /// Checks the dependencies of a service. Each must exist unless it is optional, must be able to
 /// meet its condition, and must not lead back to the service.
 pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<(), Error> {
@@ -19,29 +22,27 @@ pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<(), Error> {
         if *name == spec.name {
             continue;
         }
-        let other = match state.service_by_name(name) {
-            Some(other) => other,
+        let needed = match state.service_by_name(name) {
+            Some(needed) => needed,
             None if dependency.required => return Err(key::not_found(Kind::Service, name)),
             None => continue,
         };
         let problem = match dependency.condition {
-            DependencyCondition::Healthy if disables_healthcheck(other) => {
+            DependencyCondition::Healthy if disables_healthcheck(needed) => {
                 "has no health check: add one, or wait until the service has started"
             }
-            DependencyCondition::Completed if is_endless(other) => {
+            DependencyCondition::Completed if is_endless(needed) => {
                 "never completes: make it a job, or use another restart condition than \"any\""
             }
-            DependencyCondition::Started
-            | DependencyCondition::Healthy
-            | DependencyCondition::Completed => continue,
+            _ => continue,
         };
-        return Err(Invalid::new("DependsOn", format!("service {name} {problem}")).into());
+        return Err(Invalid::new(FIELD, format!("service {name} {problem}")).into());
     }
-    let stored = |name: &str| state.service_by_name(name).map(|service| &*service.spec.depends_on);
-    check_cycle(
-        &spec.name,
-        |name| if name == spec.name { Some(&spec.depends_on) } else { stored(name) },
-    )
+    // The new spec takes the place of the stored one with its name.
+    check_cycle(&spec.name, |name| {
+        let current = if name == spec.name { spec } else { &state.service_by_name(name)?.spec };
+        Some(current.depends_on.as_slice())
+    })
 }
 
 /// Checks that the service `name` does not depend on itself, directly or indirectly.
@@ -53,15 +54,16 @@ pub(crate) fn check_cycle<'s>(
     let mut seen = BTreeSet::new();
     let mut paths = vec![vec![name.to_owned()]];
     while let Some(path) = paths.pop() {
-        let last = path.last().map_or("", String::as_str);
+        let last = path.last().expect("every path starts with the service");
         for next in dependencies_of(last).into_iter().flatten() {
-            let path = [&path[..], std::slice::from_ref(&next.service)].concat();
+            let mut extended = path.clone();
+            extended.push(next.service.clone());
             if next.service == name {
-                let problem = format!("the service waits for itself: {}", path.join(" → "));
-                return Err(Invalid::new("DependsOn", problem).into());
+                let problem = format!("the service waits for itself: {}", extended.join(" → "));
+                return Err(Invalid::new(FIELD, problem).into());
             }
             if seen.insert(&next.service) {
-                paths.push(path);
+                paths.push(extended);
             }
         }
     }
@@ -80,28 +82,28 @@ fn is_endless(service: &Service) -> bool {
 
 /// The services that restart after an update of the service `updated`, directly or through other
 /// dependencies, each with its restart applied.
-pub(crate) fn restarted(state: &State, updated: &str) -> impl Iterator<Item = Service> {
-    let mut restarted: Vec<&Arc<Service>> = vec![];
+pub(crate) fn restarted_dependents(state: &State, updated: &str) -> impl Iterator<Item = Service> {
+    let mut found: Vec<&Arc<Service>> = vec![];
     let mut pending = vec![updated];
     while let Some(name) = pending.pop() {
-        let restarts_with_it = |other: &&Arc<Service>| {
-            let mut dependencies = other.spec.depends_on.iter();
+        let restarts_with_it = |dependent: &&Arc<Service>| {
+            let mut dependencies = dependent.spec.depends_on.iter();
             dependencies.any(|dependency| dependency.restart && dependency.service == name)
         };
         for service in state.services().filter(restarts_with_it) {
-            if !restarted.iter().any(|known| known.id == service.id) {
-                restarted.push(service);
+            if !found.iter().any(|known| known.id == service.id) {
+                found.push(service);
                 pending.push(&service.spec.name);
             }
         }
     }
-    restarted.into_iter().map(|service| service.restarted())
+    found.into_iter().map(|service| service.restarted())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{Fixture, spec};
+    use crate::testing::{Fixture, service_named};
 
     /// A spec that depends on the services `on`. A `!` after a name sets the option `restart`.
     fn depending(name: &str, on: &[&str]) -> ServiceSpec {
@@ -110,12 +112,12 @@ mod tests {
             restart: name.ends_with('!'),
             ..Dependency::default()
         };
-        ServiceSpec { depends_on: on.iter().map(dependency).collect(), ..spec(name) }
+        ServiceSpec { depends_on: on.iter().map(dependency).collect(), ..service_named(name) }
     }
 
-    async fn update(fixture: &Fixture, to: ServiceSpec) -> Result<(), Error> {
-        let stored = fixture.api.get_service(&to.name).unwrap().service;
-        let update = crate::UpdateService::to(stored.id, stored.meta.version, to);
+    async fn update(fixture: &Fixture, new_spec: ServiceSpec) -> Result<(), Error> {
+        let stored = fixture.api.get_service(&new_spec.name).unwrap().service;
+        let update = crate::UpdateService::to(stored.id, stored.meta.version, new_spec);
         fixture.api.update_service(update).await.map(drop)
     }
 
@@ -123,8 +125,8 @@ mod tests {
     async fn unknown_endless_and_circular_dependencies_are_rejected() {
         let fixture = Fixture::single_manager().await;
         let api = &fixture.api;
-        for (name, on) in [("db", &[][..]), ("api", &["db"]), ("web", &["api"])] {
-            api.create_service(depending(name, on)).await.unwrap();
+        for (name, on) in [("db", vec![]), ("api", vec!["db"]), ("web", vec!["api"])] {
+            api.create_service(depending(name, &on)).await.unwrap();
         }
         let mut endless = depending("job", &["db"]);
         endless.depends_on[0].condition = DependencyCondition::Completed;
@@ -141,7 +143,7 @@ mod tests {
 
         let mut optional = depending("new", &["cache"]);
         optional.depends_on[0].required = false;
-        api.create_service(optional).await.unwrap();
+        api.create_service(optional).await.expect("only a required dependency must exist");
     }
 
     #[tokio::test]
@@ -149,11 +151,11 @@ mod tests {
         let fixture = Fixture::single_manager().await;
         let api = &fixture.api;
         for (name, on) in
-            [("db", &[][..]), ("api", &["db!"]), ("web", &["api!"]), ("other", &["db"])]
+            [("db", vec![]), ("api", vec!["db!"]), ("web", vec!["api!"]), ("other", vec!["db"])]
         {
-            api.create_service(depending(name, on)).await.unwrap();
+            api.create_service(depending(name, &on)).await.unwrap();
         }
-        let mut db = spec("db");
+        let mut db = service_named("db");
         db.labels.insert("a".into(), "b".into());
         update(&fixture, db.clone()).await.unwrap();
         let restart_count =
@@ -162,6 +164,6 @@ mod tests {
         assert_eq!(restart_counts(), [0; 4], "a new label replaces no task, so nothing restarts");
         Arc::make_mut(&mut db.task).container.env = vec!["A=1".into()];
         update(&fixture, db).await.unwrap();
-        assert_eq!(restart_counts(), [0, 1, 1, 0]);
+        assert_eq!(restart_counts(), [0, 1, 1, 0], "only `api` and `web` request restarts");
     }
 }

@@ -1,5 +1,6 @@
 //! Promotes the trials of services and stacks. A trial is a canary or blue-green deployment, which
-//! shifts traffic to the new tasks in steps. A promotion advances it to its next step.
+//! shifts traffic to the new tasks in steps, and is open until it has a result. A promotion
+//! advances it to its next step, or with `skips_all` past all remaining steps.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use types::trial::TrialState;
 use crate::{ControlApi, Error, key};
 
 impl ControlApi {
-    /// Ends the present step of a trial, or with `skips_all` all steps. Resumes a paused trial.
+    /// Promotes the trial of a service. Resumes a paused trial.
     pub async fn promote_service(
         &self,
         key: &str,
@@ -31,25 +32,24 @@ impl ControlApi {
     ) -> Result<Vec<Arc<Service>>, Error> {
         let is_selected = |service: &&Arc<Service>| {
             service.open_trial().is_some_and(|trial| {
-                trial.state == TrialState::Waiting || skips_all && trial.state != TrialState::Paused
+                trial.state == TrialState::Waiting
+                    || (skips_all && trial.state != TrialState::Paused)
             })
         };
         let state = self.state();
         let services: Vec<_> = stack_services(&state, name).filter(is_selected).cloned().collect();
         if services.is_empty() {
-            return Err(Error::Precondition(match stack_services(&state, name).next() {
+            let reason = match stack_services(&state, name).next() {
                 Some(_) => format!("no service of stack {name} waits for a promotion"),
                 None => format!("nothing found in stack: {name}"),
-            }));
+            };
+            return Err(Error::Precondition(reason));
         }
-        if self
-            .stack_history(name)?
-            .last()
-            .is_some_and(|deployment| deployment.outcome == Outcome::Failed)
-        {
+        let last_outcome = self.stack_history(name)?.last().map(|deployment| deployment.outcome);
+        if last_outcome == Some(Outcome::Failed) {
             return Err(Error::Precondition(format!(
-                "the deployment of stack {name} has failed: see `swarmctl stack ps {name}`, then roll it back, or \
-                 promote single services with `swarmctl service promote`"
+                "the deployment of stack {name} has failed: see `swarmctl stack ps {name}`, then \
+                 roll it back, or promote single services with `swarmctl service promote`"
             )));
         }
         self.promote(services, skips_all).await
@@ -62,21 +62,31 @@ impl ControlApi {
     ) -> Result<Vec<Arc<Service>>, Error> {
         self.propose_with_retries(|| {
             let state = self.state();
-            let actions = selected.iter().map(|service| self.promotion(&state, service, skips_all));
-            Ok((actions.collect::<Result<Vec<_>, Error>>()?, ()))
+            let promotions =
+                selected.iter().map(|service| self.promotion(&state, service, skips_all));
+            let actions = promotions.collect::<Result<Vec<_>, Error>>()?;
+            Ok((actions, ()))
         })
         .await?;
         selected.iter().map(|service| self.stored_service(service.id)).collect()
     }
 
-    /// The action that promotes a service. `seen` is the service as the request first read it.
-    fn promotion(&self, state: &State, seen: &Service, skips_all: bool) -> Result<Action, Error> {
-        let service = key::service(state, seen.id.as_str())?;
+    /// The action that promotes a service, unless its trial has changed since `first_read`.
+    fn promotion(
+        &self,
+        state: &State,
+        first_read: &Service,
+        skips_all: bool,
+    ) -> Result<Action, Error> {
+        let service = key::service(state, first_read.id.as_str())?;
         let refused = |reason: &str| {
-            Error::Precondition(format!("cannot promote service {}: {reason}", seen.spec.name))
+            Error::Precondition(format!(
+                "cannot promote service {}: {reason}",
+                first_read.spec.name
+            ))
         };
         // A retry must not promote a later step, another spec, or tasks that have failed since.
-        if service.trial != seen.trial {
+        if service.trial != first_read.trial {
             return Err(refused("its trial has just changed"));
         }
         match service.promoted(skips_all, self.system.now()) {
@@ -85,7 +95,8 @@ impl ControlApi {
                 Err(refused("it has no update with steps in progress"))
             }
             None => Err(refused(
-                "the new tasks of its step do not run yet: wait for them, or skip all steps with --all",
+                "the new tasks of its step do not run yet: wait for them, or skip all steps with \
+                 --all",
             )),
         }
     }

@@ -18,7 +18,7 @@ pub struct RebalancePlan {
     pub skipped: BTreeMap<String, String>,
 }
 
-/// The name of a service, and the hostnames between which the task of a slot moves.
+/// A task that is expected to move. `from` and `to` are hostnames, and empty for an unknown node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PlannedMove {
     pub service: String,
@@ -29,7 +29,7 @@ pub struct PlannedMove {
 
 impl ControlApi {
     /// Starts to move tasks of the services `keys` to balance the nodes. Without keys, selects all
-    /// services whose tasks can move without an interruption. `dry_run` only returns the plan.
+    /// services whose tasks can move without an interruption. `dry_run` only returns the forecast.
     ///
     /// # Errors
     /// Fails without any change if one of the named services cannot move.
@@ -40,67 +40,66 @@ impl ControlApi {
     ) -> Result<RebalancePlan, Error> {
         let state = self.state();
         let now = self.system.now();
-        let (plan, services) = background::blocking(move || plan(&state, &keys, now)).await?;
-        if !dry_run && !services.is_empty() {
+        let (expected, service_ids) =
+            background::blocking(move || forecast(&state, &keys, now)).await?;
+        if !dry_run && !service_ids.is_empty() {
+            // This feature level has introduced rebalancing.
             self.require_level(RELEASE_LEVEL).await?;
-            for id in services {
+            for id in service_ids {
                 self.request_moves(id).await?;
             }
         }
-        Ok(plan)
+        Ok(expected)
     }
 
+    /// Marks a service, so that the leader moves its tasks.
     async fn request_moves(&self, id: ServiceId) -> Result<(), Error> {
         self.propose_with_retries(|| {
             let state = self.state();
             // A service that was removed in the meantime needs no moves.
             let Some(stored) = state.service(id) else { return Ok((vec![], ())) };
-            let mut service = Service::clone(stored);
-            service.rebalancing = service.rebalancing.requested();
+            let service =
+                Service { rebalancing: stored.rebalancing.requested(), ..Service::clone(stored) };
             Ok((vec![Action::Update(service.into())], ()))
         })
         .await
     }
 }
 
-/// The plan, and the services that have moves in it.
-fn plan(
+/// The expected result, and the services that have moves in it.
+fn forecast(
     state: &State,
     keys: &[String],
     now: Timestamp,
 ) -> Result<(RebalancePlan, BTreeSet<ServiceId>), Error> {
-    let named = keys
-        .iter()
-        .map(|key| Ok(key::service(state, key)?.id))
-        .collect::<Result<BTreeSet<_>, Error>>()?;
-    let mut plan = RebalancePlan::default();
-    let mut services = vec![];
-    for service in state.services() {
+    let find = |service_key: &String| key::service(state, service_key).map(|service| service.id);
+    let named = keys.iter().map(find).collect::<Result<BTreeSet<_>, Error>>()?;
+    let mut expected = RebalancePlan::default();
+    let mut movable = vec![];
+    let is_selected = |service: &Service| named.is_empty() || named.contains(&service.id);
+    for service in state.services().filter(|service| is_selected(service)) {
         let name = &service.spec.name;
+        let is_named = named.contains(&service.id);
         let obstacle = scheduler::rebalancing_obstacle(service);
-        // An obstacle is an error if the user has named the service, and otherwise only skips it.
-        if named.is_empty() {
-            if let Some(reason) = obstacle.or_else(|| reason_to_skip(service, now)) {
-                plan.skipped.insert(name.clone(), reason);
-                continue;
-            }
-        } else if !named.contains(&service.id) {
-            continue;
-        } else if let Some(reason) = obstacle {
+        if is_named && let Some(reason) = &obstacle {
             return Err(Error::Precondition(format!("cannot rebalance service {name}: {reason}")));
         }
-        services.push(&**service);
+        if !is_named && let Some(reason) = obstacle.or_else(|| reason_to_skip(service, now)) {
+            expected.skipped.insert(name.clone(), reason);
+        } else {
+            movable.push(&**service);
+        }
     }
-    let hostname = |id: Option<NodeId>| Some(state.node(id?)?.hostname());
-    let moves = scheduler::expected_moves(state, &services);
-    plan.moves.extend(moves.iter().map(|(task, to)| PlannedMove {
+    let hostname = |id: NodeId| state.node(id).map(|node| node.hostname()).unwrap_or_default();
+    let moves = scheduler::expected_moves(state, &movable);
+    expected.moves.extend(moves.iter().map(|(task, to)| PlannedMove {
         service: task.service_name.clone(),
         slot: task.slot,
-        from: hostname(task.node_id).unwrap_or_default(),
-        to: hostname(Some(*to)).unwrap_or_default(),
+        from: task.node_id.map(hostname).unwrap_or_default(),
+        to: hostname(*to),
     }));
-    plan.moves.sort();
-    Ok((plan, moves.iter().map(|(task, _)| task.service_id).collect()))
+    expected.moves.sort();
+    Ok((expected, moves.iter().map(|(task, _)| task.service_id).collect()))
 }
 
 /// The reason why a service only moves if the user names it.
@@ -108,7 +107,6 @@ fn reason_to_skip(service: &Service, now: Timestamp) -> Option<String> {
     if service.spec.update_config.order == UpdateOrder::StopFirst {
         return Some("stop-first; name it to move it with an interruption".to_owned());
     }
-    // After failed moves, a service has a cooldown until `rests_until`.
-    let Rebalancing { error, rests_until, .. } = &service.rebalancing;
-    (now < *rests_until).then(|| format!("{error}; name it to try again"))
+    let Rebalancing { error: last_failure, rests_until: cooldown_end, .. } = &service.rebalancing;
+    (now < *cooldown_end).then(|| format!("{last_failure}; name it to try again"))
 }

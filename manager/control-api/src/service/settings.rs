@@ -5,7 +5,7 @@
 use store::State;
 use types::autoscale::Autoscale;
 use types::feature_level::{RELEASE_LEVEL, ROUTE_LEVEL, supports};
-use types::network::{PublishMode, PublishedPort};
+use types::network::{NetworkTarget, PublishMode, PublishedPort};
 use types::node::NodeState;
 use types::service::labels::{
     self, AUTOSCALE, REBALANCE, ROUTE, Settings, UPDATE_MATCH, UPDATE_MAX_ERROR_RATE, UPDATE_STEPS,
@@ -17,6 +17,11 @@ use types::{Service, ServiceSpec, cpus};
 use crate::validate::REPLICAS_MAX;
 use crate::{Error, Invalid};
 
+/// The number of characters of a label's value that an error message quotes.
+const QUOTED_CHARS_MAX: usize = 100;
+/// The share of the traffic, in percent, at which the stable tasks get none.
+const FULL_SHARE: u8 = 100;
+
 /// Checks a service that replaces `stored`, or is new.
 pub(crate) fn check(
     state: &State,
@@ -27,11 +32,11 @@ pub(crate) fn check(
     let settings = spec.settings();
     let has_routes = !settings.routes.is_empty();
     for (key, value) in &spec.labels {
-        // An invalid label is tolerated if it is unchanged: it may have been stored for another
-        // program before swarmd gave it a meaning.
+        // The first arms check labels that were parsed into `settings`. Any other invalid label is
+        // tolerated if it is unchanged: it may have been stored for another program.
         let is_unchanged = stored.is_some_and(|stored| stored.spec.labels.get(key) == Some(value));
         let problem = match key.as_str() {
-            ROUTE if has_routes => crate::route::check::routes(state, stored, service),
+            ROUTE if has_routes => crate::route::check::routes_problem(state, stored, service),
             _ if needs_route(key, &settings) && !has_routes => {
                 Some("it needs a route (--route), because only proxies see requests".to_owned())
             }
@@ -48,14 +53,16 @@ pub(crate) fn check(
             _ => labels::check(key, value).err(),
         };
         if let Some(problem) = problem {
-            let shown: String = value.chars().take(100).collect();
+            let shown: String = value.chars().take(QUOTED_CHARS_MAX).collect();
             let problem = format!("cannot use {shown:?}: {problem}");
             return Err(Invalid::new(format!("Labels[{key:?}]"), problem).into());
         }
     }
-    let begins_to_have = |has: fn(&Service) -> bool| has(service) && !stored.is_some_and(has);
-    if begins_to_have(|service| service.open_trial().is_some())
-        || begins_to_have(|service| service.scaling.is_some())
+    let gains = |has_feature: fn(&Service) -> bool| {
+        has_feature(service) && !stored.is_some_and(has_feature)
+    };
+    // `RELEASE_LEVEL` is the feature level that has introduced trials and autoscaling.
+    if gains(|service| service.open_trial().is_some()) || gains(|service| service.scaling.is_some())
     {
         check_nodes(state, RELEASE_LEVEL)?;
     }
@@ -65,7 +72,8 @@ pub(crate) fn check(
     Ok(())
 }
 
-/// Whether the setting in the label `key` only works with requests that pass a proxy.
+/// Whether the setting in the label `key` only works with requests that pass a proxy, such as the
+/// copying of requests to the candidates (`shadow`) or a target of requests per second (`rps`).
 fn needs_route(key: &str, settings: &Settings) -> bool {
     match key {
         UPDATE_STEPS => settings.update_steps.iter().any(|step| step.shadow > 0),
@@ -84,7 +92,7 @@ fn mode_problem(spec: &ServiceSpec) -> Option<String> {
 /// The reason why stable tasks and candidates of this service cannot run side by side.
 fn steps_problem(service: &Service) -> Option<String> {
     let spec = &service.spec;
-    let ports = &service.spec.endpoint.ports;
+    let ports = &spec.endpoint.ports;
     if let Some(port) = ports.iter().find(|port| port.mode == PublishMode::Host) {
         return Some(format!(
             "port {} is published in host mode, but only ingress mode divides connections",
@@ -95,25 +103,27 @@ fn steps_problem(service: &Service) -> Option<String> {
         && spec.update_config.order != UpdateOrder::StartFirst
     {
         return Some(format!(
-            "old and new tasks would use {} at the same time: if they may, set the update order start-first",
+            "old and new tasks would use {} at the same time: if they may, set the update order \
+             start-first",
             mount.source
         ));
     }
     // The remaining checks compare candidates and stable tasks, which only a trial has.
     service.open_trial()?;
-    let mut networks = service.stable_spec().task.networks.iter();
-    if networks.any(|old| spec.task.networks.iter().all(|new| new.target != old.target)) {
+    let stable = service.stable_spec();
+    let is_kept = |old: &NetworkTarget| spec.task.networks.iter().any(|new| new.target == *old);
+    if !stable.task.networks.iter().all(|old| is_kept(&old.target)) {
         return Some(
             "the stable tasks need all their networks: remove a network in an update without steps"
                 .to_owned(),
         );
     }
-    let stable = &service.stable_spec().endpoint.ports;
     let target = |port: &PublishedPort| (port.target_port, port.protocol, port.mode);
-    let new_port =
-        ports.iter().find(|port| !stable.iter().any(|known| target(known) == target(port)))?;
+    let stable_targets: Vec<_> = stable.endpoint.ports.iter().map(target).collect();
+    let new_port = ports.iter().find(|port| !stable_targets.contains(&target(port)))?;
     Some(format!(
-        "the stable tasks do not have the target port {}: publish it in an update of its own, or remove the steps",
+        "the stable tasks do not have the target port {}: publish it in an update of its own, or \
+         remove the steps",
         new_port.target_port
     ))
 }
@@ -121,10 +131,10 @@ fn steps_problem(service: &Service) -> Option<String> {
 /// Once the candidates have all traffic, changed steps must not send any back to the stable tasks.
 /// Returns the problem if they would.
 fn lower_share_problem(stored: &Service, changed: &Service, steps: &[Step]) -> Option<String> {
-    let trial = changed.open_trial().filter(|trial| trial.share == 100)?;
+    let trial = changed.open_trial().filter(|trial| trial.share == FULL_SHARE)?;
     let mut remaining = steps.iter().skip(usize::from(trial.passed_steps));
-    let is_lower = steps != stored.spec.update_steps() && remaining.any(|step| step.share < 100);
-    is_lower.then(|| {
+    let lowers_share = remaining.any(|step| step.share < FULL_SHARE);
+    (lowers_share && steps != stored.spec.update_steps()).then(|| {
         "the new tasks already have all visitors: promote the service or roll it back first"
             .to_owned()
     })
@@ -132,6 +142,7 @@ fn lower_share_problem(stored: &Service, changed: &Service, steps: &[Step]) -> O
 
 fn autoscale_problem(spec: &ServiceSpec, settings: Autoscale) -> Option<String> {
     let limit = spec.task.resources.limits.nano_cpus;
+    // A task cannot exceed its limit, so the target must stay below it. A limit of 0 means none.
     let cpu_target_max = limit / 5 * 4;
     if settings.max > REPLICAS_MAX {
         return Some(format!("max can be at most {REPLICAS_MAX}"));
@@ -142,8 +153,9 @@ fn autoscale_problem(spec: &ServiceSpec, settings: Autoscale) -> Option<String> 
             cpus::decimal(cpu_target_max)
         ));
     }
-    let volume = &scheduler::named_volumes(&spec.task).next()?.source;
-    Some(format!("volume {volume} is local, so tasks on other nodes would not have its data"))
+    scheduler::named_volumes(&spec.task).next().map(|mount| {
+        format!("volume {} is local, so tasks on other nodes would not have its data", mount.source)
+    })
 }
 
 fn rebalance_problem(spec: &ServiceSpec) -> Option<String> {
@@ -154,8 +166,8 @@ fn rebalance_problem(spec: &ServiceSpec) -> Option<String> {
     interrupts.then(|| "rebalancing needs the update order start-first (--update-order)".to_owned())
 }
 
-/// Fails if a node that is not down lacks this feature level. Older daemons ignore traffic shares
-/// and routes, and report no load for autoscaling.
+/// Fails if a node that is not down has reported a lower feature level. Older daemons ignore
+/// traffic shares and routes, and report no load for autoscaling.
 pub(crate) fn check_nodes(state: &State, level: u32) -> Result<(), Error> {
     let mut nodes = state
         .nodes()

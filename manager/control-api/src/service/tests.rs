@@ -1,4 +1,4 @@
-//! Tests for the lifecycle of services, and for their logs, tasks and join tokens.
+//! Tests for the lifecycle of services, their logs and tasks. n1 is the manager, n2 and n3 workers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use types::update::{UpdateState, UpdateStatus};
 use types::{Service, ServiceSpec, TaskState, TaskStatus};
 
 use super::{ServiceProgress, ServiceWatch};
-use crate::testing::{Fixture, node_id, spec};
+use crate::testing::{Fixture, node_id, service_named};
 use crate::{Error, UpdateService};
 
 fn with_image(spec: &ServiceSpec, image: &str) -> ServiceSpec {
@@ -25,9 +25,9 @@ fn with_replicas(spec: &ServiceSpec, replicas: u64) -> ServiceSpec {
     ServiceSpec { mode: ServiceMode::Replicated { replicas }, ..spec.clone() }
 }
 
-async fn update(fixture: &Fixture, to: ServiceSpec) -> Result<Arc<Service>, Error> {
-    let stored = fixture.api.get_service(&to.name).unwrap().service;
-    let update = UpdateService::to(stored.id, stored.meta.version, to);
+async fn update(fixture: &Fixture, new_spec: ServiceSpec) -> Result<Arc<Service>, Error> {
+    let stored = fixture.api.get_service(&new_spec.name).unwrap().service;
+    let update = UpdateService::to(stored.id, stored.meta.version, new_spec);
     fixture.api.update_service(update).await.map(|changed| changed.service)
 }
 
@@ -41,7 +41,7 @@ async fn rollback(fixture: &Fixture, name: &str) -> Result<Arc<Service>, Error> 
 async fn service_names_are_unique() {
     let fixture = Fixture::single_manager().await;
     fixture.add_service("web").await;
-    let error = fixture.api.create_service(spec("WEB")).await.unwrap_err();
+    let error = fixture.api.create_service(service_named("WEB")).await.unwrap_err();
     assert_eq!(
         error.to_string(),
         "name conflicts with an existing object: service WEB already exists"
@@ -51,20 +51,23 @@ async fn service_names_are_unique() {
 #[tokio::test]
 async fn missing_names_are_generated() {
     let fixture = Fixture::single_manager().await;
-    for _ in 0..200 {
+    // Among this many random names, some are almost certain to conflict.
+    let count = 200;
+    for _ in 0..count {
         let service = fixture.add_service("").await;
         assert!(service.spec.name.contains('_'), "{}", service.spec.name);
     }
-    assert_eq!(fixture.api.list_services(&[]).unwrap().len(), 200);
+    assert_eq!(fixture.api.list_services(&[]).unwrap().len(), count);
 }
 
 #[tokio::test]
 async fn invalid_specs_fail_and_unusual_ones_warn() {
     let fixture = Fixture::single_manager().await;
-    let error = fixture.api.create_service(with_image(&spec("web"), "Web!")).await.unwrap_err();
+    let error =
+        fixture.api.create_service(with_image(&service_named("web"), "Web!")).await.unwrap_err();
     assert!(matches!(error, Error::Invalid(_)), "{error}");
     assert!(fixture.api.list_services(&[]).unwrap().is_empty());
-    let mut odd = spec("web");
+    let mut odd = service_named("web");
     Arc::make_mut(&mut odd.task).placement.constraints = vec!["node.color==red".into()];
     let created = fixture.api.create_service(odd).await.unwrap();
     assert!(created.warnings[0].contains("node.color==red"), "{:?}", created.warnings);
@@ -75,14 +78,13 @@ async fn name_and_mode_cannot_change() {
     let fixture = Fixture::single_manager().await;
     let web = fixture.add_service("web").await;
     let renamed = ServiceSpec { name: "api".into(), ..web.spec.clone() };
-    let renamed = UpdateService::to(web.id, web.meta.version, renamed);
     let global = ServiceSpec { mode: ServiceMode::Global {}, ..web.spec.clone() };
-    let global = UpdateService::to(web.id, web.meta.version, global);
-    for (change, expected) in [
+    for (changed, expected) in [
         (renamed, "renaming services is not supported"),
         (global, "service mode change is not allowed"),
     ] {
-        let error = fixture.api.update_service(change).await.unwrap_err();
+        let request = UpdateService::to(web.id, web.meta.version, changed);
+        let error = fixture.api.update_service(request).await.unwrap_err();
         assert!(matches!(error, Error::Unsupported(_)), "{error}");
         assert!(error.to_string().contains(expected), "{error}");
     }
@@ -110,22 +112,18 @@ async fn rollback_reverts_only_last_update() {
                 ..types::network::PublishedPort::default()
             });
         }),
-        ("label", |spec| {
-            spec.labels.insert("owner".into(), "ops".into());
-        }),
-        ("update settings", |spec| spec.update_config.parallelism = 7),
+        ("label", |spec| spec.labels = [("owner".into(), "ops".into())].into()),
+        ("update-settings", |spec| spec.update_config.parallelism = 7),
         ("scale", |spec| spec.mode = ServiceMode::Replicated { replicas: 4 }),
         ("image", |spec| *spec = with_image(spec, "web:3")),
     ];
     let fixture = Fixture::single_manager().await;
     for (name, change) in changes {
-        let name = name.replace(' ', "-");
-        let v1 = fixture.add_service(&name).await;
-        let too_early = rollback(&fixture, &name).await;
+        let v1 = fixture.add_service(name).await;
+        let too_early = rollback(&fixture, name).await;
         assert!(matches!(too_early, Err(Error::Precondition(text))
             if text.ends_with("does not have a previous spec")));
-        let to = with_image(&v1.spec, "web:2");
-        let v2 = update(&fixture, to).await.unwrap();
+        let v2 = update(&fixture, with_image(&v1.spec, "web:2")).await.unwrap();
         assert_eq!(v2.previous_spec.as_ref(), Some(&v1.spec));
 
         let mut changed = v2.spec.clone();
@@ -133,17 +131,17 @@ async fn rollback_reverts_only_last_update() {
         let v3 = update(&fixture, changed).await.unwrap();
         assert_ne!(v3.spec, v2.spec);
         assert_eq!(v3.previous_spec.as_ref(), Some(&v2.spec), "{name}");
-        // An update without changes resumes a paused update and keeps the previous spec.
-        let resumed = update(&fixture, v3.spec.clone()).await.unwrap();
-        assert_eq!(resumed.previous_spec, v3.previous_spec, "{name}");
+        // An update without changes keeps the previous spec.
+        let unchanged = update(&fixture, v3.spec.clone()).await.unwrap();
+        assert_eq!(unchanged.previous_spec, v3.previous_spec, "{name}");
 
-        let restored = rollback(&fixture, &name).await.unwrap();
+        let restored = rollback(&fixture, name).await.unwrap();
         assert_eq!(restored.spec, v2.spec, "{name}");
         let status = restored.update_status.as_ref().unwrap();
         assert_eq!(status.state, UpdateState::RollbackStarted);
         assert_eq!(status.message, "manually requested rollback");
         assert!(status.started_at.is_set());
-        let again = rollback(&fixture, &name).await.unwrap();
+        let again = rollback(&fixture, name).await.unwrap();
         assert_eq!(again.spec, v3.spec, "a second rollback restores the update");
     }
 }
@@ -162,10 +160,11 @@ async fn update_resumes_paused_update() {
 #[tokio::test]
 async fn tasks_that_may_have_stopped_unnoticed_are_not_running() {
     let fixture = Fixture::manager_with_workers(2).await;
-    let web = fixture.api.create_service(with_replicas(&spec("web"), 3)).await.unwrap().service;
-    let task = fixture.task_in_slot(1, &web, "n2", TaskState::Running).await;
-    fixture.task_in_slot(2, &web, "n3", TaskState::Running).await;
-    fixture.task_in_slot(3, &web, "n3", TaskState::Starting).await;
+    let web =
+        fixture.api.create_service(with_replicas(&service_named("web"), 3)).await.unwrap().service;
+    let task = fixture.add_task(1, &web, "n2", TaskState::Running).await;
+    fixture.add_task(2, &web, "n3", TaskState::Running).await;
+    fixture.add_task(3, &web, "n3", TaskState::Starting).await;
     let counts = || {
         let view = fixture.api.get_service("web").unwrap();
         (view.running_tasks, view.desired_tasks)
@@ -199,11 +198,11 @@ async fn watch_reports_changes_until_service_is_removed() {
     let mut watch = fixture.api.watch_service("web").unwrap();
     assert!(next_progress(&mut watch).await.tasks.is_empty());
 
-    fixture.task_in_slot(1, &other, "n2", TaskState::Running).await;
-    let old = fixture.task_in_slot(1, &web, "n2", TaskState::Running).await;
-    let view = next_progress(&mut watch).await;
-    assert_eq!(view.tasks.len(), 1, "other services are not included");
-    assert!(view.tasks[0].current);
+    fixture.add_task(1, &other, "n2", TaskState::Running).await;
+    let old = fixture.add_task(1, &web, "n2", TaskState::Running).await;
+    let progress = next_progress(&mut watch).await;
+    assert_eq!(progress.tasks.len(), 1, "other services are not included");
+    assert!(progress.tasks[0].current);
 
     // A new label changes the spec version, but the task still runs the current task spec.
     let mut labeled = web.spec.clone();
@@ -215,11 +214,11 @@ async fn watch_reports_changes_until_service_is_removed() {
     assert!(!next_progress(&mut watch).await.tasks[0].current);
 
     fixture.commit(Action::TaskDesired { task: old, desired: TaskState::Shutdown }).await;
-    let view = next_progress(&mut watch).await;
-    assert_eq!(view.tasks[0].id, old, "a slot without a live task shows its newest");
-    let new = fixture.task_in_slot(1, &web, "n2", TaskState::Starting).await;
-    let view = next_progress(&mut watch).await;
-    assert_eq!(view.tasks.iter().map(|task| task.id).collect::<Vec<_>>(), [new]);
+    let progress = next_progress(&mut watch).await;
+    assert_eq!(progress.tasks[0].id, old, "a slot without a live task shows its newest");
+    let new = fixture.add_task(1, &web, "n2", TaskState::Starting).await;
+    let progress = next_progress(&mut watch).await;
+    assert_eq!(progress.tasks.iter().map(|task| task.id).collect::<Vec<_>>(), [new]);
 
     fixture.api.remove_service("web").await.unwrap();
     assert!(next_progress(&mut watch).await.service.is_none());
@@ -237,14 +236,14 @@ async fn watch_reports_last_failed_task_and_its_replacement() {
         let status = TaskStatus { state, err: err.to_owned(), ..TaskStatus::default() };
         fixture.commit(Action::TaskStatus { task, status })
     };
-    let old = fixture.task_in_slot(1, &web, "n2", TaskState::Preparing).await;
+    let old = fixture.add_task(1, &web, "n2", TaskState::Preparing).await;
     report_status(old, TaskState::Rejected, "No such image: web:1").await;
     let desired = TaskState::Shutdown;
     fixture.commit(Action::TaskDesired { task: old, desired }).await;
-    let new = fixture.task_in_slot(1, &web, "n2", TaskState::Preparing).await;
+    let new = fixture.add_task(1, &web, "n2", TaskState::Preparing).await;
     let mut watch = fixture.api.watch_service("web").unwrap();
-    let shown_ids = |view: ServiceProgress| {
-        let mut ids: Vec<_> = view.tasks.iter().map(|task| task.id).collect();
+    let shown_ids = |progress: ServiceProgress| {
+        let mut ids: Vec<_> = progress.tasks.iter().map(|task| task.id).collect();
         ids.sort_unstable();
         ids
     };
@@ -254,7 +253,7 @@ async fn watch_reports_last_failed_task_and_its_replacement() {
 
     report_status(new, TaskState::Failed, "task: non-zero exit (1)").await;
     fixture.commit(Action::TaskDesired { task: new, desired }).await;
-    let newest = fixture.task_in_slot(1, &web, "n2", TaskState::Running).await;
+    let newest = fixture.add_task(1, &web, "n2", TaskState::Running).await;
     assert_eq!(shown_ids(next_progress(&mut watch).await), [new, newest]);
 }
 
@@ -262,14 +261,14 @@ async fn watch_reports_last_failed_task_and_its_replacement() {
 #[tokio::test]
 async fn global_task_on_paused_node_counts_as_updated() {
     let fixture = Fixture::manager_with_workers(1).await;
-    let agent = ServiceSpec { mode: ServiceMode::Global {}, ..spec("agent") };
-    let agent = fixture.api.create_service(agent).await.unwrap().service;
-    fixture.task_in_slot(0, &agent, "n2", TaskState::Running).await;
-    let mut changed = agent.spec.clone();
+    let global_spec = ServiceSpec { mode: ServiceMode::Global {}, ..service_named("global") };
+    let global = fixture.api.create_service(global_spec).await.unwrap().service;
+    let no_slot = 0;
+    fixture.add_task(no_slot, &global, "n2", TaskState::Running).await;
+    let mut changed = global.spec.clone();
     Arc::make_mut(&mut changed.task).force_update += 1;
-    let update = UpdateService::to(agent.id, agent.meta.version, changed);
-    fixture.api.update_service(update).await.unwrap();
-    let mut watch = fixture.api.watch_service("agent").unwrap();
+    update(&fixture, changed).await.unwrap();
+    let mut watch = fixture.api.watch_service("global").unwrap();
     assert!(!next_progress(&mut watch).await.tasks[0].current);
 
     let node = fixture.api.get_node("n2").unwrap().node;
@@ -283,28 +282,31 @@ async fn global_task_on_paused_node_counts_as_updated() {
 async fn log_keys_select_services_before_tasks() {
     let fixture = Fixture::manager_with_workers(1).await;
     let web = fixture.add_service("web").await;
-    fixture.task_in_slot(1, &web, "n2", TaskState::Running).await;
+    fixture.add_task(1, &web, "n2", TaskState::Running).await;
     let keys = ["web".to_owned(), "web.1".to_owned()];
     let options = LogOptions { tail: Some(3), ..LogOptions::default() };
     let mut batches = fixture.api.logs(&keys, options).await.unwrap();
     let batch = batches.next().await.unwrap().unwrap();
     // The fake leader describes the request that it has received in the field `incomplete`.
     assert_eq!(batch.incomplete, ["1 services, 1 tasks, tail Some(3)"]);
-    let error = |keys: &[String], options| {
-        let api = fixture.api.clone();
-        let keys = keys.to_vec();
-        async move { api.logs(&keys, options).await.err().unwrap().to_string() }
+}
+
+#[tokio::test]
+async fn logs_need_a_readable_driver_an_existing_key_and_a_stream() {
+    let fixture = Fixture::single_manager().await;
+    let error_of = async |key: &str, options| {
+        fixture.api.logs(&[key.to_owned()], options).await.err().unwrap().to_string()
     };
-    let mut silent = spec("silent");
+    let mut silent = service_named("silent");
     Arc::make_mut(&mut silent.task).log_driver =
         Some(types::LogDriver { name: "none".to_owned(), ..types::LogDriver::default() });
     fixture.api.create_service(silent).await.unwrap();
-    let unreadable = error(&["silent".to_owned()], LogOptions::default()).await;
+    let unreadable = error_of("silent", LogOptions::default()).await;
     assert_eq!(unreadable, "the log driver none of silent does not support reading");
-    let missing = error(&["nope".to_owned()], LogOptions::default()).await;
+    let missing = error_of("nope", LogOptions::default()).await;
     assert_eq!(missing, "service or task nope not found");
     let neither = LogOptions { stdout: false, stderr: false, ..LogOptions::default() };
-    assert!(error(&keys, neither).await.contains("choose at least one stream"));
+    assert!(error_of("silent", neither).await.contains("choose at least one stream"));
 }
 
 #[tokio::test]
@@ -318,56 +320,40 @@ async fn default_log_driver_without_logs_fails_with_one_message() {
         description: Some(description),
     };
     fixture.commit(unreadable_logs_on_n2).await;
-    let logs = async |key: &str| {
-        let keys = [key.to_owned()];
-        let logs = fixture.api.logs(&keys, LogOptions::default()).await;
-        logs.map(drop).map_err(|error| error.to_string())
+    let read_logs = async |key: &str| {
+        let result = fixture.api.logs(&[key.to_owned()], LogOptions::default()).await;
+        result.map(drop).map_err(|error| error.to_string())
     };
-    assert_eq!(logs("web").await, Ok(()), "a service without tasks");
-    fixture.task_in_slot(1, &web, "n2", TaskState::Running).await;
-    fixture.task_in_slot(2, &web, "n2", TaskState::Running).await;
+    assert_eq!(read_logs("web").await, Ok(()), "a service without tasks");
+    fixture.add_task(1, &web, "n2", TaskState::Running).await;
+    fixture.add_task(2, &web, "n2", TaskState::Running).await;
     let unreadable = |name: &str| {
         let driver = format!("the default log driver of the nodes of {name}");
         Err(format!("{driver} does not support reading"))
     };
-    assert_eq!(logs("web").await, unreadable("web"));
-    assert_eq!(logs("web.1").await, unreadable("web.1"));
+    assert_eq!(read_logs("web").await, unreadable("web"));
+    assert_eq!(read_logs("web.1").await, unreadable("web.1"));
     // One task on a node with readable logs is enough.
-    fixture.task_in_slot(3, &web, "n3", TaskState::Running).await;
-    assert_eq!(logs("web").await, Ok(()));
+    fixture.add_task(3, &web, "n3", TaskState::Running).await;
+    assert_eq!(read_logs("web").await, Ok(()));
 }
 
 #[tokio::test]
 async fn tasks_are_listed_by_service_and_node() {
     let fixture = Fixture::manager_with_workers(2).await;
     let web = fixture.add_service("web").await;
-    let api = fixture.add_service("api").await;
-    fixture.task_in_slot(1, &web, "n2", TaskState::Running).await;
-    fixture.task_in_slot(2, &web, "n3", TaskState::Running).await;
-    fixture.task_in_slot(1, &api, "n3", TaskState::Running).await;
+    let db = fixture.add_service("db").await;
+    fixture.add_task(1, &web, "n2", TaskState::Running).await;
+    fixture.add_task(2, &web, "n3", TaskState::Running).await;
+    fixture.add_task(1, &db, "n3", TaskState::Running).await;
     let count = |services: &[&str], nodes: &[&str]| {
         let owned = |keys: &[&str]| keys.iter().map(ToString::to_string).collect::<Vec<_>>();
         fixture.api.list_tasks(&owned(services), &owned(nodes), &[]).map(|tasks| tasks.len())
     };
     assert_eq!(count(&[], &[]), Ok(3));
     assert_eq!(count(&["web"], &[]), Ok(2));
-    assert_eq!(count(&["web", "api", "web"], &[]), Ok(3));
+    assert_eq!(count(&["web", "db", "web"], &[]), Ok(3));
     assert_eq!(count(&[], &["n3"]), Ok(2));
     assert_eq!(count(&["web"], &["n3"]), Ok(1));
     assert!(count(&["nope"], &[]).is_err());
-}
-
-#[tokio::test]
-async fn token_rotation_keeps_other_token_and_root() {
-    let fixture = Fixture::with_managers_and_workers(2, 0).await;
-    let before = fixture.api.cluster().unwrap();
-    assert_eq!(before.managers, ["10.0.0.1:2377", "10.0.0.2:2377"], "the leader comes first");
-    let token = fixture.api.rotate_join_token(types::NodeRole::Worker).await.unwrap();
-    let after = fixture.api.cluster().unwrap();
-    assert_eq!(after.worker_token, token);
-    assert_ne!(after.worker_token, before.worker_token);
-    assert_eq!(after.manager_token, before.manager_token);
-    // A token ends with its secret, and the part before contains the digest of the root CA.
-    let root = |token: &str| token.rsplit_once('-').unwrap().0.to_owned();
-    assert_eq!(root(&after.worker_token), root(&before.worker_token));
 }

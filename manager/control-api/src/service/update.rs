@@ -8,8 +8,9 @@ use std::time::Duration;
 use store::{Action, Object, State};
 use types::deployment::{Outcome, Rollout, Working};
 use types::feature_level::required_level;
+use types::service::ServiceMode::Replicated;
 use types::service::labels::AUTOSCALE;
-use types::{Service, ServiceId, ServiceSpec, TaskState, Timestamp, Version};
+use types::{Service, ServiceId, ServiceSpec, Task, TaskState, Timestamp, Version};
 
 use super::{ServiceChanged, dependencies, settings};
 use crate::{ControlApi, Error, ImageOptions, history, key, validate};
@@ -57,6 +58,7 @@ impl ControlApi {
     pub async fn update_service(&self, update: UpdateService) -> Result<ServiceChanged, Error> {
         let (mut changed, warnings) = self.changed_service(&update).await?;
         self.raise_level_for_spec(&changed.spec).await?;
+        // Without new credentials in the request, the service keeps its stored ones.
         if let Some(credentials) = self.credentials_for_store(update.id, &update.image).await? {
             changed.registry_auth = credentials;
         }
@@ -64,16 +66,16 @@ impl ControlApi {
         Ok(ServiceChanged { service: self.stored_service(update.id)?, warnings })
     }
 
-    /// The actions that update a service and restart the services that depend on it with `restart`.
+    /// The actions that update a service, and restart those whose `depends_on` requests that.
     pub(crate) fn update_actions(&self, changed: Service) -> Vec<Action> {
         let state = self.state();
         // During a trial, the dependent services already wait for their restart.
-        let stored = state.service(changed.id).filter(|service| service.open_trial().is_none());
-        let restarts =
-            stored.is_some_and(|stored| !stored.spec.task.is_same_work(&changed.spec.task));
+        let restarts_dependents = state.service(changed.id).is_some_and(|stored| {
+            stored.open_trial().is_none() && !stored.spec.task.is_same_work(&changed.spec.task)
+        });
         let mut services = vec![];
-        if restarts {
-            services.extend(dependencies::restarted(&state, &changed.spec.name));
+        if restarts_dependents {
+            services.extend(dependencies::restarted_dependents(&state, &changed.spec.name));
         }
         services.push(changed);
         services.into_iter().map(|service| Action::Update(Object::from(service))).collect()
@@ -96,11 +98,11 @@ impl ControlApi {
                     let name = &stored.spec.name;
                     Error::Precondition(format!("service {name} does not have a previous spec"))
                 })?;
-                return self.rollback(&state, stored, previous);
+                return self.rolled_back_service(&state, stored, previous);
             }
             UpdateTo::Deployment(number) => {
                 let earlier = self.earlier_spec(&state, stored, *number).await?;
-                let (changed, mut warnings) = self.rollback(&state, stored, earlier)?;
+                let (changed, mut warnings) = self.rolled_back_service(&state, stored, earlier)?;
                 warnings.extend(scale_warning(&stored.spec, &changed.spec));
                 return Ok((changed, warnings));
             }
@@ -116,27 +118,23 @@ impl ControlApi {
         } else {
             self.resolve_image(&mut spec, &update.image).await?
         };
-        let requested = spec.mode;
+        let requested_mode = spec.mode;
         let changed = self.with_new_spec(&state, stored, spec)?;
-        // The autoscaler keeps its number of replicas, whatever the new spec requests.
-        let is_scale_ignored = requested != stored.spec.mode && requested != changed.spec.mode;
-        let scale_ignored = is_scale_ignored.then(|| {
-            format!(
+        let mut warnings = validate::warnings(&changed.spec);
+        warnings.extend(image_warning);
+        // The user has changed the number of replicas, but that of the autoscaler was kept.
+        if requested_mode != stored.spec.mode && requested_mode != changed.spec.mode {
+            warnings.push(format!(
                 "service {} scales automatically, so the number of replicas is ignored: change min \
                  and max in its label {AUTOSCALE}",
                 stored.spec.name
-            )
-        });
-        let warnings = validate::warnings(&changed.spec)
-            .into_iter()
-            .chain(image_warning)
-            .chain(scale_ignored)
-            .chain(crate::route::check::plaintext_warning(&state, &changed.spec))
-            .collect();
+            ));
+        }
+        warnings.extend(crate::route::check::plaintext_warning(&state, &changed.spec));
         Ok((changed, warnings))
     }
 
-    fn rollback(
+    fn rolled_back_service(
         &self,
         state: &State,
         stored: &Service,
@@ -161,7 +159,7 @@ impl ControlApi {
             with_proven_spec_marked(state, stored, &spec, self.system.now()).with_spec(spec);
         settings::check(state, Some(stored), &changed)?;
         state.check_route_conflicts(changed.id, &changed.spec).map_err(Error::from_check)?;
-        // A user's update of the spec repeats a job, whereas `secret update` does not.
+        // `secret update` also changes the spec of a job, but only this path starts a new run.
         changed.job_status = stored.updated_job(&changed.spec, self.system.now());
         Ok(changed)
     }
@@ -178,11 +176,13 @@ fn with_proven_spec_marked(
 ) -> Service {
     let rollout = stored.rollout();
     let task_spec = &stored.spec.task;
+    let is_job = stored.job_status.is_some();
     // How long a task must have run to show that the stored spec works; `None` if no time suffices.
     let required_run_time = match stored.fallback() {
-        _ if rollout.outcome != Outcome::Unfinished || stored.job_status.is_some() => None,
+        _ if rollout.outcome != Outcome::Unfinished || is_job => None,
         // There is no fallback, so there is no better spec to return to.
         None => Some(Duration::ZERO),
+        // Only the result of its trial can show that the spec works.
         Some(_) if stored.trial.is_some() => None,
         // The stored spec has passed its trial, and `new` differs only in ways that need none, such
         // as the placement. The trial must not be repeated.
@@ -191,21 +191,26 @@ fn with_proven_spec_marked(
         }
         // The stored spec only adds newer secrets or a restart to the fallback. If `new` fails,
         // its rollback should not bring the old secrets back.
-        Some(old) if old.task.is_only_behind(task_spec) && old.needs_other_tasks(new) => {
+        Some(fallback)
+            if fallback.task.is_only_behind(task_spec) && fallback.needs_other_tasks(new) =>
+        {
             Some(stored.spec.update_config.monitor)
         }
         Some(_) => None,
     };
     // Without a fallback, a task that only lacks newer secrets or a restart also proves the spec.
-    let has_run_for = |time| {
+    let runs_spec = |task: &Task| {
+        task.spec == *task_spec
+            || (stored.fallback().is_none() && task.spec.is_only_behind(task_spec))
+    };
+    let has_run_for = |duration: Duration| {
         state.tasks_of_service(stored.id).any(|task| {
-            task.status.state == TaskState::Running
-                && (task.spec == *task_spec
-                    || stored.fallback().is_none() && task.spec.is_only_behind(task_spec))
-                && task.status.applied_at.plus(time) <= now
+            let has_run_long_enough = task.status.applied_at.plus(duration) <= now;
+            task.status.state == TaskState::Running && runs_spec(task) && has_run_long_enough
         })
     };
     let mut service = stored.clone();
+    // Scaling to zero also ends the tasks, which are the only proof that the spec works.
     let scales_first_spec_to_zero = stored.fallback().is_none() && new.mode.replicas() == Some(0);
     if (stored.spec.needs_other_tasks(new) || scales_first_spec_to_zero)
         && required_run_time.is_some_and(has_run_for)
@@ -217,8 +222,6 @@ fn with_proven_spec_marked(
 
 /// The warning if a rollback changes the number of replicas, which the history does not show.
 fn scale_warning(present: &ServiceSpec, earlier: &ServiceSpec) -> Option<String> {
-    use types::service::ServiceMode::Replicated;
-
     match (present.mode, earlier.mode) {
         (Replicated { replicas: from }, Replicated { replicas: to }) if from != to => {
             Some(format!("the rollback also scales service {} from {from} to {to}", present.name))
@@ -235,6 +238,7 @@ pub(crate) fn check_change(old: &ServiceSpec, new: &ServiceSpec) -> Result<(), E
             old.name, new.name
         )));
     }
+    // The names of the modes are compared, so that the number of replicas can change.
     if old.mode.as_str() == new.mode.as_str() {
         return Ok(());
     }

@@ -25,7 +25,7 @@ pub struct ServiceProgress {
     /// The service. `None` after it was removed.
     pub service: Option<ServiceView>,
     /// The live tasks, which are those meant to run, sorted by slot. Also contains the newest ended
-    /// task of a slot if no task is live, or if it failed.
+    /// task of a slot if no task is live, or if it has failed with the current spec.
     pub tasks: Vec<TaskProgress>,
 }
 
@@ -58,7 +58,9 @@ pub struct ServiceWatch {
 }
 
 impl ControlApi {
+    /// Watches the service with this name, ID or ID prefix. The first report is due at once.
     pub fn watch_service(&self, key: &str) -> Result<ServiceWatch, Error> {
+        // The watch begins before the state is read, so that no change is missed.
         let watch = self.store.watch();
         let id = key::service(&self.state(), key)?.id;
         Ok(ServiceWatch {
@@ -90,9 +92,9 @@ impl ServiceWatch {
         while self.watch.try_next().is_some() {}
         self.next_report_at = Instant::now() + REPORT_INTERVAL_MIN;
         self.has_unreported_change = false;
-        let progress = progress(&self.store.state(), self.id);
-        self.has_reported_removal = progress.service.is_none();
-        Some(progress)
+        let report = progress(&self.store.state(), self.id);
+        self.has_reported_removal = report.service.is_none();
+        Some(report)
     }
 
     fn is_relevant(&self, event: &Event) -> bool {
@@ -108,7 +110,7 @@ impl ServiceWatch {
         match change.object() {
             Object::Service(service) => service.id == self.id,
             Object::Task(task) => task.service_id == self.id,
-            // The state of a node affects the number of running tasks.
+            // The state of a node affects the number of running tasks. A new node has none yet.
             Object::Node(node) => {
                 let Some(Object::Node(old)) = &change.old else { return false };
                 old.status.state != node.status.state
@@ -128,39 +130,34 @@ fn progress(state: &State, id: ServiceId) -> ServiceProgress {
     let Some(service) = state.service(id) else {
         return ServiceProgress { service: None, tasks: vec![] };
     };
-    let tasks = shown_tasks(state, service);
-    ServiceProgress {
-        service: Some(ServiceView::new(state, service)),
-        tasks: tasks
-            .into_iter()
-            .map(|task| task_progress(state, service, &with_wait_reason(state, task)))
-            .collect(),
-    }
+    let describe = |task| task_progress(state, service, &with_wait_reason(state, task));
+    let tasks = shown_tasks(state, service).into_iter().map(describe).collect();
+    ServiceProgress { service: Some(ServiceView::new(state, service)), tasks }
 }
 
 /// Returns the tasks for [`ServiceProgress::tasks`], except those that are about to be removed.
 fn shown_tasks<'a>(state: &'a State, service: &Service) -> Vec<&'a Arc<Task>> {
     // All tasks of a global service have slot 0, so their node tells their slots apart.
-    let slot = |task: &Task| (task.slot, if task.slot == 0 { task.node_id } else { None });
+    let slot_key = |task: &Task| (task.slot, if task.slot == 0 { task.node_id } else { None });
     let mut live = vec![];
     let mut ended: BTreeMap<_, &Arc<Task>> = BTreeMap::new();
     let tasks = state.tasks_of_service(service.id);
     for task in tasks.filter(|task| task.job_iteration == service.job_iteration()) {
+        let is_being_removed = task.desired_state >= TaskState::Remove;
         if task.is_runnable() {
             live.push(task);
-        } else if task.desired_state < TaskState::Remove {
-            let newest = ended.entry(slot(task)).or_insert(task);
+        } else if !is_being_removed {
+            let newest = ended.entry(slot_key(task)).or_insert(task);
             if task.meta.created_at >= newest.meta.created_at {
                 *newest = task;
             }
         }
     }
-    let live_slots: BTreeSet<_> = live.iter().map(|task| slot(task)).collect();
-    // An ended task is shown beside a live one only for an error of the current spec, and alone
-    // only if its slot still exists.
+    let live_slots: BTreeSet<_> = live.iter().map(|task| slot_key(task)).collect();
     let mut shown = live;
-    for (slot_key, task) in ended {
-        let is_shown = if live_slots.contains(&slot_key) {
+    for (slot, task) in ended {
+        // Beside a live task, an ended one only explains why the current spec has failed.
+        let is_shown = if live_slots.contains(&slot) {
             !task.status.err.is_empty() && is_up_to_date(state, service, task)
         } else {
             has_slot(state, service, task)
@@ -169,11 +166,11 @@ fn shown_tasks<'a>(state: &'a State, service: &Service) -> Vec<&'a Arc<Task>> {
             shown.push(task);
         }
     }
-    shown.sort_by_key(|task| (slot(task), task.meta.created_at));
+    shown.sort_by_key(|task| (slot_key(task), task.meta.created_at));
     shown
 }
 
-/// False if the task belongs to a global service that no longer runs on its node.
+/// Whether the slot of a task still exists. In the mode `global`, that depends on its node.
 fn has_slot(state: &State, service: &Service, task: &Task) -> bool {
     let node = task.node_id.and_then(|id| state.node(id));
     !matches!(service.spec.mode, ServiceMode::Global {})

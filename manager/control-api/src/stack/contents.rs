@@ -5,87 +5,88 @@ use std::sync::Arc;
 
 use seal::Plain;
 use types::ContainerSpec;
-use types::secret::{ContentId, ContentSpec};
+use types::secret::{Content, ContentId, ContentSpec};
 
 use super::draft::Draft;
-use crate::Invalid;
-use crate::content::{ContentKind, Vault};
+use crate::content::{ContentKind, NEWEST_VERSION, Vault};
+use crate::route::check::check_new_content;
+use crate::{Error, Invalid};
 
 impl Draft<'_> {
-    /// Creates or updates a secret or config.
-    pub(super) fn content<Id: ContentKind>(
+    /// Creates or updates a secret or config. `plain` is its data, unless a driver provides that.
+    pub(super) fn deploy_content<Id: ContentKind>(
         &mut self,
         spec: &ContentSpec,
         plain: Option<&Plain>,
         vault: &Vault,
-    ) {
-        self.attempt(Id::KIND, &spec.name, |draft| {
-            let Some(stored) = Id::by_name(&draft.state, &spec.name).cloned() else {
-                let api = draft.api;
-                let state = &draft.state;
-                let new = api.new_content::<Id>(state, spec.clone(), plain, vault)?;
-                return draft.create(Id::object(Arc::new(new)));
-            };
-            draft.check_member(&stored.spec.labels)?;
-            Id::check(spec, plain.map(|plain| plain.len()))?;
-            if spec.driver != stored.spec.driver || spec.templated != stored.spec.templated {
-                let problem = "driver and template settings cannot change: use another name";
-                return Err(Invalid::new("Driver", problem).into());
+    ) -> Result<(), Error> {
+        let Some(stored) = Id::by_name(&self.state, &spec.name).cloned() else {
+            let new = self.api.new_content::<Id>(&self.state, spec.clone(), plain, vault)?;
+            return self.create(Id::object(Arc::new(new)));
+        };
+        self.check_ownership(&stored.spec.labels)?;
+        Id::check(spec, plain.map(|plain| plain.len()))?;
+        if spec.driver != stored.spec.driver || spec.templated != stored.spec.templated {
+            let problem = "driver and template settings cannot change: use another name";
+            return Err(Invalid::new("Driver", problem).into());
+        }
+        let id: ContentId = stored.id.into();
+        // The store keeps the data of existing versions, so an update can omit it.
+        let unchanged = stored.without_data();
+        let mut changed = unchanged.clone();
+        changed.spec.labels.clone_from(&spec.labels);
+        let mut reused = None;
+        if let Some(plain) = plain {
+            // Routes that take their certificate from this secret must accept the new content.
+            check_new_content(&self.state, id, plain, Some(&self.stack), self.now)?;
+            reused = self.reusable_version::<Id>(&stored, plain, vault)?;
+            if reused.is_none() {
+                changed.push_version(self.now, vault.encode(id, stored.newest() + 1, plain)?);
             }
-            let id: ContentId = stored.id.into();
-            let mut changed = stored.without_data();
-            changed.spec.labels.clone_from(&spec.labels);
-            let mut version = stored.newest();
-            if let Some(plain) = plain {
-                crate::route::check::new_content(
-                    &draft.state,
-                    id,
-                    plain,
-                    Some(&draft.stack),
-                    draft.now,
-                )?;
-                // An earlier version with the same content is reused. For the certificate of a
-                // route only the newest version qualifies, because routes always use that version.
-                let is_certificate = draft.state.routes_with(id).next().is_some();
-                let reusable_count = if is_certificate { 1 } else { stored.versions.len() };
-                let mut same_version = None;
-                for candidate in stored.versions.iter().rev().take(reusable_count) {
-                    if vault.contains(id, candidate, plain)? {
-                        same_version = Some(candidate.number);
-                        break;
-                    }
-                }
-                version = match same_version {
-                    Some(same_version) => same_version,
-                    None => {
-                        changed.push_version(draft.now, vault.encode(id, version + 1, plain)?);
-                        changed.newest()
-                    }
-                };
-            }
-            draft.versions.insert(id, version);
-            let old = Id::object(stored.clone());
-            if changed == stored.without_data() {
-                draft.keep(&old);
-                return Ok(());
-            }
-            draft.update(Id::object(Arc::new(changed)))
-        });
+        }
+        self.content_versions.insert(id, reused.unwrap_or(changed.newest()));
+        if changed == unchanged {
+            self.keep(&Id::object(stored));
+            return Ok(());
+        }
+        self.update(Id::object(Arc::new(changed)))
     }
 
-    /// Points references with version 0, which means the newest, to the versions with the content
-    /// in the compose files. After a rollback, these are not the newest versions.
-    pub(super) fn select_versions(&self, container: &mut ContainerSpec) {
-        let state = &self.state;
-        for reference in container.secrets.iter_mut().filter(|secret| secret.version == 0) {
-            let secret = state.secret_by_name(&reference.secret_name);
-            let version = secret.and_then(|secret| self.versions.get(&secret.id.into()));
-            reference.version = version.copied().unwrap_or_default();
+    /// The number of the latest version that already has this content.
+    fn reusable_version<Id: ContentKind>(
+        &self,
+        stored: &Content<Id>,
+        plain: &Plain,
+        vault: &Vault,
+    ) -> Result<Option<u64>, Error> {
+        let id = stored.id.into();
+        // Routes always use the newest version, so only that qualifies for their certificate.
+        let is_certificate = self.state.routes_with(id).next().is_some();
+        let reusable_count = if is_certificate { 1 } else { stored.versions.len() };
+        for candidate in stored.versions.iter().rev().take(reusable_count) {
+            if vault.has_content(id, candidate, plain)? {
+                return Ok(Some(candidate.number));
+            }
         }
-        for reference in container.configs.iter_mut().filter(|config| config.version == 0) {
-            let config = state.config_by_name(&reference.config_name);
-            let version = config.and_then(|config| self.versions.get(&config.id.into()));
-            reference.version = version.copied().unwrap_or_default();
+        Ok(None)
+    }
+
+    /// Gives each reference without a fixed version the version that has the content from the
+    /// compose files, which can be an older one. References to outside the stack stay as they are.
+    pub(super) fn select_versions(&self, container: &mut ContainerSpec) {
+        let select = |version: &mut u64, id: Option<ContentId>| {
+            let selected = id.and_then(|id| self.content_versions.get(&id));
+            if let (NEWEST_VERSION, Some(selected)) = (*version, selected) {
+                *version = *selected;
+            }
+        };
+        for reference in &mut container.secrets {
+            let secret = self.state.secret_by_name(&reference.secret_name);
+            select(&mut reference.version, secret.map(|secret| secret.id.into()));
+        }
+        for reference in &mut container.configs {
+            let config = self.state.config_by_name(&reference.config_name);
+            select(&mut reference.version, config.map(|config| config.id.into()));
         }
     }
 }

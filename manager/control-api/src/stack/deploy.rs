@@ -5,35 +5,41 @@ use std::sync::Arc;
 
 use seal::Plain;
 use store::{Kind, Object, State};
+use types::change_plan::FieldChange;
 use types::{ConfigId, Network, NetworkSpec, SecretId, Service, ServiceId, ServiceSpec};
 
 use super::draft::Draft;
-use super::inputs::{Inputs, ServiceInput, problem_of};
+use super::inputs::{Inputs, ServiceInput, UNKNOWN_FIELD, problem_of};
 use crate::image::seal_credentials;
 use crate::plan::fields;
 use crate::{Error, ObjectProblem, network, validate};
 
-pub(super) fn plan(draft: &mut Draft<'_>, inputs: &Inputs) -> Result<(), Error> {
+/// Adds the changes that the request in `inputs` needs to the draft. An invalid object is recorded
+/// there as a problem, so that the user gets all problems at once.
+pub(super) fn plan(draft: &mut Draft<'_>, inputs: &Inputs) {
     draft.problems.clone_from(&inputs.problems);
     if inputs.prune {
         // Old services are removed first, because new services may publish the same ports.
-        draft.remove_services_except(&inputs.names);
+        draft.remove_services_except(&inputs.positions);
     }
     for spec in &inputs.networks {
         draft.attempt(Kind::Network, &spec.name, |draft| deploy_network(draft, spec));
     }
-    for (spec, plain) in &inputs.secrets {
-        draft.content::<SecretId>(spec, plain.as_ref(), &inputs.vault);
+    for (spec, data) in &inputs.secrets {
+        draft.attempt(Kind::Secret, &spec.name, |draft| {
+            draft.deploy_content::<SecretId>(spec, data.as_ref(), &inputs.vault)
+        });
     }
-    for (spec, plain) in &inputs.configs {
-        draft.content::<ConfigId>(spec, plain.as_ref(), &inputs.vault);
+    for (spec, data) in &inputs.configs {
+        draft.attempt(Kind::Config, &spec.name, |draft| {
+            draft.deploy_content::<ConfigId>(spec, data.as_ref(), &inputs.vault)
+        });
     }
     deploy_services(draft, inputs);
     if inputs.prune {
-        draft.remove_all_except(&inputs.names);
+        draft.remove_all_except(&inputs.positions);
     }
-    draft.sort(&inputs.names);
-    Ok(())
+    draft.sort_changes(&inputs.positions);
 }
 
 fn deploy_network(draft: &mut Draft<'_>, spec: &NetworkSpec) -> Result<(), Error> {
@@ -42,7 +48,7 @@ fn deploy_network(draft: &mut Draft<'_>, spec: &NetworkSpec) -> Result<(), Error
         draft.changes.warnings.extend(warnings);
         return draft.create(network.into());
     };
-    draft.check_member(&stored.spec.labels)?;
+    draft.check_ownership(&stored.spec.labels)?;
     let mut spec = spec.clone();
     network::apply_defaults(&draft.state, &mut spec);
     // Only labels may change, so they are left out of the comparison.
@@ -50,22 +56,15 @@ fn deploy_network(draft: &mut Draft<'_>, spec: &NetworkSpec) -> Result<(), Error
     let old = Object::from(stored.clone());
     if spec != stored.spec {
         let new = Object::from(Network { spec, ..Network::clone(&stored) });
-        let fields = fields::changes(Some(&old), &new, &draft.state)
-            .into_iter()
-            .map(|change| {
-                let [old, new] = [change.old, change.new]
-                    .map(|value| value.unwrap_or_else(|| "not set".to_owned()));
-                format!("{} is {old}, and {new} in the files", change.field)
-            })
-            .collect::<Vec<_>>()
-            .join("; ");
+        let changes = fields::field_changes(Some(&old), &new, &draft.state);
+        let differences = changes.iter().map(describe_difference).collect::<Vec<_>>().join("; ");
         return Err(Error::Precondition(format!(
-            "the settings of an existing network cannot change ({fields}): use another name for the \
-             network, or remove the stack first"
+            "the settings of an existing network cannot change ({differences}): use another name \
+             for the network, or remove the stack first"
         )));
     }
     // A network that waits for its removal is used again, and stays.
-    draft.leaving.retain(|id| *id != stored.id);
+    draft.leaving_networks.retain(|id| *id != stored.id);
     if labels == stored.spec.labels {
         draft.keep(&old);
         return Ok(());
@@ -75,10 +74,15 @@ fn deploy_network(draft: &mut Draft<'_>, spec: &NetworkSpec) -> Result<(), Error
     draft.update(changed.into())
 }
 
-/// Plans the services. If a service only misses an object because that object is invalid, this is
-/// not reported again, and only the ports of the service are checked.
+fn describe_difference(change: &FieldChange) -> String {
+    let [old, new] = [&change.old, &change.new].map(|value| value.as_deref().unwrap_or("not set"));
+    format!("{} is {old}, and {new} in the files", change.field)
+}
+
+/// Plans the services. If one fails because an object that it uses is invalid, that is not reported
+/// again. Its ports are still checked, so that the user learns of their conflicts at once.
 fn deploy_services(draft: &mut Draft<'_>, inputs: &Inputs) {
-    let failed = draft.attempt_all(
+    let failed = draft.plan_services(
         &inputs.services,
         |service| &service.spec,
         |draft, service| deploy_service(draft, inputs, service),
@@ -87,14 +91,15 @@ fn deploy_services(draft: &mut Draft<'_>, inputs: &Inputs) {
     let reported_names = draft.problems.iter().map(|problem| (problem.kind, problem.name.clone()));
     let invalid: BTreeSet<_> = failed_names.chain(reported_names).collect();
     for (service, error) in failed {
-        let problem = match &error {
-            Error::NotFound { kind, key } if invalid.contains(&(*kind, key.clone())) => {
-                port_problem(&draft.state, &service.spec)
-            }
-            Error::NoNetwork { key } if invalid.contains(&(Kind::Network, key.clone())) => {
-                port_problem(&draft.state, &service.spec)
-            }
-            error => Some(service_problem(&draft.state, &service.spec, error)),
+        let uses_invalid_object = match &error {
+            Error::NotFound { kind, key } => invalid.contains(&(*kind, key.clone())),
+            Error::NoNetwork { key } => invalid.contains(&(Kind::Network, key.clone())),
+            _ => false,
+        };
+        let problem = if uses_invalid_object {
+            port_problem(&draft.state, &service.spec)
+        } else {
+            Some(service_problem(&draft.state, &service.spec, &error))
         };
         draft.problems.extend(problem);
     }
@@ -107,9 +112,9 @@ fn deploy_service(
 ) -> Result<(), Error> {
     let mut spec = input.spec.clone();
     let stored = draft.state.service_by_name(&spec.name).cloned();
-    let mut dependencies = spec.depends_on.iter();
-    let restarts = dependencies
-        .any(|dependency| dependency.restart && draft.replaced.contains(&dependency.service));
+    let needs_restart = spec.depends_on.iter().any(|dependency| {
+        dependency.restart && draft.replaced_services.contains(&dependency.service)
+    });
     let task = Arc::make_mut(&mut spec.task);
     input.image.apply(task, stored.as_ref().map(|stored| &stored.spec));
     draft.select_versions(&mut task.container);
@@ -123,31 +128,31 @@ fn deploy_service(
         }
         return draft.create(service.into());
     };
-    draft.check_member(&stored.spec.labels)?;
-    let base = if restarts { stored.restarted() } else { Service::clone(&stored) };
+    draft.check_ownership(&stored.spec.labels)?;
+    let present = if needs_restart { stored.restarted() } else { Service::clone(&stored) };
     // `force_update` counts restarts. The compose files lack it, so the stored count is kept.
-    Arc::make_mut(&mut spec.task).force_update = base.spec.task.force_update;
-    let mut changed = draft.api.with_new_spec(&draft.state, &base, spec)?;
-    if restarts && changed.spec == base.spec {
-        // Only a dependency has changed. The restart repeats a job, but resumes no paused update.
-        changed = Service { job_status: stored.updated_job(&base.spec, draft.now), ..base };
+    Arc::make_mut(&mut spec.task).force_update = present.spec.task.force_update;
+    let mut changed = draft.api.with_new_spec(&draft.state, &present, spec)?;
+    if needs_restart && changed.spec == present.spec {
+        // Only a dependency has changed. `with_new_spec` would resume a paused update, so the
+        // restarted service is used directly. If it is a job, the restart repeats it.
+        changed = Service { job_status: stored.updated_job(&present.spec, draft.now), ..present };
     }
     if let Some(json) = &input.credentials
-        && !has_credentials(inputs, &stored, json)?
+        && !has_same_credentials(inputs, &stored, json)?
     {
         changed.registry_auth = seal_credentials(inputs.vault.key()?, stored.id, json.clone())?;
     }
-    let old = Object::from(stored.clone());
-    if changed.spec == stored.spec
+    let is_unchanged = changed.spec == stored.spec
         && changed.scaling == stored.scaling
-        && changed.registry_auth == stored.registry_auth
-        && !has_paused_update(&stored)
-    {
-        draft.keep(&old);
+        && changed.registry_auth == stored.registry_auth;
+    if is_unchanged && !has_paused_update(&stored) {
+        draft.keep(&stored.into());
         return Ok(());
     }
+    // A change of only the placement does not restart dependent services.
     if !changed.spec.task.is_same_work(&stored.spec.task) {
-        draft.replaced.insert(stored.spec.name.clone());
+        draft.replaced_services.insert(stored.spec.name.clone());
     }
     draft.update(changed.into())
 }
@@ -158,7 +163,7 @@ pub(super) fn has_paused_update(service: &Service) -> bool {
     service.trial.is_none() && service.is_paused()
 }
 
-fn has_credentials(inputs: &Inputs, service: &Service, json: &Plain) -> Result<bool, Error> {
+fn has_same_credentials(inputs: &Inputs, service: &Service, json: &Plain) -> Result<bool, Error> {
     if service.registry_auth.is_empty() {
         return Ok(false);
     }
@@ -169,42 +174,37 @@ fn has_credentials(inputs: &Inputs, service: &Service, json: &Plain) -> Result<b
 
 /// The problem of a service, with the field that causes it.
 fn service_problem(state: &State, spec: &ServiceSpec, error: &Error) -> ObjectProblem {
-    let mut problem = problem_of(Kind::Service, &spec.name, String::new(), error.to_string());
+    let text = error.to_string();
+    let in_field = |field: &str, value: &str| ObjectProblem {
+        value: value.to_owned(),
+        ..problem_of(Kind::Service, &spec.name, field, &text)
+    };
     match error {
-        Error::Invalid(invalid) => problem.field.clone_from(&invalid.field),
-        Error::NotFound { kind, key } => {
-            let field = match kind {
-                Kind::Secret => "ContainerSpec.Secrets",
-                Kind::Config => "ContainerSpec.Configs",
-                Kind::Network => "Networks",
-                Kind::Service => "DependsOn",
-                Kind::Node | Kind::Task | Kind::Cluster | Kind::Stack | Kind::Certificate => "",
-            };
-            field.clone_into(&mut problem.field);
-            problem.value.clone_from(key);
+        Error::Invalid(invalid) => problem_of(Kind::Service, &spec.name, &invalid.field, &text),
+        Error::NotFound { kind: Kind::Secret, key } => in_field("ContainerSpec.Secrets", key),
+        Error::NotFound { kind: Kind::Config, key } => in_field("ContainerSpec.Configs", key),
+        Error::NotFound { kind: Kind::Service, key } => in_field("DependsOn", key),
+        Error::NotFound { kind: Kind::Network, key } | Error::NoNetwork { key } => {
+            in_field("Networks", key)
         }
-        Error::NoNetwork { key } => {
-            "Networks".clone_into(&mut problem.field);
-            problem.value.clone_from(key);
-        }
-        _ => return port_problem(state, spec).unwrap_or(problem),
+        Error::NotFound { key, .. } => in_field(UNKNOWN_FIELD, key),
+        _ => port_problem(state, spec)
+            .unwrap_or_else(|| problem_of(Kind::Service, &spec.name, UNKNOWN_FIELD, &text)),
     }
-    problem
 }
 
 /// The first port that cannot be published.
 fn port_problem(state: &State, spec: &ServiceSpec) -> Option<ObjectProblem> {
-    let stored = state.service_by_name(&spec.name);
-    let id = stored.map_or(ServiceId::MIN, |stored| stored.id);
-    let mut ports = spec.endpoint.ports.iter().enumerate();
-    ports.find_map(|(index, port)| {
+    // A service does not conflict with its own ports. A new one gets an ID that no service has.
+    let id = state.service_by_name(&spec.name).map_or(ServiceId::MIN, |stored| stored.id);
+    spec.endpoint.ports.iter().enumerate().find_map(|(index, port)| {
         let mut only_this_port = ServiceSpec::default();
         only_this_port.endpoint.ports = vec![port.clone()];
-        let (_, reason) = state.check_service(id, &only_this_port).err()?;
+        let (_refusal, message) = state.check_service(id, &only_this_port).err()?;
         let field = format!("EndpointSpec.Ports[{index}]");
         Some(ObjectProblem {
             value: port.published_port.to_string(),
-            ..problem_of(Kind::Service, &spec.name, field, reason)
+            ..problem_of(Kind::Service, &spec.name, &field, &message)
         })
     })
 }

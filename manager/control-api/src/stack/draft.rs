@@ -12,17 +12,19 @@ use types::stack::{STACK_LABEL, Stack};
 use types::update::FailureAction;
 use types::{Cluster, Labels, NetworkId, Service, ServiceSpec, StackId, Timestamp, Version};
 
-use crate::plan::name as name_of;
+use super::inputs::{UNKNOWN_FIELD, problem_of};
+use crate::plan::object_name;
 use crate::service::stack_services;
 use crate::{ControlApi, Error, ObjectProblem};
 
-/// The position in the compose files of each object of a stack, by kind and lowercase name.
-pub(super) type Names = BTreeMap<(Kind, String), usize>;
+/// The kinds of objects in a stack. Services must be removed first, because they use the others.
+pub(super) const KINDS: [Kind; 4] = [Kind::Service, Kind::Secret, Kind::Config, Kind::Network];
 
-/// Builds [`Names`] with the positions that the names have in this iterator.
-pub(super) fn numbered<'n>(names: impl Iterator<Item = (Kind, &'n String)>) -> Names {
-    let names = names.enumerate();
-    names.map(|(index, (kind, name))| ((kind, name.to_lowercase()), index)).collect()
+/// The position in the compose files of each object of a stack, by kind and lowercase name.
+pub(super) type Positions = BTreeMap<(Kind, String), usize>;
+
+pub(super) fn positions_of<'n>(names: impl Iterator<Item = (Kind, &'n String)>) -> Positions {
+    names.map(|(kind, name)| (kind, name.to_lowercase())).zip(0..).collect()
 }
 
 /// The effects on the objects of a stack.
@@ -34,7 +36,7 @@ pub(super) struct Changes {
 }
 
 impl Changes {
-    /// Adds the objects that an earlier attempt has removed before it was rejected.
+    /// Adds the removals that the `earlier` draft completed before a later transaction was refused.
     pub(super) fn add_completed_removals(&mut self, earlier: Self, state: &State) {
         let removed = earlier.objects.into_iter().filter(|(id, plan)| {
             plan.effect == ObjectEffect::Remove && state.object(*id).is_none()
@@ -46,7 +48,7 @@ impl Changes {
     pub(super) fn into_plan(self) -> (ChangePlan, Vec<ObjectId>) {
         let (ids, objects) = self.objects.into_iter().unzip();
         let mut warnings = self.warnings;
-        // A service that is planned twice repeats its warnings.
+        // A service that is planned again in the next round repeats its warning.
         warnings.dedup();
         let plan = ChangePlan { objects, warnings, ..ChangePlan::default() };
         (plan, ids)
@@ -63,19 +65,21 @@ pub(super) struct Draft<'a> {
     pub(super) before: Arc<State>,
     /// The state after the changes so far.
     pub(super) state: State,
+    /// The transaction that leads from `before` to `state`.
     pub(super) actions: Vec<Action>,
+    /// The effects of the actions, for the user.
     pub(super) changes: Changes,
     pub(super) problems: Vec<ObjectProblem>,
     /// Versions of the stack's secrets and configs that its services use.
-    pub(super) versions: BTreeMap<ContentId, u64>,
+    pub(super) content_versions: BTreeMap<ContentId, u64>,
     /// Names of services whose tasks are replaced.
-    pub(super) replaced: BTreeSet<String>,
+    pub(super) replaced_services: BTreeSet<String>,
     /// Networks that the stack no longer has, and that are removed when their last task has ended.
-    pub(super) leaving: Vec<NetworkId>,
+    pub(super) leaving_networks: Vec<NetworkId>,
     /// The number of the deployment to which this change returns.
-    pub(super) restores: Option<u64>,
+    pub(super) restored_deployment: Option<u64>,
     /// Whether the stack's record keeps what a rollback needs. False if the stack is removed.
-    keeps_previous: bool,
+    keeps_rollback_data: bool,
 }
 
 impl<'a> Draft<'a> {
@@ -90,11 +94,11 @@ impl<'a> Draft<'a> {
             actions: vec![],
             changes: Changes::default(),
             problems: vec![],
-            versions: BTreeMap::new(),
-            replaced: BTreeSet::new(),
-            leaving: stored.map_or_else(Vec::new, |stored| stored.leaving.clone()),
-            restores: None,
-            keeps_previous: true,
+            content_versions: BTreeMap::new(),
+            replaced_services: BTreeSet::new(),
+            leaving_networks: stored.map_or_else(Vec::new, |stored| stored.leaving.clone()),
+            restored_deployment: None,
+            keeps_rollback_data: true,
             before,
         }
     }
@@ -106,21 +110,19 @@ impl<'a> Draft<'a> {
 
     /// Whether the cluster has no object of the stack.
     pub(super) fn is_empty(&self) -> bool {
-        let kinds = [Kind::Service, Kind::Secret, Kind::Config, Kind::Network];
-        kinds.iter().all(|kind| self.members(*kind).is_empty())
+        KINDS.iter().all(|kind| stack_objects(&self.state, &self.stack, *kind).is_empty())
     }
 
-    /// Makes a rollback impossible, because the stack is removed.
-    pub(super) fn forget_previous(&mut self) {
-        self.keeps_previous = false;
+    /// Removes all objects of the stack, and the data for a rollback.
+    pub(super) fn remove_whole_stack(&mut self) {
+        self.keeps_rollback_data = false;
+        self.remove_all_except(&Positions::new());
     }
 
-    /// Checks that the existing object with these labels belongs to the stack.
-    pub(super) fn check_member(&self, labels: &Labels) -> Result<(), Error> {
-        if labels.get(STACK_LABEL) == Some(&self.stack) {
-            return Ok(());
-        }
+    /// Fails if the object with these labels is not the stack's. The caller names the object.
+    pub(super) fn check_ownership(&self, labels: &Labels) -> Result<(), Error> {
         let owner = match labels.get(STACK_LABEL) {
+            Some(stack) if *stack == self.stack => return Ok(()),
             Some(other) => format!("belongs to stack {other}"),
             None => format!("does not belong to stack {}", self.stack),
         };
@@ -131,23 +133,23 @@ impl<'a> Draft<'a> {
 
     pub(super) fn create(&mut self, object: Object) -> Result<(), Error> {
         self.apply(Action::Create(object.clone()))?;
-        self.report(&object, ObjectEffect::Create);
+        self.record_effect(&object, ObjectEffect::Create);
         Ok(())
     }
 
     pub(super) fn update(&mut self, object: Object) -> Result<(), Error> {
         self.apply(Action::Update(object.clone()))?;
-        self.report(&object, ObjectEffect::Update);
+        self.record_effect(&object, ObjectEffect::Update);
         Ok(())
     }
 
     pub(super) fn keep(&mut self, object: &Object) {
-        self.report(object, ObjectEffect::Keep);
+        self.record_effect(object, ObjectEffect::Keep);
     }
 
     pub(super) fn remove(&mut self, object: &Object) -> Result<(), Error> {
         self.apply(Action::Remove { id: object.id(), version: None })?;
-        self.report(object, ObjectEffect::Remove);
+        self.record_effect(object, ObjectEffect::Remove);
         Ok(())
     }
 
@@ -160,14 +162,10 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    fn report(&mut self, object: &Object, effect: ObjectEffect) {
+    fn record_effect(&mut self, object: &Object, effect: ObjectEffect) {
         let id = object.id();
-        let plan = ObjectPlan {
-            kind: id.kind().to_string(),
-            name: name_of(object),
-            effect,
-            fields: vec![],
-        };
+        let kind = id.kind().to_string();
+        let plan = ObjectPlan { kind, name: object_name(object), effect, fields: vec![] };
         self.changes.objects.push((id, plan));
     }
 
@@ -179,34 +177,34 @@ impl<'a> Draft<'a> {
         plan: impl FnOnce(&mut Self) -> Result<(), Error>,
     ) {
         if let Err(error) = plan(self) {
-            let field = match &error {
-                Error::Invalid(invalid) => invalid.field.clone(),
-                _ => String::new(),
-            };
-            self.problems.push(ObjectProblem {
-                kind,
-                name: name.to_owned(),
-                field,
-                value: String::new(),
-                problem: error.to_string(),
-            });
+            self.add_problem(kind, name, &error);
         }
     }
 
+    pub(super) fn add_problem(&mut self, kind: Kind, name: &str, error: &Error) {
+        let field = if let Error::Invalid(invalid) = error {
+            invalid.field.as_str()
+        } else {
+            UNKNOWN_FIELD
+        };
+        self.problems.push(problem_of(kind, name, field, &error.to_string()));
+    }
+
     /// Calls `plan` for each service, in an order that works, and returns those that are invalid.
-    pub(super) fn attempt_all<'s, S>(
+    pub(super) fn plan_services<'s, S>(
         &mut self,
         services: &'s [S],
         spec_of: impl Fn(&S) -> &ServiceSpec,
         plan: impl Fn(&mut Self, &S) -> Result<(), Error>,
     ) -> Vec<(&'s S, Error)> {
-        let mut failed = self.attempt_in_any_order(services.iter().collect(), &plan);
-        // Services that exchange their routes block each other. They are tried again after all of
-        // them have released their routes.
-        let stored = failed
-            .iter()
-            .filter_map(|(service, _)| self.state.service_by_name(&spec_of(service).name));
-        let routed: Vec<_> = stored.filter(|service| service.spec.has_routes()).cloned().collect();
+        let mut failed = self.plan_in_rounds(services.iter().collect(), &plan);
+        // Two or more services that exchange their routes block each other. They are tried again
+        // without their old routes, which needs no action, because their updates replace those.
+        let current = |(service, _): &(&S, Error)| {
+            self.state.service_by_name(&spec_of(service).name).cloned()
+        };
+        let routed: Vec<_> =
+            failed.iter().filter_map(current).filter(|service| service.spec.has_routes()).collect();
         if routed.len() < 2 {
             return failed;
         }
@@ -214,7 +212,7 @@ impl<'a> Draft<'a> {
             self.state.release_routes(&service);
         }
         let pending = failed.iter().map(|(service, _)| *service).collect();
-        let remaining = self.attempt_in_any_order(pending, &plan);
+        let remaining = self.plan_in_rounds(pending, &plan);
         if !remaining.is_empty() {
             return remaining;
         }
@@ -230,7 +228,8 @@ impl<'a> Draft<'a> {
 
     /// Raises the feature level of the cluster before all other changes, in the same transaction.
     fn raise_level(&mut self, feature_level: u32) -> Result<(), Error> {
-        if self.api.check_feature_level(feature_level)? {
+        let must_raise = self.api.check_feature_level(feature_level)?;
+        if must_raise {
             let cluster = self.before.cluster().ok_or(Error::NotReady)?;
             let cluster = Cluster { feature_level, ..Cluster::clone(cluster) };
             self.actions.insert(0, Action::Update(cluster.into()));
@@ -240,15 +239,18 @@ impl<'a> Draft<'a> {
 
     /// Plans services in rounds until a round makes no progress, and returns those that still fail.
     /// A service may need a port that another one only releases later in the same round.
-    fn attempt_in_any_order<'s, S>(
+    fn plan_in_rounds<'s, S>(
         &mut self,
         mut pending: Vec<&'s S>,
         plan: &impl Fn(&mut Self, &S) -> Result<(), Error>,
     ) -> Vec<(&'s S, Error)> {
         loop {
-            let attempts = pending.iter().map(|service| (*service, plan(self, service)));
-            let failed: Vec<_> =
-                attempts.filter_map(|(service, result)| Some((service, result.err()?))).collect();
+            let mut failed = vec![];
+            for &service in &pending {
+                if let Err(error) = plan(self, service) {
+                    failed.push((service, error));
+                }
+            }
             if failed.len() == pending.len() {
                 return failed;
             }
@@ -257,82 +259,80 @@ impl<'a> Draft<'a> {
     }
 
     /// Removes the services of the stack that are not in `remaining`.
-    pub(super) fn remove_services_except(&mut self, remaining: &Names) {
-        self.remove_members(Kind::Service, remaining);
+    pub(super) fn remove_services_except(&mut self, remaining: &Positions) {
+        self.remove_kind_except(Kind::Service, remaining);
     }
 
     /// Removes the objects of the stack that are not in `remaining`.
-    pub(super) fn remove_all_except(&mut self, remaining: &Names) {
-        for kind in [Kind::Service, Kind::Secret, Kind::Config, Kind::Network] {
-            self.remove_members(kind, remaining);
+    pub(super) fn remove_all_except(&mut self, remaining: &Positions) {
+        for kind in KINDS {
+            self.remove_kind_except(kind, remaining);
         }
     }
 
-    fn remove_members(&mut self, kind: Kind, remaining: &Names) {
-        for object in self.members(kind) {
-            let name = name_of(&object);
+    fn remove_kind_except(&mut self, kind: Kind, remaining: &Positions) {
+        let mut objects = stack_objects(&self.state, &self.stack, kind);
+        objects.sort_by_cached_key(object_name);
+        for object in objects {
+            let name = object_name(&object);
             if remaining.contains_key(&(kind, name.to_lowercase())) {
                 continue;
             }
+            // A network on which tasks still stop is only marked, and removed after their end.
             if let Object::Network(network) = &object
-                && self.is_only_used_by_leftovers(network.id)
+                && self.is_used_but_not_requested(network.id)
             {
-                if !self.leaving.contains(&network.id) {
-                    self.leaving.push(network.id);
-                    self.report(&object, ObjectEffect::Remove);
+                if !self.leaving_networks.contains(&network.id) {
+                    self.leaving_networks.push(network.id);
+                    self.record_effect(&object, ObjectEffect::Remove);
                 }
                 continue;
             }
             if let Some(service) = self.service_needing_for_rollback(object.id()) {
                 self.changes.warnings.push(format!(
-                    "{kind} {name} remains until the next deployment: an automatic rollback of service {service} needs it"
+                    "{kind} {name} remains until the next deployment: an automatic rollback of \
+                     service {service} needs it"
                 ));
             } else if let Err(error) = self.remove(&object) {
-                let warning = format!("{kind} {name} remains: {error}");
-                self.changes.warnings.push(warning);
+                self.changes.warnings.push(format!("{kind} {name} remains: {error}"));
             }
         }
     }
 
     /// The name of a service whose update could be rolled back to tasks with this secret or config.
+    /// `None` if this change is itself a rollback.
     fn service_needing_for_rollback(&self, id: ObjectId) -> Option<String> {
-        let id = match id {
-            ObjectId::Secret(id) => ContentId::Secret(id),
-            ObjectId::Config(id) => ContentId::Config(id),
+        if self.restored_deployment.is_some() {
+            return None;
+        }
+        let content_id = match id {
+            ObjectId::Secret(secret) => ContentId::Secret(secret),
+            ObjectId::Config(config) => ContentId::Config(config),
             _ => return None,
         };
         let uses =
-            |spec: &ServiceSpec| spec.task.container.contents().any(|content| content.id == id);
+            |spec: &ServiceSpec| spec.task.container.contents().any(|used| used.id == content_id);
         let service = stack_services(&self.state, &self.stack).find(|service| {
             service.spec.update_config.failure_action == FailureAction::Rollback
                 && service.phase() == Phase::Rolling
-                && self.restores.is_none()
                 && service.fallback().is_some_and(uses)
         })?;
         Some(service.spec.name.clone())
     }
 
     /// Whether no service requests the network, but tasks or addresses on it remain.
-    fn is_only_used_by_leftovers(&self, id: NetworkId) -> bool {
+    fn is_used_but_not_requested(&self, id: NetworkId) -> bool {
         let requests = |service: &Service| {
-            let mut networks = service.spec.task.networks.iter();
-            networks.any(|network| network.target.id() == Some(id))
+            service.spec.task.networks.iter().any(|network| network.target.id() == Some(id))
         };
         let is_requested = self.state.services().any(|service| requests(service));
         !is_requested && self.state.check_network_removal(id).is_err()
     }
 
-    /// The current objects of the stack, by name.
-    fn members(&self, kind: Kind) -> Vec<Object> {
-        let mut members = members(&self.state, &self.stack, kind);
-        members.sort_by_cached_key(name_of);
-        members
-    }
-
     /// Sorts the reported objects into the order of the compose files, with removed ones last.
-    pub(super) fn sort(&mut self, names: &Names) {
+    pub(super) fn sort_changes(&mut self, positions: &Positions) {
         self.changes.objects.sort_by_key(|(id, plan)| {
-            let position = names.get(&(id.kind(), plan.name.to_lowercase()));
+            let position = positions.get(&(id.kind(), plan.name.to_lowercase()));
             position.copied().unwrap_or(usize::MAX)
         });
     }
@@ -345,58 +345,58 @@ impl<'a> Draft<'a> {
         }
         let stored = self.stored().cloned();
         let still_exists = |id: &NetworkId| self.state.network(*id).is_some();
-        let leaving: Vec<_> = self.leaving.iter().copied().filter(still_exists).collect();
-        let stored_leaving = stored.as_ref().map_or(&[][..], |stack| &stack.leaving);
-        if self.actions.is_empty() && leaving == stored_leaving && self.keeps_previous {
+        let leaving: Vec<_> = self.leaving_networks.iter().copied().filter(still_exists).collect();
+        let stored_leaving = stored.as_ref().map(|stack| stack.leaving.clone()).unwrap_or_default();
+        let is_unchanged = self.actions.is_empty() && leaving == stored_leaving;
+        if is_unchanged && self.keeps_rollback_data {
             return Ok((self.changes, vec![]));
         }
+        // The services get the time of the stack's deployment, which shows that they belong to it.
         self.api.record_deployments(&self.before, &mut self.actions, self.now);
         let (deployment, previous) =
-            if self.keeps_previous { self.deployment_and_previous() } else { (None, None) };
+            if self.keeps_rollback_data { self.deployment_and_previous() } else { (None, None) };
         let is_needed = deployment.is_some() || previous.is_some() || !leaving.is_empty();
-        match stored {
+        let record_action = match stored {
+            None if !is_needed => return Ok((self.changes, self.actions)),
+            None => Action::Create(Object::from(Stack {
+                id: StackId::generate(&mut self.api.system.random()),
+                meta: types::Meta::default(),
+                name: self.stack.clone(),
+                previous,
+                leaving,
+                deployment,
+            })),
             Some(stored) if !is_needed => {
-                let id = ObjectId::Stack(stored.id);
-                self.apply(Action::Remove { id, version: None })?;
+                Action::Remove { id: ObjectId::Stack(stored.id), version: None }
             }
-            Some(stored) => self.apply(Action::Update(Object::from(Stack {
+            Some(stored) => Action::Update(Object::from(Stack {
                 previous,
                 leaving,
                 deployment,
                 ..Stack::clone(&stored)
-            })))?,
-            None if is_needed => {
-                self.apply(Action::Create(Object::from(Stack {
-                    id: StackId::generate(&mut self.api.system.random()),
-                    meta: types::Meta::default(),
-                    name: self.stack.clone(),
-                    previous,
-                    leaving,
-                    deployment,
-                })))?;
-            }
-            None => {}
-        }
+            })),
+        };
+        self.apply(record_action)?;
         Ok((self.changes, self.actions))
     }
 }
 
 /// The objects of this kind that belong to a stack.
-pub(super) fn members(state: &State, stack: &str, kind: Kind) -> Vec<Object> {
-    let is_member = |labels: &Labels| labels.get(STACK_LABEL).is_some_and(|value| value == stack);
+pub(super) fn stack_objects(state: &State, stack: &str, kind: Kind) -> Vec<Object> {
+    let is_owned = |labels: &Labels| labels.get(STACK_LABEL).is_some_and(|value| value == stack);
     match kind {
         Kind::Service => stack_services(state, stack).cloned().map(Object::Service).collect(),
         Kind::Network => {
-            let members = state.networks().filter(|network| is_member(&network.spec.labels));
-            members.cloned().map(Object::Network).collect()
+            let owned = state.networks().filter(|network| is_owned(&network.spec.labels));
+            owned.cloned().map(Object::Network).collect()
         }
         Kind::Secret => {
-            let members = state.secrets().filter(|secret| is_member(&secret.spec.labels));
-            members.cloned().map(Object::Secret).collect()
+            let owned = state.secrets().filter(|secret| is_owned(&secret.spec.labels));
+            owned.cloned().map(Object::Secret).collect()
         }
         Kind::Config => {
-            let members = state.configs().filter(|config| is_member(&config.spec.labels));
-            members.cloned().map(Object::Config).collect()
+            let owned = state.configs().filter(|config| is_owned(&config.spec.labels));
+            owned.cloned().map(Object::Config).collect()
         }
         Kind::Node | Kind::Task | Kind::Cluster | Kind::Stack | Kind::Certificate => vec![],
     }

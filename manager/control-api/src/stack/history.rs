@@ -1,12 +1,12 @@
 //! Records and lists the deployments of a stack.
 
-use store::{Kind, ObjectId, State};
+use store::{ObjectId, State};
 use types::Timestamp;
 use types::change_plan::{ChangePlan, FieldChange, ObjectEffect};
 use types::deployment::{Deployment, DeploymentView, Outcome};
 
-use super::draft::{Draft, members};
-use crate::history::Entry;
+use super::draft::{Draft, KINDS, stack_objects};
+use crate::history::HistoryEntry;
 use crate::plan::fields;
 use crate::service::stack_services;
 use crate::{ControlApi, Error, history};
@@ -18,18 +18,19 @@ const FIELDS_BYTES_MAX: usize = 16 << 10;
 const OBJECTS_MAX: usize = 200;
 
 impl ControlApi {
-    /// Returns the last deployments of a stack, oldest first.
+    /// Returns the retained deployments of a stack, oldest first.
     pub fn stack_history(&self, name: &str) -> Result<Vec<DeploymentView>, Error> {
         let state = self.state();
-        if !has_members(&state, name) {
+        if !has_objects(&state, name) {
             return Err(Error::Precondition(format!("nothing found in stack: {name}")));
         }
         let stack = state.stack_by_name(name);
-        let earlier = stack.map_or(&[][..], |stack| state.history(ObjectId::Stack(stack.id)));
-        let entries = history::entries(earlier, present_entry(&state, &state, name));
-        let view =
-            |entry: &Entry| self.deployment_view(entry, store::decode_changes(&entry.deployment));
-        let mut views: Vec<_> = entries.iter().map(view).collect();
+        let earlier =
+            stack.map(|stack| state.history(ObjectId::Stack(stack.id))).unwrap_or_default();
+        let mut views = vec![];
+        for entry in history::entries(earlier, present_entry(&state, &state, name)) {
+            views.push(self.deployment_view(&entry, store::decode_changes(&entry.deployment)));
+        }
         let trials = stack_services(&state, name).filter_map(|service| {
             Some(format!("{} {}", service.spec.name, service.trial_position()?))
         });
@@ -44,12 +45,12 @@ impl Draft<'_> {
     /// The entry for this change in the history of the stack. Deployments are numbered from 1.
     pub(super) fn deployment(&self) -> Deployment {
         let as_first = Deployment {
-            restores: self.restores,
+            restores: self.restored_deployment,
             changes: store::encode_changes(&self.changed_fields()),
-            ..self.api.deployment(1, self.now)
+            ..self.api.new_deployment(1, self.now)
         };
         let is_recorded = self.stored().is_some_and(|old| old.deployment.is_some());
-        if !is_recorded && !has_members(&self.before, &self.stack) {
+        if !is_recorded && !has_objects(&self.before, &self.stack) {
             return as_first;
         }
         let present = present_entry(&self.before, &self.state, &self.stack);
@@ -76,13 +77,13 @@ impl Draft<'_> {
                 break;
             }
             let mut object = object.clone();
-            let new = self.state.object(*id);
-            if let Some(new) = new
+            if let Some(new) = self.state.object(*id)
                 && is_complete
                 && object.effect != ObjectEffect::Remove
             {
-                let changed = fields::changes(self.before.object(*id).as_ref(), &new, &self.state);
-                bytes += changed.iter().map(size).sum::<usize>();
+                let changed =
+                    fields::field_changes(self.before.object(*id).as_ref(), &new, &self.state);
+                bytes += changed.iter().map(text_bytes).sum::<usize>();
                 is_complete = bytes <= FIELDS_BYTES_MAX;
                 if is_complete {
                     object.fields = changed;
@@ -98,7 +99,7 @@ impl Draft<'_> {
     }
 }
 
-fn size(change: &FieldChange) -> usize {
+fn text_bytes(change: &FieldChange) -> usize {
     let values = change.old.iter().chain(&change.new);
     change.field.len() + values.map(String::len).sum::<usize>()
 }
@@ -109,7 +110,7 @@ fn size(change: &FieldChange) -> usize {
 ///
 /// `next` is the state after the change being planned, which can end deployments of services. It
 /// equals `state` if there is no such change.
-fn present_entry(state: &State, next: &State, name: &str) -> Entry {
+fn present_entry(state: &State, next: &State, name: &str) -> HistoryEntry {
     let stack = state.stack_by_name(name);
     let recorded = stack.and_then(|stack| stack.deployment.clone());
     let results = stack_services(state, name).filter_map(|service| {
@@ -118,18 +119,19 @@ fn present_entry(state: &State, next: &State, name: &str) -> Entry {
             Some(changed) if !service.is_paused() => history::service_entries(next, changed),
             _ => history::service_entries(state, service),
         };
+        let is_in_time = |deployment: &Deployment| {
+            recorded.as_ref().is_none_or(|of_stack| deployment.created_at <= of_stack.created_at)
+        };
+        let present_number = service.present_deployment().number;
         let entry = entries.into_iter().rfind(|entry| {
-            entry.deployment.number <= service.present_deployment().number
-                && recorded
-                    .as_ref()
-                    .is_none_or(|of_stack| entry.deployment.created_at <= of_stack.created_at)
+            entry.deployment.number <= present_number && is_in_time(&entry.deployment)
         })?;
         Some((entry.outcome, entry.is_rejected))
     });
     // Among equal outcomes, a real failure takes priority over a rollback by a user.
     let worst = results.max_by_key(|(outcome, is_rejected)| (*outcome, !is_rejected));
     let (outcome, is_rejected) = worst.unwrap_or((Outcome::Succeeded, false));
-    Entry {
+    HistoryEntry {
         deployment: recorded.unwrap_or_else(|| Deployment::unrecorded(Timestamp::default())),
         outcome,
         is_rejected,
@@ -137,10 +139,8 @@ fn present_entry(state: &State, next: &State, name: &str) -> Entry {
 }
 
 /// Whether the stack has objects other than networks that wait for their removal.
-fn has_members(state: &State, name: &str) -> bool {
-    let stack = state.stack_by_name(name);
-    let leaving = stack.map_or(&[][..], |stack| &stack.leaving);
-    let kinds = [Kind::Service, Kind::Secret, Kind::Config, Kind::Network];
-    let mut all = kinds.into_iter().flat_map(|kind| members(state, name, kind));
-    all.any(|member| !matches!(member.id(), ObjectId::Network(id) if leaving.contains(&id)))
+fn has_objects(state: &State, name: &str) -> bool {
+    let leaving = state.stack_by_name(name).map(|stack| &stack.leaving[..]).unwrap_or_default();
+    let mut objects = KINDS.into_iter().flat_map(|kind| stack_objects(state, name, kind));
+    objects.any(|object| !matches!(object.id(), ObjectId::Network(id) if leaving.contains(&id)))
 }

@@ -16,7 +16,7 @@ use crate::{ControlApi, Error, ImageOptions, ObjectProblem};
 const REQUESTS_MAX: usize = 16;
 
 /// The resolved images of a stack. `choices` has the order of the services.
-pub(super) struct Images {
+pub(super) struct ResolvedImages {
     pub(super) choices: Vec<ImageChoice>,
     pub(super) warnings: Vec<String>,
     pub(super) problems: Vec<ObjectProblem>,
@@ -34,17 +34,17 @@ pub(super) enum ImageChoice {
 impl ImageChoice {
     /// Sets the image and platforms of `task`. `stored` is the present spec of its service, if any.
     pub(super) fn apply(&self, task: &mut TaskSpec, stored: Option<&ServiceSpec>) {
-        let source = match (self, stored) {
+        let chosen = match (self, stored) {
             (Self::Resolved(resolved), _) => resolved,
             (Self::Stored, Some(stored)) => &stored.task,
             // The service was removed in the meantime.
             (Self::Stored, None) => return,
         };
-        // An image that was found on the nodes has no platforms. If it is the stored image, keep
-        // the stored platforms, so that an unreachable registry does not cause an update.
-        let with_same_image =
-            stored.filter(|stored| stored.task.container.image == source.container.image);
-        let source = with_same_image.map_or(source, |stored| &stored.task);
+        // If the registry is unreachable, the image comes from a node and has no platforms. For the
+        // stored image, the stored platforms are kept, so that this does not cause an update.
+        let stored_with_same_image =
+            stored.filter(|stored| stored.task.container.image == chosen.container.image);
+        let source = stored_with_same_image.map_or(chosen, |stored| &stored.task);
         task.container.image.clone_from(&source.container.image);
         task.placement.platforms.clone_from(&source.placement.platforms);
     }
@@ -52,18 +52,17 @@ impl ImageChoice {
 
 impl ControlApi {
     /// Determines the images of all services. Each image is resolved once.
-    pub(super) async fn resolve_images(&self, request: &DeployStack) -> Images {
+    pub(super) async fn resolve_images(&self, request: &DeployStack) -> ResolvedImages {
         let state = self.state();
         let services = &request.spec.services;
         let image_of = |spec: &ServiceSpec| spec.task.container.image.to_string();
         // The label holds the image as the compose files name it, before it is pinned to a digest.
         let is_unchanged = |spec: &ServiceSpec| {
             let stored = state.service_by_name(&spec.name);
-            let label = |spec: &ServiceSpec| spec.labels.get(STACK_IMAGE_LABEL).cloned();
-            stored.is_some_and(|stored| {
-                label(&stored.spec).is_some() && label(&stored.spec) == label(spec)
-            })
+            let stored_label = stored.and_then(|stored| stored.spec.labels.get(STACK_IMAGE_LABEL));
+            stored_label.is_some() && stored_label == spec.labels.get(STACK_IMAGE_LABEL)
         };
+        // An unchanged image is only looked up again if the request demands that.
         let is_kept =
             |spec: &ServiceSpec| request.images != ResolveImages::Always && is_unchanged(spec);
         let unresolved: BTreeMap<_, _> = services
@@ -82,30 +81,31 @@ impl ControlApi {
         let mut warnings = vec![];
         let mut choices = vec![];
         for spec in services {
-            choices.push(match answers.get(&image_of(spec)) {
-                _ if is_kept(spec) => ImageChoice::Stored,
+            let answer = answers.get(&image_of(spec)).filter(|_| !is_kept(spec));
+            let mut choice = ImageChoice::Stored;
+            match answer {
+                None => {}
                 Some(Ok((task, warning))) => {
                     warnings.extend(warning.clone());
-                    ImageChoice::Resolved(task.clone())
+                    choice = ImageChoice::Resolved(task.clone());
                 }
                 Some(Err(error)) if is_unchanged(spec) => {
                     warnings.push(format!("service {} keeps its image: {error}", spec.name));
-                    ImageChoice::Stored
                 }
+                // The deployment fails, but the service is still planned to find other problems.
                 Some(Err(error)) => {
-                    let field = "ContainerSpec.Image".to_owned();
-                    let problem = error.to_string();
-                    problems.push(problem_of(Kind::Service, &spec.name, field, problem));
-                    ImageChoice::Stored
+                    let field = "ContainerSpec.Image";
+                    problems.push(problem_of(Kind::Service, &spec.name, field, &error.to_string()));
                 }
-                None => ImageChoice::Stored,
-            });
+            }
+            choices.push(choice);
         }
         warnings.sort_unstable();
         warnings.dedup();
-        Images { choices, warnings, problems }
+        ResolvedImages { choices, warnings, problems }
     }
 
+    /// Returns a spec with only the pinned image and its platforms, and a warning if there is one.
     async fn resolve_service_image(
         &self,
         request: &DeployStack,
@@ -116,8 +116,8 @@ impl ControlApi {
         let mut only_image = ServiceSpec { task: Arc::new(task), ..ServiceSpec::default() };
         let options = ImageOptions {
             no_resolve: request.images == ResolveImages::Never,
-            credentials: request.credentials_for(spec).cloned(),
-            store_credentials: false,
+            credentials: request.sealed_credentials_for(spec).map(<[u8]>::to_vec),
+            ..ImageOptions::default()
         };
         let warning = self.resolve_image(&mut only_image, &options).await?;
         Ok((only_image.task, warning))

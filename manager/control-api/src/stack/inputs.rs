@@ -10,20 +10,25 @@ use types::stack::{STACK_LABEL, StackContent};
 use types::{NetworkSpec, ServiceSpec};
 
 use super::DeployStack;
-use super::draft::{Names, numbered};
+use super::draft::{Positions, positions_of};
 use super::images::ImageChoice;
 use crate::content::Vault;
 use crate::service::dependencies::check_cycle;
 use crate::{ControlApi, Error, Invalid, ObjectProblem};
 
+/// The field of a problem that concerns no known field.
+pub(super) const UNKNOWN_FIELD: &str = "";
+
+/// A request with its images resolved and its secrets decrypted.
 pub(super) struct Inputs {
     pub(super) networks: Vec<NetworkSpec>,
+    /// Each secret with its data, unless a driver provides that.
     pub(super) secrets: Vec<(ContentSpec, Option<Plain>)>,
     pub(super) configs: Vec<(ContentSpec, Option<Plain>)>,
     /// Sorted so that each service comes after its dependencies.
     pub(super) services: Vec<ServiceInput>,
     /// The position of each object in the compose files.
-    pub(super) names: Names,
+    pub(super) positions: Positions,
     /// Encrypts secrets and credentials for the store.
     pub(super) vault: Vault,
     /// Whether to remove objects of the stack that the compose files do not contain.
@@ -41,46 +46,44 @@ pub(super) struct ServiceInput {
 }
 
 impl Inputs {
-    /// Reads a request, resolves its images and decrypts its secrets.
+    /// Labels all objects of a request with the stack, resolves its images and decrypts its data.
     pub(super) async fn read(api: &ControlApi, mut request: DeployStack) -> Result<Self, Error> {
         let stack = &mut request.spec;
         if stack.name.trim().is_empty() {
             return Err(Invalid::new("Name", "a stack needs a name").into());
         }
-        let label = (STACK_LABEL.to_owned(), stack.name.clone());
         let contents = stack.secrets.iter_mut().chain(&mut stack.configs);
-        let labels = contents
+        let labels_of_objects = contents
             .map(|content| &mut content.spec.labels)
             .chain(stack.networks.iter_mut().map(|network| &mut network.labels))
             .chain(stack.services.iter_mut().map(|service| &mut service.labels));
-        for object_labels in labels {
-            object_labels.extend([label.clone()]);
+        for labels in labels_of_objects {
+            labels.insert(STACK_LABEL.to_owned(), stack.name.clone());
         }
-        let names = unique_names(&request)?;
+        let positions = unique_positions(&request)?;
         let images = api.resolve_images(&request).await;
         let vault = api.vault_for(&request).await?;
-        let services = std::mem::take(&mut request.spec.services);
-        let mut inputs = vec![];
-        for (spec, image) in services.into_iter().zip(images.choices) {
+        let specs = std::mem::take(&mut request.spec.services);
+        let mut services = vec![];
+        for (spec, image) in specs.into_iter().zip(images.choices) {
             let credentials = api.credentials_to_store(&request, &spec)?;
-            inputs.push(ServiceInput { spec, image, credentials });
+            services.push(ServiceInput { spec, image, credentials });
         }
-        let open = |secret: StackContent| {
+        let open_secret = |secret: StackContent| {
             let sealed = secret.data.as_ref();
             let plain = sealed.map(|data| api.open_from_user(&secret.spec.name, data.bytes()));
             Ok((secret.spec, plain.transpose()?))
         };
-        let secrets = request.spec.secrets.into_iter().map(open);
-        let plain = |config: StackContent| {
-            let data = config.data.map(|data| Plain::new(data.bytes().to_vec()));
-            (config.spec, data)
+        let read_config = |config: StackContent| {
+            (config.spec, config.data.map(|data| Plain::new(data.bytes().to_vec())))
         };
+        let stack = request.spec;
         Ok(Self {
-            secrets: secrets.collect::<Result<_, Error>>()?,
-            configs: request.spec.configs.into_iter().map(plain).collect(),
-            networks: request.spec.networks,
-            services: in_dependency_order(inputs)?,
-            names,
+            secrets: stack.secrets.into_iter().map(open_secret).collect::<Result<_, Error>>()?,
+            configs: stack.configs.into_iter().map(read_config).collect(),
+            networks: stack.networks,
+            services: in_dependency_order(services)?,
+            positions,
             vault,
             prune: request.prune,
             warnings: images.warnings,
@@ -90,15 +93,15 @@ impl Inputs {
 }
 
 impl ControlApi {
-    /// The vault for the secrets of a deployment, with a temporary key if the cluster has none yet.
+    /// The vault for a deployment, without a key if nothing is encrypted. If the cluster has no key
+    /// yet, a temporary one serves for the validation, which stores nothing.
     async fn vault_for(&self, request: &DeployStack) -> Result<Vault, Error> {
-        let stack = &request.spec;
-        if stack.secrets.is_empty() && !request.store_credentials {
+        if request.spec.secrets.is_empty() && !request.store_credentials {
             return Ok(Vault::new(None));
         }
         let key = if self.stored_cluster()?.content_key.is_empty() {
-            let key = StoreKey::generate().and_then(|key| StoreKey::try_from(&**key));
-            key.map_err(Error::Seal)?
+            let bytes = StoreKey::generate().map_err(Error::Seal)?;
+            StoreKey::try_from(&bytes[..]).map_err(Error::Seal)?
         } else {
             self.store_key().await?
         };
@@ -113,59 +116,55 @@ impl ControlApi {
         if !request.store_credentials {
             return Ok(None);
         }
-        let sealed = request.credentials_for(spec);
+        let sealed = request.sealed_credentials_for(spec);
         sealed.map(|sealed| self.open_from_user(seal::CREDENTIALS_CONTEXT, sealed)).transpose()
     }
 }
 
 impl DeployStack {
     /// The credentials for the registry of an image.
-    pub(super) fn credentials_for(&self, spec: &ServiceSpec) -> Option<&Vec<u8>> {
+    pub(super) fn sealed_credentials_for(&self, spec: &ServiceSpec) -> Option<&[u8]> {
         match spec.task.container.image.value() {
-            Ok(ImageName::Reference(name)) => self.credentials.get(name.domain()),
+            Ok(ImageName::Reference(name)) => Some(self.credentials.get(name.domain())?.as_slice()),
             Ok(ImageName::Id(_)) | Err(_) => None,
         }
     }
 }
 
-/// The names of all objects, which must be unique.
-fn unique_names(request: &DeployStack) -> Result<Names, Error> {
+/// The positions of all objects. Fails if a name occurs twice.
+fn unique_positions(request: &DeployStack) -> Result<Positions, Error> {
     let stack = &request.spec;
     let networks = stack.networks.iter().map(|network| (Kind::Network, &network.name));
     let secrets = stack.secrets.iter().map(|secret| (Kind::Secret, &secret.spec.name));
     let configs = stack.configs.iter().map(|config| (Kind::Config, &config.spec.name));
     let services = stack.services.iter().map(|service| (Kind::Service, &service.name));
-    let all = || {
-        let contents = secrets.clone().chain(configs.clone());
-        networks.clone().chain(contents).chain(services.clone())
-    };
+    let names = networks.chain(secrets).chain(configs).chain(services);
     let mut seen = BTreeSet::new();
     let mut problems = vec![];
-    for (kind, name) in all() {
+    for (kind, name) in names.clone() {
         if !seen.insert((kind, name.to_lowercase())) {
-            let problem = "the stack contains it twice: use another name".to_owned();
-            problems.push(problem_of(kind, name, String::new(), problem));
+            let problem = "the stack contains it twice: use another name";
+            problems.push(problem_of(kind, name, UNKNOWN_FIELD, problem));
         }
     }
-    if problems.is_empty() { Ok(numbered(all())) } else { Err(Error::Objects(problems)) }
+    if problems.is_empty() { Ok(positions_of(names)) } else { Err(Error::Objects(problems)) }
 }
 
-pub(super) fn problem_of(kind: Kind, name: &str, field: String, problem: String) -> ObjectProblem {
-    ObjectProblem { kind, name: name.to_owned(), field, value: String::new(), problem }
+/// A problem with a whole field of an object, so that it has no `value`.
+pub(super) fn problem_of(kind: Kind, name: &str, field: &str, problem: &str) -> ObjectProblem {
+    let [name, field, problem] = [name, field, problem].map(str::to_owned);
+    ObjectProblem { kind, name, field, value: String::new(), problem }
 }
 
-/// Moves each service behind those on which it depends. Otherwise, the order stays the same.
+/// Sorts the services stably by the depth of their dependencies within the stack. Fails for cycles,
+/// so that each round of the sort places at least one service.
 fn in_dependency_order(services: Vec<ServiceInput>) -> Result<Vec<ServiceInput>, Error> {
-    let specs =
-        services.iter().map(|service| (service.spec.name.clone(), service.spec.depends_on.clone()));
-    let dependencies: BTreeMap<_, _> = specs.collect();
+    let entry = |input: &ServiceInput| (input.spec.name.clone(), input.spec.depends_on.clone());
+    let dependencies: BTreeMap<_, _> = services.iter().map(entry).collect();
     let mut problems = vec![];
     for name in dependencies.keys() {
-        let dependencies_of =
-            |name: &str| dependencies.get(name).map(|dependencies| &**dependencies);
-        if let Err(error) = check_cycle(name, dependencies_of) {
-            let field = "DependsOn".to_owned();
-            problems.push(problem_of(Kind::Service, name, field, error.to_string()));
+        if let Err(error) = check_cycle(name, |other| dependencies.get(other).map(Vec::as_slice)) {
+            problems.push(problem_of(Kind::Service, name, "DependsOn", &error.to_string()));
         }
     }
     if !problems.is_empty() {

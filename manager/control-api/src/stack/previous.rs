@@ -5,14 +5,15 @@ use types::deployment::Deployment;
 use types::stack::{ServiceCredentials, Stack, StackObjects};
 use types::{Meta, Service, ServiceSpec, StackId};
 
-use super::draft::{Draft, members};
-use super::write::fits;
+use super::draft::{Draft, stack_objects};
+use super::write::fits_in_transaction;
 
 impl Draft<'_> {
-    /// The present deployment after this change, and the objects before it.
+    /// The deployment and the rollback objects for the stack's record. There are no objects for a
+    /// new stack, or if they are too large, which adds a warning.
     pub(super) fn deployment_and_previous(&mut self) -> (Option<Deployment>, Option<StackObjects>) {
         if let Some(stored) = self.stored()
-            && self.only_resumes(stored)
+            && self.changes_no_spec(stored)
         {
             // Deploying the same files again must keep the objects to which a rollback returns.
             return (stored.deployment.clone(), stored.previous.clone());
@@ -20,8 +21,8 @@ impl Draft<'_> {
         let deployment = self.deployment();
         let objects = self.objects_before();
         if !self.removed_contents_fit(&deployment, &objects) {
-            let warning = "the removed secrets and configs are too large to keep: this change cannot be \
-                           rolled back";
+            let warning = "the removed secrets and configs are too large to keep: this change \
+                           cannot be rolled back";
             self.changes.warnings.push(warning.to_owned());
             return (Some(deployment), None);
         }
@@ -29,28 +30,28 @@ impl Draft<'_> {
         (Some(deployment), previous)
     }
 
-    /// Whether the changes only resume updates, replace credentials or complete interrupted
-    /// removals.
-    fn only_resumes(&self, stored: &Stack) -> bool {
-        let removals = stored.previous.as_ref().map_or(&[][..], |objects| &objects.removed);
-        let resumes = |action: &Action| match action {
+    /// Whether the actions only complete interrupted removals, or write services with their present
+    /// spec, which resumes their updates or replaces their credentials.
+    fn changes_no_spec(&self, stored: &Stack) -> bool {
+        let removed_ids = || stored.previous.iter().flat_map(|objects| &objects.removed);
+        let keeps_spec = |action: &Action| match action {
             Action::Update(Object::Service(new)) => {
-                let old = self.before.service(new.id);
-                old.is_some_and(|old| old.spec == new.spec)
+                self.before.service(new.id).is_some_and(|old| old.spec == new.spec)
             }
-            Action::Remove { id, .. } => removals.iter().any(|removed| removed == id.text()),
+            Action::Remove { id, .. } => removed_ids().any(|removed| removed == id.text()),
             _ => false,
         };
-        !self.actions.is_empty() && self.actions.iter().all(resumes)
+        !self.actions.is_empty() && self.actions.iter().all(keeps_spec)
     }
 
     /// The objects of the stack before this change. Only removed secrets and configs keep their
     /// data, because the store still has the data of the others.
     fn objects_before(&self) -> StackObjects {
         let mut objects = StackObjects::default();
-        let leaving_networks = self.stored().map_or(&[][..], |stack| &stack.leaving);
+        // These networks only wait for their last task to end, and no longer belong to the stack.
+        let leaving_networks = self.stored().map(|stack| &stack.leaving[..]).unwrap_or_default();
         for kind in [Kind::Network, Kind::Secret, Kind::Config, Kind::Service] {
-            for object in members(&self.before, &self.stack, kind) {
+            for object in stack_objects(&self.before, &self.stack, kind) {
                 let id = object.id();
                 let is_removed = self.state.object(id).is_none();
                 match object {
@@ -58,11 +59,11 @@ impl Draft<'_> {
                         objects.networks.push(network.as_ref().clone());
                     }
                     Object::Secret(secret) if is_removed => {
-                        objects.secrets.push(secret.as_ref().clone())
+                        objects.secrets.push(secret.as_ref().clone());
                     }
                     Object::Secret(secret) => objects.secrets.push(secret.without_data()),
                     Object::Config(config) if is_removed => {
-                        objects.configs.push(config.as_ref().clone())
+                        objects.configs.push(config.as_ref().clone());
                     }
                     Object::Config(config) => objects.configs.push(config.without_data()),
                     Object::Service(service) => {
@@ -86,17 +87,15 @@ impl Draft<'_> {
     }
 
     /// The spec to which a rollback of the stack returns a service. If the service was updated
-    /// alone since the stack's deployment, that update only counts once it has worked. Until then,
-    /// `fallback` returns the spec before it.
+    /// alone since the stack's deployment, that is its working version.
     fn deployed_spec<'s>(&self, service: &'s Service) -> &'s ServiceSpec {
-        let recorded = self.stored().and_then(|stack| stack.deployment.as_ref());
-        let was_updated_alone = recorded
-            .is_some_and(|recorded| recorded.created_at < service.present_deployment().created_at);
+        let stack_deployment = self.stored().and_then(|stack| stack.deployment.as_ref());
+        let was_updated_alone = stack_deployment
+            .is_some_and(|of_stack| of_stack.created_at < service.present_deployment().created_at);
         if was_updated_alone { service.fallback().unwrap_or(&service.spec) } else { &service.spec }
     }
 
-    /// Whether a transaction can store the data of the secrets and configs that this change
-    /// removes.
+    /// Whether a transaction can store the data of the removed secrets and configs.
     fn removed_contents_fit(&self, deployment: &Deployment, objects: &StackObjects) -> bool {
         let secrets = objects.secrets.iter().flat_map(|secret| &secret.versions);
         let configs = objects.configs.iter().flat_map(|config| &config.versions);
@@ -106,10 +105,10 @@ impl Draft<'_> {
             meta: Meta::default(),
             name: self.stack.clone(),
             previous: Some(objects.clone()),
-            leaving: self.leaving.clone(),
+            leaving: self.leaving_networks.clone(),
             deployment: Some(deployment.clone()),
         };
-        secrets.chain(configs).all(|version| version.data.is_empty())
-            || fits(&[Action::Create(record().into())])
+        let has_no_data = secrets.chain(configs).all(|version| version.data.is_empty());
+        has_no_data || fits_in_transaction(&[Action::Create(record().into())])
     }
 }

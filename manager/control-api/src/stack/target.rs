@@ -15,7 +15,7 @@ use crate::{ControlApi, Error, history};
 /// Maximum number of images that are looked up at once.
 const LOOKUPS_MAX: usize = 16;
 
-/// The goal of a rollback.
+/// The deployment to which a rollback returns.
 pub(super) struct Target {
     pub(super) objects: StackObjects,
     /// The number of the deployment that first had these settings; `None` without a history.
@@ -24,78 +24,83 @@ pub(super) struct Target {
     pub(super) warning: Option<String>,
 }
 
-/// The deployment with this number, or else the latest one that worked. `None` if there is no
-/// earlier one.
-pub(super) fn select(state: &State, name: &str, to: Option<u64>) -> Result<Option<Target>, Error> {
+/// The deployment with the number `requested`, or else the latest one that worked. `None` if the
+/// stack is unknown or has no earlier deployment.
+pub(super) fn select(
+    state: &State,
+    name: &str,
+    requested: Option<u64>,
+) -> Result<Option<Target>, Error> {
     let Some(stack) = state.stack_by_name(name) else { return Ok(None) };
     let entries = state.history(ObjectId::Stack(stack.id));
+    // Older daemons record no deployment. The default has the number 0, which matches no entry.
     let present = stack.deployment.clone().unwrap_or_default();
-    let earlier = match to {
-        Some(number) => history::find(entries, present.number, number)?,
-        None if entries.is_empty() => return Ok(unrecorded(stack)),
+    let earlier = match requested {
+        Some(number) => history::find_earlier(entries, present.number, number)?,
+        None if entries.is_empty() => return Ok(target_without_history(stack)),
         None => latest_that_worked(entries, &present).ok_or_else(|| {
             Error::Precondition(format!(
-                "no other deployment of the stack has worked: select one of `swarmctl stack history \
-                 {name}` with --to"
+                "no other deployment of the stack has worked: select one of `swarmctl stack \
+                 history {name}` with --to"
             ))
         })?,
     };
     let number = earlier.deployment.number;
-    let mut objects = earlier.objects().ok_or_else(|| history::too_large(earlier))?;
-    let later = entries.iter().filter(|other| other.deployment.number > number);
-    for later in later.filter_map(Earlier::objects) {
+    let mut objects = earlier.objects().ok_or_else(|| history::too_large_error(earlier))?;
+    let later_entries = entries.iter().filter(|other| other.deployment.number > number);
+    for later in later_entries.filter_map(Earlier::objects) {
         add_removed_data(&mut objects.secrets, &later.secrets);
         add_removed_data(&mut objects.configs, &later.configs);
     }
     use_present_networks(state, &mut objects);
-    let skips = to.is_none() && number + 1 < present.number;
-    Ok(Some(Target {
-        objects,
-        origin: Some(earlier.deployment.origin()),
-        warning: skips
-            .then(|| format!("returning to deployment {number}, and skipping the later ones")),
-    }))
+    let skips_deployments = requested.is_none() && number + 1 < present.number;
+    let warning = skips_deployments
+        .then(|| format!("returning to deployment {number}, and skipping the later ones"));
+    Ok(Some(Target { objects, origin: Some(earlier.deployment.origin()), warning }))
 }
 
 /// The target for a stack without a history, which an older daemon has deployed.
-fn unrecorded(stack: &Stack) -> Option<Target> {
+fn target_without_history(stack: &Stack) -> Option<Target> {
     Some(Target { objects: stack.previous.clone()?, origin: None, warning: None })
 }
 
 /// The latest deployment that has succeeded, among those whose settings differ from the present
 /// ones. Settings are identified by their `origin`, the number of the deployment that first had
-/// them. If none has succeeded, the result is the latest one that a user has just rolled back, or
-/// that is unfinished and either directly precedes the present one or is older than its origin.
+/// them. If none has succeeded, the result is the latest of these substitutes:
+///
+/// - The predecessor, if the user has just rolled it back. A second rollback thus undoes the first.
+/// - One without a result, unless the present deployment has already returned to a time before it.
+///   The predecessor always counts.
 fn latest_that_worked<'a>(entries: &'a [Earlier], present: &Deployment) -> Option<&'a Earlier> {
     let others =
         || entries.iter().filter(|earlier| earlier.deployment.origin() != present.origin());
-    let is_plausible = |earlier: &&Earlier| {
+    let is_substitute = |earlier: &&Earlier| {
         let is_predecessor = earlier.deployment.number + 1 == present.number;
         let was_just_rolled_back = is_predecessor && present.rejects && present.restores.is_some();
         let precedes_present = is_predecessor || earlier.deployment.number < present.origin();
-        was_just_rolled_back || earlier.outcome == Outcome::Unfinished && precedes_present
+        was_just_rolled_back || (earlier.outcome == Outcome::Unfinished && precedes_present)
     };
     let worked = others().rfind(|earlier| earlier.outcome == Outcome::Succeeded);
-    worked.or_else(|| others().rfind(is_plausible))
+    worked.or_else(|| others().rfind(is_substitute))
 }
 
-/// Fills in the data of secrets or configs from a later deployment. The history contains their data
-/// only in the deployment right before their removal.
+/// Fills in the data of removed secrets or configs from a later deployment. While they exist, the
+/// store has their data, so the history only has it in the deployment right before their removal.
 fn add_removed_data<Id: Copy + PartialEq>(contents: &mut [Content<Id>], later: &[Content<Id>]) {
     for content in contents.iter_mut().filter(|content| lacks_data(content)) {
-        let mut complete = later.iter().filter(|other| !lacks_data(other));
-        if let Some(removed) = complete.find(|other| other.id == content.id) {
-            content.versions.clone_from(&removed.versions);
+        let is_complete_copy = |other: &&Content<Id>| other.id == content.id && !lacks_data(other);
+        if let Some(copy) = later.iter().find(is_complete_copy) {
+            content.versions.clone_from(&copy.versions);
         }
     }
 }
 
+/// Whether the history has left out the data of a version. Stored data is never empty.
 pub(super) fn lacks_data<Id>(content: &Content<Id>) -> bool {
-    let mut versions = content.versions.iter();
-    versions.any(|version| version.data.is_empty())
+    content.versions.iter().any(|version| version.data.is_empty())
 }
 
-/// Replaces the IDs of networks that were removed and deployed again since.
+/// Replaces the IDs of networks that were removed and deployed again since the target deployment.
 fn use_present_networks(state: &State, objects: &mut StackObjects) {
     for network in &mut objects.networks {
         let present = state
@@ -114,13 +119,13 @@ fn use_present_networks(state: &State, objects: &mut StackObjects) {
 }
 
 impl ControlApi {
-    /// Fails if an image to which these objects return is gone.
+    /// Fails if one of the services in `objects` needs an image that is no longer available.
     pub(super) async fn check_earlier_images(
         &self,
         state: &State,
         objects: &StackObjects,
     ) -> Result<(), Error> {
-        let mut specs = BTreeMap::new();
+        let mut spec_by_image = BTreeMap::new();
         for spec in &objects.services {
             let image = &spec.task.container.image;
             let stored = state.service_by_name(&spec.name);
@@ -128,14 +133,14 @@ impl ControlApi {
                 stored.is_some_and(|service| service.spec.task.container.image == *image);
             // An image that needs a service's credentials cannot be checked: only nodes use them.
             let mut credentials = objects.credentials.iter();
-            let has_credentials = credentials.any(|kept| kept.service_name == spec.name)
+            let has_credentials = credentials.any(|entry| entry.service_name == spec.name)
                 || stored.is_some_and(|service| !service.registry_auth.is_empty());
             if !is_present_image && !has_credentials {
-                specs.insert(image, spec);
+                spec_by_image.insert(image, spec);
             }
         }
         let mut lookups = vec![];
-        for spec in specs.into_values() {
+        for spec in spec_by_image.into_values() {
             lookups.push(self.check_earlier_image(spec));
         }
         let results = futures::stream::iter(lookups).buffer_unordered(LOOKUPS_MAX);

@@ -1,5 +1,5 @@
-//! Writes the changes of a stack, completely or not at all. The exception are removals that need
-//! several transactions: an interruption can leave some of them undone.
+//! Writes the changes of a stack, completely or not at all. A large change has three phases: the
+//! prerequisites, the main transaction and the removals. Only the last can remain incomplete.
 
 use std::collections::BTreeSet;
 
@@ -11,26 +11,23 @@ use types::{Service, Timestamp};
 
 use crate::{ControlApi, Error};
 
-/// The transactions of a change, in their order.
-#[derive(Default)]
+/// The actions of the three phases. The first and the last can take several transactions each.
 pub(super) struct Transactions {
-    /// Networks, secrets and configs. They start nothing, and are removed again if `main` is
-    /// rejected.
-    first: Vec<Action>,
+    /// Networks, secrets and configs. They start nothing, and are removed if `main` is rejected.
+    prerequisites: Vec<Action>,
     /// The services that start or change, all at once.
     main: Vec<Action>,
-    /// Removals. If they are interrupted, the same command completes them.
-    last: Vec<Action>,
+    /// Removals, and for a rollback the stack's record. The same command completes them if needed.
+    removals: Vec<Action>,
 }
 
-/// When a change that needs several transactions writes the stack's own record, which holds the
-/// objects that a rollback restores.
+/// The phase that writes the stack's own record, which holds the objects that a rollback restores.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Recording {
-    /// With the services, so that a rollback is possible from then on.
-    AtOnce,
-    /// After the removals, so that a repeated rollback has the same target.
-    Last,
+    /// For deployments and removals. A rollback is possible as soon as the services have changed.
+    WithServices,
+    /// For rollbacks. The repetition of an interrupted one then has the same target.
+    AfterRemovals,
 }
 
 impl Transactions {
@@ -43,50 +40,56 @@ impl Transactions {
         actions: Vec<Action>,
         recording: Recording,
     ) -> Result<Self, Error> {
-        let mut parts = Self { main: actions, ..Self::default() };
-        if !fits(&parts.main) {
-            (parts.first, parts.main) = parts.main.into_iter().partition(starts_nothing);
-        }
-        if !fits(&parts.main) {
-            let ports = published_ports(&parts.main);
-            let mut changed = parts.main.iter().filter_map(changed_service);
-            let takes_routes = changed.any(|service| service.spec.has_routes());
-            // Removals can follow the main transaction, unless it needs their ports or routes.
-            let can_be_postponed = |action: &Action| match action {
-                Action::Remove { id: ObjectId::Service(id), .. } => {
-                    !state.service(*id).is_some_and(|service| {
-                        holds_any(service, &ports) || takes_routes && service.spec.has_routes()
-                    })
-                }
-                Action::Remove { id: ObjectId::Stack(_), .. }
-                | Action::Create(Object::Stack(_))
-                | Action::Update(Object::Stack(_)) => recording == Recording::Last,
-                action => matches!(action, Action::Remove { .. }),
-            };
-            (parts.last, parts.main) = parts.main.into_iter().partition(can_be_postponed);
-        }
-        if fits(&parts.main) && parts.last.chunks(1).all(fits) {
-            return Ok(parts);
+        let (prerequisites, rest) = split_off_if_too_large(actions, starts_nothing);
+        let ports = published_ports(&rest);
+        let takes_routes =
+            rest.iter().filter_map(changed_service).any(|service| service.spec.has_routes());
+        // Removals can follow the main transaction, unless it needs their ports or routes.
+        let blocks_main = |service: &Service| {
+            holds_any_port(service, &ports) || (takes_routes && service.spec.has_routes())
+        };
+        let (removals, main) = split_off_if_too_large(rest, |action| match action {
+            Action::Remove { id: ObjectId::Service(id), .. } => {
+                state.service(*id).is_none_or(|service| !blocks_main(service))
+            }
+            Action::Remove { id: ObjectId::Stack(_), .. }
+            | Action::Create(Object::Stack(_))
+            | Action::Update(Object::Stack(_)) => recording == Recording::AfterRemovals,
+            action => matches!(action, Action::Remove { .. }),
+        });
+        let fits_alone = |action: &Action| fits_in_transaction(std::slice::from_ref(action));
+        if fits_in_transaction(&main) && removals.iter().all(fits_alone) {
+            return Ok(Self { prerequisites, main, removals });
         }
         Err(Error::Precondition(format!(
-            "the change is too large: deploy it in parts, each with less than {TRANSACTION_ACTIONS_MAX} \
-             services and {} KiB",
+            "the change is too large: deploy it in parts, each with less than \
+             {TRANSACTION_ACTIONS_MAX} services and {} KiB",
             TRANSACTION_BYTES_MAX / 1024
         )))
     }
 }
 
+/// The actions that can move to another phase, and the rest. None move if all fit together.
+fn split_off_if_too_large(
+    actions: Vec<Action>,
+    can_move: impl Fn(&Action) -> bool,
+) -> (Vec<Action>, Vec<Action>) {
+    if fits_in_transaction(&actions) {
+        return (vec![], actions);
+    }
+    actions.into_iter().partition(can_move)
+}
+
 impl ControlApi {
+    /// Writes the phases in their order.
     pub(super) async fn write_stack(&self, transactions: Transactions) -> Result<(), Error> {
-        let Transactions { first, main, last } = transactions;
-        let created: Vec<ObjectId> = first
-            .iter()
-            .filter_map(|action| match action {
-                Action::Create(object) => Some(object.id()),
-                _ => None,
-            })
-            .collect();
-        let mut before_removals = batches(first);
+        let Transactions { prerequisites, main, removals } = transactions;
+        let created_id = |action: &Action| match action {
+            Action::Create(object) => Some(object.id()),
+            _ => None,
+        };
+        let created: Vec<ObjectId> = prerequisites.iter().filter_map(created_id).collect();
+        let mut before_removals = batches(prerequisites);
         if !main.is_empty() {
             before_removals.push(main);
         }
@@ -94,7 +97,7 @@ impl ControlApi {
             self.remove_created(created).await;
             return Err(error);
         }
-        self.propose_all(batches(last)).await
+        self.propose_all(batches(removals)).await
     }
 
     async fn propose_all(&self, batches: Vec<Vec<Action>>) -> Result<(), Error> {
@@ -108,9 +111,9 @@ impl ControlApi {
     /// deployment finds and uses them.
     async fn remove_created(&self, created: Vec<ObjectId>) {
         let state = self.state();
-        let left = created.into_iter().filter(|id| state.object(*id).is_some());
-        let remove = left.map(|id| Action::Remove { id, version: None });
-        for batch in batches(remove.collect()) {
+        let existing = created.into_iter().filter(|id| state.object(*id).is_some());
+        let removals = existing.map(|id| Action::Remove { id, version: None });
+        for batch in batches(removals.collect()) {
             if let Err(error) = self.propose(batch).await {
                 tracing::warn!(%error, "failed to remove the objects of a rejected stack");
             }
@@ -132,7 +135,8 @@ fn published_ports(actions: &[Action]) -> BTreeSet<u16> {
     ports.map(|port| port.published_port).filter(|port| *port != 0).collect()
 }
 
-fn holds_any(service: &Service, ports: &BTreeSet<u16>) -> bool {
+/// Whether the service requests one of these ports, or was allocated one as a free port.
+fn holds_any_port(service: &Service, ports: &BTreeSet<u16>) -> bool {
     let mut held = service.spec.endpoint.ports.iter().chain(&service.endpoint.ports);
     held.any(|port| ports.contains(&port.published_port))
 }
@@ -146,11 +150,11 @@ fn starts_nothing(action: &Action) -> bool {
 }
 
 /// Whether the store accepts the actions as one transaction.
-pub(super) fn fits(actions: &[Action]) -> bool {
-    actions.len() <= TRANSACTION_ACTIONS_MAX && bytes(actions) <= TRANSACTION_BYTES_MAX
+pub(super) fn fits_in_transaction(actions: &[Action]) -> bool {
+    actions.len() <= TRANSACTION_ACTIONS_MAX && encoded_size(actions) <= TRANSACTION_BYTES_MAX
 }
 
-fn bytes(actions: &[Action]) -> usize {
+fn encoded_size(actions: &[Action]) -> usize {
     encode_transaction(&Transaction { now: Timestamp::default(), actions: actions.to_vec() }).len()
 }
 
@@ -159,10 +163,10 @@ fn batches(actions: Vec<Action>) -> Vec<Vec<Action>> {
     let mut batches: Vec<Vec<Action>> = vec![];
     let mut batch_bytes = 0;
     for action in actions {
-        let size = bytes(std::slice::from_ref(&action));
-        let is_full = |batch: &Vec<Action>| batch.len() == TRANSACTION_ACTIONS_MAX;
+        let size = encoded_size(std::slice::from_ref(&action));
+        let has_free_bytes = batch_bytes + size <= TRANSACTION_BYTES_MAX;
         match batches.last_mut() {
-            Some(batch) if batch_bytes + size <= TRANSACTION_BYTES_MAX && !is_full(batch) => {
+            Some(batch) if has_free_bytes && batch.len() < TRANSACTION_ACTIONS_MAX => {
                 batch.push(action);
                 batch_bytes += size;
             }

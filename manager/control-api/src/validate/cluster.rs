@@ -6,7 +6,7 @@ use signature::PublicKey;
 use types::ClusterSpec;
 use types::trust::TrustedKey;
 
-use super::{Checked, Invalid, cluster_network, labels};
+use super::{Checked, Invalid, cluster_network, labels, valid};
 
 /// Minimum heartbeat period. Shorter periods would overload the nodes.
 const HEARTBEAT_PERIOD_MIN: Duration = Duration::from_millis(100);
@@ -23,7 +23,7 @@ const TRUSTED_KEYS_MAX: usize = 100;
 pub fn cluster_spec(spec: &ClusterSpec, cert_expiry_min: Duration) -> Checked {
     labels("Labels", &spec.labels)?;
     cluster_network(&spec.network)?;
-    spec.routes.iter().try_for_each(crate::route::check::settings)?;
+    spec.routes.iter().try_for_each(crate::route::check::check_settings)?;
     if spec.node_cert_expiry < cert_expiry_min {
         // `Debug` would print the usual minimum as 3600s.
         let min = if cert_expiry_min == identity::NODE_VALIDITY_MIN {
@@ -31,19 +31,14 @@ pub fn cluster_spec(spec: &ClusterSpec, cert_expiry_min: Duration) -> Checked {
         } else {
             format!("{cert_expiry_min:?}")
         };
-        return Err(Invalid::new(
-            "CAConfig.NodeCertExpiry",
-            format!(
-                "{:?} is too short: the minimum certificate expiry time is {min}",
-                spec.node_cert_expiry
-            ),
-        ));
+        let expiry = spec.node_cert_expiry;
+        let problem =
+            format!("{expiry:?} is too short: the minimum certificate expiry time is {min}");
+        return Err(Invalid::new("CAConfig.NodeCertExpiry", problem));
     }
     for (index, external) in spec.external_cas.iter().enumerate() {
-        if let Err(error) = transport::external_ca::address(&external.url) {
-            let field = format!("CAConfig.ExternalCAs[{index}].URL");
-            return Err(Invalid::new(field, error));
-        }
+        let field = format!("CAConfig.ExternalCAs[{index}].URL");
+        valid(field, transport::external_ca::address(&external.url))?;
     }
     if !(HEARTBEAT_PERIOD_MIN..=HEARTBEAT_PERIOD_MAX).contains(&spec.heartbeat_period) {
         return Err(Invalid::new(
@@ -55,31 +50,25 @@ pub fn cluster_spec(spec: &ClusterSpec, cert_expiry_min: Duration) -> Checked {
             ),
         ));
     }
-    if let Some(time) = spec.replace_after.filter(|time| *time > REPLACE_AFTER_MAX) {
-        let problem = format!("{time:?} is too long: the maximum is {REPLACE_AFTER_MAX:?}");
+    if let Some(delay) = spec.replace_after.filter(|delay| *delay > REPLACE_AFTER_MAX) {
+        let problem = format!("{delay:?} is too long: the maximum is {REPLACE_AFTER_MAX:?}");
         return Err(Invalid::new("ReplaceAfter", problem));
     }
     if spec.snapshot_interval == 0 {
-        return Err(Invalid::new(
-            "Raft.SnapshotInterval",
-            "0 is not a valid snapshot interval: it must be 1 or more",
-        ));
+        let problem = "0 is not a valid snapshot interval: it must be 1 or more";
+        return Err(Invalid::new("Raft.SnapshotInterval", problem));
     }
-    trusted_keys(&spec.trusted_keys)
+    check_trusted_keys(&spec.trusted_keys)
 }
 
-fn trusted_keys(keys: &[TrustedKey]) -> Checked {
+fn check_trusted_keys(keys: &[TrustedKey]) -> Checked {
     if keys.len() > TRUSTED_KEYS_MAX {
         let problem = format!("{} keys are too many: the limit is {TRUSTED_KEYS_MAX}", keys.len());
         return Err(Invalid::new("TrustedKeys", problem));
     }
     for (index, key) in keys.iter().enumerate() {
-        if let Err(error) = key.scope.value() {
-            return Err(Invalid::new(format!("TrustedKeys[{index}].Scope"), error.to_string()));
-        }
-        if let Err(error) = key.public_key.parse::<PublicKey>() {
-            return Err(Invalid::new(format!("TrustedKeys[{index}].PublicKey"), error.to_string()));
-        }
+        valid(format!("TrustedKeys[{index}].Scope"), key.scope.value())?;
+        valid(format!("TrustedKeys[{index}].PublicKey"), key.public_key.parse::<PublicKey>())?;
     }
     Ok(())
 }

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use types::ContainerSpec;
 use types::container_spec::{DnsConfig, HostAlias, Ulimit, Variable};
 
+use super::options::check_runtime_options;
+use super::text::{self, domain_name};
 use super::{
-    Checked, Invalid, domain_name, each, healthcheck, hostname, labels, mounts, options::options,
-    references, text, user, valid,
+    Checked, Invalid, check_each, healthcheck, hostname, labels, mounts, references, user, valid,
 };
 
 /// Maximum number of DNS servers. The C library ignores further ones, as does the DNS server of
@@ -15,43 +16,45 @@ use super::{
 const NAMESERVERS_MAX: usize = 3;
 
 /// Validates a container spec. Many fields keep the text of the user, which `value` and `optional`
-/// parse. `valid` and `each` turn the errors of parsing into an [`Invalid`] for the field.
+/// parse. `valid` and `check_each` turn the errors of parsing into an [`Invalid`] for the field.
 pub fn container_spec(spec: &ContainerSpec) -> Checked {
     valid("ContainerSpec.Image", spec.image.value())?;
     labels("ContainerSpec.Labels", &spec.labels)?;
     check_no_nul("ContainerSpec.Command", &spec.command)?;
     check_no_nul("ContainerSpec.Args", &spec.args)?;
     hostname("ContainerSpec.Hostname", &spec.hostname)?;
-    each("ContainerSpec.Env", &spec.env, |text| Variable::parse(text))?;
+    check_each("ContainerSpec.Env", &spec.env, |text| Variable::parse(text))?;
     valid("ContainerSpec.Dir", spec.dir.optional())?;
     user("ContainerSpec.User", &spec.user)?;
     check_groups(&spec.groups)?;
     valid("ContainerSpec.StopSignal", spec.stop_signal.optional())?;
     mounts("ContainerSpec.Mounts", &spec.mounts)?;
-    each("ContainerSpec.CapabilityAdd", &spec.capability_add, |capability| capability.value())?;
-    each("ContainerSpec.CapabilityDrop", &spec.capability_drop, |capability| capability.value())?;
+    check_each("ContainerSpec.CapabilityAdd", &spec.capability_add, |capability| {
+        capability.value()
+    })?;
+    check_each("ContainerSpec.CapabilityDrop", &spec.capability_drop, |capability| {
+        capability.value()
+    })?;
     check_ulimits(&spec.ulimits)?;
     spec.healthcheck.as_ref().map_or(Ok(()), healthcheck)?;
     check_dns(&spec.dns)?;
     check_hosts(&spec.hosts)?;
-    options(spec)?;
+    check_runtime_options(spec)?;
     references(spec)
 }
 
 fn check_no_nul(field: &str, texts: &[String]) -> Checked {
-    texts
-        .iter()
-        .enumerate()
-        .try_for_each(|(index, text)| text::no_nul(format!("{field}[{index}]"), text))
+    for (index, word) in texts.iter().enumerate() {
+        text::no_nul(format!("{field}[{index}]"), word)?;
+    }
+    Ok(())
 }
 
 fn check_groups(groups: &[String]) -> Checked {
     for (index, group) in groups.iter().enumerate() {
         if group.is_empty() || group.contains([':', '\0']) || group.contains(char::is_whitespace) {
-            return Err(Invalid::new(
-                format!("ContainerSpec.Groups[{index}]"),
-                format!("{group:?} is not a valid group name or GID"),
-            ));
+            let problem = format!("{group:?} is not a valid group name or GID");
+            return Err(Invalid::new(format!("ContainerSpec.Groups[{index}]"), problem));
         }
     }
     Ok(())
@@ -60,10 +63,8 @@ fn check_groups(groups: &[String]) -> Checked {
 fn check_dns(dns: &DnsConfig) -> Checked {
     if dns.nameservers.len() > NAMESERVERS_MAX {
         let count = dns.nameservers.len();
-        return Err(Invalid::new(
-            "ContainerSpec.DNSConfig.Nameservers",
-            format!("{count} servers exceed the limit of {NAMESERVERS_MAX}"),
-        ));
+        let problem = format!("{count} servers exceed the limit of {NAMESERVERS_MAX}");
+        return Err(Invalid::new("ContainerSpec.DNSConfig.Nameservers", problem));
     }
     for (index, server) in dns.nameservers.iter().enumerate() {
         if server.is_unspecified() || server.is_multicast() {
@@ -80,7 +81,7 @@ fn check_dns(dns: &DnsConfig) -> Checked {
         }
     }
     for (index, option) in dns.options.iter().enumerate() {
-        let is_word = !option.is_empty() && option.chars().all(|c| c.is_ascii_graphic());
+        let is_word = !option.is_empty() && option.chars().all(|symbol| symbol.is_ascii_graphic());
         if !is_word {
             return Err(Invalid::new(
                 format!("ContainerSpec.DNSConfig.Options[{index}]"),

@@ -19,7 +19,8 @@ pub fn secret(spec: &SecretSpec, size: Option<usize>) -> Checked {
     content_name("Name", &spec.name)?;
     labels("Labels", &spec.labels)?;
     match (&spec.driver, size) {
-        (None, size) => data_size(size.unwrap_or_default(), SECRET_BYTES_MAX),
+        // Without a driver, missing data is rejected like empty data.
+        (None, _) => data_size(size.unwrap_or(0), SECRET_BYTES_MAX),
         (Some(_), Some(_)) => Err(Invalid::new("Data", "must be empty for a secret with a driver")),
         (Some(driver), None) if driver.name.is_empty() => {
             Err(Invalid::new("Driver.Name", "a secret's driver must have a name"))
@@ -40,53 +41,46 @@ pub fn data_size(size: usize, max: usize) -> Checked {
     if (1..=max).contains(&size) {
         return Ok(());
     }
-    let limit = max + 1;
-    Err(Invalid::new(
-        "Data",
-        format!("must be larger than 0 and less than {limit} bytes, and has {size}"),
-    ))
+    // As in Docker, the message states an exclusive limit.
+    let problem = format!("must be larger than 0 and less than {} bytes, and has {size}", max + 1);
+    Err(Invalid::new("Data", problem))
 }
 
 /// Validates the name of a secret or config: at most 64 letters, digits, `-`, `_` and `.`, with a
 /// letter or digit at both ends.
 pub fn content_name(field: &str, name: &str) -> Checked {
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
-    let is_valid_end = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
-    let is_valid = name.len() <= NAME_LEN_MAX
+    let is_allowed = |symbol: char| symbol.is_ascii_alphanumeric() || "-_.".contains(symbol);
+    if name.len() <= NAME_LEN_MAX
         && name.chars().all(is_allowed)
-        && is_valid_end(name.chars().next())
-        && is_valid_end(name.chars().next_back());
-    if is_valid {
+        && text::has_alphanumeric_ends(name)
+    {
         return Ok(());
     }
-    Err(Invalid::new(
-        field,
-        format!(
-            "{name:?} is not a valid name: only {NAME_LEN_MAX} [a-zA-Z0-9-_.] characters are allowed, \
-             with a letter or digit at both ends"
-        ),
-    ))
+    let problem = format!(
+        "{name:?} is not a valid name: only {NAME_LEN_MAX} [a-zA-Z0-9-_.] characters are allowed, \
+         with a letter or digit at both ends"
+    );
+    Err(Invalid::new(field, problem))
 }
 
 /// Validates the references of a container to secrets and configs: each target must be valid and
 /// unique, also among the mounts. Paths are compared in the normalized form of `plain_path`.
 pub fn references(container: &ContainerSpec) -> Checked {
-    let mut targets = BTreeSet::new();
-    for mount in &container.mounts {
-        targets.insert(plain_path(&mount.target));
-    }
+    let mut targets: BTreeSet<_> =
+        container.mounts.iter().map(|mount| plain_path(&mount.target)).collect();
     for reference in container.contents() {
         let kind = reference.id.kind();
         let name = reference.name;
         let field = format!("ContainerSpec.{}[{name:?}]", field_name(reference.id));
-        let target = match (reference.target, reference.file()) {
-            (ReferenceTarget::Env(variable), _) => {
-                check_env_name(&field, variable)?;
+        let target = match reference.target {
+            ReferenceTarget::Env(variable) => {
+                check_env_name(&format!("{field}.Env"), variable)?;
                 variable.clone()
             }
-            (ReferenceTarget::File(file), resolved) => {
+            ReferenceTarget::File(file) => {
                 check_file_target(&field, file)?;
-                plain_path(&resolved.map_or_else(String::new, |(full_path, _)| full_path))
+                let (full_path, _) = reference.file().expect("the target is a file");
+                plain_path(&full_path)
             }
         };
         if !targets.insert(target.clone()) {
@@ -108,25 +102,24 @@ fn field_name(id: ContentId) -> &'static str {
 }
 
 fn check_env_name(field: &str, name: &str) -> Checked {
-    text::no_nul(format!("{field}.Env"), name)?;
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '_';
-    if !name.is_empty()
-        && name.chars().all(is_allowed)
-        && !name.starts_with(|c: char| c.is_ascii_digit())
-    {
+    // The check below also rejects NUL, but this one has a more precise message.
+    text::no_nul(field, name)?;
+    let is_allowed = |symbol: char| symbol.is_ascii_alphanumeric() || symbol == '_';
+    let has_valid_start = name.starts_with(|first: char| !first.is_ascii_digit());
+    if has_valid_start && name.chars().all(is_allowed) {
         return Ok(());
     }
-    Err(Invalid::new(
-        format!("{field}.Env"),
-        format!(
-            "{name:?} is not a valid variable name: use letters, digits and '_', without a leading digit"
-        ),
-    ))
+    let problem = format!(
+        "{name:?} is not a valid variable name: use letters, digits and '_', without a leading \
+         digit"
+    );
+    Err(Invalid::new(field, problem))
 }
 
 fn check_file_target(field: &str, file: &FileTarget) -> Checked {
     let name = &file.name;
-    text::no_nul(format!("{field}.File.Name"), name)?;
+    let name_field = format!("{field}.File.Name");
+    text::no_nul(&name_field, name)?;
     let path = plain_path(name);
     let top_directory = path.trim_start_matches('/').split('/').next();
     let reason = if path.is_empty() {
@@ -141,17 +134,12 @@ fn check_file_target(field: &str, file: &FileTarget) -> Checked {
         None
     };
     if let Some(reason) = reason {
-        return Err(Invalid::new(
-            format!("{field}.File.Name"),
-            format!("invalid target {name:?}: {reason}"),
-        ));
+        return Err(Invalid::new(name_field, format!("invalid target {name:?}: {reason}")));
     }
-    for (part, id) in [("UID", &file.uid), ("GID", &file.gid)] {
+    for (id_field, id) in [("UID", &file.uid), ("GID", &file.gid)] {
         if id.parse::<u32>().is_err() {
-            return Err(Invalid::new(
-                format!("{field}.File.{part}"),
-                format!("{id:?} must be a number"),
-            ));
+            let problem = format!("{id:?} must be a number");
+            return Err(Invalid::new(format!("{field}.File.{id_field}"), problem));
         }
     }
     if file.mode > MODE_MAX {
@@ -193,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn names() {
+    fn names_are_short_and_end_with_letters_or_digits() {
         for (name, valid) in [
             ("db.password-1_x", true),
             ("7", true),
@@ -211,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes() {
+    fn data_is_neither_empty_nor_above_the_limits_of_docker() {
         let spec = SecretSpec { name: "db".into(), ..SecretSpec::default() };
         for (size, valid) in [(0, false), (1, true), (511_999, true), (512_000, false)] {
             assert_eq!(secret(&spec, Some(size)).is_ok(), valid, "{size}");
@@ -236,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn targets() {
+    fn targets_must_be_valid_and_unique() {
         let env = |name: &str| ReferenceTarget::Env(name.into());
         let mut named_owner = file_target("x");
         if let ReferenceTarget::File(file) = &mut named_owner {
@@ -246,13 +234,10 @@ mod tests {
         if let ReferenceTarget::File(file) = &mut setuid {
             file.mode = 0o4755;
         }
-        // An empty problem means valid. Relative targets of secrets are below /run/secrets.
+        // Relative targets of secrets are below /run/secrets, and those of configs below the root.
+        let distinct = container(&["a", "b"].map(file_target), &["a", "/etc/x"].map(file_target));
+        assert_eq!(references(&distinct), Ok(()));
         for (secrets, configs, problem) in [
-            (
-                vec![file_target("a"), file_target("b")],
-                vec![file_target("a"), file_target("/etc/x")],
-                "",
-            ),
             (
                 vec![file_target("/etc/a/./b")],
                 vec![file_target("etc/a//b")],
@@ -270,13 +255,8 @@ mod tests {
             (vec![named_owner], vec![], "must be a number"),
             (vec![setuid], vec![], "not a valid file mode"),
         ] {
-            match references(&container(&secrets, &configs)) {
-                Ok(()) => assert_eq!(problem, "", "{secrets:?} {configs:?}"),
-                Err(invalid) => {
-                    let text = invalid.to_string();
-                    assert!(!problem.is_empty() && text.contains(problem), "{text}");
-                }
-            }
+            let error = references(&container(&secrets, &configs)).expect_err(problem).to_string();
+            assert!(error.contains(problem), "{error}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Validates published ports, the endpoint mode and network attachments.
+//! Validates the networking of a service: ports, endpoint mode, attachments, sysctls and bandwidth.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,9 @@ use types::network::{
 };
 use types::{ServiceSpec, TaskSpec};
 
-use super::{Checked, Invalid, network};
+use super::network::check_interface;
+use super::text::alias as check_alias;
+use super::{Checked, Invalid, valid};
 
 /// Maximum number of published ports per service. Each port needs a rule on every node.
 const PORTS_MAX: usize = 1024;
@@ -19,17 +21,18 @@ const NETWORKS_MAX: usize = 64;
 /// Maximum number of aliases per network.
 const ALIASES_MAX: usize = 64;
 
-/// Validates the ports and networks of a service, as far as possible without the cluster.
+/// Validates the networking of a service, as far as possible without the cluster.
 pub fn endpoint(spec: &ServiceSpec) -> Checked {
-    check_networks(&spec.task.networks)?;
-    check_sysctls(&spec.task)?;
-    let is_on_host = spec.task.networks.iter().any(|network| network.target == NetworkTarget::Host);
-    Bandwidth::check(&spec.task.container.labels, is_on_host)
-        .map_err(|problem| Invalid::new("ContainerSpec.Labels", problem))?;
+    let networks = &spec.task.networks;
+    check_networks(networks)?;
+    let is_on_host = networks.iter().any(|network| network.target == NetworkTarget::Host);
+    if is_on_host {
+        check_no_network_sysctls(&spec.task)?;
+    }
+    valid("ContainerSpec.Labels", Bandwidth::check(&spec.task.container.labels, is_on_host))?;
     check_ports(&spec.endpoint)?;
     let uses_routing_mesh = |port: &PublishedPort| port.mode == PublishMode::Ingress;
-    let mut networks = spec.task.networks.iter();
-    if let Some(network) = networks.find(|network| network.target.is_exclusive())
+    if let Some(network) = networks.iter().find(|network| network.target.is_exclusive())
         && spec.endpoint.ports.iter().any(uses_routing_mesh)
     {
         return Err(Invalid::new(
@@ -44,29 +47,20 @@ pub fn endpoint(spec: &ServiceSpec) -> Checked {
     Ok(())
 }
 
-/// Rejects network sysctls for a container on the network `host`, where they would affect the node.
-fn check_sysctls(spec: &TaskSpec) -> Checked {
-    let mut networks = spec.networks.iter();
-    if !networks.any(|network| network.target == NetworkTarget::Host) {
-        return Ok(());
-    }
-    let mut names = spec.container.sysctls.keys();
-    let network_sysctl = names.find(|name| name.value() == Ok(&Sysctl::Network));
-    network_sysctl.map_or(Ok(()), |name| {
-        Err(Invalid::new(
-            format!("ContainerSpec.Sysctls[{name:?}]"),
-            "a service on network \"host\" cannot change parameters of the node's network: remove it, or \
-             use another network",
-        ))
-    })
+/// On the network `host`, a sysctl whose name is a network parameter would affect the node.
+fn check_no_network_sysctls(spec: &TaskSpec) -> Checked {
+    let network_sysctl =
+        spec.container.sysctls.keys().find(|name| name.value() == Ok(&Sysctl::Network));
+    let Some(name) = network_sysctl else { return Ok(()) };
+    let problem = "a service on network \"host\" cannot change parameters of the node's network: \
+                   remove it, or use another network";
+    Err(Invalid::new(format!("ContainerSpec.Sysctls[{name:?}]"), problem))
 }
 
 fn check_ports(spec: &EndpointSpec) -> Checked {
     if spec.ports.len() > PORTS_MAX {
-        return Err(Invalid::new(
-            "EndpointSpec.Ports",
-            format!("{} ports exceed the limit of {PORTS_MAX}", spec.ports.len()),
-        ));
+        let problem = format!("{} ports exceed the limit of {PORTS_MAX}", spec.ports.len());
+        return Err(Invalid::new("EndpointSpec.Ports", problem));
     }
     if spec.mode == EndpointMode::Dnsrr && spec.affinity != Affinity::None {
         return Err(Invalid::new(
@@ -105,10 +99,8 @@ fn check_ports(spec: &EndpointSpec) -> Checked {
 
 fn check_port(field: &str, port: &PublishedPort) -> Checked {
     if port.target_port == 0 {
-        return Err(Invalid::new(
-            format!("{field}.TargetPort"),
-            "the container port is required: use 1 to 65535",
-        ));
+        let problem = "the container port is required: use 1 to 65535";
+        return Err(Invalid::new(format!("{field}.TargetPort"), problem));
     }
     if let Some(ip) = port.host_ip
         && ip.is_multicast()
@@ -119,13 +111,11 @@ fn check_port(field: &str, port: &PublishedPort) -> Checked {
         ));
     }
     if !port.interface.is_empty() {
-        network::interface(&format!("{field}.Interface"), &port.interface)?;
+        check_interface(&format!("{field}.Interface"), &port.interface)?;
     }
     if port.prefer_local && port.mode == PublishMode::Host {
-        return Err(Invalid::new(
-            format!("{field}.PreferLocal"),
-            "ports in host mode always use local tasks: omit prefer-local",
-        ));
+        let problem = "ports in host mode always use local tasks: omit prefer-local";
+        return Err(Invalid::new(format!("{field}.PreferLocal"), problem));
     }
     if port.name.chars().any(char::is_control) {
         return Err(Invalid::new(format!("{field}.Name"), "control characters are not allowed"));
@@ -135,26 +125,20 @@ fn check_port(field: &str, port: &PublishedPort) -> Checked {
 
 fn check_networks(networks: &[NetworkAttachmentSpec]) -> Checked {
     if networks.len() > NETWORKS_MAX {
-        return Err(Invalid::new(
-            "Networks",
-            format!("{} networks exceed the limit of {NETWORKS_MAX}", networks.len()),
-        ));
+        let problem = format!("{} networks exceed the limit of {NETWORKS_MAX}", networks.len());
+        return Err(Invalid::new("Networks", problem));
     }
     for (index, network) in networks.iter().enumerate() {
         let field = format!("Networks[{index}]");
         let is_unset = network.target == NetworkTarget::default();
         if is_unset {
-            return Err(Invalid::new(
-                format!("{field}.Target"),
-                "a network name or ID is required",
-            ));
+            let problem = "a network name or ID is required";
+            return Err(Invalid::new(format!("{field}.Target"), problem));
         }
         let is_host_or_none = network.target.is_exclusive();
         if is_host_or_none && networks.len() > 1 {
-            return Err(Invalid::new(
-                "Networks",
-                "a service on network \"none\" or \"host\" cannot use another network",
-            ));
+            let problem = "a service on network \"none\" or \"host\" cannot use another network";
+            return Err(Invalid::new("Networks", problem));
         }
         if is_host_or_none && !network.aliases.is_empty() {
             return Err(Invalid::new(
@@ -163,10 +147,8 @@ fn check_networks(networks: &[NetworkAttachmentSpec]) -> Checked {
             ));
         }
         if networks[..index].iter().any(|other| other.target == network.target) {
-            return Err(Invalid::new(
-                format!("{field}.Target"),
-                format!("network {} is listed twice", network.target),
-            ));
+            let problem = format!("network {} is listed twice", network.target);
+            return Err(Invalid::new(format!("{field}.Target"), problem));
         }
         if network.aliases.len() > ALIASES_MAX {
             return Err(Invalid::new(
@@ -175,7 +157,7 @@ fn check_networks(networks: &[NetworkAttachmentSpec]) -> Checked {
             ));
         }
         for alias in &network.aliases {
-            super::alias(&format!("{field}.Aliases"), alias)?;
+            check_alias(&format!("{field}.Aliases"), alias)?;
         }
     }
     Ok(())

@@ -6,7 +6,7 @@ use types::container_spec::Healthcheck;
 
 use super::{Checked, Invalid, text};
 
-/// Minimum duration, as in Docker. Zero selects the default.
+/// Minimum of the intervals and timeouts of a health check, as in Docker. Zero selects the default.
 const DURATION_MIN: Duration = Duration::from_millis(1);
 
 pub fn healthcheck(check: &Healthcheck) -> Checked {
@@ -26,7 +26,9 @@ pub fn healthcheck(check: &Healthcheck) -> Checked {
     for (index, word) in check.test.iter().enumerate() {
         text::no_nul(field(&format!("Test[{index}]")), word)?;
     }
-    let problem = match check.test.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+    let words: Vec<&str> = check.test.iter().map(String::as_str).collect();
+    let problem = match words[..] {
+        // An empty test inherits that of the image.
         [] | ["NONE"] | ["CMD-SHELL", _, ..] => return Ok(()),
         ["CMD", program, ..] if !program.is_empty() => return Ok(()),
         ["CMD", ..] => "CMD requires a program".to_owned(),
@@ -43,30 +45,28 @@ pub fn healthcheck(check: &Healthcheck) -> Checked {
 mod tests {
     use super::*;
 
+    fn validate(command: &[&str], interval: Duration) -> Checked {
+        let test = command.iter().map(|word| String::from(*word)).collect();
+        healthcheck(&Healthcheck { test, interval, ..Healthcheck::default() })
+    }
+
     #[test]
-    fn tests_and_durations_are_validated() {
-        let check = |test: &[&str], interval_us| Healthcheck {
-            test: test.iter().map(|word| String::from(*word)).collect(),
-            interval: Duration::from_micros(interval_us),
-            ..Healthcheck::default()
-        };
-        // The second argument is the interval in microseconds: 1000 is the minimum, 0 the default.
-        for test in
-            [&[][..], &["NONE"], &["CMD", "true"], &["CMD-SHELL", "a b"], &["CMD-SHELL", "a", "b"]]
-        {
-            assert_eq!(healthcheck(&check(test, 1000)), Ok(()), "{test:?}");
+    fn commands_need_a_known_type_and_its_arguments() {
+        let valid: [&[&str]; 5] =
+            [&[], &["NONE"], &["CMD", "true"], &["CMD-SHELL", "a b"], &["CMD-SHELL", "a", "b"]];
+        for command in valid {
+            assert_eq!(validate(command, DURATION_MIN), Ok(()), "{command:?}");
         }
-        for test in [
-            &["CMD"][..],
-            &["CMD", ""],
-            &["CMD-SHELL"],
-            &["NONE", "a"],
-            &["curl"],
-            &["CMD", "a\0b"],
-        ] {
-            assert!(healthcheck(&check(test, 0)).is_err(), "{test:?}");
+        let invalid: [&[&str]; 6] =
+            [&["CMD"], &["CMD", ""], &["CMD-SHELL"], &["NONE", "a"], &["curl"], &["CMD", "a\0b"]];
+        for command in invalid {
+            assert!(validate(command, Duration::ZERO).is_err(), "{command:?}");
         }
-        let error = healthcheck(&check(&[], 999)).unwrap_err().to_string();
+    }
+
+    #[test]
+    fn short_durations_are_rejected() {
+        let error = validate(&[], Duration::from_micros(999)).unwrap_err().to_string();
         assert!(error.starts_with("ContainerSpec.Healthcheck.Interval: 999µs"), "{error}");
     }
 }

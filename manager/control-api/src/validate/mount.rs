@@ -9,17 +9,19 @@ use super::{Checked, Invalid, valid, volume};
 /// Maximum file mode, including set-ID and sticky bits.
 const MODE_MAX: u32 = 0o7777;
 
-pub fn mounts(field: &str, mounts: &[Mount]) -> Checked {
+/// Validates a list of mounts. `list_field` is the path of the list in error messages.
+pub fn mounts(list_field: &str, mounts: &[Mount]) -> Checked {
     let mut targets = BTreeSet::new();
     for (index, mount) in mounts.iter().enumerate() {
-        let field = format!("{field}[{index}]");
+        let field = format!("{list_field}[{index}]");
         let target = valid(format!("{field}.Target"), mount.target.value())?;
         match mount.kind {
             MountKind::Bind => check_bind_mount(&field, mount)?,
             MountKind::Tmpfs => check_tmpfs(&field, mount)?,
             MountKind::Volume | MountKind::Image => {}
         }
-        volume::volume_and_image(&field, mount)?;
+        // This runs for every type, because it also rejects options that belong to another one.
+        volume::check_options_of_type(&field, mount)?;
         if !targets.insert(target) {
             return Err(Invalid::new(
                 format!("{field}.Target"),
@@ -33,30 +35,24 @@ pub fn mounts(field: &str, mounts: &[Mount]) -> Checked {
 fn check_bind_mount(field: &str, mount: &Mount) -> Checked {
     valid(format!("{field}.Source"), check_bind_source(&mount.source))?;
     if mount.bind.recursive == BindRecursive::Readonly && !mount.read_only {
-        return Err(Invalid::new(
-            format!("{field}.BindOptions.Recursive"),
-            "\"readonly\" requires a read-only mount",
-        ));
+        let problem = "\"readonly\" requires a read-only mount";
+        return Err(Invalid::new(format!("{field}.BindOptions.Recursive"), problem));
     }
     Ok(())
 }
 
 fn check_tmpfs(field: &str, mount: &Mount) -> Checked {
     if !mount.source.is_empty() {
-        return Err(Invalid::new(
-            format!("{field}.Source"),
-            format!("{:?} must be empty: a tmpfs has no source", mount.source),
-        ));
+        let problem = format!("{:?} must be empty: a tmpfs has no source", mount.source);
+        return Err(Invalid::new(format!("{field}.Source"), problem));
     }
     if mount.bind != BindOptions::default() {
         return Err(Invalid::new(format!("{field}.BindOptions"), "is not valid for a tmpfs"));
     }
-    // Services must not use these options, because nodes with older daemons would ignore them.
+    // Nodes with older daemons would ignore these options. `exec` and `noexec` are stored apart.
     if let Some(option) = mount.tmpfs_options.first() {
-        return Err(Invalid::new(
-            format!("{field}.TmpfsOptions.Options"),
-            format!("{option:?} is not supported for services: use exec or noexec"),
-        ));
+        let problem = format!("{option:?} is not supported for services: use exec or noexec");
+        return Err(Invalid::new(format!("{field}.TmpfsOptions.Options"), problem));
     }
     if mount.tmpfs_mode > MODE_MAX {
         return Err(Invalid::new(

@@ -1,5 +1,6 @@
-//! Validates networks: drivers, options and address pools.
+//! Validates networks: drivers, options, address pools and reserved labels.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
@@ -15,7 +16,7 @@ use super::{Checked, Invalid, labels, name};
 /// node.
 const POOLS_MAX: usize = 32;
 /// Valid MTU: from the minimum of IPv4 to the maximum of the kernel.
-const MTU: std::ops::RangeInclusive<u32> = 576..=65_535;
+const MTU_RANGE: std::ops::RangeInclusive<u32> = 576..=65_535;
 /// Minimum prefix length of a subnet, as protection against typos.
 const PREFIX_MIN_V4: u8 = 8;
 const PREFIX_MIN_V6: u8 = 32;
@@ -23,11 +24,24 @@ const PREFIX_MIN_V6: u8 = 32;
 const PREFIX_MAX_V4: u8 = 30;
 const PREFIX_MAX_V6: u8 = 126;
 
+/// The ranges with which no subnet may overlap, and their purposes.
+const RESERVED_RANGES: [(&str, &str); 7] = [
+    ("0.0.0.0/8", "this network"),
+    ("127.0.0.0/8", "loopback"),
+    ("169.254.0.0/16", "link-local"),
+    ("224.0.0.0/3", "multicast and reserved"),
+    ("::/16", "loopback and mapped addresses"),
+    ("fe80::/10", "link-local"),
+    ("ff00::/8", "multicast"),
+];
+
 /// Maximum length of the name of an interface in Linux.
 const INTERFACE_LEN_MAX: usize = 15;
 
 /// Driver option for the MTU, and its short form.
 const MTU_KEYS: [&str; 2] = [MTU_OPTION, "mtu"];
+/// Driver option for the interface of the node to which a macvlan or ipvlan network connects.
+const PARENT_KEY: &str = "parent";
 
 /// Validates a network, as far as possible without the cluster.
 pub fn network_spec(spec: &NetworkSpec) -> Checked {
@@ -43,20 +57,15 @@ pub fn network_spec(spec: &NetworkSpec) -> Checked {
 }
 
 fn check_driver(spec: &NetworkSpec) -> Checked {
-    match spec.driver {
-        NetworkDriver::Overlay
-        | NetworkDriver::Bridge
-        | NetworkDriver::Macvlan
-        | NetworkDriver::Ipvlan => Ok(()),
-        NetworkDriver::Host | NetworkDriver::None => Err(Invalid::new(
-            "DriverConfiguration.Name",
-            format!(
-                "network {:?} is predefined on every node: use it, or select driver \
-                 overlay, bridge, macvlan or ipvlan",
-                spec.driver.to_string()
-            ),
-        )),
+    if !matches!(spec.driver, NetworkDriver::Host | NetworkDriver::None) {
+        return Ok(());
     }
+    let problem = format!(
+        "network {:?} is predefined on every node: use it, or select driver overlay, bridge, \
+         macvlan or ipvlan",
+        spec.driver.to_string()
+    );
+    Err(Invalid::new("DriverConfiguration.Name", problem))
 }
 
 /// Rejects combinations of settings that exclude each other.
@@ -79,11 +88,8 @@ fn check_combinations(spec: &NetworkSpec) -> Checked {
         );
     }
     if spec.config_only && (spec.ingress || spec.attachable || spec.internal) {
-        return invalid(
-            "ConfigOnly",
-            "a configuration-only network cannot be ingress, attachable \
-             or internal",
-        );
+        let problem = "a configuration-only network cannot be ingress, attachable or internal";
+        return invalid("ConfigOnly", problem);
     }
     if spec.config_only && spec.config_from.is_some() {
         return invalid("ConfigFrom", "a configuration-only network cannot use --config-from");
@@ -95,183 +101,162 @@ fn check_combinations(spec: &NetworkSpec) -> Checked {
              with -d",
         );
     }
-    if spec.config_from.is_some() {
-        if is_overlay {
-            return invalid(
-                "ConfigFrom",
-                "overlay networks do not support --config-from: use -d bridge, macvlan or ipvlan, or \
-                 omit it",
-            );
-        }
-        if !spec.pools.is_empty() || !spec.options.is_empty() || spec.ipv6 {
-            return invalid(
-                "ConfigFrom",
-                "the configuration contains subnets, options and --ipv6: omit them",
-            );
-        }
+    if spec.config_from.is_some() && is_overlay {
+        return invalid(
+            "ConfigFrom",
+            "overlay networks do not support --config-from: use -d bridge, macvlan or ipvlan, or \
+             omit it",
+        );
+    }
+    let has_own_settings = !spec.pools.is_empty() || !spec.options.is_empty() || spec.ipv6;
+    if spec.config_from.is_some() && has_own_settings {
+        let problem = "the configuration contains subnets, options and --ipv6: omit them";
+        return invalid("ConfigFrom", problem);
+    }
+    Ok(())
+}
+
+fn check_options(spec: &NetworkSpec) -> Checked {
+    let field = |key: &str| format!("DriverConfiguration.Options[{key:?}]");
+    for (key, value) in &spec.options {
+        check_option(&field(key), spec, key, value)?;
+    }
+    let needs_parent = matches!(spec.driver, NetworkDriver::Macvlan | NetworkDriver::Ipvlan)
+        && spec.config_from.is_none();
+    if needs_parent && !spec.options.contains_key(PARENT_KEY) {
+        let problem =
+            format!("driver {} requires a parent interface: use --opt parent=NAME", spec.driver);
+        return Err(Invalid::new(field(PARENT_KEY), problem));
     }
     Ok(())
 }
 
 /// Rejects unknown options. Otherwise, a typo in `encrypted` would result in plaintext traffic.
-fn check_options(spec: &NetworkSpec) -> Checked {
-    let known: &[&str] = match spec.driver {
+fn check_option(field: &str, spec: &NetworkSpec, key: &str, value: &str) -> Checked {
+    let invalid = |problem: String| Err(Invalid::new(field, problem));
+    let check_mode = |modes: &[&str]| {
+        if modes.contains(&value) {
+            return Ok(());
+        }
+        invalid(format!("{value:?} is not a valid mode: valid values are {}", modes.join(", ")))
+    };
+    match key {
+        _ if MTU_KEYS.contains(&key) => {
+            if value.parse().is_ok_and(|mtu: u32| MTU_RANGE.contains(&mtu)) {
+                return Ok(());
+            }
+            let (min, max) = MTU_RANGE.into_inner();
+            invalid(format!("{value:?} is not a valid MTU: it must be {min} to {max}"))
+        }
+        // This option is only valid if it has taken effect in the spec.
+        "encrypted" if spec.encrypted => Ok(()),
+        _ if !driver_keys(spec).contains(&key) => invalid(unknown_option_message(spec)),
+        VXLAN_IDS_OPTION => check_vxlan_ids(field, value, spec.pools.len()),
+        // `proxy_address` parses this option, and returns `None` if its value is invalid.
+        PROXY_ADDRESS_OPTION if spec.proxy_address().is_none() => invalid(format!(
+            "{value:?} is not a private IPv4 address, such as {PROXY_ADDRESS_DEFAULT}"
+        )),
+        PARENT_KEY => check_interface(field, value),
+        "macvlan_mode" => check_mode(&["bridge", "private", "vepa", "passthru"]),
+        "ipvlan_mode" => check_mode(&["l2", "l3", "l3s"]),
+        "ipvlan_flag" => check_mode(&["bridge", "private", "vepa"]),
+        _ => Ok(()),
+    }
+}
+
+/// The options that the driver of a network supports, apart from the MTU and encryption.
+fn driver_keys(spec: &NetworkSpec) -> &'static [&'static str] {
+    match spec.driver {
         NetworkDriver::Overlay if spec.ingress => &[VXLAN_IDS_OPTION, PROXY_ADDRESS_OPTION],
         NetworkDriver::Overlay => &[VXLAN_IDS_OPTION],
-        NetworkDriver::Macvlan => &["parent", "macvlan_mode"],
-        NetworkDriver::Ipvlan => &["parent", "ipvlan_mode", "ipvlan_flag"],
+        NetworkDriver::Macvlan => &[PARENT_KEY, "macvlan_mode"],
+        NetworkDriver::Ipvlan => &[PARENT_KEY, "ipvlan_mode", "ipvlan_flag"],
         NetworkDriver::Bridge | NetworkDriver::Host | NetworkDriver::None => &[],
+    }
+}
+
+fn unknown_option_message(spec: &NetworkSpec) -> String {
+    let mut keys = if spec.driver == NetworkDriver::Overlay { vec!["encrypted"] } else { vec![] };
+    keys.extend_from_slice(driver_keys(spec));
+    keys.extend(MTU_KEYS);
+    let list = keys.join(", ");
+    format!("driver {} does not support this option: valid options are {list}", spec.driver)
+}
+
+fn check_vxlan_ids(field: &str, value: &str, pool_count: usize) -> Checked {
+    let parse =
+        |text: &str| text.trim().parse::<u32>().ok().filter(|id| (1..=VNI_MAX).contains(id));
+    let Some(ids) = value.split(',').map(parse).collect::<Option<Vec<u32>>>() else {
+        let problem = format!("{value:?} is not a list of valid VXLAN IDs: use 1 to {VNI_MAX}");
+        return Err(Invalid::new(field, problem));
     };
-    let modes: &[(&str, &[&str])] = &[
-        ("macvlan_mode", &["bridge", "private", "vepa", "passthru"]),
-        ("ipvlan_mode", &["l2", "l3", "l3s"]),
-        ("ipvlan_flag", &["bridge", "private", "vepa"]),
-    ];
-    for (key, value) in &spec.options {
-        let field = format!("DriverConfiguration.Options[{key:?}]");
-        if MTU_KEYS.contains(&key.as_str()) {
-            if !value.parse().is_ok_and(|mtu: u32| MTU.contains(&mtu)) {
-                return Err(Invalid::new(
-                    field,
-                    format!("{value:?} is not a valid MTU: it must be 576 to 65535"),
-                ));
-            }
-            continue;
-        }
-        let is_encryption = key == "encrypted" && spec.encrypted;
-        if !is_encryption && !known.contains(&key.as_str()) {
-            return Err(Invalid::new(field, unknown_option(spec, known)));
-        }
-        if key == VXLAN_IDS_OPTION {
-            check_vxlan_ids(&field, value, spec.pools.len())?;
-        }
-        // `proxy_address` parses this option, and returns `None` if its value is invalid.
-        if key == PROXY_ADDRESS_OPTION && spec.proxy_address().is_none() {
-            let problem =
-                format!("{value:?} is not a private IPv4 address, such as {PROXY_ADDRESS_DEFAULT}");
-            return Err(Invalid::new(field, problem));
-        }
-        if key == "parent" {
-            interface(&field, value)?;
-        }
-        if let Some((_, allowed)) = modes.iter().find(|(mode, _)| mode == key)
-            && !allowed.contains(&value.as_str())
-        {
-            return Err(Invalid::new(
-                field,
-                format!("{value:?} is not a valid mode: valid values are {}", allowed.join(", ")),
-            ));
-        }
-    }
-    let needs_parent = matches!(spec.driver, NetworkDriver::Macvlan | NetworkDriver::Ipvlan)
-        && spec.config_from.is_none();
-    if needs_parent && !spec.options.contains_key("parent") {
-        return Err(Invalid::new(
-            "DriverConfiguration.Options[\"parent\"]",
-            format!("driver {} requires a parent interface: use --opt parent=NAME", spec.driver),
-        ));
-    }
-    Ok(())
-}
-
-fn unknown_option(spec: &NetworkSpec, known: &[&str]) -> String {
-    let encrypted = (spec.driver == NetworkDriver::Overlay).then_some("encrypted");
-    let all: Vec<&str> = encrypted.iter().chain(known).chain(&MTU_KEYS).copied().collect();
-    format!(
-        "driver {} does not support this option: valid options are {}",
-        spec.driver,
-        all.join(", ")
-    )
-}
-
-fn check_vxlan_ids(field: &str, value: &str, subnets: usize) -> Checked {
-    let ids: Vec<Option<u32>> = value.split(',').map(|id| id.trim().parse().ok()).collect();
-    let valid = |id: &Option<u32>| id.is_some_and(|id| (1..=VNI_MAX).contains(&id));
-    if !ids.iter().all(valid) {
-        return Err(Invalid::new(
-            field,
-            format!("{value:?} is not a list of valid VXLAN IDs: use 1 to {VNI_MAX}"),
-        ));
-    }
-    let mut distinct = ids.clone();
-    distinct.sort_unstable();
-    distinct.dedup();
-    if distinct.len() < ids.len() {
+    if ids.iter().collect::<BTreeSet<_>>().len() < ids.len() {
         return Err(Invalid::new(field, format!("{value:?} contains duplicates")));
     }
     // A network without a requested subnet gets one from the default pools.
-    if ids.len() > subnets.max(1) {
-        return Err(Invalid::new(
-            field,
-            format!("{} VXLAN IDs exceed the number of subnets, {}", ids.len(), subnets.max(1)),
-        ));
+    let subnet_count = pool_count.max(1);
+    if ids.len() > subnet_count {
+        let problem =
+            format!("{} VXLAN IDs exceed the number of subnets, {subnet_count}", ids.len());
+        return Err(Invalid::new(field, problem));
     }
     Ok(())
 }
 
 /// Validates the name of a network interface.
-pub(super) fn interface(field: &str, name: &str) -> Checked {
+pub(super) fn check_interface(field: &str, name: &str) -> Checked {
     let is_valid = (1..=INTERFACE_LEN_MAX).contains(&name.len())
         && name != "."
         && name != ".."
-        && name.chars().all(|c| c.is_ascii_graphic() && c != '/');
+        && name.chars().all(|symbol| symbol.is_ascii_graphic() && symbol != '/');
     if is_valid {
         return Ok(());
     }
-    Err(Invalid::new(
-        field,
-        format!(
-            "{name:?} is not a valid interface name: use 1 to 15 characters without spaces and '/'"
-        ),
-    ))
+    let problem = format!(
+        "{name:?} is not a valid interface name: use 1 to {INTERFACE_LEN_MAX} characters without \
+         spaces and '/'"
+    );
+    Err(Invalid::new(field, problem))
 }
 
 fn check_pools(spec: &NetworkSpec) -> Checked {
     if spec.pools.len() > POOLS_MAX {
-        return Err(Invalid::new(
-            "IPAMOptions.Configs",
-            format!("{} subnets exceed the limit of {POOLS_MAX}", spec.pools.len()),
-        ));
+        let problem = format!("{} subnets exceed the limit of {POOLS_MAX}", spec.pools.len());
+        return Err(Invalid::new("IPAMOptions.Configs", problem));
     }
     for (index, pool) in spec.pools.iter().enumerate() {
         let field = format!("IPAMOptions.Configs[{index}]");
-        subnet(&format!("{field}.Subnet"), pool.subnet)?;
+        check_subnet(&format!("{field}.Subnet"), pool.subnet)?;
         check_pool(&field, pool)?;
-        let earlier_subnets = spec.pools[..index].iter().map(|other| other.subnet);
-        for other in earlier_subnets {
-            if other.contains(&pool.subnet.network()) || pool.subnet.contains(&other.network()) {
-                return Err(Invalid::new(
-                    format!("{field}.Subnet"),
-                    format!("ipam configuration: {} overlaps with {other}", pool.subnet),
-                ));
-            }
+        let mut earlier_subnets = spec.pools[..index].iter().map(|other| other.subnet);
+        if let Some(other) = earlier_subnets.find(|other| overlaps(*other, pool.subnet)) {
+            let problem = format!("ipam configuration: {} overlaps with {other}", pool.subnet);
+            return Err(Invalid::new(format!("{field}.Subnet"), problem));
         }
     }
-    let is_v6 = |pool: &&AddressPool| matches!(pool.subnet, IpNet::V6(_));
-    let v6 = spec.pools.iter().filter(is_v6).count();
-    let v4 = spec.pools.len() - v6;
-    if v6 > 0 && !spec.ipv6 {
-        return Err(Invalid::new(
-            "IPAMOptions.Configs",
-            "ipam configuration: an IPv6 subnet requires --ipv6",
-        ));
-    }
+    let ipv6_count = spec.pools.iter().filter(|pool| matches!(pool.subnet, IpNet::V6(_))).count();
     // A network without an IPv4 subnet gets one from the default pools.
-    if v6 > v4.max(1) {
-        return Err(Invalid::new(
-            "IPAMOptions.Configs",
-            format!(
-                "ipam configuration: {v6} IPv6 subnets for {} IPv4 subnets: every task has an \
-                 address of each family, so use at most as many",
-                v4.max(1)
-            ),
-        ));
+    let ipv4_count = (spec.pools.len() - ipv6_count).max(1);
+    if ipv6_count > 0 && !spec.ipv6 {
+        let problem = "ipam configuration: an IPv6 subnet requires --ipv6";
+        return Err(Invalid::new("IPAMOptions.Configs", problem));
+    }
+    if ipv6_count > ipv4_count {
+        let problem = format!(
+            "ipam configuration: {ipv6_count} IPv6 subnets for {ipv4_count} IPv4 subnets: every \
+             task has an address of each family, so use at most as many"
+        );
+        return Err(Invalid::new("IPAMOptions.Configs", problem));
     }
     Ok(())
 }
 
+pub(super) fn overlaps(first: IpNet, second: IpNet) -> bool {
+    first.contains(&second.network()) || second.contains(&first.network())
+}
+
 /// Validates the subnet of a network or an address pool.
-pub(super) fn subnet(field: &str, subnet: IpNet) -> Checked {
+pub(super) fn check_subnet(field: &str, subnet: IpNet) -> Checked {
     let invalid =
         |problem: String| Err(Invalid::new(field, format!("ipam configuration: {problem}")));
     if subnet != subnet.trunc() {
@@ -284,25 +269,12 @@ pub(super) fn subnet(field: &str, subnet: IpNet) -> Checked {
     if !(min..=max).contains(&subnet.prefix_len()) {
         return invalid(format!("invalid prefix length in {subnet}: it must be /{min} to /{max}"));
     }
-    let reserved: &[(&str, &str)] = match subnet {
-        IpNet::V4(_) => &[
-            ("0.0.0.0/8", "this network"),
-            ("127.0.0.0/8", "loopback"),
-            ("169.254.0.0/16", "link-local"),
-            ("224.0.0.0/3", "multicast and reserved"),
-        ],
-        IpNet::V6(_) => &[
-            ("::/16", "loopback and mapped addresses"),
-            ("fe80::/10", "link-local"),
-            ("ff00::/8", "multicast"),
-        ],
-    };
-    for (range, purpose) in reserved {
-        let range: IpNet = range.parse().expect("the ranges in the table are valid");
-        if range.contains(&subnet.network()) || subnet.contains(&range.network()) {
+    for (text, purpose) in RESERVED_RANGES {
+        let range: IpNet = text.parse().expect("the ranges in the table are valid");
+        if overlaps(range, subnet) {
             return invalid(format!(
-                "{subnet} overlaps with {range}, which is reserved for {purpose}: use a private subnet, \
-                 such as 10.1.0.0/24 or fd00:1::/64"
+                "{subnet} overlaps with {range}, which is reserved for {purpose}: use a private \
+                 subnet, such as 10.1.0.0/24 or fd00:1::/64"
             ));
         }
     }
@@ -329,24 +301,22 @@ fn check_pool(field: &str, pool: &AddressPool) -> Checked {
     {
         return invalid("Gateway", format!("{gateway} is not a host address of {subnet}"));
     }
-    let mut seen: Vec<IpAddr> = pool.gateway.into_iter().collect();
+    let mut used: Vec<IpAddr> = pool.gateway.into_iter().collect();
     for (name, address) in &pool.aux {
         if !is_host_address(address) {
-            return invalid(
-                "AuxiliaryAddresses",
-                format!("{name}={address} is not a host address of {subnet}"),
-            );
+            let problem = format!("{name}={address} is not a host address of {subnet}");
+            return invalid("AuxiliaryAddresses", problem);
         }
-        if seen.contains(address) {
+        if used.contains(address) {
             return invalid("AuxiliaryAddresses", format!("{name}={address} is already in use"));
         }
-        seen.push(*address);
+        used.push(*address);
     }
     Ok(())
 }
 
 /// True if the labels contain one that only the daemon can set.
 #[must_use]
-pub fn is_reserved_label(labels: &Labels) -> bool {
+pub fn has_reserved_label(labels: &Labels) -> bool {
     labels.contains_key("com.docker.swarm.predefined")
 }

@@ -1,21 +1,17 @@
-//! Validates devices, kernel parameters, the seccomp profile and the SELinux label of a container.
+//! Validates the OOM score, kernel parameters, devices, cgroups and security options of containers.
 
 use types::ContainerSpec;
 use types::container_spec::{Device, SelinuxContext};
 
-use super::{Checked, Invalid, each, text, valid};
+use super::{Checked, Invalid, check_each, check_range, text, valid};
 
 /// Range of the OOM score adjustment.
-const OOM_SCORES: std::ops::RangeInclusive<i32> = -1000..=1000;
+const OOM_SCORES: std::ops::RangeInclusive<i128> = -1000..=1000;
 
-/// Validates the options that only the container runtime uses.
-pub(super) fn options(spec: &ContainerSpec) -> Checked {
-    if !OOM_SCORES.contains(&spec.oom_score_adj) {
-        return Err(Invalid::new(
-            "ContainerSpec.OomScoreAdj",
-            format!("{} is not between -1000 and 1000", spec.oom_score_adj),
-        ));
-    }
+/// Validates the options that only the container runtime uses. `value` parses the text of a user,
+/// and `valid` and `check_each` add the field to its error.
+pub(super) fn check_runtime_options(spec: &ContainerSpec) -> Checked {
+    check_range("ContainerSpec.OomScoreAdj", spec.oom_score_adj, OOM_SCORES)?;
     for (name, value) in &spec.sysctls {
         let field = format!("ContainerSpec.Sysctls[{name:?}]");
         valid(&field, name.value())?;
@@ -27,32 +23,28 @@ pub(super) fn options(spec: &ContainerSpec) -> Checked {
     for (index, device) in spec.devices.iter().enumerate() {
         check_device(&format!("ContainerSpec.Devices[{index}]"), device)?;
     }
-    let rules = &spec.device_cgroup_rules;
-    each("ContainerSpec.DeviceCgroupRules", rules, |rule| rule.value())?;
+    check_each("ContainerSpec.DeviceCgroupRules", &spec.device_cgroup_rules, |rule| rule.value())?;
     // Services must not use this option, because nodes with older daemons would ignore it.
     if spec.privileges.writable_cgroups {
-        return Err(Invalid::new(
-            "ContainerSpec.Privileges.WritableCgroups",
-            "is not supported for services: remove the security option writable-cgroups",
-        ));
+        let problem = "is not supported for services: remove the security option writable-cgroups";
+        return Err(Invalid::new("ContainerSpec.Privileges.WritableCgroups", problem));
     }
     check_selinux(&spec.privileges.selinux)?;
-    let field = "ContainerSpec.Privileges.AppArmor.Profile";
-    valid(field, spec.privileges.apparmor.check())?;
-    let field = "ContainerSpec.Privileges.Seccomp.Profile";
-    valid(field, spec.privileges.seccomp.parse()).map(drop)
+    valid("ContainerSpec.Privileges.AppArmor.Profile", spec.privileges.apparmor.check())?;
+    valid("ContainerSpec.Privileges.Seccomp.Profile", spec.privileges.seccomp.parse()).map(drop)
 }
 
 fn check_selinux(context: &SelinuxContext) -> Checked {
     let SelinuxContext { disable, user, role, kind, level } = context;
-    for (field, part, separators) in [
+    for (name, part, punctuation) in [
         ("User", user, "_.-"),
         ("Role", role, "_.-"),
         ("Type", kind, "_.-"),
         ("Level", level, "_.-:,"),
     ] {
-        let field = format!("ContainerSpec.Privileges.SELinuxContext.{field}");
-        let is_allowed = |c: char| c.is_ascii_alphanumeric() || separators.contains(c);
+        let field = format!("ContainerSpec.Privileges.SELinuxContext.{name}");
+        let is_allowed =
+            |symbol: char| symbol.is_ascii_alphanumeric() || punctuation.contains(symbol);
         if !part.chars().all(is_allowed) {
             let problem = format!("{part:?} is not a part of an SELinux label");
             return Err(Invalid::new(field, problem));
@@ -69,16 +61,11 @@ fn check_device(field: &str, device: &Device) -> Checked {
     let target = &device.path_in_container;
     text::no_nul(format!("{field}.PathOnHost"), source)?;
     text::no_nul(format!("{field}.PathInContainer"), target)?;
-    // The Container Device Interface (CDI) names a device as `vendor/class=name`.
     if device.is_cdi() {
-        let parts = source.split_once('=').and_then(|(kind, name)| {
-            let (vendor, class) = kind.split_once('/')?;
-            Some([vendor, class, name])
-        });
-        if parts.is_none_or(|parts| parts.iter().any(|part| part.is_empty())) {
+        if !is_cdi_name(source) {
             let problem = format!(
-                "{source:?} is not a device: use an absolute path, or the name of a CDI device such as \
-                 nvidia.com/gpu=0"
+                "{source:?} is not a device: use an absolute path, or the name of a CDI device \
+                 such as nvidia.com/gpu=0"
             );
             return Err(Invalid::new(format!("{field}.PathOnHost"), problem));
         }
@@ -93,4 +80,11 @@ fn check_device(field: &str, device: &Device) -> Checked {
         return Err(Invalid::new(format!("{field}.PathInContainer"), problem));
     }
     valid(format!("{field}.CgroupPermissions"), device.access()).map(drop)
+}
+
+/// Whether a text has the form `vendor/class=name` of the Container Device Interface (CDI).
+fn is_cdi_name(text: &str) -> bool {
+    let Some((kind, name)) = text.split_once('=') else { return false };
+    let Some((vendor, class)) = kind.split_once('/') else { return false };
+    !vendor.is_empty() && !class.is_empty() && !name.is_empty()
 }

@@ -3,11 +3,12 @@
 use template::task::{self, TaskNode};
 use types::{NodeId, Platform, Service, ServiceId, ServiceSpec, Task, TaskId};
 
-use super::{Checked, Invalid};
+use super::{Checked, valid};
 
-/// Checks that all templates can be expanded, by expanding them for a sample task with any IDs.
-pub(super) fn placeholders(spec: &ServiceSpec) -> Checked {
+/// Checks that all templates can be expanded, by expanding them for a task with arbitrary IDs.
+pub(super) fn check_placeholders(spec: &ServiceSpec) -> Checked {
     let mut templates = spec.task.templates().peekable();
+    // Most specs have no templates, and need not be copied for a sample task.
     if templates.peek().is_none() {
         return Ok(());
     }
@@ -22,18 +23,13 @@ pub(super) fn placeholders(spec: &ServiceSpec) -> Checked {
     let platform = Platform::new("linux", "x86_64");
     let node = TaskNode { hostname: "node", platform: &platform };
     for (field, text) in templates {
-        let problem = match field.as_str() {
-            "ContainerSpec.Hostname" => {
-                task::hostname(&sample, node).err().map(|error| error.to_string())
-            }
-            "LogDriver.Options.tag" => {
-                task::tag(text, &sample, node).err().map(|error| error.to_string())
-            }
-            _ => task::expand(text, &sample, node).err().map(|error| error.to_string()),
+        match field.as_str() {
+            // The result must also be a valid hostname.
+            "ContainerSpec.Hostname" => valid(&field, task::hostname(&sample, node))?,
+            // A log tag can also use the placeholders of Docker's log drivers.
+            "LogDriver.Options.tag" => valid(&field, task::tag(text, &sample, node))?,
+            _ => valid(&field, task::expand(text, &sample, node))?,
         };
-        if let Some(problem) = problem {
-            return Err(Invalid::new(field, problem));
-        }
     }
     Ok(())
 }

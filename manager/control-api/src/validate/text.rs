@@ -17,73 +17,66 @@ pub fn name(field: &str, name: &str) -> Checked {
     if name.is_empty() {
         return Err(Invalid::new(field, "name must be provided"));
     }
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
-    let is_valid_end = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
-    if !name.chars().all(is_allowed)
-        || !is_valid_end(name.chars().next())
-        || !is_valid_end(name.chars().next_back())
-    {
-        return Err(Invalid::new(
-            field,
-            format!(
-                "{name:?} must be valid as a DNS name component: letters, digits, '-' and '_', \
-                 with a letter or digit at both ends"
-            ),
-        ));
+    if !name.chars().all(is_label_symbol) || !has_alphanumeric_ends(name) {
+        let problem = format!(
+            "{name:?} must be valid as a DNS name component: letters, digits, '-' and '_', with a \
+             letter or digit at both ends"
+        );
+        return Err(Invalid::new(field, problem));
     }
-    if name.len() > NAME_LEN_MAX {
-        let len = name.len();
-        return Err(Invalid::new(
-            field,
-            format!("name must be {NAME_LEN_MAX} characters or fewer, {name:?} has {len}"),
-        ));
+    let len = name.len();
+    if len > NAME_LEN_MAX {
+        let problem =
+            format!("name must be {NAME_LEN_MAX} characters or fewer, {name:?} has {len}");
+        return Err(Invalid::new(field, problem));
     }
     Ok(())
 }
 
+fn is_label_symbol(symbol: char) -> bool {
+    symbol.is_ascii_alphanumeric() || matches!(symbol, '-' | '_')
+}
+
+pub(super) fn has_alphanumeric_ends(text: &str) -> bool {
+    let is_alphanumeric = |symbol: char| symbol.is_ascii_alphanumeric();
+    text.starts_with(is_alphanumeric) && text.ends_with(is_alphanumeric)
+}
+
 /// Validates a hostname: labels of letters, digits, `-` and `_`, separated by dots. A template
-/// passes here, because `placeholders` checks it with a sample task. An empty hostname is
+/// passes here, because `check_placeholders` expands it for a sample task. An empty hostname is
 /// valid and selects the task ID.
 pub fn hostname(field: &str, name: &str) -> Checked {
     let is_valid_label = |label: &str| {
-        !label.is_empty()
-            && label.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'))
-            && !label.starts_with('-')
-            && !label.ends_with('-')
+        let has_valid_ends = !label.starts_with('-') && !label.ends_with('-');
+        !label.is_empty() && label.chars().all(is_label_symbol) && has_valid_ends
     };
     let is_template = name.contains("{{") && !name.contains('\0');
-    if name.is_empty()
-        || is_template
-        || name.len() <= HOSTNAME_LEN_MAX && name.split('.').all(is_valid_label)
-    {
+    let is_literal = name.len() <= HOSTNAME_LEN_MAX && name.split('.').all(is_valid_label);
+    if name.is_empty() || is_template || is_literal {
         return Ok(());
     }
-    Err(Invalid::new(
-        field,
-        format!(
-            "{name:?} is not a valid hostname: use labels of letters, digits, '-' and '_', separated by \
-             dots, with {HOSTNAME_LEN_MAX} characters or fewer in total"
-        ),
-    ))
+    let problem = format!(
+        "{name:?} is not a valid hostname: use labels of letters, digits, '-' and '_', separated \
+         by dots, with {HOSTNAME_LEN_MAX} characters or fewer in total"
+    );
+    Err(Invalid::new(field, problem))
 }
 
 /// Validates a domain name: labels of letters, digits, `-` and `_`, separated by dots, with an
 /// optional dot at the end.
 pub(super) fn domain_name(field: &str, name: &str) -> Checked {
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
-    let is_valid_label =
-        |label: &str| (1..=NAME_LEN_MAX).contains(&label.len()) && label.chars().all(is_allowed);
+    let is_valid_label = |label: &str| {
+        (1..=NAME_LEN_MAX).contains(&label.len()) && label.chars().all(is_label_symbol)
+    };
     let labels = name.strip_suffix('.').unwrap_or(name);
     if name.len() <= DOMAIN_LEN_MAX && labels.split('.').all(is_valid_label) {
         return Ok(());
     }
-    Err(Invalid::new(
-        field,
-        format!(
-            "{name:?} is not a valid DNS name: use labels of letters, digits, '-' and '_', separated by \
-             dots, with {NAME_LEN_MAX} characters or fewer each"
-        ),
-    ))
+    let problem = format!(
+        "{name:?} is not a valid DNS name: use labels of letters, digits, '-' and '_', separated \
+         by dots, with {NAME_LEN_MAX} characters or fewer each"
+    );
+    Err(Invalid::new(field, problem))
 }
 
 /// Validates an additional name of a service or task: one or more names, separated by dots.
@@ -94,14 +87,11 @@ pub fn alias(field: &str, alias: &str) -> Checked {
 
 /// Validates `user` or `user:group`, by name or ID. An empty text selects the image's user.
 pub fn user(field: &str, user: &str) -> Checked {
-    let is_valid_part = |part: &str| {
-        !part.is_empty()
-            && !part.starts_with('-')
-            && part.chars().all(|c| !c.is_whitespace() && !c.is_control() && c != ':')
-    };
-    let (name, group) =
-        user.split_once(':').map_or((user, None), |(name, group)| (name, Some(group)));
-    if user.is_empty() || is_valid_part(name) && group.is_none_or(is_valid_part) {
+    let is_forbidden =
+        |symbol: char| symbol.is_whitespace() || symbol.is_control() || symbol == ':';
+    let is_valid_part =
+        |part: &str| !part.is_empty() && !part.starts_with('-') && !part.contains(is_forbidden);
+    if user.is_empty() || user.splitn(2, ':').all(is_valid_part) {
         return Ok(());
     }
     Err(Invalid::new(field, format!("{user:?} is not valid: it must be user or user:group")))

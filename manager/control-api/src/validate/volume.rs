@@ -6,23 +6,19 @@ use types::volume::{ImageOptions, VolumeOptions, is_valid_volume_name};
 
 use super::{Checked, Invalid, labels, text, valid};
 
-/// Validates the options for volumes and images of a mount, which depend on its type.
-pub(super) fn volume_and_image(field: &str, mount: &Mount) -> Checked {
-    // Each group of options, the only type of mount that may have it, and whether it is unset.
-    let options = [
-        ("VolumeOptions", MountKind::Volume, mount.volume == VolumeOptions::default()),
-        ("ImageOptions", MountKind::Image, mount.image == ImageOptions::default()),
-        (
-            "TmpfsOptions",
-            MountKind::Tmpfs,
-            mount.tmpfs_size_bytes == 0 && mount.tmpfs_mode == 0 && mount.tmpfs_options.is_empty(),
-        ),
-    ];
-    if let Some((name, ..)) =
-        options.into_iter().find(|(_, kind, is_unset)| !is_unset && *kind != mount.kind)
-    {
-        let problem = format!("is not valid for a mount of type {}", mount.kind);
-        return Err(Invalid::new(format!("{field}.{name}"), problem));
+/// Rejects the options of other types of mounts, and validates those of volumes and images.
+pub(super) fn check_options_of_type(field: &str, mount: &Mount) -> Checked {
+    let has_tmpfs_options =
+        mount.tmpfs_size_bytes != 0 || mount.tmpfs_mode != 0 || !mount.tmpfs_options.is_empty();
+    for (name, required_kind, is_set) in [
+        ("VolumeOptions", MountKind::Volume, mount.volume != VolumeOptions::default()),
+        ("ImageOptions", MountKind::Image, mount.image != ImageOptions::default()),
+        ("TmpfsOptions", MountKind::Tmpfs, has_tmpfs_options),
+    ] {
+        if is_set && mount.kind != required_kind {
+            let problem = format!("is not valid for a mount of type {}", mount.kind);
+            return Err(Invalid::new(format!("{field}.{name}"), problem));
+        }
     }
     match mount.kind {
         MountKind::Volume => check_volume(field, mount),
@@ -44,21 +40,16 @@ fn check_volume(field: &str, mount: &Mount) -> Checked {
         } else {
             "only [a-zA-Z0-9][a-zA-Z0-9_.-]* is allowed"
         };
-        return Err(Invalid::new(
-            format!("{field}.Source"),
-            format!("{source:?} is not a valid volume name: {remedy}"),
-        ));
+        let problem = format!("{source:?} is not a valid volume name: {remedy}");
+        return Err(Invalid::new(format!("{field}.Source"), problem));
     }
     let options = format!("{field}.VolumeOptions");
     labels(&format!("{options}.Labels"), &volume.labels)?;
     labels(&format!("{options}.DriverConfig.Options"), &volume.driver_config.options)?;
-    let checked = volume.driver_config.check();
-    checked.map_err(|problem| Invalid::new(format!("{options}.DriverConfig"), problem))?;
+    valid(format!("{options}.DriverConfig"), volume.driver_config.check())?;
     if source.is_empty() && !volume.driver_config.is_local() {
-        return Err(Invalid::new(
-            format!("{field}.Source"),
-            format!("the driver {:?} needs a volume name", volume.driver_config.name),
-        ));
+        let problem = format!("the driver {:?} needs a volume name", volume.driver_config.name);
+        return Err(Invalid::new(format!("{field}.Source"), problem));
     }
     if source.is_empty() && !volume.subpath.is_empty() {
         let problem = "is not valid for a volume without a name, which is always new";
@@ -69,66 +60,58 @@ fn check_volume(field: &str, mount: &Mount) -> Checked {
 
 fn check_subpath(field: &str, path: &str) -> Checked {
     if path.starts_with('/') || path.split('/').any(|part| part == "..") {
-        return Err(Invalid::new(
-            field,
-            format!("{path:?} must be a relative path without \"..\""),
-        ));
+        let problem = format!("{path:?} must be a relative path without \"..\"");
+        return Err(Invalid::new(field, problem));
     }
     text::no_nul(field, path)
 }
 
 #[cfg(test)]
 mod tests {
-    use types::volume::DriverConfig;
-
     use super::*;
+
+    fn mount(kind: MountKind, source: &str, subpath: &str) -> Mount {
+        let volume = VolumeOptions { subpath: subpath.into(), ..VolumeOptions::default() };
+        Mount { kind, source: source.into(), target: "/data".into(), volume, ..Mount::default() }
+    }
+
+    fn volume_with_driver(source: &str, driver: &str, options: &[(&str, &str)]) -> Mount {
+        let mut mount = mount(MountKind::Volume, source, "");
+        let config = &mut mount.volume.driver_config;
+        config.name = driver.into();
+        config.options =
+            options.iter().map(|&(key, value)| (key.to_owned(), value.to_owned())).collect();
+        mount
+    }
 
     #[test]
     fn volumes_and_images_are_checked() {
-        let mount = |kind, source: &str, subpath: &str, driver: &str, option: &str| Mount {
-            kind,
-            source: source.into(),
-            target: "/data".into(),
-            volume: VolumeOptions {
-                subpath: subpath.into(),
-                driver_config: DriverConfig {
-                    name: driver.into(),
-                    options: option
-                        .split_once('=')
-                        .into_iter()
-                        .map(|(key, value)| (key.to_owned(), value.to_owned()))
-                        .collect(),
-                },
-                ..VolumeOptions::default()
-            },
-            ..Mount::default()
-        };
         use MountKind::{Bind, Image, Volume};
-        // Arguments: type, source, subpath, driver, driver option. An empty error means valid.
-        for (mount, expected) in [
-            (mount(Volume, "db", "", "", ""), ""),
-            (mount(Volume, "", "", "", ""), ""),
-            (mount(Volume, "db-{{.Task.Slot}}", "a/b", "", ""), ""),
-            (mount(Volume, "db", "", "plugin", "size=1"), ""),
-            (mount(Image, "web:1", "", "", ""), ""),
-            (mount(Volume, "/srv", "", "", ""), "use the type bind"),
-            (mount(Volume, "a b", "", "", ""), "only [a-zA-Z0-9]"),
-            (mount(Volume, "../{{.Task.Slot}}", "", "", ""), "not a valid volume name"),
-            (mount(Volume, "db", "", "", "size=1"), "invalid option \"size\""),
-            (mount(Volume, "", "", "plugin", ""), "needs a volume name"),
-            (mount(Volume, "", "a", "", ""), "always new"),
-            (mount(Volume, "db", "../a", "", ""), "must be a relative path"),
-            (mount(Volume, "db", "/a", "", ""), "must be a relative path"),
-            (mount(Bind, "/a", "a", "", ""), "VolumeOptions: is not valid"),
-            (mount(Image, "web:1", "a", "", ""), "VolumeOptions: is not valid"),
-            (mount(Image, "", "", "", ""), "image reference must be provided"),
+        let default_driver = "";
+        for accepted in [
+            mount(Volume, "db", ""),
+            mount(Volume, "", ""),
+            mount(Volume, "db-{{.Task.Slot}}", "a/b"),
+            volume_with_driver("db", "plugin", &[("size", "1")]),
+            mount(Image, "web:1", ""),
         ] {
-            let error = volume_and_image("Mounts[0]", &mount)
-                .err()
-                .map(|error| error.to_string())
-                .unwrap_or_default();
-            assert_eq!(error.is_empty(), expected.is_empty(), "{mount:?}: {error}");
-            assert!(error.contains(expected), "{mount:?}: {error}");
+            assert_eq!(check_options_of_type("Mounts[0]", &accepted), Ok(()), "{accepted:?}");
+        }
+        for (rejected, expected) in [
+            (mount(Volume, "/srv", ""), "use the type bind"),
+            (mount(Volume, "a b", ""), "only [a-zA-Z0-9]"),
+            (mount(Volume, "../{{.Task.Slot}}", ""), "not a valid volume name"),
+            (volume_with_driver("db", default_driver, &[("size", "1")]), "invalid option \"size\""),
+            (volume_with_driver("", "plugin", &[]), "needs a volume name"),
+            (mount(Volume, "", "a"), "always new"),
+            (mount(Volume, "db", "../a"), "must be a relative path"),
+            (mount(Volume, "db", "/a"), "must be a relative path"),
+            (mount(Bind, "/a", "a"), "VolumeOptions: is not valid"),
+            (mount(Image, "web:1", "a"), "VolumeOptions: is not valid"),
+            (mount(Image, "", ""), "image reference must be provided"),
+        ] {
+            let error = check_options_of_type("Mounts[0]", &rejected).expect_err(expected);
+            assert!(error.to_string().contains(expected), "{rejected:?}: {error}");
         }
     }
 }

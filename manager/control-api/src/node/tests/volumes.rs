@@ -1,46 +1,45 @@
 //! Tests for drains and removals of nodes with volumes. Tasks wait for the "lost" volumes of a
-//! removed node until a user abandons them.
+//! removed node until a user abandons them ("gives them up").
 
 use std::sync::Arc;
 
-use store::Action;
 use types::container_spec::{Mount, MountKind};
 use types::node::{Availability, NodeState, NodeVolume};
 use types::service::ServiceMode;
-use types::{Node, NodeId, NodeSpec, TaskState};
+use types::{NodeId, NodeSpec, TaskState};
 
-use super::{FORCE, NO_FORCE};
-use crate::testing::{Fixture, spec};
+use super::{FORCE, NO_FORCE, edit_node};
+use crate::testing::{Fixture, service_named};
 
 /// Three nodes. The services `db`, `agent` and `off` each use a volume of their own name on n2.
 /// `db` and `agent` run there, `off` has no replicas, and no service uses the volume `old`. `web`
 /// has no volume, and runs on n2 and n3.
 async fn cluster() -> Fixture {
     let fixture = Fixture::manager_with_workers(2).await;
-    for number in 1..=3 {
-        let mut node = Node::clone(&fixture.api.get_node(&format!("n{number}")).unwrap().node);
-        let description = node.description.as_mut().unwrap();
-        description.feature_level = types::FEATURE_LEVEL;
-        if number == 2 {
-            let volume = |name: &str| NodeVolume { name: name.to_owned(), ..NodeVolume::default() };
-            description.volumes = ["agent", "db", "off", "old"].map(volume).into();
-        }
-        fixture.commit(Action::Update(node.into())).await;
+    // The scheduler only places tasks with volumes on nodes whose daemon supports them.
+    for hostname in ["n1", "n2", "n3"] {
+        edit_node(&fixture, hostname, |node| {
+            node.description.as_mut().unwrap().feature_level = types::FEATURE_LEVEL;
+        })
+        .await;
     }
-    let replicas = |replicas| ServiceMode::Replicated { replicas };
+    let volume = |name: &str| NodeVolume { name: name.to_owned(), ..NodeVolume::default() };
+    let volumes = ["agent", "db", "off", "old"].map(volume).to_vec();
+    edit_node(&fixture, "n2", |node| node.description.as_mut().unwrap().volumes = volumes).await;
+    let replicated = |replicas| ServiceMode::Replicated { replicas };
     // Each task has a slot, which is 0 in a global service, and a node.
     let services = [
-        ("db", replicas(1), &[(1, "n2")][..]),
-        ("off", replicas(0), &[]),
+        ("db", replicated(1), &[(1, "n2")][..]),
+        ("off", replicated(0), &[]),
         ("agent", ServiceMode::Global {}, &[(0, "n2")]),
-        ("web", replicas(2), &[(1, "n2"), (2, "n3")]),
+        ("web", replicated(2), &[(1, "n2"), (2, "n3")]),
     ];
     for (name, mode, tasks) in services {
-        let mut spec = spec(name);
+        let mut spec = service_named(name);
         spec.mode = mode;
-        let task = Arc::make_mut(&mut spec.task);
+        let template = Arc::make_mut(&mut spec.task);
         if name != "web" {
-            task.container.mounts = vec![Mount {
+            template.container.mounts = vec![Mount {
                 kind: MountKind::Volume,
                 source: name.to_owned(),
                 target: "/data".into(),
@@ -48,19 +47,19 @@ async fn cluster() -> Fixture {
             }];
         }
         if mode.is_global() {
-            task.placement.constraints = vec!["node.hostname==n2".into()];
+            template.placement.constraints = vec!["node.hostname==n2".into()];
         }
         let service = fixture.api.create_service(spec).await.unwrap().service;
         for (slot, node) in tasks {
-            fixture.task_in_slot(*slot, &service, node, TaskState::Running).await;
+            fixture.add_task(*slot, &service, node, TaskState::Running).await;
         }
     }
     fixture
 }
 
 fn lost_on_n2(fixture: &Fixture) -> Vec<String> {
-    let lost = fixture.api.lost_volumes(NodeId::from_number(2));
-    lost.into_iter().map(|lost| lost.name).collect()
+    let volumes = fixture.api.lost_volumes(NodeId::from_number(2));
+    volumes.into_iter().map(|volume| volume.name).collect()
 }
 
 #[tokio::test]
@@ -76,23 +75,21 @@ async fn plan_of_a_drain_names_services_that_stay_down() {
         drain.warnings,
         [
             "service agent will stay down: it runs on no other node, and uses volume agent",
-            "service db will stay down: waiting for volume db on node n2, whose availability is drain",
+            "service db will stay down: waiting for volume db on node n2, whose availability is \
+             drain",
         ]
     );
-    let tasks: Vec<_> = drain
-        .tasks
-        .iter()
-        .filter(|task| !task.name.starts_with("agent"))
-        .map(|task| format!("{:?} {}", task.effect, task.name))
-        .collect();
+    // The name of a global task contains the ID of its node, so those of `agent` are left out.
+    let replicated = drain.tasks.iter().filter(|task| !task.name.starts_with("agent"));
+    let tasks: Vec<_> = replicated.map(|task| format!("{:?} {}", task.effect, task.name)).collect();
     assert_eq!(tasks, ["Stop db.1", "Wait db.1", "Stop web.1", "Start web.1"]);
     for (node, availability) in [("n2", Availability::Pause), ("n3", Availability::Drain)] {
-        assert_eq!(plan(node, availability).await.unwrap().warnings, [""; 0]);
+        assert!(plan(node, availability).await.unwrap().warnings.is_empty(), "{node}");
     }
     // The default spec has the role worker, so it would demote n1.
     let demotion = plan("n1", Availability::Active).await.unwrap_err();
     assert!(demotion.to_string().contains("last manager"), "{demotion}");
-    assert_eq!(fixture.store.state().version(), version);
+    assert_eq!(fixture.store.state().version(), version, "a plan writes nothing");
 }
 
 #[tokio::test]
@@ -134,12 +131,12 @@ async fn only_named_volumes_of_removed_nodes_are_given_up() {
         assert!(error.contains(problem), "{error}");
         assert_eq!(lost_on_n2(&fixture), ["db", "off"]);
     }
-    abandon(id.as_str(), &["db"]).await.unwrap();
+    abandon(id.as_str(), &["db"]).await.expect("the ID selects the node like its hostname");
     assert_eq!(lost_on_n2(&fixture), ["off"]);
 }
 
 #[tokio::test]
-async fn forced_removal_gives_up_volumes_also_afterward() {
+async fn forced_removal_abandons_volumes_also_after_an_earlier_removal() {
     for was_removed in [false, true] {
         let fixture = cluster().await;
         fixture.set_node_state("n2", NodeState::Down).await;
@@ -147,7 +144,7 @@ async fn forced_removal_gives_up_volumes_also_afterward() {
             fixture.api.remove_node("n2", NO_FORCE).await.unwrap();
         }
         fixture.api.remove_node("n2", FORCE).await.unwrap();
-        assert_eq!(lost_on_n2(&fixture), [""; 0]);
+        assert!(lost_on_n2(&fixture).is_empty());
         let error = fixture.api.remove_node("n2", FORCE).await.unwrap_err();
         assert_eq!(error.to_string(), "node n2 not found");
     }

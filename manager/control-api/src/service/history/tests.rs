@@ -13,7 +13,7 @@ use types::{Author, ConfigSpec, Node, TaskState};
 
 use super::*;
 use crate::testing::{Fixture, file_target};
-use crate::{UpdateService, UpdateTo};
+use crate::{ServiceChanged, UpdateService, UpdateTo};
 
 fn web(fixture: &Fixture) -> Service {
     Service::clone(fixture.store.state().service_by_name("web").unwrap())
@@ -33,7 +33,7 @@ async fn store_results(fixture: &Fixture) {
     results.resync(&state);
     let plan = results.plan(&mut PlanContext {
         state: &state,
-        now: (web(fixture).meta.updated_at).plus(std::time::Duration::from_secs(60)),
+        now: web(fixture).meta.updated_at.plus(std::time::Duration::from_secs(60)),
         ids: &mut types::id::OsRandom,
     });
     for action in plan.transactions.into_iter().flatten() {
@@ -42,27 +42,24 @@ async fn store_results(fixture: &Fixture) {
 }
 
 async fn set_image(fixture: &Fixture, image: &str) {
-    update_web(fixture, |spec| {
-        Arc::make_mut(&mut spec.task).container.image = image.into();
-    })
-    .await;
+    update_web(fixture, |spec| Arc::make_mut(&mut spec.task).container.image = image.into()).await;
 }
 
-async fn roll_back(fixture: &Fixture, number: u64) -> Result<(), String> {
+/// Returns `web` to the deployment with this number.
+async fn roll_back(fixture: &Fixture, number: u64) -> Result<ServiceChanged, String> {
     let service = web(fixture);
     let update = UpdateService {
         to: UpdateTo::Deployment(number),
         ..UpdateService::rollback(service.id, service.meta.version)
     };
-    let changed = fixture.api.update_service(update).await;
-    changed.map(drop).map_err(|error| error.to_string())
+    fixture.api.update_service(update).await.map_err(|error| error.to_string())
 }
 
 #[tokio::test]
 async fn service_returns_to_an_earlier_deployment() {
     let fixture = Fixture::single_manager().await;
     let first = fixture.add_service("web").await;
-    fixture.task_in_slot(1, &first, "n1", TaskState::Running).await;
+    fixture.add_task(1, &first, "n1", TaskState::Running).await;
     store_results(&fixture).await;
     set_image(&fixture, "web:2").await;
     set_image(&fixture, "web:3").await;
@@ -75,8 +72,8 @@ async fn service_returns_to_an_earlier_deployment() {
     assert_eq!(views[0].outcome, Outcome::Succeeded);
     assert_eq!(views[1].outcome, Outcome::Unfinished);
     let image = &views[2].changes.objects[0].fields[0];
-    let values = (image.old.as_deref(), image.new.as_deref());
-    assert_eq!(values, (Some("web:2"), Some("web:3")));
+    assert_eq!(image.old.as_deref(), Some("web:2"));
+    assert_eq!(image.new.as_deref(), Some("web:3"));
 }
 
 #[tokio::test]
@@ -84,7 +81,7 @@ async fn scaling_changes_neither_result_nor_fields_of_a_deployment() {
     let fixture = Fixture::single_manager().await;
     fixture.add_service("web").await;
     set_image(&fixture, "web:2").await;
-    fixture.task_in_slot(1, &web(&fixture), "n1", TaskState::Running).await;
+    fixture.add_task(1, &web(&fixture), "n1", TaskState::Running).await;
     store_results(&fixture).await;
     let scaled = ServiceMode::Replicated { replicas: 5 };
     update_web(&fixture, |spec| spec.mode = scaled).await;
@@ -101,13 +98,7 @@ async fn rollback_warns_of_another_scale() {
     set_image(&fixture, "web:2").await;
     let scaled = ServiceMode::Replicated { replicas: 5 };
     update_web(&fixture, |spec| spec.mode = scaled).await;
-    let service = web(&fixture);
-    let update = UpdateService {
-        to: UpdateTo::Deployment(1),
-        ..UpdateService::rollback(service.id, service.meta.version)
-    };
-    let changed = fixture.api.update_service(update).await.unwrap();
-    let warnings = changed.warnings.concat();
+    let warnings = roll_back(&fixture, 1).await.unwrap().warnings.concat();
     assert!(warnings.contains("web from 5 to 1"), "{warnings}");
 }
 
@@ -128,9 +119,8 @@ async fn repeated_rollback_names_the_original_deployment() {
 async fn rollback_names_valid_numbers_and_removed_objects() {
     let fixture = Fixture::single_manager().await;
     fixture.add_service("web").await;
-    let site = ConfigSpec { name: "site".into(), ..ConfigSpec::default() };
-    let site = fixture.api.create_config(site, vec![7]).await.unwrap();
-    let same_name = site.spec.clone();
+    let site_spec = ConfigSpec { name: "site".into(), ..ConfigSpec::default() };
+    let site = fixture.api.create_config(site_spec.clone(), b"first".to_vec()).await.unwrap();
     let reference = ConfigReference {
         config_id: site.id,
         config_name: "site".into(),
@@ -153,7 +143,7 @@ async fn rollback_names_valid_numbers_and_removed_objects() {
         let error = roll_back(&fixture, number).await.unwrap_err();
         assert!(error.contains(expected), "{error}");
     }
-    fixture.api.create_config(same_name, vec![8]).await.unwrap();
+    fixture.api.create_config(site_spec, b"second".to_vec()).await.unwrap();
     let error = roll_back(&fixture, 2).await.unwrap_err();
     assert!(error.contains("site (another one has its name"), "{error}");
 }
@@ -164,7 +154,7 @@ async fn earlier_image_needs_an_available_node() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let digest = format!("sha256:{}", "a".repeat(64));
     let image = format!("{}/web:1@{digest}", silent.local_addr().unwrap());
-    let mut spec = crate::testing::spec("web");
+    let mut spec = crate::testing::service_named("web");
     Arc::make_mut(&mut spec.task).container.image = image.into();
     let mut fixture = Fixture::manager_with_workers(1).await;
     let client = registry::Client::new(registry::Options::default());
@@ -204,15 +194,14 @@ async fn result_follows_the_update_or_else_the_tasks() {
         fixture.add_service("web").await;
         let mut service = web(&fixture);
         service.spec.update_config.failure_action = action;
-        let service = service
-            .with_status(update.map(|state| UpdateStatus { state, ..UpdateStatus::default() }));
-        fixture.commit(Action::Update(service.into())).await;
-        fixture.task_in_slot(1, &web(&fixture), "n1", task).await;
+        let status = update.map(|state| UpdateStatus { state, ..UpdateStatus::default() });
+        fixture.commit(Action::Update(service.with_status(status).into())).await;
+        fixture.add_task(1, &web(&fixture), "n1", task).await;
         store_results(&fixture).await;
         let views = fixture.api.service_history("web").unwrap();
         assert_eq!(views[0].outcome, expected, "{update:?} {action:?} {task:?}");
         if expected == Outcome::Succeeded {
-            fixture.task_in_slot(1, &web(&fixture), "n1", Failed).await;
+            fixture.add_task(1, &web(&fixture), "n1", Failed).await;
             store_results(&fixture).await;
             let views = fixture.api.service_history("web").unwrap();
             assert_eq!(views[0].outcome, expected, "a later failure does not change the result");
@@ -237,10 +226,10 @@ async fn only_readers_of_the_audit_log_see_users() {
 async fn deployment_during_a_rollback_does_not_return_to_the_abandoned_version() {
     let fixture = Fixture::single_manager().await;
     let first = fixture.add_service("web").await;
-    fixture.task_in_slot(1, &first, "n1", TaskState::Running).await;
+    fixture.add_task(1, &first, "n1", TaskState::Running).await;
     store_results(&fixture).await;
     set_image(&fixture, "web:2").await;
-    fixture.task_in_slot(1, &web(&fixture), "n1", TaskState::Running).await;
+    fixture.add_task(1, &web(&fixture), "n1", TaskState::Running).await;
     store_results(&fixture).await;
     roll_back(&fixture, 1).await.unwrap();
     set_image(&fixture, "web:3").await;

@@ -1,5 +1,5 @@
 //! Tests for the labels of trials (updates in steps), autoscaling and rebalancing. These features
-//! need the feature level `RELEASE_LEVEL`.
+//! were introduced with the feature level `RELEASE_LEVEL`.
 
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ use types::update::{UpdateState, UpdateStatus};
 use types::{FEATURE_LEVEL, Node, ServiceId, TaskState};
 
 use super::*;
-use crate::testing::{Fixture, spec};
+use crate::testing::{Fixture, service_named};
 use crate::{ServiceChanged, UpdateService};
 
 type Edit = fn(&mut ServiceSpec);
 
 /// A cluster whose nodes support trials, but whose feature level is still too low for them.
-async fn upgraded_cluster() -> Fixture {
+async fn upgraded_nodes() -> Fixture {
     let fixture = Fixture::manager_with_workers(1).await;
     let mut cluster = types::Cluster::clone(&fixture.api.stored_cluster().unwrap());
     cluster.feature_level = RELEASE_LEVEL - 1;
@@ -34,19 +34,18 @@ async fn upgraded_cluster() -> Fixture {
 
 /// A service of the stack `shop` with this label.
 fn labeled(name: &str, key: &str, value: &str) -> ServiceSpec {
-    let labels = [(key, value), (STACK_LABEL, "shop")]
-        .map(|(key, value)| (key.to_owned(), value.to_owned()));
-    ServiceSpec { labels: labels.into(), ..spec(name) }
+    let labels = [(key.to_owned(), value.to_owned()), (STACK_LABEL.to_owned(), "shop".to_owned())];
+    ServiceSpec { labels: labels.into(), ..service_named(name) }
 }
 
 async fn update(fixture: &Fixture, name: &str, edit: Edit) -> Result<ServiceChanged, Error> {
-    let read = fixture.api.get_service(name)?.service;
-    let mut spec = read.spec.clone();
+    let stored = fixture.api.get_service(name)?.service;
+    let mut spec = stored.spec.clone();
     edit(&mut spec);
-    fixture.api.update_service(UpdateService::to(read.id, read.meta.version, spec)).await
+    fixture.api.update_service(UpdateService::to(stored.id, stored.meta.version, spec)).await
 }
 
-fn new_image(spec: &mut ServiceSpec) {
+fn set_new_image(spec: &mut ServiceSpec) {
     Arc::make_mut(&mut spec.task).container.image = "web:2".into();
 }
 
@@ -59,8 +58,8 @@ fn feature_level(fixture: &Fixture) -> u32 {
 }
 
 #[tokio::test]
-async fn refusals_name_the_label_and_keep_the_feature_level() {
-    let volume: Edit = |spec| {
+async fn refusals_name_the_label_and_only_valid_labels_raise_the_feature_level() {
+    let add_volume: Edit = |spec| {
         Arc::make_mut(&mut spec.task).container.mounts.push(Mount {
             kind: MountKind::Volume,
             source: "data".into(),
@@ -68,23 +67,24 @@ async fn refusals_name_the_label_and_keep_the_feature_level() {
             ..Mount::default()
         });
     };
-    let global: Edit = |spec| spec.mode = ServiceMode::Global {};
-    let limited: Edit =
+    let unchanged: Edit = |_| {};
+    let make_global: Edit = |spec| spec.mode = ServiceMode::Global {};
+    let limit_to_one_cpu: Edit =
         |spec| Arc::make_mut(&mut spec.task).resources.limits.nano_cpus = 1_000_000_000;
-    let host_port: Edit = |spec| publish(spec, PublishMode::Host);
-    let fixture = upgraded_cluster().await;
+    let add_host_port: Edit = |spec| publish(spec, PublishMode::Host);
+    let fixture = upgraded_nodes().await;
     for (key, value, edit, expected) in [
-        (UPDATE_STEPS, "5", new_image as Edit, "such as 5%:10m,50%"),
-        (UPDATE_STEPS, "5%", global, "not global"),
-        (UPDATE_STEPS, "5%", volume, "start-first"),
-        (UPDATE_STEPS, "5%", host_port, "host mode"),
-        (AUTOSCALE, "max=100001,cpu=1", new_image, "at most 100000"),
-        (AUTOSCALE, "max=2,cpu=1", global, "not global"),
-        (AUTOSCALE, "max=2,cpu=1", volume, "volume data is local"),
-        (AUTOSCALE, "max=2,cpu=0.81", limited, "at most 0.8,"),
-        (REBALANCE, "yes", new_image, "true or false"),
-        (REBALANCE, "true", new_image, "start-first"),
-        (REBALANCE, "true", volume, "never move"),
+        (UPDATE_STEPS, "5", unchanged, "such as 5%:10m,50%"),
+        (UPDATE_STEPS, "5%", make_global, "not global"),
+        (UPDATE_STEPS, "5%", add_volume, "start-first"),
+        (UPDATE_STEPS, "5%", add_host_port, "host mode"),
+        (AUTOSCALE, "max=100001,cpu=1", unchanged, "at most 100000"),
+        (AUTOSCALE, "max=2,cpu=1", make_global, "not global"),
+        (AUTOSCALE, "max=2,cpu=1", add_volume, "volume data is local"),
+        (AUTOSCALE, "max=2,cpu=0.81", limit_to_one_cpu, "at most 0.8, which is 80% of the limit"),
+        (REBALANCE, "yes", unchanged, "true or false"),
+        (REBALANCE, "true", unchanged, "start-first"),
+        (REBALANCE, "true", add_volume, "never move"),
     ] {
         let mut spec = labeled("web", key, value);
         edit(&mut spec);
@@ -96,8 +96,13 @@ async fn refusals_name_the_label_and_keep_the_feature_level() {
     assert!(feature_level(&fixture) < RELEASE_LEVEL);
     fixture.api.create_service(labeled("web", UPDATE_STEPS, "5%")).await.unwrap();
     assert_eq!(feature_level(&fixture), RELEASE_LEVEL);
-    // A new image starts a trial, during which a port that the old tasks lack is refused.
-    update(&fixture, "web", new_image).await.unwrap();
+}
+
+#[tokio::test]
+async fn trial_refuses_a_port_that_the_stable_tasks_lack() {
+    let fixture = upgraded_nodes().await;
+    fixture.api.create_service(labeled("web", UPDATE_STEPS, "5%")).await.unwrap();
+    update(&fixture, "web", set_new_image).await.unwrap();
     let new_version_with_port = |spec: &mut ServiceSpec| {
         Arc::make_mut(&mut spec.task).container.env.push("V=3".into());
         publish(spec, PublishMode::Ingress);
@@ -108,43 +113,43 @@ async fn refusals_name_the_label_and_keep_the_feature_level() {
 
 #[tokio::test]
 async fn stored_label_of_another_program_stays_without_an_effect() {
-    let fixture = upgraded_cluster().await;
-    fixture
-        .insert(Service::new(ServiceId::from_number(7), labeled("web", AUTOSCALE, "true")))
-        .await;
-    let service = update(&fixture, "web", new_image).await.unwrap().service;
-    assert!(service.scaling.is_none() && feature_level(&fixture) < RELEASE_LEVEL);
+    let fixture = upgraded_nodes().await;
+    // The value is invalid for autoscaling, so it is stored without the validation of the API.
+    let invalid = labeled("web", AUTOSCALE, "true");
+    fixture.insert(Service::new(ServiceId::from_number(1), invalid)).await;
+    assert!(update(&fixture, "web", set_new_image).await.unwrap().service.scaling.is_none());
+    assert!(feature_level(&fixture) < RELEASE_LEVEL);
 }
 
 #[tokio::test]
 async fn trial_needs_all_nodes_upgraded() {
-    // Unlike those of `upgraded_cluster`, these nodes report feature level 0.
+    // Unlike those of `upgraded_nodes`, these nodes report feature level 0.
     let fixture = Fixture::manager_with_workers(1).await;
     fixture.api.create_service(labeled("web", UPDATE_STEPS, "5%")).await.unwrap();
-    let error = update(&fixture, "web", new_image).await.unwrap_err();
+    let error = update(&fixture, "web", set_new_image).await.unwrap_err();
     assert!(error.to_string().contains("upgrade all nodes"), "{error}");
 }
 
 #[tokio::test]
 async fn stack_promotion_advances_the_waiting_trials_at_once() {
-    let fixture = upgraded_cluster().await;
+    let fixture = upgraded_nodes().await;
     for (name, state) in
         [("a", TrialState::Waiting), ("b", TrialState::Waiting), ("c", TrialState::Paused)]
     {
         fixture.api.create_service(labeled(name, UPDATE_STEPS, "5%,50%")).await.unwrap();
-        let mut service = Service::clone(&update(&fixture, name, new_image).await.unwrap().service);
+        let mut service =
+            Service::clone(&update(&fixture, name, set_new_image).await.unwrap().service);
         service.trial.as_mut().unwrap().state = state;
         fixture.commit(Action::Update(service.into())).await;
     }
     let skips_all = false;
-    let [a, b] = &fixture.api.promote_stack("shop", skips_all).await.unwrap()[..] else {
-        panic!("two services wait");
-    };
-    assert_eq!(a.meta.version, b.meta.version, "one transaction promotes both");
-    assert_eq!(a.trial_step(), Some((2, 2)), "step 2 of 2");
+    let promoted = fixture.api.promote_stack("shop", skips_all).await.unwrap();
+    let [first, second] = &promoted[..] else { panic!("two services wait") };
+    assert_eq!(first.meta.version, second.meta.version, "one transaction promotes both");
+    assert_eq!(first.trial_step(), Some((2, 2)), "step 2 of 2");
     fixture.api.promote_stack("shop", skips_all).await.expect_err("no trial waits now");
     let error = fixture.api.promote_service("a", skips_all).await.unwrap_err();
-    assert!(error.to_string().contains("do not run yet"), "{error}");
+    assert!(error.to_string().contains("do not run yet"), "step 2 has no tasks yet: {error}");
 
     // The paused update of `c` makes the deployment of the stack count as failed.
     let paused = UpdateStatus { state: UpdateState::Paused, ..UpdateStatus::default() };
@@ -157,40 +162,37 @@ async fn stack_promotion_advances_the_waiting_trials_at_once() {
 }
 
 #[tokio::test]
-async fn update_that_was_read_before_a_scaling_keeps_its_number() {
-    let fixture = upgraded_cluster().await;
+async fn update_that_was_read_before_a_scaling_keeps_the_scaled_replicas() {
+    let fixture = upgraded_nodes().await;
     let autoscaled = labeled("web", AUTOSCALE, "min=2,max=9,cpu=1");
-    let read = fixture.api.create_service(autoscaled).await.unwrap().service;
-    assert_eq!(read.spec.mode.replicas(), Some(2));
-    fixture
-        .commit(Action::Scale { service: read.id, replicas: 7, scaling: Scaling::default() })
-        .await;
+    let before_scaling = fixture.api.create_service(autoscaled).await.unwrap().service;
+    assert_eq!(before_scaling.spec.mode.replicas(), Some(2));
+    let service = before_scaling.id;
+    fixture.commit(Action::Scale { service, replicas: 7, scaling: Scaling::default() }).await;
     // Neither a write of the outdated service nor an explicit number undoes the autoscaler's 7.
-    fixture.commit(Action::Update(read.clone().into())).await;
-    let changed =
-        update(&fixture, "web", |spec| spec.mode = ServiceMode::Replicated { replicas: 3 })
-            .await
-            .unwrap();
-    assert_eq!(
-        (changed.service.spec.mode.replicas(), changed.service.spec_version),
-        (Some(7), read.spec_version)
-    );
+    fixture.commit(Action::Update(before_scaling.clone().into())).await;
+    let scale_to_three: Edit = |spec| spec.mode = ServiceMode::Replicated { replicas: 3 };
+    let changed = update(&fixture, "web", scale_to_three).await.unwrap();
+    assert_eq!(changed.service.spec.mode.replicas(), Some(7));
+    assert_eq!(changed.service.spec_version, before_scaling.spec_version);
     assert!(changed.warnings[0].contains("scales automatically"));
 }
 
 #[tokio::test]
-async fn stop_first_service_only_moves_if_it_is_named() {
-    let fixture = upgraded_cluster().await;
+async fn stop_first_service_only_moves_if_the_request_names_it() {
+    let fixture = upgraded_nodes().await;
     let service = fixture.add_service("mail").await;
     for slot in [1, 2] {
-        fixture.task_in_slot(slot, &service, "n1", TaskState::Running).await;
+        fixture.add_task(slot, &service, "n1", TaskState::Running).await;
     }
     let dry_run = false;
-    let all = fixture.api.rebalance(vec![], dry_run).await.unwrap();
-    assert!(all.moves.is_empty() && all.skipped["mail"].starts_with("stop-first"));
+    let without_names = fixture.api.rebalance(vec![], dry_run).await.unwrap();
+    assert!(without_names.moves.is_empty());
+    assert!(without_names.skipped["mail"].starts_with("stop-first"));
     for dry_run in [true, false] {
         let plan = fixture.api.rebalance(vec!["mail".into()], dry_run).await.unwrap();
-        assert_eq!((plan.moves.len(), &*plan.moves[0].to), (1, "n2"));
+        assert_eq!(plan.moves.len(), 1);
+        assert_eq!(plan.moves[0].to, "n2");
         let is_requested =
             fixture.api.get_service("mail").unwrap().service.rebalancing.is_requested;
         assert_eq!(is_requested, !dry_run);

@@ -1,17 +1,12 @@
-//! Tests for the histories of stacks, and for rollbacks to them. `shop(fixture, secret, config)` is
-//! a stack whose service `shop_db` uses a secret, and `shop_web` a config, with these contents.
+//! Tests for the histories of stacks, for rollbacks to them, and for the secrets that those need.
 
-use types::Service;
 use types::deployment::Outcome;
 use types::update::{UpdateState, UpdateStatus};
 
 use super::*;
 
-fn service(fixture: &Fixture, name: &str) -> Service {
-    Service::clone(fixture.store.state().service_by_name(name).unwrap())
-}
-
-/// Ends the updates of all services with this state. `Paused` stands for a failure.
+/// Ends the updates of all services with this state. `Paused` is how a failed update ends. In all
+/// other states, the present spec becomes the working version.
 async fn end_updates(fixture: &Fixture, state: UpdateState) {
     let before = fixture.store.state();
     for stored in before.services() {
@@ -24,14 +19,9 @@ async fn end_updates(fixture: &Fixture, state: UpdateState) {
     }
 }
 
-async fn roll_back(fixture: &Fixture, to: Option<u64>) -> Result<ChangePlan, String> {
-    let plan = fixture.api.roll_back_stack("shop", to, NO_DRY_RUN).await;
-    plan.map_err(|error| error.to_string())
-}
-
 fn outcomes(fixture: &Fixture) -> Vec<(u64, Outcome)> {
-    let views = fixture.api.stack_history("shop").unwrap().into_iter();
-    views.map(|view| (view.number, view.outcome)).collect()
+    let views = fixture.api.stack_history("shop").unwrap();
+    views.iter().map(|view| (view.number, view.outcome)).collect()
 }
 
 #[tokio::test]
@@ -39,23 +29,23 @@ async fn rollback_skips_any_number_of_failed_deployments() {
     let fixture = Fixture::single_manager().await;
     deploy(&fixture, shop(&fixture, "good", "1")).await;
     end_updates(&fixture, UpdateState::Completed).await;
-    let good = service(&fixture, "shop_db").spec;
+    let good = stored_service(&fixture, "shop_db").spec;
     for attempt in 0..12 {
         deploy(&fixture, shop(&fixture, &format!("bad{attempt}"), "1")).await;
         end_updates(&fixture, UpdateState::Paused).await;
     }
     let listed = outcomes(&fixture);
-    // Of 13 deployments the history keeps 10, including the last one that succeeded.
+    // Of 13 deployments, the history keeps the newest 9, from number 5 on, and the one that worked.
     assert_eq!(listed.len(), 10);
     assert_eq!(listed[..2], [(1, Outcome::Succeeded), (5, Outcome::Failed)]);
     roll_back(&fixture, None).await.unwrap();
-    assert_eq!(service(&fixture, "shop_db").spec, good);
+    assert_eq!(stored_service(&fixture, "shop_db").spec, good);
 
     // The same command again does not bring a failed deployment back.
     let error = roll_back(&fixture, None).await.unwrap_err();
     assert!(error.contains("no other deployment"), "{error}");
-    roll_back(&fixture, Some(13)).await.unwrap();
-    assert_ne!(service(&fixture, "shop_db").spec, good);
+    roll_back(&fixture, Some(13)).await.expect("a failed deployment can be selected by number");
+    assert_ne!(stored_service(&fixture, "shop_db").spec, good);
 }
 
 #[tokio::test]
@@ -64,21 +54,22 @@ async fn automatic_rollback_of_a_service_fails_the_deployment() {
     deploy(&fixture, shop(&fixture, "good", "1")).await;
     end_updates(&fixture, UpdateState::Completed).await;
     deploy(&fixture, shop(&fixture, "bad", "1")).await;
-    let failed = service(&fixture, "shop_db");
+    let failed_db = stored_service(&fixture, "shop_db");
     // The leader rolls the database back, at a time after the deployment of the stack.
-    let now = types::Timestamp(u64::MAX);
-    let mut db = failed.rolled_back(failed.fallback().unwrap().clone(), now);
+    let later = types::Timestamp(u64::MAX);
+    let mut db = failed_db.rolled_back(failed_db.fallback().unwrap().clone(), later);
     let deployment = db.deployment.as_mut().unwrap();
     deployment.is_automatic = true;
-    deployment.created_at = now;
+    deployment.created_at = later;
     fixture.commit(Action::Update(db.into())).await;
     end_updates(&fixture, UpdateState::RollbackCompleted).await;
     let expected = [(1, Outcome::Succeeded), (2, Outcome::Failed)];
     assert_eq!(outcomes(&fixture), expected);
 
     let views = fixture.api.stack_history("shop").unwrap();
-    let failed = views[1].changes.objects.last().unwrap();
-    assert_eq!((&*failed.name, failed.fields.len()), ("shop_db", 1));
+    let db_change = views[1].changes.objects.last().unwrap();
+    assert_eq!(db_change.name, "shop_db");
+    assert_eq!(db_change.fields.len(), 1, "the change of the secret's version is still recorded");
 }
 
 #[tokio::test]
@@ -89,9 +80,10 @@ async fn rollback_restores_objects_that_a_later_deployment_has_pruned() {
     let other_service_with = |networks: Vec<NetworkSpec>| StackSpec {
         name: "shop".into(),
         networks,
-        services: vec![spec("shop_other")],
+        services: vec![service_named("shop_other")],
         ..StackSpec::default()
     };
+    // The network is pruned, and then created again with another ID.
     deploy(&fixture, other_service_with(vec![])).await;
     deploy(&fixture, other_service_with(shop(&fixture, "a", "1").networks)).await;
     roll_back(&fixture, Some(1)).await.unwrap();
@@ -101,7 +93,7 @@ async fn rollback_restores_objects_that_a_later_deployment_has_pruned() {
 }
 
 #[tokio::test]
-async fn secret_of_the_history_can_be_removed_and_is_then_named() {
+async fn rollback_names_a_secret_that_was_removed() {
     let fixture = Fixture::single_manager().await;
     deploy(&fixture, shop(&fixture, "a", "1")).await;
     let mut second = shop(&fixture, "a", "1");
@@ -115,7 +107,7 @@ async fn secret_of_the_history_can_be_removed_and_is_then_named() {
 }
 
 /// Deploys `shop`, and then a version whose database has no secret and rolls back on failure.
-async fn drop_secret(fixture: &Fixture, unlisted: Unlisted) -> ChangePlan {
+async fn deploy_without_secret(fixture: &Fixture, unlisted: Unlisted) -> ChangePlan {
     deploy(fixture, shop(fixture, "a", "1")).await;
     end_updates(fixture, UpdateState::Completed).await;
     let mut second = shop(fixture, "a", "1");
@@ -128,27 +120,27 @@ async fn drop_secret(fixture: &Fixture, unlisted: Unlisted) -> ChangePlan {
 #[tokio::test]
 async fn pruning_keeps_the_secret_of_an_automatic_rollback() {
     let fixture = Fixture::single_manager().await;
-    let warnings = drop_secret(&fixture, Unlisted::Prune).await.warnings.concat();
+    let warnings = deploy_without_secret(&fixture, Unlisted::Prune).await.warnings.concat();
     assert!(warnings.contains("secret shop_key remains"), "{warnings}");
     assert!(fixture.store.state().secret_by_name("shop_key").is_some());
 }
 
 #[tokio::test]
-async fn new_secret_reaches_a_working_version_that_alone_uses_it() {
+async fn secret_update_reaches_the_fallback_spec() {
     let fixture = Fixture::single_manager().await;
-    drop_secret(&fixture, Unlisted::Keep).await;
-    let read = fixture.api.get_secret("shop_key").unwrap();
+    deploy_without_secret(&fixture, Unlisted::Keep).await;
+    let secret = fixture.api.get_secret("shop_key").unwrap();
     let plain = Plain::new(b"b".to_vec());
     let sealed = fixture.api.seal_key().seal(b"shop_key", plain).unwrap();
     let update = crate::UpdateContent {
-        id: read.id,
-        version: read.meta.version,
-        spec: read.spec.clone(),
+        id: secret.id,
+        version: secret.meta.version,
+        spec: secret.spec.clone(),
         data: Some(sealed),
         services: None,
     };
     fixture.api.update_secret(update).await.unwrap();
-    let db = service(&fixture, "shop_db");
+    let db = stored_service(&fixture, "shop_db");
     // `fallback` is the earlier spec, to which a failure of the running update would return.
     assert_eq!(db.fallback().unwrap().task.container.secrets[0].version, 2);
 }

@@ -1,4 +1,4 @@
-//! Objects that deployments and rollbacks must not remove.
+//! Tests for the objects that deployments and rollbacks must not remove.
 
 use super::*;
 
@@ -7,7 +7,7 @@ async fn pruning_and_rollback_keep_objects_outside_of_the_stack() {
     let fixture = Fixture::single_manager().await;
     let stack = |name: &str, services: &[&str]| StackSpec {
         name: name.to_owned(),
-        services: services.iter().copied().map(spec).collect(),
+        services: services.iter().copied().map(service_named).collect(),
         ..StackSpec::default()
     };
     let services = || {
@@ -29,6 +29,6 @@ async fn pruning_and_rollback_keep_objects_outside_of_the_stack() {
     assert_eq!(services(), "shop2_web shop_own shop_web");
 
     deploy(&fixture, stack("shop", &["shop_new", "shop_web"])).await;
-    fixture.api.roll_back_stack("shop", None, NO_DRY_RUN).await.unwrap();
+    roll_back(&fixture, None).await.unwrap();
     assert_eq!(services(), "shop2_web shop_own shop_web");
 }

@@ -13,18 +13,18 @@ use super::*;
 fn config(name: String, bytes: usize) -> StackContent {
     StackContent {
         spec: SecretSpec { name, ..SecretSpec::default() },
-        data: Some(SecretBytes::new(vec![7; bytes])),
+        data: Some(SecretBytes::new(vec![0; bytes])),
     }
 }
 
-/// The stack `big`, with one service and one config for each of these numbers.
+/// The stack `big`. For each number, it has a service that refers to a config of 1 byte by name.
 fn big_stack(numbers: Range<usize>) -> StackSpec {
     let service = |number| {
-        let mut service = spec(&format!("big_s{number}"));
+        let mut service = service_named(&format!("big_s{number}"));
         container(&mut service).configs = vec![ConfigReference {
             config_id: ConfigId::MIN,
             config_name: format!("big_c{number}"),
-            version: 0,
+            version: NEWEST_VERSION,
             target: file_target("site"),
         }];
         service
@@ -37,25 +37,31 @@ fn big_stack(numbers: Range<usize>) -> StackSpec {
     }
 }
 
-/// Numbers of services and configs.
-fn counts(fixture: &Fixture) -> (usize, usize) {
+#[derive(Debug, PartialEq, Eq)]
+struct Counts {
+    services: usize,
+    configs: usize,
+}
+
+fn counts(fixture: &Fixture) -> Counts {
     let state = fixture.store.state();
-    (state.services().count(), state.configs().count())
+    Counts { services: state.services().count(), configs: state.configs().count() }
 }
 
 /// A proposer that loses its leader after a number of transactions.
-struct Interrupting {
+struct InterruptedProposer {
     inner: Arc<dyn Propose>,
-    remaining: AtomicUsize,
+    transactions_left: AtomicUsize,
 }
 
 #[boxed::future]
-impl Propose for Interrupting {
+impl Propose for InterruptedProposer {
     async fn propose(&self, actions: Vec<Action>) -> Result<Version, ProposeError> {
-        assert!(write::fits(&actions));
-        let take = |left: usize| left.checked_sub(1);
-        let left = self.remaining.fetch_update(Ordering::SeqCst, Ordering::SeqCst, take);
-        left.map_err(|_| ProposeError::NoLeader)?;
+        assert!(write::fits_in_transaction(&actions));
+        let decrement = |count: usize| count.checked_sub(1);
+        self.transactions_left
+            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, decrement)
+            .map_err(|_| ProposeError::NoLeader)?;
         self.inner.propose(actions).await
     }
 
@@ -66,72 +72,77 @@ impl Propose for Interrupting {
 
 fn interrupted_after(fixture: &Fixture, transactions: usize) -> ControlApi {
     let mut api = fixture.api.clone();
-    api.proposer =
-        Arc::new(Interrupting { inner: api.proposer.clone(), remaining: transactions.into() });
+    api.proposer = Arc::new(InterruptedProposer {
+        inner: api.proposer.clone(),
+        transactions_left: transactions.into(),
+    });
     api
 }
 
 #[tokio::test]
 async fn large_stack_is_removed_also_after_an_interruption() {
     let fixture = Fixture::single_manager().await;
+    // A single deployment cannot create 300 services.
     for part in [0..150, 150..300] {
         try_deploy(&fixture, big_stack(part), Unlisted::Keep).await.unwrap();
     }
     // The first transaction removes the record of the stack, and the second one 200 services.
     let api = interrupted_after(&fixture, 2);
     api.remove_stack("big", NO_WAIT).await.unwrap_err();
-    assert_eq!(counts(&fixture), (100, 300));
+    assert_eq!(counts(&fixture), Counts { services: 100, configs: 300 });
     // This proposer never interrupts, but still checks the size of each transaction.
     let api = interrupted_after(&fixture, usize::MAX);
     let removed = api.remove_stack("big", NO_WAIT).await.unwrap();
-    assert_eq!((removed.objects.len(), counts(&fixture)), (400, (0, 0)));
+    assert_eq!(removed.objects.len(), 400);
+    assert_eq!(counts(&fixture), Counts { services: 0, configs: 0 });
     assert!(fixture.store.state().stack_by_name("big").is_none());
 }
 
 #[tokio::test]
-async fn repeated_prune_and_rollback_keep_their_target() {
+async fn interrupted_prune_and_rollback_reach_the_same_result_when_repeated() {
     let fixture = Fixture::single_manager().await;
     deploy(&fixture, big_stack(0..120)).await;
     let prune = DeployStack { spec: big_stack(0..1), prune: true, ..DeployStack::default() };
     // After the record of the stack, one transaction removes 119 services and 81 configs.
     let api = interrupted_after(&fixture, 2);
     api.deploy_stack(prune.clone()).await.unwrap_err();
-    assert_eq!(counts(&fixture), (1, 39));
+    assert_eq!(counts(&fixture), Counts { services: 1, configs: 39 });
     fixture.api.deploy_stack(prune).await.unwrap();
-    assert_eq!(counts(&fixture), (1, 1));
+    assert_eq!(counts(&fixture), Counts { services: 1, configs: 1 });
     fixture.api.roll_back_stack("big", None, NO_DRY_RUN).await.unwrap();
-    assert_eq!(counts(&fixture), (120, 120));
+    assert_eq!(counts(&fixture), Counts { services: 120, configs: 120 });
 
-    // A second rollback returns to the small stack. It begins with the same 200 removals.
+    // A second rollback returns to the small stack. It begins with the same 200 removals, because
+    // it writes the record of the stack last.
     let api = interrupted_after(&fixture, 1);
     api.roll_back_stack("big", None, NO_DRY_RUN).await.unwrap_err();
-    assert_eq!(counts(&fixture), (1, 39));
+    assert_eq!(counts(&fixture), Counts { services: 1, configs: 39 });
     fixture.api.roll_back_stack("big", None, NO_DRY_RUN).await.unwrap();
-    assert_eq!(counts(&fixture), (1, 1));
+    assert_eq!(counts(&fixture), Counts { services: 1, configs: 1 });
 }
 
 #[tokio::test]
 async fn large_prune_releases_ports_for_new_services() {
-    let fixture = Fixture::single_manager().await;
-    let ingress = NetworkSpec { name: "ingress".into(), ingress: true, ..NetworkSpec::default() };
-    fixture.api.create_network(ingress).await.unwrap();
+    let fixture = with_ingress().await;
+    // The second deployment prunes 220 objects, and its service takes port 80 from one of them.
     for numbers in [0..110, 110..111] {
         let mut stack = big_stack(numbers);
         publish(&mut stack.services[0], 80);
         deploy(&fixture, stack).await;
     }
-    assert_eq!(counts(&fixture), (1, 1));
+    assert_eq!(counts(&fixture), Counts { services: 1, configs: 1 });
 }
 
 #[tokio::test]
 async fn contents_that_are_too_large_for_a_rollback_are_pruned_with_a_warning() {
     let fixture = Fixture::single_manager().await;
     let mut stack = big_stack(0..1);
+    // Together, the three configs exceed the transaction that would keep them for a rollback.
     stack.configs.extend((0..3).map(|number| config(format!("big_large{number}"), 900_000)));
     deploy(&fixture, stack).await;
     let pruned = try_deploy(&fixture, big_stack(0..1), Unlisted::Prune).await.unwrap();
     assert!(pruned.warnings[0].contains("cannot be rolled back"), "{pruned:?}");
-    assert_eq!(counts(&fixture), (1, 1));
+    assert_eq!(counts(&fixture), Counts { services: 1, configs: 1 });
 }
 
 #[tokio::test]
@@ -144,10 +155,9 @@ async fn prune_and_removal_keep_objects_of_others() {
     deploy(&fixture, owner).await;
     fixture.add_service("shop_manual").await;
     let stored_objects = || {
-        let objects: Vec<_> = fixture.store.state().objects().collect();
-        let is_compared =
-            |object: &Object| !matches!(object, Object::Stack(_) | Object::Cluster(_));
-        objects.into_iter().filter(is_compared).collect::<Vec<_>>()
+        let mut objects: Vec<_> = fixture.store.state().objects().collect();
+        objects.retain(|object| !matches!(object, Object::Stack(_) | Object::Cluster(_)));
+        objects
     };
     let others = stored_objects();
     let shop_with = |services: &[ServiceSpec]| StackSpec {
@@ -156,17 +166,20 @@ async fn prune_and_removal_keep_objects_of_others() {
         ..StackSpec::default()
     };
     deploy(&fixture, shop_with(&services)).await;
-    let unpruned = try_deploy(&fixture, shop_with(&services[DB..]), Unlisted::Keep).await;
+    let only_db = shop_with(&services[DB..]);
+    let unpruned = try_deploy(&fixture, only_db.clone(), Unlisted::Keep).await;
     assert_eq!(with_signs(unpruned.unwrap()), ["=shop_db"]);
-    assert_eq!(deploy(&fixture, shop_with(&services[DB..])).await, ["=shop_db", "-shop_web"]);
+    let pruned = try_deploy(&fixture, only_db, Unlisted::Prune).await;
+    assert_eq!(with_signs(pruned.unwrap()), ["=shop_db", "-shop_web"]);
     let removed = fixture.api.remove_stack("shop", NO_WAIT).await.unwrap();
     assert_eq!(with_signs(removed), ["-shop_db"]);
     assert_eq!(stored_objects(), others);
 
     // The three objects of `shop_base` remain, each with a warning, while `shop` uses them.
     deploy(&fixture, shop_with(&services)).await;
-    let used = stored_objects();
+    let before_removal = stored_objects();
     let removed = fixture.api.remove_stack("shop_base", NO_WAIT).await.unwrap();
-    assert_eq!((removed.objects.len(), removed.warnings.len()), (0, 3));
-    assert_eq!(stored_objects(), used);
+    assert!(removed.objects.is_empty());
+    assert_eq!(removed.warnings.len(), 3);
+    assert_eq!(stored_objects(), before_removal);
 }

@@ -1,84 +1,77 @@
-//! Tests for rollbacks of stacks. Expected results name each object after a sign: `+` created, `~`
-//! updated, `=` unchanged, `-` removed. The stack `shop(fixture, secret, config)` has
-//! the services `shop_db` and `shop_web`, which use a secret and a config with these contents.
+//! Tests for rollbacks of the stack [`shop`], whose arguments are the contents of its secret and
+//! config. Results name each object after a sign: `+` created, `~` updated, `=` kept, `-` removed.
 
-use types::Service;
 use types::update::{UpdateState, UpdateStatus};
 
 use super::*;
 
 #[tokio::test]
+async fn rollback_needs_an_earlier_deployment() {
+    let fixture = Fixture::single_manager().await;
+    assert_eq!(roll_back(&fixture, None).await.unwrap_err(), "nothing found in stack: shop");
+    deploy(&fixture, shop(&fixture, "a", "1")).await;
+    let error = roll_back(&fixture, None).await.unwrap_err();
+    assert!(error.contains("stack rm"), "{error}");
+}
+
+#[tokio::test]
 async fn rollback_restores_changed_and_removed_objects() {
     let fixture = Fixture::single_manager().await;
-    let error =
-        fixture.api.roll_back_stack("shop", None, NO_DRY_RUN).await.unwrap_err().to_string();
-    assert_eq!(error, "nothing found in stack: shop");
     deploy(&fixture, shop(&fixture, "a", "1")).await;
-    let error = fixture.api.roll_back_stack("shop", None, NO_DRY_RUN).await.unwrap_err();
-    assert!(error.to_string().contains("stack rm"), "{error}");
-    let first = fixture.store.state().service_by_name("shop_db").cloned().unwrap();
+    let first_db = stored_service(&fixture, "shop_db");
 
-    let mut second = shop(&fixture, "b", "1");
-    second.services.remove(WEB);
-    second.configs.clear();
-    second.services.push(spec("shop_new"));
+    let mut second_stack = shop(&fixture, "b", "1");
+    second_stack.services.retain(|service| service.name != "shop_web");
+    second_stack.configs.clear();
+    second_stack.services.push(service_named("shop_new"));
     assert_eq!(
-        deploy(&fixture, second).await,
+        deploy(&fixture, second_stack).await,
         ["=shop_back", "~shop_key", "~shop_db", "+shop_new", "-shop_web", "-shop_site"]
     );
-    let restored = fixture.api.roll_back_stack("shop", None, NO_DRY_RUN).await.unwrap();
-    let mut restored = with_signs(restored);
+    let mut restored = with_signs(roll_back(&fixture, None).await.unwrap());
     restored.sort_unstable();
     assert_eq!(
         restored,
         ["+shop_site", "+shop_web", "-shop_new", "=shop_back", "=shop_key", "~shop_db"]
     );
+    assert_eq!(stored_service(&fixture, "shop_db").spec, first_db.spec);
     let state = fixture.store.state();
-    let db = state.service_by_name("shop_db").unwrap();
-    assert_eq!(db.spec, first.spec);
     let site = state.config_by_name("shop_site").unwrap();
     assert_eq!(site.versions[0].data.bytes(), b"1");
-    // The files of the first deployment describe exactly this.
+    // The files of the first deployment describe exactly the restored state.
     let again = deploy(&fixture, shop(&fixture, "a", "1")).await;
     assert!(again.iter().all(|line| line.starts_with('=')), "{again:?}");
 }
 
 #[tokio::test]
-async fn another_attempt_keeps_the_way_back() {
+async fn repeated_deployment_keeps_the_working_version() {
     let fixture = Fixture::single_manager().await;
-    let db = || Service::clone(fixture.store.state().service_by_name("shop_db").unwrap());
+    let db = || stored_service(&fixture, "shop_db");
     deploy(&fixture, shop(&fixture, "good", "1")).await;
     let good = db().spec;
     deploy(&fixture, shop(&fixture, "bad", "1")).await;
-    let paused = Service {
-        update_status: Some(UpdateStatus { state: UpdateState::Paused, ..UpdateStatus::default() }),
-        ..db()
-    };
+    let status = UpdateStatus { state: UpdateState::Paused, ..UpdateStatus::default() };
+    let paused = Service { update_status: Some(status), ..db() };
     fixture.commit(Action::Update(paused.into())).await;
     let again = deploy(&fixture, shop(&fixture, "bad", "1")).await;
-    assert_eq!(again[4], "~shop_db", "the same files resume the paused update");
-    fixture.api.roll_back_stack("shop", None, NO_DRY_RUN).await.unwrap();
+    assert!(again.contains(&"~shop_db".to_owned()), "the same files resume the paused update");
+    roll_back(&fixture, None).await.unwrap();
     assert_eq!(db().spec, good);
 }
 
 #[tokio::test]
-async fn rollback_continues_a_paused_one() {
+async fn stack_rollback_resumes_paused_service_rollback() {
     let fixture = Fixture::single_manager().await;
-    let db = || Service::clone(fixture.store.state().service_by_name("shop_db").unwrap());
+    let db = || stored_service(&fixture, "shop_db");
     deploy(&fixture, shop(&fixture, "good", "1")).await;
     let good = db().spec;
     deploy(&fixture, shop(&fixture, "bad", "1")).await;
     let bad = db().spec;
     // The service has begun its own rollback to the good spec, which has then paused.
-    let paused = Service {
-        update_status: Some(UpdateStatus {
-            state: UpdateState::RollbackPaused,
-            ..UpdateStatus::default()
-        }),
-        ..db().with_spec(good.clone())
-    };
+    let status = UpdateStatus { state: UpdateState::RollbackPaused, ..UpdateStatus::default() };
+    let paused = Service { update_status: Some(status), ..db().with_spec(good.clone()) };
     fixture.commit(Action::Update(paused.into())).await;
-    fixture.api.roll_back_stack("shop", Some(1), NO_DRY_RUN).await.unwrap();
+    roll_back(&fixture, Some(1)).await.unwrap();
     let state = db().update_status.map(|status| status.state);
     assert_eq!(state, Some(UpdateState::RollbackStarted));
     assert_eq!((db().spec, db().previous_spec), (good, Some(bad)));
@@ -89,18 +82,17 @@ async fn rollback_replaces_no_foreign_service() {
     let fixture = Fixture::single_manager().await;
     deploy(&fixture, shop(&fixture, "a", "1")).await;
     let mut without_web = shop(&fixture, "a", "1");
-    without_web.services.remove(WEB);
+    without_web.services.retain(|service| service.name != "shop_web");
     deploy(&fixture, without_web).await;
     fixture.add_service("shop_web").await;
-    let error =
-        fixture.api.roll_back_stack("shop", None, NO_DRY_RUN).await.unwrap_err().to_string();
+    let error = roll_back(&fixture, None).await.unwrap_err();
     assert!(error.contains("does not belong to stack shop"), "{error}");
 }
 
 #[tokio::test]
 async fn rollback_restores_registry_credentials() {
     let fixture = Fixture::single_manager().await;
-    let deploy = async |services: &[(&str, &str)], password: &str| {
+    let deploy_with_password = async |services: &[(&str, &str)], password: &str| {
         let plain = Plain::new(password.as_bytes().to_vec());
         let sealed =
             fixture.api.seal_key().seal(seal::CREDENTIALS_CONTEXT.as_bytes(), plain).unwrap();
@@ -112,7 +104,8 @@ async fn rollback_restores_registry_credentials() {
         };
         request.spec.name = "shop".into();
         for (name, registry) in services {
-            let mut service = spec(name);
+            let mut service = service_named(name);
+            // The password is also the tag, so that each deployment changes the spec.
             container(&mut service).image = format!("{registry}/web:{password}").as_str().into();
             request.spec.services.push(service);
             request.credentials.insert((*registry).to_owned(), sealed.clone());
@@ -120,16 +113,20 @@ async fn rollback_restores_registry_credentials() {
         fixture.api.deploy_stack(request).await.unwrap();
     };
     // Each pair is a service and its registry. `pruned` disappears, `moved` changes its registry,
-    // and `renewed` only gets a new password, which the rollback keeps.
-    deploy(&[("pruned", "a.test"), ("moved", "a.test"), ("renewed", "a.test")], "old").await;
-    deploy(&[("moved", "b.test"), ("renewed", "a.test")], "new").await;
-    fixture.api.roll_back_stack("shop", None, NO_DRY_RUN).await.unwrap();
+    // and `renewed` keeps its registry, for which the new password is more likely to be valid.
+    deploy_with_password(
+        &[("pruned", "a.test"), ("moved", "a.test"), ("renewed", "a.test")],
+        "old",
+    )
+    .await;
+    deploy_with_password(&[("moved", "b.test"), ("renewed", "a.test")], "new").await;
+    roll_back(&fixture, None).await.unwrap();
     let state = fixture.store.state();
     let key = fixture.api.store_key().await.unwrap();
     for (name, password) in [("pruned", "old"), ("moved", "old"), ("renewed", "new")] {
         let service = state.service_by_name(name).unwrap();
-        let opened =
-            key.open(&Service::registry_context(service.id), service.registry_auth.bytes());
-        assert_eq!(**opened.unwrap(), *password.as_bytes(), "{name}");
+        let context = Service::registry_context(service.id);
+        let opened = key.open(&context, service.registry_auth.bytes()).unwrap();
+        assert_eq!(opened.as_slice(), password.as_bytes(), "{name}");
     }
 }

@@ -1,59 +1,54 @@
-//! Tests for names, hostnames and users. Each row has an input and a part of its error, which is
-//! empty for a valid input. `F` stands for any field name.
+//! Tests for names, hostnames and users.
 
 use super::*;
 
-#[test]
-fn names() {
-    let not_dns_label = "must be valid as a DNS name component";
-    let too_long = "a".repeat(64);
-    table(
-        |text| name("F", text),
-        &[
-            ("web", ""),
-            ("Web-1_x", ""),
-            ("a--b", ""),
-            ("7", ""),
-            (&"a".repeat(63), ""),
-            ("", "name must be provided"),
-            ("-web", not_dns_label),
-            ("web-", not_dns_label),
-            ("web.de", not_dns_label),
-            ("we b", not_dns_label),
-            ("wéb", not_dns_label),
-            ("web\0", not_dns_label),
-            (&too_long, "63 characters or fewer"),
-        ],
-    );
+/// Checks each input, whose outcome must contain the text in its row. Errors must name the field.
+fn assert_rows(check: fn(&str, &str) -> Checked, rows: &[(&str, &str)]) {
+    for (input, expected) in rows {
+        let message = describe(check("Field", input));
+        assert!(message.contains(expected), "{input:?}: {message}");
+        assert!(message == VALID || message.starts_with("Field: "), "{message}");
+    }
 }
 
 #[test]
-fn hostnames_and_users() {
+fn names_must_be_dns_labels() {
+    let not_dns_label = "must be valid as a DNS name component";
+    let longest = "a".repeat(63);
+    let too_long = "a".repeat(64);
+    let rows: &[(&str, &str)] = &[
+        ("web", VALID),
+        ("Web-1_x", VALID),
+        ("a--b", VALID),
+        ("7", VALID),
+        (longest.as_str(), VALID),
+        ("", "name must be provided"),
+        ("-web", not_dns_label),
+        ("web-", not_dns_label),
+        ("web.de", not_dns_label),
+        ("we b", not_dns_label),
+        ("wéb", not_dns_label),
+        ("web\0", not_dns_label),
+        (too_long.as_str(), "63 characters or fewer"),
+    ];
+    assert_rows(name, rows);
+}
+
+#[test]
+fn hostnames_are_empty_or_labels_with_dots() {
+    let not_hostname = "not a valid hostname";
     let longest = "a".repeat(64);
     let too_long = "a".repeat(65);
-    table(
-        |text| hostname("F", text),
-        &[
-            ("", ""),
-            ("web-1.example.org", ""),
-            ("-web", "not a valid hostname"),
-            ("a..b", "not a valid hostname"),
-            ("a b", "not a valid hostname"),
-            ("my_db", ""),
-            (&longest, ""),
-            (&too_long, "64 characters or fewer"),
-        ],
+    assert_rows(
+        hostname,
+        &["", "web-1.example.org", "my_db", longest.as_str()].map(|text| (text, VALID)),
     );
-    table(
-        |text| user("F", text),
-        &[
-            ("", ""),
-            ("1000", ""),
-            ("www-data:www-data", ""),
-            (":1", "user or user:group"),
-            ("a:", "user or user:group"),
-            ("a:b:c", "user or user:group"),
-            ("a b", "user or user:group"),
-        ],
-    );
+    assert_rows(hostname, &["-web", "a..b", "a b"].map(|text| (text, not_hostname)));
+    assert_rows(hostname, &[(too_long.as_str(), "64 characters or fewer")]);
+}
+
+#[test]
+fn users_can_have_one_group() {
+    assert_rows(user, &["", "1000", "www-data:www-data"].map(|text| (text, VALID)));
+    assert_rows(user, &[":1", "a:", "a:b:c", "a b"].map(|text| (text, "user or user:group")));
 }

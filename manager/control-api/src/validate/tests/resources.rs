@@ -1,15 +1,18 @@
-//! Tests for resources, failure ratios, sysctls, devices, seccomp profiles and SELinux labels.
-//! `outcome` and `container_outcome` change a valid spec, and return `ok` or the error message.
+//! Tests for resources, failure ratios, sysctls, devices, the OOM score, seccomp and SELinux.
+//! `outcome` and `container_outcome` change a valid spec, and return `VALID` or the error message.
+
+use types::container_spec::{Device, SeccompMode, SeccompOptions, SelinuxContext};
+use types::network::NetworkAttachmentSpec;
 
 use super::*;
 
 #[test]
-fn resources_and_ratios() {
+fn cpus_and_memory_have_a_minimum() {
     let cpu = |nano_cpus| {
         outcome(|spec| Arc::make_mut(&mut spec.task).resources.limits.nano_cpus = nano_cpus)
     };
-    assert_eq!(cpu(0), "ok");
-    assert_eq!(cpu(1_000_000), "ok");
+    assert_eq!(cpu(0), VALID);
+    assert_eq!(cpu(1_000_000), VALID);
     assert_eq!(
         cpu(100_000),
         "Resources.Limits.NanoCPUs: invalid cpu value 0.0001: must be at least 0.001"
@@ -17,7 +20,7 @@ fn resources_and_ratios() {
     let reservation = |bytes| {
         outcome(|spec| Arc::make_mut(&mut spec.task).resources.reservations.memory_bytes = bytes)
     };
-    assert_eq!(reservation(4 << 20), "ok");
+    assert_eq!(reservation(4 << 20), VALID);
     assert_eq!(
         reservation(1024),
         "Resources.Reservations.MemoryBytes: invalid memory value 1024: must be at least 4MiB \
@@ -25,96 +28,106 @@ fn resources_and_ratios() {
     );
     let limit =
         |bytes| outcome(|spec| Arc::make_mut(&mut spec.task).resources.limits.memory_bytes = bytes);
-    assert_eq!(limit(6 << 20), "ok");
+    assert_eq!(limit(6 << 20), VALID);
     assert_eq!(
         limit(5 << 20),
         "Resources.Limits.MemoryBytes: invalid memory value 5242880: must be at least 6MiB \
          (6291456 bytes)"
     );
-    for (ratio, ok) in [(0.0, true), (1.0, true), (-0.1, false), (1.1, false), (f32::NAN, false)] {
-        let outcome = outcome(|spec| spec.rollback_config.max_failure_ratio = ratio);
-        assert_eq!(outcome == "ok", ok, "{outcome}");
-        assert!(
-            ok || outcome.starts_with("RollbackConfig.MaxFailureRatio: update-maxfailureratio")
-        );
+}
+
+#[test]
+fn failure_ratio_is_between_0_and_1() {
+    let with_ratio = |ratio| outcome(|spec| spec.rollback_config.max_failure_ratio = ratio);
+    assert_eq!([0.0, 1.0].map(with_ratio), [VALID; 2]);
+    for error in [-0.1, 1.1, f32::NAN].map(with_ratio) {
+        assert!(error.starts_with("RollbackConfig.MaxFailureRatio: update-maxfailureratio"));
     }
 }
 
 #[test]
-fn kernel_parameters() {
+fn kernel_parameters_must_not_affect_the_node() {
     let sysctl = |name: &str, value: &str| {
-        container_outcome(|c| drop(c.sysctls.insert(name.into(), value.to_owned())))
+        container_outcome(|container| container.sysctls = [(name.into(), value.to_owned())].into())
     };
-    assert_eq!(sysctl("net.core.somaxconn", "5"), "ok");
+    assert_eq!(sysctl("net.core.somaxconn", "5"), VALID);
     assert!(sysctl("kernel.core_pattern", "5").contains("is not limited to the container"));
     assert!(sysctl("net.core.somaxconn", "").contains("is not a valid value"));
     let on_host = |name: &str| {
         outcome(|spec| {
             let task = Arc::make_mut(&mut spec.task);
             task.container.sysctls = [(name.into(), "5".to_owned())].into();
-            task.networks = vec![NetworkAttachmentSpec {
-                target: "host".into(),
-                ..NetworkAttachmentSpec::default()
-            }];
+            task.networks =
+                vec![NetworkAttachmentSpec { target: "host".into(), ..Default::default() }];
         })
     };
-    assert_eq!(on_host("kernel.shmmax"), "ok");
-    assert!(
-        on_host("net.core.somaxconn").contains("cannot change parameters of the node's network")
-    );
+    assert_eq!(on_host("kernel.shmmax"), VALID);
+    let error = on_host("net.core.somaxconn");
+    assert!(error.contains("cannot change parameters of the node's network"), "{error}");
 }
 
 #[test]
-fn runtime_options() {
+fn devices_and_their_rules_must_be_well_formed() {
     let device = |host_path: &str, container_path: &str, access: &str| {
         let device = Device {
             path_on_host: host_path.to_owned(),
             path_in_container: container_path.to_owned(),
             cgroup_permissions: access.to_owned(),
         };
-        container_outcome(|c| c.devices = vec![device])
+        container_outcome(|container| container.devices = vec![device])
     };
     for (host_path, container_path, access, expected) in [
-        ("/dev/fuse", "", "", "ok"),
-        ("/dev/sda", "/dev/xvda", "rw", "ok"),
-        ("nvidia.com/gpu=all", "", "", "ok"),
+        ("/dev/fuse", "", "", VALID),
+        ("/dev/sda", "/dev/xvda", "rw", VALID),
+        ("nvidia.com/gpu=all", "", "", VALID),
         ("/dev/sda", "xvda", "", "must be an absolute path"),
         ("/dev/sda", "", "rr", "use a combination of r, w and m"),
         ("gpu=1", "", "", "use an absolute path, or the name of a CDI device"),
         ("nvidia.com/gpu=", "", "", "use an absolute path, or the name of a CDI device"),
         ("nvidia.com/gpu=0", "/dev/x", "", "has no path and permissions"),
     ] {
-        let outcome = device(host_path, container_path, access);
-        assert!(outcome.contains(expected), "{host_path} {container_path} {access}: {outcome}");
+        let message = device(host_path, container_path, access);
+        assert!(message.contains(expected), "{host_path} {container_path} {access}: {message}");
     }
-    let rule = |rule: &str| container_outcome(|c| c.device_cgroup_rules = vec![rule.into()]);
-    assert_eq!(rule("c 42:* rmw"), "ok");
-    assert!(rule("c 42 r").contains("use a rule such as"));
-    let seccomp = |mode, profile: &str| {
-        let profile = profile.to_owned();
-        container_outcome(|c| c.privileges.seccomp = SeccompOptions { mode, profile })
+    let rule = |rule: &str| {
+        container_outcome(|container| container.device_cgroup_rules = vec![rule.into()])
     };
-    let profile = r#"{"defaultAction": "SCMP_ACT_ALLOW"}"#;
-    assert_eq!(seccomp(SeccompMode::Custom, profile), "ok");
-    assert!(seccomp(SeccompMode::Custom, "{}").contains("missing field `defaultAction`"));
-    assert!(seccomp(SeccompMode::Custom, &" ".repeat(200_000)).contains("exceed the limit"));
-    assert!(seccomp(SeccompMode::Default, profile).contains("requires the mode"));
-    assert!(container_outcome(|c| c.oom_score_adj = 1001).contains("between -1000 and 1000"));
+    assert_eq!(rule("c 42:* rmw"), VALID);
+    assert!(rule("c 42 r").contains("use a rule such as"));
 }
 
 #[test]
-fn selinux_labels() {
-    // The arguments are the fields `disable`, `kind` (the SELinux type) and `level`.
-    let selinux = |disable, kind: &str, level: &str| {
-        let kind = kind.to_owned();
-        let level = level.to_owned();
-        container_outcome(|c| {
-            c.privileges.selinux =
-                SelinuxContext { disable, kind, level, ..SelinuxContext::default() }
+fn seccomp_profile_and_oom_score_are_limited() {
+    let seccomp = |mode, profile: &str| {
+        let profile = profile.to_owned();
+        container_outcome(|container| {
+            container.privileges.seccomp = SeccompOptions { mode, profile };
         })
     };
-    assert_eq!(selinux(false, "container_t", "s0:c1,c2"), "ok");
-    assert!(selinux(false, "a:b", "").contains("Type: \"a:b\" is not a part of an SELinux label"));
-    assert!(selinux(false, "", "s0\n").contains("SELinuxContext.Level"));
-    assert!(selinux(true, "container_t", "").contains("a disabled label has no parts"));
+    let profile = r#"{"defaultAction": "SCMP_ACT_ALLOW"}"#;
+    assert_eq!(seccomp(SeccompMode::Custom, profile), VALID);
+    assert!(seccomp(SeccompMode::Custom, "{}").contains("missing field `defaultAction`"));
+    // A profile can have at most 128 KiB.
+    let oversized = " ".repeat(200_000);
+    assert!(seccomp(SeccompMode::Custom, &oversized).contains("exceed the limit"));
+    assert!(seccomp(SeccompMode::Default, profile).contains("requires the mode"));
+    assert!(
+        container_outcome(|container| container.oom_score_adj = 1001)
+            .contains("between -1000 and 1000")
+    );
+}
+
+#[test]
+fn selinux_labels_have_valid_parts_unless_disabled() {
+    let label = |kind: &str, level: &str| SelinuxContext {
+        kind: kind.to_owned(),
+        level: level.to_owned(),
+        ..SelinuxContext::default()
+    };
+    let selinux = |context| container_outcome(|container| container.privileges.selinux = context);
+    assert_eq!(selinux(label("container_t", "s0:c1,c2")), VALID);
+    assert!(selinux(label("a:b", "")).contains("Type: \"a:b\" is not a part of an SELinux label"));
+    assert!(selinux(label("", "s0\n")).contains("SELinuxContext.Level"));
+    let disabled = SelinuxContext { disable: true, ..label("container_t", "") };
+    assert!(selinux(disabled).contains("a disabled label has no parts"));
 }

@@ -8,6 +8,8 @@
 //! headers complete       busy: no limit here
 //! response sent          idle: 120 s. Then HTTP/1 closes, and HTTP/2 gets GOAWAY and 10 s more
 //! next byte of HTTP/1    step: 10 s for the headers
+//! client half-closes     10 s for the response to make progress
+//! process is retired     HTTP/2 gets GOAWAY; once it is stale, idle HTTP/1 closes
 //! ```
 
 use std::sync::{Arc, OnceLock};
@@ -33,11 +35,11 @@ pub(crate) enum Phase {
     Serving,
     /// A successor has the listening sockets.
     Retired,
-    /// Retired, and without the daemon, so that the routes may be outdated.
+    /// Retired, and the daemon no longer sends changes, so that the routes may be outdated.
     Stale,
 }
 
-/// The connection of a client.
+/// One connection of a visitor or load balancer.
 pub(crate) struct Client {
     pub(crate) activity: Mutex<Activity>,
     /// Tells an HTTP/2 client to open no further stream.
@@ -48,15 +50,15 @@ pub(crate) struct Client {
 
 #[derive(Clone, Copy)]
 pub(crate) struct Activity {
-    requests: usize,
-    /// When the current step or idle time began.
+    open_requests: usize,
+    /// When the current step, idle time or half-close began.
     since: Instant,
     /// Whether the client has to finish a step, as opposed to being free to stay idle.
     is_in_step: bool,
     /// Known from the first request.
     is_http2: bool,
     /// Whether the end of a response waits for the client to read.
-    pub(crate) is_blocked: bool,
+    pub(crate) is_write_blocked: bool,
     /// Whether the client has announced that no further request follows.
     pub(crate) is_last_request: bool,
     /// Whether the client has closed its sending side after that request.
@@ -76,11 +78,11 @@ pub(crate) struct OpenRequest(Arc<Client>);
 impl Client {
     pub(crate) fn new(now: Instant) -> Self {
         let activity = Activity {
-            requests: 0,
+            open_requests: 0,
             since: now,
             is_in_step: true,
             is_http2: false,
-            is_blocked: false,
+            is_write_blocked: false,
             is_last_request: false,
             is_half_closed: false,
         };
@@ -89,7 +91,7 @@ impl Client {
 
     pub(crate) fn open_request(self: &Arc<Self>, version: Version) -> OpenRequest {
         let mut activity = self.activity.lock();
-        activity.requests += 1;
+        activity.open_requests += 1;
         activity.is_in_step = false;
         activity.is_http2 = version == Version::HTTP_2;
         OpenRequest(Arc::clone(self))
@@ -98,7 +100,7 @@ impl Client {
     /// The start of the idle time; `None` while the connection has open requests.
     pub(crate) fn idle_since(&self) -> Option<Instant> {
         let activity = self.activity.lock();
-        (activity.requests == 0).then_some(activity.since)
+        (activity.open_requests == 0).then_some(activity.since)
     }
 
     pub(crate) fn close(&self) {
@@ -116,7 +118,8 @@ impl Activity {
 
     /// On an idle HTTP/1 connection, a read begins the headers of the next request.
     pub(crate) fn note_read(&mut self, now: Instant) {
-        if self.requests == 0 && !self.is_in_step && !self.is_http2 && !self.is_blocked {
+        let is_idle = self.open_requests == 0 && !self.is_in_step && !self.is_write_blocked;
+        if is_idle && !self.is_http2 {
             self.begin_step(now);
         }
     }
@@ -124,8 +127,8 @@ impl Activity {
     /// Called at EOF from the client. Returns whether to hide the EOF from hyper, which would drop
     /// the open request. Programs such as `nc` half-close after their last request and still await
     /// the response. Any other client that sends EOF has left.
-    pub(crate) fn hides_eof(&mut self, now: Instant) -> bool {
-        let is_waiting = self.is_last_request && self.requests > 0;
+    pub(crate) fn note_eof(&mut self, now: Instant) -> bool {
+        let is_waiting = self.is_last_request && self.open_requests > 0;
         if is_waiting && !self.is_half_closed {
             self.is_half_closed = true;
             self.since = now;
@@ -140,17 +143,21 @@ impl Activity {
     }
 
     pub(crate) fn verdict(&self, now: Instant, phase: Phase) -> Verdict {
-        let is_busy = self.requests > 0 || (self.is_blocked && !self.is_in_step);
-        let has_waited = |limit| !is_busy && now - self.since >= limit;
-        let limit = match (self.is_in_step, self.is_http2) {
-            (false, true) => IDLE_TIMEOUT + STEP_TIMEOUT,
-            // A replaced process with outdated routes refuses requests, so clients must reconnect.
-            (false, false) if phase == Phase::Stale => Duration::ZERO,
-            (false, false) => IDLE_TIMEOUT,
-            (true, _) => STEP_TIMEOUT,
+        let elapsed = now - self.since;
+        // A response that waits for the client to read is still in progress, unless a step began.
+        let is_busy = self.open_requests > 0 || (self.is_write_blocked && !self.is_in_step);
+        let has_waited = |limit| !is_busy && elapsed >= limit;
+        let limit = if self.is_in_step {
+            STEP_TIMEOUT
+        } else if self.is_http2 {
+            IDLE_TIMEOUT + STEP_TIMEOUT
+        } else if phase == Phase::Stale {
+            Duration::ZERO // A stale process refuses requests, so clients must reconnect.
+        } else {
+            IDLE_TIMEOUT
         };
         // Only a write would show whether a client that has closed its sending side is still there.
-        let is_gone = self.is_half_closed && !self.is_blocked && now - self.since >= STEP_TIMEOUT;
+        let is_gone = self.is_half_closed && !self.is_write_blocked && elapsed >= STEP_TIMEOUT;
         if has_waited(limit) || is_gone {
             Verdict::Close
         } else if self.is_http2 && (phase != Phase::Serving || has_waited(IDLE_TIMEOUT)) {
@@ -164,7 +171,7 @@ impl Activity {
 impl Drop for OpenRequest {
     fn drop(&mut self) {
         let mut activity = self.0.activity.lock();
-        activity.requests -= 1;
+        activity.open_requests -= 1;
         activity.since = Instant::now();
     }
 }
@@ -174,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_waiting_connections_expire() {
+    fn waiting_and_half_closed_connections_expire() {
         let client = Arc::new(Client::new(Instant::now()));
         let verdict_after = |seconds| {
             let activity = client.activity.lock();
@@ -192,9 +199,9 @@ mod tests {
 
         // After a half-close, a connection expires even though its request is open.
         let _request = client.open_request(Version::HTTP_11);
-        assert!(!client.activity.lock().hides_eof(Instant::now()));
+        assert!(!client.activity.lock().note_eof(Instant::now()));
         client.activity.lock().is_last_request = true;
-        assert!(client.activity.lock().hides_eof(Instant::now()));
+        assert!(client.activity.lock().note_eof(Instant::now()));
         assert_eq!([9, 10].map(verdict_after), [Verdict::Keep, Verdict::Close]);
     }
 }

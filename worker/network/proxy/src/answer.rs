@@ -1,4 +1,5 @@
-//! Answers a request: with a refusal, a redirect, an ACME solution or the response of a task.
+//! Answers a request: with a refusal, a redirect, the answer to an ACME challenge (its solution, or
+//! key authorization) or the response of a task.
 
 use std::convert::Infallible;
 use std::net::IpAddr;
@@ -43,7 +44,7 @@ pub(crate) struct Peer {
     pub(crate) logins: Arc<Logins>,
 }
 
-enum Plan {
+enum Handling {
     Respond(Response<Download>),
     Forward {
         forward: Forward,
@@ -54,30 +55,35 @@ enum Plan {
     },
 }
 
+/// Not an `async fn`, because the future must not borrow `peer`.
 pub(crate) fn answer(
     state: &'static State,
     peer: &Peer,
     mut request: Request<Incoming>,
-    open: OpenRequest,
+    open_request: OpenRequest,
 ) -> impl Future<Output = Result<Response<Download>, Infallible>> + use<> {
     let is_http1 = request.version() < Version::HTTP_2;
     let is_head = request.method() == Method::HEAD;
     let upgrade = request.extensions_mut().remove::<OnUpgrade>();
-    let mut plan = plan(state, peer, request);
+    let mut handling = decide(state, peer, request);
     async move {
-        let result = match &mut plan {
-            Ok(Plan::Forward { forward, is_https, solution }) => {
-                let response = fetch(forward, *is_https);
+        // Matched by reference and with a boxed rare case, which keeps this future small.
+        let result = match &mut handling {
+            Ok(Handling::Forward { forward, is_https, solution }) => {
+                let response = from_task(forward, *is_https);
                 match solution.take() {
                     None => response.await,
-                    Some(solution) => Ok(Box::pin(or_solution(response, solution)).await),
+                    Some(solution) => Ok(Box::pin(response_or_solution(response, solution)).await),
                 }
             }
-            Ok(Plan::Respond(response)) => Ok(std::mem::take(response)),
+            Ok(Handling::Respond(response)) => Ok(std::mem::take(response)),
             Err(refusal) => Err(*refusal),
         };
-        let must_close =
-            matches!(result, Err(Refusal::Body | Refusal::SlowUpload | Refusal::Connect));
+        // After these refusals, the client's next bytes are not the start of a request.
+        let must_close = matches!(
+            result,
+            Err(Refusal::InvalidBody | Refusal::SlowUpload | Refusal::ConnectMethod)
+        );
         let mut response =
             result.unwrap_or_else(|refusal| text(refusal.status(), format!("{refusal}\n")));
         let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
@@ -85,7 +91,7 @@ pub(crate) fn answer(
         if is_head && !is_http1 {
             *response.body_mut() = Download::default();
         }
-        response.body_mut().request = Some(open);
+        response.body_mut().request = Some(open_request); // It ends when the body is dropped.
         if is_upgrade && let Some(client) = upgrade {
             let task = hyper::upgrade::on(&mut response);
             state.tracker.spawn(relay(client, task, std::mem::take(response.body_mut())));
@@ -97,85 +103,91 @@ pub(crate) fn answer(
     }
 }
 
-fn plan(state: &'static State, peer: &Peer, request: Request<Incoming>) -> Result<Plan, Refusal> {
+fn decide(
+    state: &'static State,
+    peer: &Peer,
+    request: Request<Incoming>,
+) -> Result<Handling, Refusal> {
     if request.method() == Method::CONNECT {
-        return Err(Refusal::Connect);
+        return Err(Refusal::ConnectMethod);
     }
     if state.is_stale.load(Relaxed) {
         // This process was replaced, and its routes may be outdated.
         return Err(Refusal::Unavailable);
     }
     let uri = request.uri();
-    if uri.path() == target::HEALTH {
-        return Ok(Plan::Respond(text(StatusCode::OK, "ok\n".to_owned())));
+    if uri.path() == target::HEALTH_PATH {
+        return Ok(Handling::Respond(text(StatusCode::OK, "ok\n".to_owned())));
     }
     let authority = target::authority(uri, request.headers())?;
     let name = target::host(&authority)?;
     let routes = state.routes.load();
     let host = routes.host(&name).ok_or(Refusal::NoRoute)?;
-    if peer.is_tls && !is_covered(state, &routes, peer, host) {
+    if peer.is_tls && !may_serve_host(state, &routes, peer, host) {
         return Err(Refusal::Misdirected);
     }
-    let route = host.route(uri.path());
+    let route = host.route(uri.path()); // Checked below: a challenge needs no route.
     // A service with a route for the challenge path orders its own certificate, as mail servers do.
     // It receives these requests first, and without a redirect.
-    let has_challenge_route = route.is_ok_and(|route| route.spec.path == target::CHALLENGES);
-    let solution = match solution(state, host, uri.path()) {
+    let has_challenge_route =
+        route.is_ok_and(|route| route.spec.path == target::ACME_CHALLENGE_PATH);
+    let solution = match solve_challenge(state, host, uri.path()) {
         Ok(Some(solution)) if !has_challenge_route => {
-            return Ok(Plan::Respond(text(StatusCode::OK, solution)));
+            return Ok(Handling::Respond(text(StatusCode::OK, solution)));
         }
         Err(refusal) if !has_challenge_route => return Err(refusal),
-        solution => solution.unwrap_or_default(),
+        Ok(fallback) => fallback,
+        Err(_) => None,
     };
     let route = route?;
     let is_trusted = routes.trusts(peer.address);
-    let is_https = peer.is_tls || is_trusted && headers::was_https(request.headers());
+    let is_https = peer.is_tls || (is_trusted && headers::was_https(request.headers()));
     if host.has_tls && !is_https && !has_challenge_route {
-        let keys = state.keys.load();
-        keys.get(&host.name, state).ok_or(Refusal::NoCertificate)?;
-        return redirect(&name, routes.https_port, uri).map(Plan::Respond);
+        // Without a certificate, the redirect would lead to a failing handshake.
+        state.keys.load().get(&host.name, state).ok_or(Refusal::NoCertificate)?;
+        return redirect(&name, routes.https_port, uri).map(Handling::Respond);
     }
-    let source = || headers::source(request.headers(), |hop| routes.trusts(hop));
-    let forwarded_address = if is_trusted { source() } else { None };
-    let visitor = forwarded_address.and_then(|address| address.to_string().try_into().ok());
+    let is_proxy = |hop| routes.trusts(hop);
+    let visitor = if is_trusted { headers::visitor(request.headers(), is_proxy) } else { None };
+    let visitor_text = visitor.and_then(|address| address.to_string().try_into().ok());
     let origin = Origin {
         address: &peer.address_text,
-        visitor: visitor.as_ref().unwrap_or(&peer.address_text),
+        visitor: visitor_text.as_ref().unwrap_or(&peer.address_text),
         authority: &authority,
         is_tls: is_https,
         is_trusted,
     };
-    let request = outgoing(request, route, &origin, &peer.logins)?;
-    let (decision, number) =
-        select_side_and_number(route, &request.head, forwarded_address.unwrap_or(peer.address));
+    let outgoing = to_outgoing(request, route, &origin, &peer.logins)?;
+    let (decision, selector) =
+        side_and_selector(route, &outgoing.head, visitor.unwrap_or(peer.address));
     let forward = Forward {
-        candidate: None,
-        upload: request.body.as_ref().and_then(Upload::progress),
-        awaited: None,
+        upload: outgoing.body.as_ref().and_then(Upload::progress),
         state,
         route: Arc::clone(route),
-        request,
+        request: outgoing,
         decision,
-        number,
+        selector,
         start: Instant::now(),
+        first_candidate: None,
+        awaited: None,
     };
-    Ok(Plan::Forward { forward, is_https, solution })
+    Ok(Handling::Forward { forward, is_https, solution })
 }
 
-/// Whether a connection with TLS may serve a host. Browsers use one connection for all hosts of its
-/// certificate.
-fn is_covered(state: &State, routes: &Routes, peer: &Peer, host: &Host) -> bool {
+/// Whether a TLS connection may serve a host. Browsers reuse it for all hosts of its certificate.
+fn may_serve_host(state: &State, routes: &Routes, peer: &Peer, host: &Host) -> bool {
     let Some(name) = &peer.server_name else { return host.has_tls };
     routes.host(name).is_some_and(|handshake_host| {
-        std::ptr::eq(handshake_host, host)
-            || host.has_tls && state.keys.load().are_same(&handshake_host.name, &host.name, state)
+        let shares_certificate =
+            || state.keys.load().share_certificate(&handshake_host.name, &host.name, state);
+        std::ptr::eq(handshake_host, host) || (host.has_tls && shares_certificate())
     })
 }
 
 /// The key authorization for an ACME challenge. `None` for other paths, and for hosts whose
 /// certificates the cluster does not order.
-fn solution(state: &State, host: &Host, path: &str) -> Result<Option<String>, Refusal> {
-    let token = if host.has_acme { target::challenge(path)? } else { None };
+fn solve_challenge(state: &State, host: &Host, path: &str) -> Result<Option<String>, Refusal> {
+    let token = if host.has_acme { target::challenge_token(path)? } else { None };
     let solve = |token| match &*state.keys.load().thumbprint {
         "" => Err(Refusal::NoCertificate), // There is no ACME account yet.
         thumbprint => Ok(format!("{token}.{thumbprint}")),
@@ -183,7 +195,7 @@ fn solution(state: &State, host: &Host, path: &str) -> Result<Option<String>, Re
     token.map(solve).transpose()
 }
 
-async fn or_solution(
+async fn response_or_solution(
     response: impl Future<Output = Result<Response<Download>, Refusal>>,
     solution: String,
 ) -> Response<Download> {
@@ -193,7 +205,7 @@ async fn or_solution(
     }
 }
 
-fn outgoing(
+fn to_outgoing(
     request: Request<Incoming>,
     route: &Route,
     origin: &Origin<'_>,
@@ -208,12 +220,14 @@ fn outgoing(
         is_http11 && !body.is_end_stream() && headers::expects_continue(&head.headers);
     headers::rewrite_request(&mut head.headers, origin)?;
     if expects_100 {
+        // `rewrite_request` removes every `Expect`, but this one is for the task to answer.
         head.headers.insert(EXPECT, HeaderValue::from_static("100-continue"));
     }
     if spec.strip && !spec.path.is_empty() {
         headers::add_prefix(&mut head.headers, &spec.path);
     }
-    head.uri = target::without_prefix(&head.uri, if spec.strip { &spec.path } else { "" })?;
+    let removed_prefix = if spec.strip { spec.path.as_str() } else { "" };
+    head.uri = target::without_prefix(&head.uri, removed_prefix)?;
     head.version = Version::HTTP_11;
     if body.size_hint().exact().is_none() {
         // Without this header, hyper would drop a GET request's body of unknown length.
@@ -227,7 +241,7 @@ fn outgoing(
     {
         head.headers.insert(CONTENT_LENGTH, length.into());
     }
-    let is_of_service = |task: &_| route.service.tasks().any(|own| Arc::ptr_eq(own, task));
+    let is_of_service = |task: &_| route.balancer.tasks().any(|own| Arc::ptr_eq(own, task));
     Ok(Outgoing {
         login: logins.of_request(&head.headers, is_of_service),
         is_repeatable: head.method.is_idempotent() && body.is_end_stream(),
@@ -238,20 +252,20 @@ fn outgoing(
 }
 
 /// Whether a request goes to the old or new version in a trial, and the number that picks its task.
-fn select_side_and_number(route: &Route, head: &Parts, visitor: IpAddr) -> (Decision, u64) {
-    let service = &route.service.spec;
-    let source = service.hashes_source.then(|| hash_address(visitor));
+fn side_and_selector(route: &Route, head: &Parts, visitor: IpAddr) -> (Decision, u64) {
+    let service = &route.balancer.spec;
+    let address_hash = service.hashes_source.then(|| hash_address(visitor));
     let decision = service.trial.as_ref().map(|trial| {
-        // With affinity, a client that ignores cookies must stay on its side too.
-        let sticky = if trial.is_shadow { None } else { source };
-        let drawn = sticky.unwrap_or_else(rand::random);
-        trial::decide(trial, &head.headers, (drawn % 100) as u32)
+        // With affinity, a client that ignores cookies stays on its side too. Mirroring is random.
+        let sticky = if trial.is_shadow { None } else { address_hash };
+        let percent = sticky.unwrap_or_else(rand::random) % 100;
+        trial::decide(trial, &head.headers, percent as u32)
     });
-    (decision.unwrap_or_default(), source.unwrap_or_else(rand::random))
+    (decision.unwrap_or_default(), address_hash.unwrap_or_else(rand::random))
 }
 
-async fn fetch(forward: &mut Forward, is_https: bool) -> Result<Response<Download>, Refusal> {
-    let Ok(permit) = forward.state.requests.try_acquire() else {
+async fn from_task(forward: &mut Forward, is_https: bool) -> Result<Response<Download>, Refusal> {
+    let Ok(permit) = forward.state.request_permits.try_acquire() else {
         forward.state.warn(format_args!("too many open requests"));
         return Err(Refusal::Unavailable);
     };
@@ -259,7 +273,7 @@ async fn fetch(forward: &mut Forward, is_https: bool) -> Result<Response<Downloa
         forward.shadow();
     }
     let mut response = forward.run().await?;
-    response.body_mut().permit = Some(permit);
+    response.body_mut().permit = Some(permit); // The request counts until its body is dropped.
     *response.version_mut() = Version::HTTP_11;
     let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
     let headers = response.headers_mut();
@@ -268,8 +282,8 @@ async fn fetch(forward: &mut Forward, is_https: bool) -> Result<Response<Downloa
     if let Some(protocol) = protocol {
         headers::set_upgrade(headers, protocol);
     }
-    if let Some(number) = forward.decision.new_cookie {
-        trial::set_cookie(headers, number, is_https);
+    if let Some(cookie_value) = forward.decision.new_cookie {
+        trial::set_cookie(headers, cookie_value, is_https);
     }
     Ok(response)
 }
@@ -284,7 +298,7 @@ async fn relay(client: OnUpgrade, task: OnUpgrade, _download: Download) {
 }
 
 fn redirect(host: &str, port: u32, uri: &Uri) -> Result<Response<Download>, Refusal> {
-    let target = target::without_prefix(uri, "")?;
+    let target = target::without_prefix(uri, "")?; // Path and query, without scheme and host.
     let location = match port {
         443 => format!("https://{host}{target}"),
         _ => format!("https://{host}:{port}{target}"),
@@ -293,11 +307,11 @@ fn redirect(host: &str, port: u32, uri: &Uri) -> Result<Response<Download>, Refu
         .status(StatusCode::PERMANENT_REDIRECT)
         .header(LOCATION, location)
         .body(Download::default())
-        .map_err(|_| Refusal::Path)
+        .map_err(|_| Refusal::InvalidPath)
 }
 
-fn text(status: StatusCode, text: String) -> Response<Download> {
-    let mut response = Response::new(Download::from_text(text));
+fn text(status: StatusCode, content: String) -> Response<Download> {
+    let mut response = Response::new(Download::from_text(content));
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
     response

@@ -69,12 +69,10 @@ impl Body for Download {
         let Some(source) = &mut self.source else {
             return Poll::Ready(self.text.take().map(Frame::data).map(Ok));
         };
-        let frame = Pin::new(&mut source.body).poll_frame(cx);
-        let is_upload_broken = || {
-            let upload = source.upload.as_ref();
-            upload.is_some_and(|upload| upload.lock().stage == Stage::Broken)
-        };
-        let has_failed = match &frame {
+        let polled = Pin::new(&mut source.body).poll_frame(cx);
+        let is_upload_broken =
+            || source.upload.as_ref().is_some_and(|upload| upload.lock().stage == Stage::Broken);
+        let has_failed = match &polled {
             Poll::Ready(Some(Ok(frame))) => frame.trailers_ref().is_some_and(is_grpc_error),
             Poll::Ready(Some(Err(_))) => !is_upload_broken(),
             Poll::Ready(None) | Poll::Pending => false,
@@ -82,11 +80,11 @@ impl Body for Download {
         if has_failed && let Some(tally) = self.tally.take() {
             tally.fail();
         }
-        self.awaits_task = frame.is_pending();
-        let frame = ready!(frame);
+        self.awaits_task = polled.is_pending();
+        let next = ready!(polled);
         self.has_ended =
-            frame.as_ref().is_none_or(|frame| frame.as_ref().is_ok_and(Frame::is_trailers));
-        Poll::Ready(frame)
+            next.as_ref().is_none_or(|frame| frame.as_ref().is_ok_and(Frame::is_trailers));
+        Poll::Ready(next)
     }
 
     fn is_end_stream(&self) -> bool {
@@ -137,8 +135,7 @@ impl Tally {
         candidate: Option<Arc<Task>>,
         response: &Response<B>,
     ) -> Option<Self> {
-        let kind = response.headers().get(CONTENT_TYPE);
-        let is_endless = kind.is_some_and(|kind| {
+        let is_endless = response.headers().get(CONTENT_TYPE).is_some_and(|kind| {
             let streams = ["text/event-stream", "application/grpc", "multipart/x-mixed-replace"];
             streams.iter().any(|stream| kind.as_bytes().starts_with(stream.as_bytes()))
         });

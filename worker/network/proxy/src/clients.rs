@@ -1,5 +1,6 @@
-//! All connections of clients, and the limit on their number.
+//! The connections of visitors and load balancers (each a [`Client`]), and their limit.
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,11 +15,11 @@ const SEARCH_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) struct Clients {
     count_max: usize,
-    list: Mutex<List>,
+    registry: Mutex<Registry>,
 }
 
 #[derive(Default)]
-struct List {
+struct Registry {
     open: HashMap<u64, Arc<Client>>,
     last_id: u64,
     /// The idle connections of the last search, as start of idle time and ID; the oldest is last.
@@ -26,7 +27,7 @@ struct List {
     next_search_at: Option<Instant>,
 }
 
-/// A connection's entry in the list, which is removed on drop.
+/// A connection's entry in [`Clients`], which is removed on drop.
 pub(crate) struct Admission<'a> {
     pub(crate) client: Arc<Client>,
     clients: &'a Clients,
@@ -35,30 +36,31 @@ pub(crate) struct Admission<'a> {
 
 impl Clients {
     pub(crate) fn new(count_max: usize) -> Self {
-        Self { count_max, list: Mutex::default() }
+        Self { count_max, registry: Mutex::default() }
     }
 
     pub(crate) fn count(&self) -> usize {
-        self.list.lock().open.len()
+        self.registry.lock().open.len()
     }
 
-    /// At the limit, closes the longest idle connection. `None` if all are busy.
+    /// Registers a new connection. At the limit, it closes the longest idle one, and returns `None`
+    /// if the last search has found no further idle one.
     pub(crate) fn admit(&self, now: Instant) -> Option<Admission<'_>> {
-        let mut list = self.list.lock();
-        if list.open.len() >= self.count_max {
-            list.remove_longest_idle(now)?.close();
+        let mut registry = self.registry.lock();
+        if registry.open.len() >= self.count_max {
+            registry.remove_longest_idle(now)?.close(); // Or else the new connection is refused.
         }
-        list.last_id += 1;
-        let id = list.last_id;
+        registry.last_id += 1;
+        let id = registry.last_id;
         let client = Arc::new(Client::new(now));
-        list.open.insert(id, Arc::clone(&client));
+        registry.open.insert(id, Arc::clone(&client));
         Some(Admission { client, clients: self, id })
     }
 
-    /// Enforces the time limits. One pass over all connections costs less than a timer for each
-    /// request.
+    /// Enforces the time limits, which are shorter once the process is being replaced (`phase`).
+    /// One pass over a copy of the list, without its lock, costs less than a timer per request.
     pub(crate) fn sweep(&self, now: Instant, phase: Phase) {
-        let clients: Vec<_> = self.list.lock().open.values().cloned().collect();
+        let clients: Vec<_> = self.registry.lock().open.values().cloned().collect();
         for client in clients {
             let verdict = client.activity.lock().verdict(now, phase);
             match verdict {
@@ -70,7 +72,7 @@ impl Clients {
     }
 }
 
-impl List {
+impl Registry {
     fn remove_longest_idle(&mut self, now: Instant) -> Option<Arc<Client>> {
         loop {
             while let Some((since, id)) = self.idle.pop() {
@@ -83,16 +85,16 @@ impl List {
                 return None;
             }
             self.next_search_at = Some(now + SEARCH_INTERVAL);
-            let open = self.open.iter();
-            self.idle = open.filter_map(|(&id, client)| Some((client.idle_since()?, id))).collect();
-            self.idle.sort_unstable_by(|a, b| b.cmp(a));
+            let if_idle = |(&id, client): (&u64, &Arc<Client>)| Some((client.idle_since()?, id));
+            self.idle = self.open.iter().filter_map(if_idle).collect();
+            self.idle.sort_unstable_by_key(|&since_and_id| Reverse(since_and_id));
         }
     }
 }
 
 impl Drop for Admission<'_> {
     fn drop(&mut self) {
-        self.clients.list.lock().open.remove(&self.id);
+        self.clients.registry.lock().open.remove(&self.id);
     }
 }
 
@@ -107,12 +109,13 @@ mod tests {
         let admit = |second| clients.admit(start + Duration::from_secs(second));
         let [busy, old, young] = [0, 1, 2].map(|second| admit(second).unwrap());
         let mut tasks = tokio::task::JoinSet::<()>::new();
-        old.client.abort.set(tasks.spawn(std::future::pending())).unwrap();
+        old.client.abort.set(tasks.spawn(std::future::pending())).unwrap(); // `close` aborts it.
         let _request = busy.client.open_request(http::Version::HTTP_11);
         let new = admit(3).unwrap();
-        assert!(!clients.list.lock().open.contains_key(&old.id));
+        assert!(!clients.registry.lock().open.contains_key(&old.id));
         assert!(tasks.join_next().await.unwrap().is_err(), "the task of `old` is aborted");
-        let _requests = [&young, &new].map(|open| open.client.open_request(http::Version::HTTP_11));
+        let _requests =
+            [&young, &new].map(|entry| entry.client.open_request(http::Version::HTTP_11));
         assert!(admit(4).is_none(), "all connections are busy");
     }
 }

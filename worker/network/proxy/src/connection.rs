@@ -24,14 +24,14 @@ use crate::{headers, preamble};
 /// Most concurrent requests on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 128;
 
-/// Delay after reaching the limit of open files.
+/// Delay after a failed accept. At the limit of open files, the loop would otherwise spin.
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 
 static HTTP: LazyLock<Builder<TokioExecutor>> = LazyLock::new(|| {
     let mut builder = Builder::new(TokioExecutor::new());
     builder
         .http1()
-        .header_read_timeout(None)
+        .header_read_timeout(None) // The module `activity` limits slow clients.
         .max_headers(headers::FIELDS_MAX)
         .max_buf_size(headers::BYTES_MAX as usize);
     builder
@@ -39,7 +39,7 @@ static HTTP: LazyLock<Builder<TokioExecutor>> = LazyLock::new(|| {
         .max_concurrent_streams(STREAMS_MAX)
         .max_header_list_size(headers::BYTES_MAX)
         .initial_stream_window_size(WINDOW_BYTES)
-        .initial_connection_window_size(2 * WINDOW_BYTES)
+        .initial_connection_window_size(2 * WINDOW_BYTES) // One stream cannot use it all.
         .max_send_buf_size(BUFFER_BYTES_MAX);
     builder
 });
@@ -49,11 +49,12 @@ trait Stream: AsyncRead + AsyncWrite + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Send> Stream for T {}
 
-/// A connection that reports its activity.
+/// A connection that records its reads and writes in its `Activity`, for the time limits.
 struct WatchedStream {
     stream: Pin<Box<dyn Stream>>,
+    /// Counts the connection toward the limit until it is dropped.
     admission: Admission<'static>,
-    /// Whether the last write had to wait for the client to read.
+    /// Whether the last write had to wait. A copy of the flag in `Activity`, which needs a lock.
     is_blocked: bool,
     /// Whether the sending side is shut down, and remaining input is being discarded.
     is_lingering: bool,
@@ -77,11 +78,11 @@ pub(crate) async fn accept(state: &'static State, listener: TcpListener, tls: Op
         let client = Arc::clone(&admission.client);
         let address = peer.ip().to_canonical();
         let task = state.tracker.spawn(serve(state, stream, address, tls.clone(), admission));
-        client.abort.get_or_init(|| task.abort_handle());
+        client.abort.get_or_init(|| task.abort_handle()); // For `Client::close`.
     }
 }
 
-/// Serves one connection. Errors are not logged: anyone on the internet can cause them.
+/// Serves one connection. Errors only end it with `None`: anyone on the internet can cause them.
 async fn serve(
     state: &'static State,
     stream: TcpStream,
@@ -93,21 +94,22 @@ async fn serve(
     let (peer, stream) = if state.routes.load().trusts(address) {
         // A trusted load balancer can first send the client's address, with the PROXY protocol.
         let (mut reader, writer) = stream.into_split();
-        let (named_address, rest) = preamble::read(&mut reader).await?;
-        let stream = tokio::io::join(Cursor::new(rest).chain(reader), writer);
-        Box::pin(handshake(stream, named_address.unwrap_or(address).to_canonical(), tls)).await?
+        let (client_address, bytes_after_preamble) = preamble::read(&mut reader).await?;
+        let stream = tokio::io::join(Cursor::new(bytes_after_preamble).chain(reader), writer);
+        // Boxed, so that this rare case does not enlarge the future of every connection.
+        Box::pin(handshake(stream, client_address.unwrap_or(address).to_canonical(), tls)).await?
     } else {
         handshake(stream, address, tls).await?
     };
     let client = Arc::clone(&admission.client);
-    client.activity.lock().begin_step(Instant::now());
+    client.activity.lock().begin_step(Instant::now()); // Starts the time limit for the headers.
     let service = service_fn(|request: Request<_>| {
-        let open = client.open_request(request.version());
+        let open_request = client.open_request(request.version());
         if request.version() == Version::HTTP_10 || headers::closes_connection(request.headers()) {
             client.activity.lock().is_last_request = true;
         }
         // Boxed, because hyper and tokio would move the large future several times.
-        Box::pin(answer(state, &peer, request, open))
+        Box::pin(answer(state, &peer, request, open_request))
     });
     let stream =
         TokioIo::new(WatchedStream { stream, admission, is_blocked: false, is_lingering: false });
@@ -143,8 +145,9 @@ async fn handshake(
 
 impl WatchedStream {
     fn set_blocked(&mut self, is_blocked: bool) {
-        if std::mem::replace(&mut self.is_blocked, is_blocked) != is_blocked {
-            self.admission.client.activity.lock().is_blocked = is_blocked;
+        if self.is_blocked != is_blocked {
+            self.is_blocked = is_blocked;
+            self.admission.client.activity.lock().is_write_blocked = is_blocked;
         }
     }
 }
@@ -159,8 +162,9 @@ impl AsyncRead for WatchedStream {
         let result = ready!(self.stream.as_mut().poll_read(cx, buffer));
         let mut activity = self.admission.client.activity.lock();
         let is_eof = result.is_ok() && buffer.filled().len() == old_length;
-        if is_eof && activity.hides_eof(Instant::now()) {
-            // The read stays pending until the response or a time limit ends the connection.
+        if is_eof && activity.note_eof(Instant::now()) {
+            // The client has half-closed and awaits its response. No waker is needed: the read
+            // stays pending until that response or a time limit ends the connection.
             return Poll::Pending;
         }
         activity.note_read(Instant::now());
@@ -206,15 +210,15 @@ impl AsyncWrite for WatchedStream {
         if !self.is_lingering {
             ready!(self.stream.as_mut().poll_shutdown(cx))?;
             if self.admission.client.idle_since().is_none() {
-                // The other direction of an upgraded connection continues.
+                // Only an upgraded connection still has an open request. Its input continues.
                 return Poll::Ready(Ok(()));
             }
             self.is_lingering = true;
-            self.admission.client.activity.lock().begin_step(Instant::now());
+            self.admission.client.activity.lock().begin_step(Instant::now()); // Limits lingering.
         }
-        let mut bytes = [0; 4096];
+        let mut discarded = [0; 4096];
         loop {
-            let mut buffer = ReadBuf::new(&mut bytes);
+            let mut buffer = ReadBuf::new(&mut discarded);
             ready!(self.stream.as_mut().poll_read(cx, &mut buffer))?;
             if buffer.filled().is_empty() {
                 return Poll::Ready(Ok(()));

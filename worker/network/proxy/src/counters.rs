@@ -25,8 +25,7 @@ impl Counters {
         self.duration_sum_us.fetch_add(duration.as_micros() as u64, Relaxed);
     }
 
-    /// Counts a request whose client has given up before the response, with the status that nginx
-    /// logs for it.
+    /// Counts a request whose client has given up before the response, with nginx's status for it.
     pub(crate) fn count_abandoned(&self, duration: Duration) {
         self.count(StatusCode::from_u16(499).expect("it has three digits"), duration);
         self.count_other_error();

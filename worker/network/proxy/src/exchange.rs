@@ -2,6 +2,7 @@
 
 use std::error::Error as _;
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -20,7 +21,7 @@ use crate::login::Login;
 use crate::refusal::Refusal;
 use crate::state::State;
 use crate::task::{IDLE_TIMEOUT, Load, Task};
-use crate::upload::{Progress, Stage, Step, Upload};
+use crate::upload::{Progress, Stage, Upload, UploadState};
 
 /// Longest pause in an upload before the response begins. Later pauses are not limited, because
 /// they are normal for bidirectional streams.
@@ -32,12 +33,11 @@ const CONNECT_MAX: Duration = Duration::from_secs(30);
 
 /// Longest idle time of a connection for a request that cannot be repeated. Servers close idle
 /// connections after as little as two seconds, and the request would be lost in that race.
-const FRESH_MAX: Duration = Duration::from_secs(1);
+const UNREPEATABLE_IDLE_MAX: Duration = Duration::from_secs(1);
 
-/// When `TCP_USER_TIMEOUT` is enabled and disabled again while no response arrives. In between, an
-/// unacknowledged request fails after a second. Most responses come earlier, without a system call.
-const IMPATIENT_FROM: Duration = Duration::from_millis(300);
-const IMPATIENT_UNTIL: Duration = Duration::from_secs(3);
+/// The time after sending in which a request fails if TCP stays unacknowledged for [`SILENCE_MAX`].
+/// Most responses come earlier, without a system call. By its end, the request has arrived.
+const SILENCE_CHECK: Range<Duration> = Duration::from_millis(300)..Duration::from_secs(3);
 
 /// A request to a task, in its HTTP/1.1 form. It is converted for tasks that use HTTP/2.
 pub(crate) struct Outgoing {
@@ -48,16 +48,18 @@ pub(crate) struct Outgoing {
     pub(crate) is_repeatable: bool,
     /// Whether another task can be tried after the current one.
     pub(crate) has_alternative: bool,
-    /// Set if the client authenticates its connection to the task, which then is not shared.
+    /// Set if the client logs in on its connection to the task (NTLM), which then is not shared.
     pub(crate) login: Option<Box<Login>>,
 }
 
+/// Why an attempt on one task has no response.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
     #[error("failed to connect")]
     Connect(#[source] io::Error),
     #[error("no response")]
     Closed(#[source] hyper::Error),
+    /// Has no source if hyper could parse the response, but the proxy does not accept it.
     #[error("invalid response")]
     Invalid(#[source] Option<hyper::Error>),
     #[error("its node is lost")]
@@ -67,18 +69,20 @@ pub(crate) enum Failure {
 }
 
 impl Outgoing {
+    /// Sends on an idle connection or a new one. If the idle one was closed, a new one follows.
     pub(crate) async fn send_to(
         &mut self,
         task: &Arc<Task>,
         route: &Route,
         state: &State,
     ) -> Result<Response<Download>, Failure> {
-        let load = Load::new(task);
-        let upload = self.body.as_ref().and_then(Upload::progress);
-        let age_max = if self.is_repeatable { IDLE_TIMEOUT } else { FRESH_MAX };
-        let kept = self.login.as_mut().and_then(|login| login.kept.take());
-        let mut idle = match kept.filter(|kept| Arc::ptr_eq(&kept.task, task)) {
-            Some(kept) => Box::pin(kept.link.ready_for(route)).await,
+        let load = Load::new(task); // Counts as an open request of the task while it lives.
+        let progress = self.body.as_ref().and_then(Upload::progress);
+        let age_max = if self.is_repeatable { IDLE_TIMEOUT } else { UNREPEATABLE_IDLE_MAX };
+        let logged_in = self.login.as_mut().and_then(|login| login.kept.take());
+        // The futures of rare cases are boxed, which keeps that of every request small.
+        let mut idle = match logged_in.filter(|kept| Arc::ptr_eq(&kept.task, task)) {
+            Some(kept) => Box::pin(kept.link.wait_until_ready_for(route)).await,
             None => task.take_idle(route, age_max, Instant::now()),
         };
         loop {
@@ -91,11 +95,12 @@ impl Outgoing {
                     Box::pin(opening).await.map_err(Failure::Connect)?
                 }
             };
-            let failure = match self.exchange(&mut link, route, upload.as_ref()).await {
+            let failure = match self.attempt(&mut link, route, progress.as_ref()).await {
                 Ok(response) => {
                     let login = self.login.take();
-                    let source = |body| Source { body, link, load, upload, login };
-                    return Ok(response.map(|body| Download::from_task(source(body))));
+                    return Ok(response.map(|body| {
+                        Download::from_task(Source { body, link, load, upload: progress, login })
+                    }));
                 }
                 Err(failure) => failure,
             };
@@ -108,65 +113,64 @@ impl Outgoing {
         }
     }
 
-    async fn exchange(
+    async fn attempt(
         &mut self,
         link: &mut Link,
         route: &Route,
-        upload: Option<&Progress>,
+        progress: Option<&Progress>,
     ) -> Result<Response<Incoming>, Failure> {
         let mut head = self.head.clone();
         if route.h2c {
-            to_http2(&mut head).ok_or(Failure::Refused(Refusal::Host))?;
+            to_http2(&mut head).map_err(Failure::Refused)?;
         }
         // A repeatable request keeps its empty body for the next attempt.
         let body = if self.is_repeatable { None } else { self.body.take() };
         let mut request = Request::from_parts(head, body.unwrap_or_default());
         if request.headers().contains_key(EXPECT) {
-            Upload::await_consent(&mut request);
+            Upload::hold_until_continue(&mut request);
         }
-        let response = link.send(request);
-        let timeout = (route.timeout_ms > 0).then(|| Duration::from_millis(route.timeout_ms));
-        let mut is_impatient = false;
+        let responding = link.send(request);
+        let timeout = timeout_of(route);
+        // Giving up on a silent task early only helps if another task can get the request.
+        let can_switch_task = self.is_repeatable && self.has_alternative;
+        let mut silence_limit = None;
         let expiry = async {
             let sent = Instant::now();
-            for (delay, is_enabled) in [(IMPATIENT_FROM, true), (IMPATIENT_UNTIL, false)] {
-                if self.is_repeatable
-                    && self.has_alternative
-                    && timeout.is_none_or(|timeout| delay < timeout)
-                {
+            let schedule = [(SILENCE_CHECK.start, Some(SILENCE_MAX)), (SILENCE_CHECK.end, None)];
+            for (delay, limit) in schedule {
+                if can_switch_task && timeout.is_none_or(|timeout| delay < timeout) {
                     sleep_until((sent + delay).into()).await;
-                    is_impatient = is_enabled;
-                    link.set_impatient(is_enabled);
+                    silence_limit = limit;
+                    link.set_silence_limit(limit);
                 }
             }
-            wait_for_expiry(sent, upload, timeout).await
+            wait_for_expiry(sent, progress, timeout).await
         };
         let result = tokio::select! {
             biased;
-            result = response => result,
+            result = responding => result,
             refusal = expiry => return Err(Failure::Refused(refusal)),
         };
-        if is_impatient {
-            link.set_impatient(false);
+        if silence_limit.is_some() {
+            link.set_silence_limit(None);
         }
         let mut error = match result {
             Ok(response) if self.accepts(&response) => return Ok(response),
             Ok(_) => return Err(Failure::Invalid(None)),
             Err(error) => error,
         };
+        // hyper returns a request of which it has sent nothing.
         if let Some(unsent) = error.take_message() {
             self.body = Some(unsent.into_body());
         }
-        Err(match error.into_error() {
-            _ if upload.is_some_and(|upload| upload.lock().stage == Stage::Broken) => {
-                Failure::Refused(Refusal::Body)
-            }
-            error if error.is_parse() => Failure::Invalid(Some(error)),
-            error => Failure::Closed(error),
-        })
+        let cause = error.into_error();
+        if progress.is_some_and(|progress| progress.lock().stage == Stage::Broken) {
+            return Err(Failure::Refused(Refusal::InvalidBody));
+        }
+        Err(if cause.is_parse() { Failure::Invalid(Some(cause)) } else { Failure::Closed(cause) })
     }
 
-    /// A task may only switch to the protocol that was requested.
+    /// A task may only switch to the requested protocol, and use no transfer coding but `chunked`.
     fn accepts(&self, response: &Response<Incoming>) -> bool {
         if response.status().is_informational() {
             let protocols = self.head.headers.get(UPGRADE).zip(response.headers().get(UPGRADE));
@@ -188,26 +192,28 @@ impl Failure {
 }
 
 /// Moves the host into the URI, and removes the headers that HTTP/2 does not have. hyper does not
-/// report its interim responses, so `Expect` would only delay the body.
-fn to_http2(head: &mut Parts) -> Option<()> {
+/// report interim responses over HTTP/2, so `Expect` would only delay the body.
+fn to_http2(head: &mut Parts) -> Result<(), Refusal> {
     let mut uri = std::mem::take(&mut head.uri).into_parts();
     uri.scheme = Some(Scheme::HTTP);
-    uri.authority = head.headers.remove(HOST)?.as_bytes().try_into().ok();
-    head.uri = uri.try_into().ok()?;
+    uri.authority =
+        head.headers.remove(HOST).ok_or(Refusal::InvalidHost)?.as_bytes().try_into().ok();
+    head.uri = uri.try_into().map_err(|_| Refusal::InvalidHost)?;
     head.version = Version::HTTP_2;
     for name in [CONNECTION, EXPECT, TRANSFER_ENCODING, UPGRADE] {
         head.headers.remove(name);
     }
-    Some(())
+    Ok(())
+}
+
+fn timeout_of(route: &Route) -> Option<Duration> {
+    (route.timeout_ms > 0).then(|| Duration::from_millis(route.timeout_ms))
 }
 
 /// Completes when connecting should stop: after [`SILENCE_MAX`] if another task can be tried or
 /// this one is gone, and otherwise at the time limit.
 async fn connect_deadline(task: &Task, route: &Route, has_alternative: bool) {
-    let limit = match route.timeout_ms {
-        0 => CONNECT_MAX,
-        timeout_ms => CONNECT_MAX.min(Duration::from_millis(timeout_ms)),
-    };
+    let limit = timeout_of(route).map_or(CONNECT_MAX, |timeout| timeout.min(CONNECT_MAX));
     let deadline = tokio::time::Instant::now() + limit;
     loop {
         tokio::time::sleep(SILENCE_MAX).await;
@@ -221,18 +227,18 @@ async fn connect_deadline(task: &Task, route: &Route, has_alternative: bool) {
 /// Waits until the upload has paused for too long, or until `timeout` after its end.
 async fn wait_for_expiry(
     sent: Instant,
-    upload: Option<&Progress>,
+    progress: Option<&Progress>,
     timeout: Option<Duration>,
 ) -> Refusal {
     let timeout = timeout.unwrap_or(Duration::MAX);
+    let without_body = UploadState { stage: Stage::Complete, since: sent };
     loop {
-        let complete = Step { stage: Stage::Complete, since: sent };
-        let Step { stage, since } = upload.map_or(complete, |upload| *upload.lock());
+        let UploadState { stage, since } = progress.map_or(without_body, |shared| *shared.lock());
         let (limit, refusal) = match stage {
             Stage::AwaitsClient => (UPLOAD_PAUSE_MAX, Refusal::SlowUpload),
             Stage::AwaitsTask => (UPLOAD_PAUSE_MAX, Refusal::Timeout),
             Stage::Complete => (timeout, Refusal::Timeout),
-            Stage::Broken => return Refusal::Body,
+            Stage::Broken => return Refusal::InvalidBody,
         };
         let left = limit.saturating_sub(tokio::time::Instant::from(since).elapsed());
         if left.is_zero() {
@@ -249,18 +255,16 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn stalled_upload_blames_the_side_that_pauses() {
-        for (stage, refusal, seconds) in [
-            (Stage::AwaitsClient, Refusal::SlowUpload, 60),
-            (Stage::AwaitsTask, Refusal::Timeout, 60),
-            (Stage::Complete, Refusal::Timeout, 7),
+        let timeout = Duration::from_secs(7);
+        for (stage, refusal, limit) in [
+            (Stage::AwaitsClient, Refusal::SlowUpload, UPLOAD_PAUSE_MAX),
+            (Stage::AwaitsTask, Refusal::Timeout, UPLOAD_PAUSE_MAX),
+            (Stage::Complete, Refusal::Timeout, timeout),
         ] {
             let start = tokio::time::Instant::now();
-            let upload = Arc::new(Step { stage, since: start.into() }.into());
-            assert_eq!(
-                wait_for_expiry(start.into(), Some(&upload), Some(Duration::from_secs(7))).await,
-                refusal
-            );
-            assert_eq!(start.elapsed().as_secs(), seconds);
+            let upload = Arc::new(UploadState { stage, since: start.into() }.into());
+            assert_eq!(wait_for_expiry(start.into(), Some(&upload), Some(timeout)).await, refusal);
+            assert_eq!(start.elapsed().as_secs(), limit.as_secs());
         }
     }
 }

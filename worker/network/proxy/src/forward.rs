@@ -2,7 +2,7 @@
 //!
 //! A request is tried on up to three tasks, as long as it can be sent again: nothing of it was
 //! sent, or it is idempotent and has no body. A side is the stable tasks or the candidates of a
-//! trial.
+//! trial. A shadow copy is a request that is mirrored to a candidate; its response is discarded.
 //!
 //! ```text
 //! task 1 does not accept within 1 s   other requests avoid it ("silent"); this one remembers it
@@ -31,7 +31,6 @@ use crate::task::Task;
 use crate::trial::{Decision, Side};
 use crate::upload::{Progress, Stage, Upload};
 
-/// Most tasks that are tried for a request.
 const ATTEMPTS_MAX: usize = 3;
 
 /// Limit for the headers, and again for the body, of the response to a shadow copy. It has no
@@ -43,12 +42,13 @@ pub(crate) struct Forward {
     pub(crate) state: &'static State,
     pub(crate) route: Arc<Route>,
     pub(crate) request: Outgoing,
+    /// The side that serves the request.
     pub(crate) decision: Decision,
     /// Selects the task: the hash of the client's address, or a random number.
-    pub(crate) number: u64,
+    pub(crate) selector: u64,
     pub(crate) start: Instant,
-    /// The first candidate that was tried.
-    pub(crate) candidate: Option<Arc<Task>>,
+    /// The first candidate that was tried. Once it is removed, the request is no longer counted.
+    pub(crate) first_candidate: Option<Arc<Task>>,
     pub(crate) upload: Option<Progress>,
     /// The side whose response is awaited at the moment.
     pub(crate) awaited: Option<Side>,
@@ -69,6 +69,7 @@ impl Drop for Forward {
 }
 
 impl Forward {
+    /// Tries tasks until one responds, and counts the result.
     pub(crate) async fn run(&mut self) -> Result<Response<Download>, Refusal> {
         let mut failed = Vec::new();
         let mut side = self.decision.side();
@@ -84,17 +85,18 @@ impl Forward {
             }
             side = next_side;
             if side == Side::Candidate {
-                self.candidate.get_or_insert_with(|| Arc::clone(&task));
+                self.first_candidate.get_or_insert_with(|| Arc::clone(&task));
             }
-            let attempts = self.route.service.choices(self.decision).min(ATTEMPTS_MAX);
-            self.request.has_alternative = failed.len() + 1 < attempts;
+            let attempts_max = self.route.balancer.task_count(self.decision).min(ATTEMPTS_MAX);
+            // With an alternative, the task gets only a short time to accept the connection.
+            self.request.has_alternative = failed.len() + 1 < attempts_max;
             self.awaited = Some(side);
-            let route = self.route.service.route_for(&task, &self.route.spec);
-            let loss = task.loss.notified();
+            let route = self.route.balancer.route_for(&task, &self.route.spec);
+            let node_lost = task.became_lost.notified();
             let result = tokio::select! {
                 biased;
                 result = self.request.send_to(&task, route, self.state) => result,
-                () = loss => Err(Failure::Lost),
+                () = node_lost => Err(Failure::Lost),
             };
             match result {
                 Ok(mut response) => {
@@ -120,11 +122,12 @@ impl Forward {
 
     fn select(&self, failed: &[Arc<Task>]) -> Option<(Arc<Task>, Side)> {
         if failed.is_empty() {
-            let service = &self.route.service;
+            let balancer = &self.route.balancer;
             // A client that has authenticated on a connection to a task returns to that task.
-            let kept = self.request.login.as_ref().and_then(|login| login.kept.as_ref());
-            let login_task = kept.and_then(|kept| service.select_again(self.decision, &kept.task));
-            return login_task.or_else(|| service.select(self.decision, self.number, failed));
+            let connection = self.request.login.as_ref().and_then(|login| login.kept.as_ref());
+            return connection
+                .and_then(|kept| balancer.select_login_task(self.decision, &kept.task))
+                .or_else(|| balancer.select(self.decision, self.selector, failed));
         }
         if failed.len() >= ATTEMPTS_MAX || self.request.body.is_none() {
             return None;
@@ -132,7 +135,8 @@ impl Forward {
         // A further attempt uses the current table, because the addresses in the request's original
         // table may meanwhile belong to other services.
         let routes = self.state.routes.load();
-        routes.services.get(&self.route.service.spec.id)?.select(self.decision, self.number, failed)
+        let balancer = routes.balancers.get(&self.route.balancer.spec.id)?;
+        balancer.select(self.decision, self.selector, failed)
     }
 
     /// Returns to a slow task after all others have failed.
@@ -145,20 +149,21 @@ impl Forward {
     /// Reports a failure, marks a silent task, and prevents further attempts if the failure is
     /// final. Returns the answer for the case that no other task responds.
     fn handle_failure(&mut self, task: &Task, failure: &Failure) -> Refusal {
-        let (refusal, is_final) = match failure {
-            Failure::Connect(_) | Failure::Closed(_) if !failure.is_silence() => {
-                (Refusal::NoResponse, false)
-            }
-            Failure::Connect(_) | Failure::Closed(_) | Failure::Lost => {
-                (Refusal::Unreachable, false)
-            }
-            Failure::Invalid(_) => (Refusal::NoResponse, true),
-            Failure::Refused(refusal) => (*refusal, true),
+        let is_silence = failure.is_silence();
+        let refusal = match failure {
+            Failure::Connect(_) | Failure::Closed(_) if is_silence => Refusal::Unreachable,
+            Failure::Connect(_) | Failure::Closed(_) | Failure::Invalid(_) => Refusal::NoResponse,
+            Failure::Lost => Refusal::Unreachable,
+            Failure::Refused(refusal) => *refusal,
+        };
+        let is_final = match failure {
+            Failure::Connect(_) | Failure::Closed(_) | Failure::Lost => false,
+            Failure::Invalid(_) | Failure::Refused(_) => true,
         };
         if is_final {
             self.request.body = None; // Without it, no further task is selected.
         }
-        if failure.is_silence() {
+        if is_silence {
             task.set_silent();
         }
         if refusal.status().is_server_error() {
@@ -168,8 +173,8 @@ impl Forward {
                 "route {}: task {} of {}, port {}: {reason}",
                 route.name(),
                 task.id,
-                route.service.spec.name,
-                route.service.route_for(task, &route.spec).port
+                route.balancer.spec.name,
+                route.balancer.route_for(task, &route.spec).port
             ));
         }
         refusal
@@ -182,11 +187,11 @@ impl Forward {
         }
     }
 
-    /// The counters of a side. `None` if the tried candidate has left the table, because its late
-    /// failures could end the trial of the next version.
+    /// The counters of a side. `None` if the tried candidate has left the table: the counters may
+    /// belong to the next trial by now, which a late failure of this version must not end.
     fn counters(&self, side: Side) -> Option<&Counters> {
         let is_withdrawn = side == Side::Candidate
-            && self.candidate.as_ref().is_some_and(|task| task.is_removed());
+            && self.first_candidate.as_ref().is_some_and(|task| task.is_removed());
         (!is_withdrawn).then(|| self.route.counters.get(side))
     }
 
@@ -198,8 +203,8 @@ impl Forward {
             && self.request.is_repeatable
             && self.request.login.is_none()
             && !head.headers.contains_key(UPGRADE)
-            && self.route.service.select(decision, self.number, &[]).is_some()
-            && let Ok(permit) = self.state.copies.try_acquire()
+            && self.route.balancer.select(decision, self.selector, &[]).is_some()
+            && let Ok(permit) = self.state.shadow_copy_permits.try_acquire()
         {
             let mut head = head.clone();
             head.headers.insert(SHADOW, HeaderValue::from_static("1"));
@@ -209,7 +214,7 @@ impl Forward {
                 route: Arc::clone(&self.route),
                 request,
                 decision,
-                candidate: None,
+                first_candidate: None,
                 upload: None,
                 awaited: None,
                 ..*self
@@ -225,17 +230,14 @@ impl Forward {
     async fn run_and_discard(mut self) {
         let limit = COPY_TIMEOUT.max(Duration::from_millis(self.route.spec.timeout_ms));
         match timeout(limit, self.run()).await {
-            Ok(Ok(response)) => {
-                let mut body = response.into_body();
-                let read = async {
-                    while let Some(Ok(_)) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
-                    }
-                };
-                // An endless response is no error.
-                let _ = timeout(COPY_TIMEOUT, read).await;
-            }
-            Ok(Err(_)) => {}
-            Err(_) => self.count(self.decision.side(), Refusal::Timeout.status()),
+            // An endless response is no error.
+            Ok(Ok(response)) => _ = timeout(COPY_TIMEOUT, discard(response.into_body())).await,
+            Ok(Err(_)) => {} // `run` has counted the refusal.
+            Err(_elapsed) => self.count(self.decision.side(), Refusal::Timeout.status()),
         }
     }
+}
+
+async fn discard(mut body: Download) {
+    while let Some(Ok(_)) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {}
 }

@@ -8,8 +8,8 @@ use http::header::{
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::refusal::Refusal;
-use crate::target::is_base64url;
 
+/// Marks a request that is only mirrored to a new version.
 pub(crate) const SHADOW: HeaderName = HeaderName::from_static("swarm-shadow");
 pub(crate) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
@@ -21,7 +21,7 @@ const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto")
 /// Limit for all headers of a message.
 pub(crate) const BYTES_MAX: u32 = 64 << 10;
 
-/// Limit for the number of headers in HTTP/1.
+/// Limit for the number of header fields in HTTP/1.
 pub(crate) const FIELDS_MAX: usize = 500;
 
 /// The sender of a request, as the `X-Forwarded-*` headers describe it. A trusted proxy is a load
@@ -29,25 +29,26 @@ pub(crate) const FIELDS_MAX: usize = 500;
 pub struct Origin<'a> {
     /// The address of the peer of the connection.
     pub address: &'a HeaderValue,
-    /// The address of the client, which differs behind a trusted proxy.
+    /// The address of the visitor. It differs from `address` behind a trusted proxy.
     pub visitor: &'a HeaderValue,
+    /// Host and port as the visitor wrote them.
     pub authority: &'a HeaderValue,
-    /// Whether the client uses HTTPS, which can end at a trusted proxy.
+    /// Whether the visitor uses HTTPS, even if TLS ends at a trusted proxy.
     pub is_tls: bool,
-    /// Whether the peer is a trusted proxy.
     pub is_trusted: bool,
 }
 
 /// Prepares a request for a task.
 pub fn rewrite_request(headers: &mut HeaderMap, origin: &Origin<'_>) -> Result<(), Refusal> {
     if !has_plain_framing(headers) {
-        return Err(Refusal::Body);
+        return Err(Refusal::InvalidBody);
     }
     // hyper only limits the size of its buffer, so the last read can take headers past the limit.
     let sizes = headers.iter().map(|(name, value)| name.as_str().len() + value.len());
     if sizes.sum::<usize>() > BYTES_MAX as usize {
         return Err(Refusal::LargeHeaders);
     }
+    // `TE` is hop-by-hop, but gRPC servers require `TE: trailers`, so that is restored.
     let takes_trailers = has_element(headers, &TE, b"trailers");
     remove_connection_options(headers);
     remove_where(headers, |name| is_withheld(name) || (is_forwarding(name) && !origin.is_trusted));
@@ -64,12 +65,12 @@ pub fn rewrite_request(headers: &mut HeaderMap, origin: &Origin<'_>) -> Result<(
     headers.entry(FORWARDED_HOST).or_insert_with(|| origin.authority.clone());
     if !headers.contains_key(FORWARDED_PORT) {
         let host = headers.get(FORWARDED_HOST).unwrap_or(origin.authority);
-        let default = || HeaderValue::from_static(if origin.is_tls { "443" } else { "80" });
-        let port = port(host).unwrap_or_else(default);
+        let default_port = if origin.is_tls { "443" } else { "80" };
+        let port = port_of(host).unwrap_or_else(|| HeaderValue::from_static(default_port));
         headers.insert(FORWARDED_PORT, port);
     }
-    // Most load balancers pass on an `X-Real-IP` that the client has forged, so the address from
-    // `X-Forwarded-For` replaces it.
+    // Most load balancers pass on an `X-Real-IP` that the visitor has forged. So that of a trusted
+    // proxy is kept only if `X-Forwarded-For` names no other visitor.
     if origin.visitor != origin.address || !headers.contains_key(REAL_IP) {
         headers.insert(REAL_IP, origin.visitor.clone());
     }
@@ -78,7 +79,7 @@ pub fn rewrite_request(headers: &mut HeaderMap, origin: &Origin<'_>) -> Result<(
     Ok(())
 }
 
-fn port(authority: &HeaderValue) -> Option<HeaderValue> {
+fn port_of(authority: &HeaderValue) -> Option<HeaderValue> {
     let (_, port) = authority.to_str().ok()?.rsplit_once(':')?;
     port.parse::<u16>().ok().map(HeaderValue::from)
 }
@@ -86,8 +87,8 @@ fn port(authority: &HeaderValue) -> Option<HeaderValue> {
 /// Appends the prefix that was removed from the path to `X-Forwarded-Prefix`, which may already
 /// contain the prefix that a trusted proxy has removed.
 pub(crate) fn add_prefix(headers: &mut HeaderMap, prefix: &str) {
-    let outer = headers.get(FORWARDED_PREFIX).map_or(&[][..], HeaderValue::as_bytes);
-    let outer = outer.strip_suffix(b"/").unwrap_or(outer);
+    let received = headers.get(FORWARDED_PREFIX).map_or(&[][..], HeaderValue::as_bytes);
+    let outer = received.strip_suffix(b"/").unwrap_or(received);
     if let Ok(joined) = HeaderValue::try_from([outer, prefix.as_bytes()].concat()) {
         headers.insert(FORWARDED_PREFIX, joined);
     }
@@ -109,8 +110,7 @@ pub(crate) fn closes_connection(headers: &HeaderMap) -> bool {
     has_element(headers, &CONNECTION, b"close")
 }
 
-/// Filters the trailers of a request like untrusted headers, because some servers merge them into
-/// the headers.
+/// Filters a request's trailers like untrusted headers, because some servers merge the two.
 pub(crate) fn rewrite_trailers(trailers: &mut HeaderMap) {
     remove_where(trailers, |name| name == "host" || is_withheld(name) || is_forwarding(name));
 }
@@ -118,7 +118,7 @@ pub(crate) fn rewrite_trailers(trailers: &mut HeaderMap) {
 /// Prepares a response for the client.
 pub fn rewrite_response(headers: &mut HeaderMap) {
     if headers.contains_key(TRANSFER_ENCODING) {
-        headers.remove(CONTENT_LENGTH);
+        headers.remove(CONTENT_LENGTH); // The transfer coding overrides it, so it can be wrong.
     }
     remove_connection_options(headers);
     remove_where(headers, is_hop_by_hop);
@@ -128,16 +128,17 @@ pub fn rewrite_response(headers: &mut HeaderMap) {
 pub(crate) fn has_plain_framing(headers: &HeaderMap) -> bool {
     let mut codings = headers.get_all(TRANSFER_ENCODING).iter();
     let is_chunked = |coding: &HeaderValue| coding.as_bytes().eq_ignore_ascii_case(b"chunked");
-    codings.next().is_none_or(is_chunked) && codings.next().is_none()
+    let first = codings.next();
+    first.is_none_or(is_chunked) && codings.count() == 0
 }
 
-/// The protocol to which a client wants to switch, unless it carries HTTP: its requests would reach
-/// the task unchecked.
+/// The protocol to which a client wants to switch. `None` for an unusual name, and for a protocol
+/// that carries HTTP, because requests inside it would reach the task unchecked.
 pub fn upgrade(headers: &HeaderMap) -> Option<HeaderValue> {
     let protocol = headers.get(UPGRADE)?;
     let name = protocol.to_str().ok()?.to_ascii_lowercase();
     let is_allowed = has_element(headers, &CONNECTION, b"upgrade")
-        && name.bytes().all(|byte| is_base64url(byte) || b"./".contains(&byte))
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte))
         && !["h2", "http", "tls"].iter().any(|carrier| name.starts_with(carrier));
     is_allowed.then(|| protocol.clone())
 }
@@ -148,18 +149,18 @@ pub(crate) fn set_upgrade(headers: &mut HeaderMap, protocol: HeaderValue) {
 }
 
 /// The last address in `X-Forwarded-For` that is not a trusted proxy. Earlier ones can be forged.
-pub(crate) fn source(headers: &HeaderMap, is_trusted: impl Fn(IpAddr) -> bool) -> Option<IpAddr> {
+pub(crate) fn visitor(headers: &HeaderMap, is_trusted: impl Fn(IpAddr) -> bool) -> Option<IpAddr> {
     elements(headers, &FORWARDED_FOR, b',')
         .rev()
-        .map_while(|text| address(str::from_utf8(text).ok()?))
+        .map_while(|text| parse_address(str::from_utf8(text).ok()?))
         .find(|&address| !is_trusted(address))
 }
 
 /// Parses an address, to which some load balancers add a port, or brackets for IPv6.
-fn address(text: &str) -> Option<IpAddr> {
-    let with_port = text.parse().map(|address: SocketAddr| address.ip());
-    let address = with_port.or_else(|_| text.trim_matches(['[', ']']).parse());
-    Some(address.ok()?.to_canonical())
+fn parse_address(text: &str) -> Option<IpAddr> {
+    let with_port = text.parse().map(|socket: SocketAddr| socket.ip());
+    let address = with_port.or_else(|_| text.trim_matches(['[', ']']).parse()).ok()?;
+    Some(address.to_canonical())
 }
 
 /// The elements of the lists in all headers with this name.
@@ -196,7 +197,7 @@ fn is_hop_by_hop(name: &str) -> bool {
 /// Whether a header must not reach the task, even if a trusted proxy has sent it.
 fn is_withheld(name: &str) -> bool {
     // CGI and similar interfaces map `X_Real.IP` to the same variable as `X-Real-IP`, and `Proxy`
-    // to `HTTP_PROXY`.
+    // to `HTTP_PROXY`. `Content_Length` would likewise replace the length that the proxy sends.
     let is_unusual = |letter: char| !letter.is_ascii_alphanumeric() && letter != '-';
     if name.contains(is_unusual) {
         let plain = name.replace(is_unusual, "-");
@@ -227,11 +228,12 @@ fn remove_where(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
     }
 }
 
-/// Turns several headers with this name into one.
+/// Turns several headers with this name into one. Joining valid values cannot fail.
 fn join(headers: &mut HeaderMap, name: HeaderName, separator: &[u8]) {
-    let values = headers.get_all(&name);
-    if values.iter().nth(1).is_some() {
-        let values: Vec<_> = values.iter().map(HeaderValue::as_bytes).collect();
+    let all = headers.get_all(&name);
+    let has_several = all.iter().nth(1).is_some();
+    if has_several {
+        let values: Vec<_> = all.iter().map(HeaderValue::as_bytes).collect();
         if let Ok(joined) = HeaderValue::try_from(values.join(separator)) {
             headers.insert(name, joined);
         }

@@ -1,4 +1,4 @@
-//! A connection to a task.
+//! A link: one TCP connection from the proxy to a task.
 //!
 //! It carries one request at a time, also with HTTP/2. So a client that reads slowly or resets its
 //! streams cannot disturb others, and a task's limit on streams does not matter.
@@ -25,8 +25,8 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use crate::headers;
 use crate::upload::Upload;
 
-/// Time in which a node must accept a connection, or acknowledge a request, if another task can
-/// serve the request instead.
+/// Time in which the kernel of a task's node must accept a TCP connection, or acknowledge the bytes
+/// of a request, if another task can serve the request instead.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(1);
 
 /// Limit for each buffer of a connection or stream.
@@ -55,13 +55,14 @@ enum Sender {
     Http2(http2::SendRequest<Upload>),
 }
 
-/// A socket whose options can change while hyper uses it.
+/// A socket whose options can change while hyper uses it, and which holds back write errors until
+/// the response is read. The two flags are used only in hyper's clone.
 #[derive(Clone)]
 struct Socket {
     stream: Arc<Mutex<TcpStream>>,
     /// Whether the task has closed the connection, so that a write has failed.
     is_broken: bool,
-    /// Whether a read has reached the end.
+    /// Whether the last read returned no bytes: at the end, or with an error.
     is_eof: bool,
 }
 
@@ -75,34 +76,35 @@ impl Link {
     ) -> io::Result<Self> {
         let port = u16::try_from(route.port).map_err(io::Error::other)?;
         let stream = tokio::select! {
-            biased;
+            biased; // A connection that is ready at the deadline is still used.
             stream = TcpStream::connect((address, port)) => stream?,
             () = deadline => return Err(ErrorKind::TimedOut.into()),
         };
         set_options(&stream)?;
         let socket =
             Socket { stream: Arc::new(Mutex::new(stream)), is_broken: false, is_eof: false };
-        let stream = TokioIo::new(socket.clone());
+        let transport = TokioIo::new(socket.clone());
         let (sender, driver) = if route.h2c {
-            let (sender, driver) = http2::Builder::new(TokioExecutor::new())
+            let (sender, connection) = http2::Builder::new(TokioExecutor::new())
                 .max_header_list_size(headers::BYTES_MAX)
                 .initial_stream_window_size(WINDOW_BYTES)
                 .max_send_buf_size(BUFFER_BYTES_MAX)
-                .handshake(stream)
+                .handshake(transport)
                 .await
                 .map_err(io::Error::other)?;
-            (Sender::Http2(sender), tracker.spawn(driver))
+            (Sender::Http2(sender), tracker.spawn(connection))
         } else {
-            let (sender, driver) = http1::Builder::new()
+            let (sender, connection) = http1::Builder::new()
+                // Some servers send these obsolete forms, which browsers accept.
                 .allow_spaces_after_header_name_in_responses(true)
                 .allow_obsolete_multiline_headers_in_responses(true)
                 .max_headers(headers::FIELDS_MAX)
                 .max_header_size(headers::BYTES_MAX as usize)
                 .max_buf_size(BUFFER_BYTES_MAX)
-                .handshake(stream)
+                .handshake(transport)
                 .await
                 .map_err(io::Error::other)?;
-            (Sender::Http1(sender), tracker.spawn(driver.with_upgrades()))
+            (Sender::Http1(sender), tracker.spawn(connection.with_upgrades()))
         };
         Ok(Self { sender, port: route.port, socket, driver: AbortOnDropHandle::new(driver) })
     }
@@ -115,9 +117,8 @@ impl Link {
             }
     }
 
-    /// Waits until hyper has finished the previous request. `None` if the connection cannot serve
-    /// the route.
-    pub(crate) async fn ready_for(mut self, route: &Route) -> Option<Self> {
+    /// Waits until hyper has finished the previous request. `None` if it cannot serve the route.
+    pub(crate) async fn wait_until_ready_for(mut self, route: &Route) -> Option<Self> {
         match &mut self.sender {
             Sender::Http1(sender) => sender.ready().await.ok()?,
             Sender::Http2(sender) => sender.ready().await.ok()?,
@@ -142,10 +143,9 @@ impl Link {
     }
 
     /// Sets or clears `TCP_USER_TIMEOUT`, which fails the connection if sent bytes stay
-    /// unacknowledged for a second. If it were always set, it would end uploads to slow tasks, and
+    /// unacknowledged for `limit`. If it were always set, it would end uploads to slow tasks, and
     /// quiet streams after one lost keepalive probe.
-    pub(crate) fn set_impatient(&self, is_impatient: bool) {
-        let limit = is_impatient.then_some(SILENCE_MAX);
+    pub(crate) fn set_silence_limit(&self, limit: Option<Duration>) {
         // Without the option, the route's timeout or the loss of the node ends the request.
         let _ = SockRef::from(&*self.socket.stream.lock()).set_tcp_user_timeout(limit);
     }
@@ -203,7 +203,7 @@ impl AsyncWrite for Socket {
             matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset)
         });
         if self.is_broken && !self.is_eof {
-            return Poll::Pending;
+            return Poll::Pending; // `poll_read` wakes it at the end of the input.
         }
         Poll::Ready(result)
     }
@@ -213,7 +213,7 @@ impl AsyncWrite for Socket {
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
+        Poll::Ready(Ok(())) // A TCP stream buffers nothing in user space.
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -1,8 +1,8 @@
-//! Logins that belong to a connection: NTLM and Negotiate.
+//! Logins that belong to a connection: NTLM, Negotiate and Kerberos.
 //!
 //! After such a login, a server treats every request on the connection as coming from that user.
 //! The connection to the task therefore never enters the pool. It stays with the connection of the
-//! client, and ends with it.
+//! client, and ends with it. The client is the TCP peer: a visitor, or a load balancer for many.
 
 use std::sync::Arc;
 
@@ -13,32 +13,32 @@ use parking_lot::Mutex;
 use crate::link::Link;
 use crate::task::Task;
 
-/// Most task connections that one client connection keeps. It needs one for each service.
+/// Maximum number of task connections that one client connection keeps. It needs one per service.
 const KEPT_MAX: usize = 8;
 
 /// The authenticated task connections that belong to one client connection.
 #[derive(Default)]
 pub(crate) struct Logins(Mutex<Vec<KeptLink>>);
 
+/// A connection to a task, and the `X-Forwarded-For` value of the visitor that logged in on it.
 pub(crate) struct KeptLink {
     visitor: Option<HeaderValue>,
     pub(crate) task: Arc<Task>,
     pub(crate) link: Link,
 }
 
-/// A request whose connection to the task belongs to its client.
+/// The login state of one request, whose connection to the task must not enter the pool.
 pub(crate) struct Login {
     logins: Arc<Logins>,
-    /// The value of `X-Forwarded-For`, because a load balancer uses one connection for several
-    /// visitors.
+    /// The value of `X-Forwarded-For`, which distinguishes the visitors of a load balancer.
     visitor: Option<HeaderValue>,
     /// The connection of the previous request.
     pub(crate) kept: Option<KeptLink>,
 }
 
 impl Logins {
-    /// `None` unless the request logs in, or its client has already logged in at a task for which
-    /// `is_of_service` returns true.
+    /// Takes out the visitor's connection to a task for which `is_of_service` returns true. `None`
+    /// if there is none and the request does not log in. The box keeps such usual requests small.
     pub(crate) fn of_request(
         self: &Arc<Self>,
         headers: &HeaderMap,
@@ -49,8 +49,10 @@ impl Logins {
         let fits = |kept: &KeptLink| kept.visitor.as_ref() == visitor && is_of_service(&kept.task);
         let kept = links.iter().position(fits).map(|index| links.remove(index));
         let logs_in = headers.get_all(AUTHORIZATION).iter().any(authenticates_connection);
-        (logs_in || kept.is_some())
-            .then(|| Box::new(Login { logins: Arc::clone(self), visitor: visitor.cloned(), kept }))
+        if !logs_in && kept.is_none() {
+            return None;
+        }
+        Some(Box::new(Login { logins: Arc::clone(self), visitor: visitor.cloned(), kept }))
     }
 }
 

@@ -1,7 +1,7 @@
 //! The PROXY protocol: a TCP load balancer sends the client's address before the client's data.
 //!
-//! The header is optional, and only read from trusted balancers. Version 1 is a line such as
-//! `PROXY TCP4 192.0.2.7 203.0.113.1 5100 443`, and version 2 is binary.
+//! This header, the preamble, is optional and only read from trusted balancers. Version 1 is a
+//! line such as `PROXY TCP4 192.0.2.7 203.0.113.1 5100 443`, and version 2 is binary.
 
 use std::net::IpAddr;
 
@@ -15,7 +15,7 @@ const BYTES_MAX: usize = 4096;
 enum Parsed {
     Incomplete,
     Invalid,
-    /// The first `length` bytes are the header, if there is one. Health checks name no client.
+    /// The header has `length` bytes, 0 if it is absent. A balancer's health checks name no client.
     Complete {
         client: Option<IpAddr>,
         length: usize,
@@ -23,11 +23,11 @@ enum Parsed {
 }
 
 /// Returns the client's address if a header names it, and the bytes that were read after the
-/// header. `None` means an invalid or unfinished header, and the caller closes the connection.
+/// header. `None` means a read error, or an invalid or unfinished header.
 pub(crate) async fn read(
     stream: &mut (impl AsyncRead + Unpin),
 ) -> Option<(Option<IpAddr>, Vec<u8>)> {
-    let mut bytes = Vec::with_capacity(512);
+    let mut bytes = Vec::with_capacity(512); // Enough for usual headers, and it can grow.
     while bytes.len() < BYTES_MAX && stream.read_buf(&mut bytes).await.ok()? > 0 {
         match parse(&bytes) {
             Parsed::Incomplete => {}
@@ -39,34 +39,39 @@ pub(crate) async fn read(
 }
 
 fn parse(bytes: &[u8]) -> Parsed {
-    let can_begin_with = |prefix: &[u8]| bytes.iter().zip(prefix).all(|(a, b)| a == b);
-    let (client, length) = if can_begin_with(v2::PROTOCOL_PREFIX) {
-        let header = match v2::Header::try_from(bytes) {
-            Ok(header) => header,
-            Err(error) if error.is_incomplete() => return Parsed::Incomplete,
-            Err(_) => return Parsed::Invalid,
-        };
-        let client = match (header.command, header.addresses) {
-            (v2::Command::Proxy, v2::Addresses::IPv4(pair)) => Some(pair.source_address.into()),
-            (v2::Command::Proxy, v2::Addresses::IPv6(pair)) => Some(pair.source_address.into()),
-            _ => None,
-        };
-        (client, header.len())
+    let can_begin_with = |prefix: &[u8]| bytes.starts_with(prefix) || prefix.starts_with(bytes);
+    if can_begin_with(v2::PROTOCOL_PREFIX) {
+        parse_v2(bytes)
     } else if can_begin_with(b"PROXY ") {
-        let Some(end) = bytes.iter().position(|byte| *byte == b'\n') else {
-            return Parsed::Incomplete;
-        };
-        let client = match v1::Header::try_from(&bytes[..=end]).map(|header| header.addresses) {
-            Ok(v1::Addresses::Tcp4(pair)) => Some(pair.source_address.into()),
-            Ok(v1::Addresses::Tcp6(pair)) => Some(pair.source_address.into()),
-            Ok(v1::Addresses::Unknown) => None,
-            Err(_) => return Parsed::Invalid,
-        };
-        (client, end + 1)
+        parse_v1(bytes)
     } else {
-        (None, 0)
+        Parsed::Complete { client: None, length: 0 }
+    }
+}
+
+fn parse_v1(bytes: &[u8]) -> Parsed {
+    let Some(end) = bytes.iter().position(|byte| *byte == b'\n') else { return Parsed::Incomplete };
+    let client = match v1::Header::try_from(&bytes[..=end]).map(|header| header.addresses) {
+        Ok(v1::Addresses::Tcp4(pair)) => Some(pair.source_address.into()),
+        Ok(v1::Addresses::Tcp6(pair)) => Some(pair.source_address.into()),
+        Ok(v1::Addresses::Unknown) => None,
+        Err(_) => return Parsed::Invalid,
     };
-    Parsed::Complete { client, length }
+    Parsed::Complete { client, length: end + 1 }
+}
+
+fn parse_v2(bytes: &[u8]) -> Parsed {
+    let header = match v2::Header::try_from(bytes) {
+        Ok(header) => header,
+        Err(error) if error.is_incomplete() => return Parsed::Incomplete,
+        Err(_) => return Parsed::Invalid,
+    };
+    let client = match (header.command, header.addresses) {
+        (v2::Command::Proxy, v2::Addresses::IPv4(pair)) => Some(pair.source_address.into()),
+        (v2::Command::Proxy, v2::Addresses::IPv6(pair)) => Some(pair.source_address.into()),
+        _ => None, // The command LOCAL, a Unix socket, or no address.
+    };
+    Parsed::Complete { client, length: header.len() }
 }
 
 #[cfg(test)]
@@ -74,7 +79,8 @@ mod tests {
     use super::*;
     use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
-    /// Headers with their clients. The last two are version 2: LOCAL, and TCP over IPv4.
+    /// Headers with their clients. The last two are version 2: LOCAL, and TCP over IPv4. After the
+    /// signature, that has command, family, length, two addresses, two ports and an extension.
     const HEADERS: [(&[u8], Option<&str>); 5] = [
         (b"PROXY TCP4 192.0.2.7 10.0.0.1 5100 80\r\n", Some("192.0.2.7")),
         (b"PROXY TCP6 2001:db8::7 ::1 5100 80\r\n", Some("2001:db8::7")),
@@ -88,7 +94,7 @@ mod tests {
 
     #[test]
     fn headers_can_arrive_byte_by_byte() {
-        let client_data: &[u8] = b"\x16\xff";
+        let client_data: &[u8] = b"\x16\xff"; // Starts like TLS, and is not UTF-8.
         for (header, client) in HEADERS {
             for end in 1..header.len() {
                 assert_eq!(parse(&header[..end]), Parsed::Incomplete, "{client:?} {end}");

@@ -7,17 +7,18 @@ use rustix::thread::{
     set_thread_res_gid, set_thread_res_uid,
 };
 
-/// The user and group ID of the process. Debian reserves 65000 to 65533, and container images use
-/// only IDs from 65532 on, so no other process should have it.
-const ID: u32 = 65_087;
+/// The user and group ID of the process. Debian reserves 65000 to 65533, and within that range,
+/// container images use only IDs from 65532 on, so no other process should have it.
+const UNPRIVILEGED_ID: u32 = 65_087;
 
-/// Drops the user and all capabilities. Must be called before any other thread exists, because each
-/// thread has its own credentials.
+/// Switches from root to an unprivileged user, and drops all capabilities. Must be called before
+/// any other thread exists, because each thread has its own credentials.
 pub(crate) fn give_up() -> Result<()> {
     if geteuid().is_root() {
-        // A user namespace can forbid changing the groups, and may have no user but root.
-        let uid = Uid::from_raw(ID);
-        let gid = Gid::from_raw(ID);
+        let uid = Uid::from_raw(UNPRIVILEGED_ID);
+        let gid = Gid::from_raw(UNPRIVILEGED_ID);
+        // A user namespace can forbid changing the groups (PERM), and may map no ID but root
+        // (INVAL). The process then stays root, without capabilities.
         tolerate(Errno::PERM, set_thread_groups(&[]))?;
         tolerate(Errno::INVAL, set_thread_res_gid(gid, gid, gid))?;
         tolerate(Errno::INVAL, set_thread_res_uid(uid, uid, uid))?;
@@ -25,7 +26,7 @@ pub(crate) fn give_up() -> Result<()> {
     let none = CapabilitySet::empty();
     set_capabilities(None, CapabilitySets { effective: none, permitted: none, inheritable: none })?;
     set_no_new_privs(true)?;
-    // Changing the user has reset the dumpable flag to the system's default.
+    // No dump may reveal the private keys. This comes last, because a new user resets the flag.
     set_dumpable_behavior(DumpableBehavior::NotDumpable)
 }
 

@@ -4,7 +4,7 @@
 //! In an upgrade it passes through three phases:
 //!
 //! ```text
-//! Serving   accepts connections, until the daemon sends `retires`
+//! Serving   accepts connections, until the daemon retires it in favor of a successor
 //! Retired   has no listeners, and closes each HTTP/1 connection after its next response
 //! Stale     2 s after losing the daemon: its table may be outdated, so it refuses requests
 //! ```
@@ -43,6 +43,7 @@ const OOM_SCORE_ADJ: i16 = -400;
 
 const THREADS_MAX: usize = 16;
 const CONNECTIONS_MAX: u64 = 20_000;
+/// Interval of [`sweep`], which enforces the time limits of connections.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a new process waits for the daemon that has started it.
@@ -62,29 +63,30 @@ struct Process {
     tls: TlsAcceptor,
     listeners: Vec<OwnedFd>,
     acceptors: JoinSet<()>,
+    /// The nodes that gossip reports as unreachable.
     lost_nodes: HashSet<String>,
-    /// Tasks that have left the table, but may still have requests.
-    removed: Vec<Weak<Task>>,
+    /// Tasks of services that have left the table, but may still have requests.
+    removed_tasks: Vec<Weak<Task>>,
 }
 
 /// Runs the program. Standard input is a socket to the daemon, which learns there whether it
 /// started.
 ///
-/// The process that the daemon has started returns immediately, after it has started a detached
-/// child that serves.
+/// The process that the daemon starts only starts a detached child that serves, and returns.
 pub fn main(arguments: &[OsString]) -> Result<()> {
     let words: Vec<_> = arguments.iter().map(|word| word.to_str().unwrap_or_default()).collect();
     let (socket, release) = match words[..] {
         ["--socket", _, "--release", _] => return Ok(detach::start_again(PROGRAM)?),
         ["--socket", _, "--release", release, detach::DETACHED] => {
-            (Path::new(&arguments[1]), release)
+            (Path::new(&arguments[1]), release) // Unlike `words`, the path need not be UTF-8.
         }
         _ => bail!("only swarmd starts this program"),
     };
-    let startup = detach::detach(PROGRAM, OOM_SCORE_ADJ)?;
-    let control = fd_socket::bind(socket)
+    let daemon = detach::detach(PROGRAM, OOM_SCORE_ADJ)?;
+    // Binding needs the privileges. Errors are returned only after the daemon has received them.
+    let bound = fd_socket::bind(socket)
         .with_context(|| format!("failed to listen on {}", socket.display()));
-    let control = privileges::give_up().context("failed to give up privileges").and(control);
+    let control = privileges::give_up().context("failed to give up privileges").and(bound);
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads.min(THREADS_MAX))
@@ -95,7 +97,7 @@ pub fn main(arguments: &[OsString]) -> Result<()> {
         detach::ignore_signals()?;
         let failure = control.as_ref().err().map(|error| format!("{error:#}"));
         let greeting = Response { failure: failure.unwrap_or_default(), ..Response::default() };
-        message::send(&mut Channel::new(UnixStream::from_std(startup)?), &greeting, &[]).await?;
+        message::send(&mut Channel::new(UnixStream::from_std(daemon)?), &greeting, &[]).await?;
         let process = Process::new(release)?;
         tokio::select! {
             () = sweep(process.state) => Ok(()),
@@ -113,11 +115,11 @@ async fn sweep(state: &State) {
         let phase = state.phase();
         state.clients.sweep(now, phase);
         state.routes.load().tasks().for_each(|task| task.sweep(now));
-        if phase != Phase::Serving
-            && (state.clients.count() == 0
-                || now - *retired_at.get_or_insert(now) >= RETIREMENT_MAX)
-        {
-            return;
+        if phase != Phase::Serving {
+            let retired_since = *retired_at.get_or_insert(now);
+            if state.clients.count() == 0 || now - retired_since >= RETIREMENT_MAX {
+                return;
+            }
         }
     }
 }
@@ -127,6 +129,7 @@ impl Process {
         // Half of the descriptors are for connections to tasks.
         let files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let clients = Clients::new(CONNECTIONS_MAX.min(files_max / 2) as usize);
+        // The state lives as long as the process, so its users need no reference count.
         let state: &State = Box::leak(Box::new(State::new(clients)));
         std::panic::set_hook(Box::new(|panic| state.warn(format_args!("{panic}"))));
         Ok(Self {
@@ -136,7 +139,7 @@ impl Process {
             listeners: Vec::new(),
             acceptors: JoinSet::new(),
             lost_nodes: HashSet::new(),
-            removed: Vec::new(),
+            removed_tasks: Vec::new(),
         })
     }
 
@@ -144,10 +147,11 @@ impl Process {
     async fn serve(mut self, control: UnixListener) -> Result<()> {
         let mut daemon = timeout(START_TIMEOUT, next_daemon(&control)).await?;
         loop {
+            // After any error the daemon counts as gone, and closing the channel shows it that.
             while self.handle_request(&mut daemon).await.is_ok() {}
             drop(daemon);
             if self.state.is_retired.load(Relaxed) {
-                drop(control);
+                drop(control); // A retired process accepts no further daemon.
                 sleep(STALE_AFTER).await;
                 self.state.is_stale.store(true, Relaxed);
                 self.state.clients.sweep(Instant::now(), Phase::Stale);
@@ -172,7 +176,7 @@ impl Process {
         }
         if let Some(lost) = request.lost {
             self.lost_nodes = lost.nodes.into_iter().collect();
-            let removed = self.removed.iter().filter_map(Weak::upgrade);
+            let removed = self.removed_tasks.iter().filter_map(Weak::upgrade);
             for task in state.routes.load().tasks().cloned().chain(removed) {
                 task.set_lost(self.lost_nodes.contains(&task.node));
             }
@@ -181,7 +185,8 @@ impl Process {
             self.listen(sockets, &listeners.is_tls).await?;
         }
         if request.retires {
-            self.listen(Vec::new(), &[]).await?;
+            self.acceptors.shutdown().await;
+            self.listeners.clear();
             state.is_retired.store(true, Relaxed);
         }
         let response = Response {
@@ -207,19 +212,20 @@ impl Process {
             task.set_lost(self.lost_nodes.contains(&task.node));
             staying.insert(Arc::as_ptr(task));
         }
-        self.removed.retain(|task| task.strong_count() > 0);
-        for task in self.state.routes.swap(Arc::new(routes)).tasks() {
+        self.removed_tasks.retain(|task| task.strong_count() > 0);
+        let old_routes = self.state.routes.swap(Arc::new(routes));
+        for task in old_routes.tasks() {
             if !staying.contains(&Arc::as_ptr(task)) {
                 task.remove();
-                self.removed.push(Arc::downgrade(task));
+                self.removed_tasks.push(Arc::downgrade(task));
             }
         }
     }
 
-    async fn listen(&mut self, sockets: Vec<OwnedFd>, is_tls: &[bool]) -> io::Result<()> {
+    async fn listen(&mut self, sockets: Vec<OwnedFd>, tls_flags: &[bool]) -> io::Result<()> {
         self.acceptors.shutdown().await;
         self.listeners = sockets;
-        for (socket, is_tls) in self.listeners.iter().zip(is_tls) {
+        for (socket, is_tls) in self.listeners.iter().zip(tls_flags) {
             let listener = TcpListener::from_std(socket.try_clone()?.into())?;
             self.acceptors.spawn(accept(self.state, listener, is_tls.then(|| self.tls.clone())));
         }
@@ -231,7 +237,7 @@ async fn next_daemon(control: &UnixListener) -> Channel {
     loop {
         match control.accept().await {
             Ok((stream, _)) => return Channel::new(stream),
-            Err(_) => sleep(ACCEPT_PAUSE).await,
+            Err(_) => sleep(ACCEPT_PAUSE).await, // Usually a passing lack of descriptors.
         }
     }
 }

@@ -2,19 +2,19 @@
 
 use http::StatusCode;
 
-/// Why a request has no response of a task. The client receives the message.
+/// Why the proxy answers a request itself instead of a task. The visitor receives the message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error("the host is missing, invalid or ambiguous")]
-    Host,
+    InvalidHost,
     #[error("the path is invalid or ambiguous")]
-    Path,
+    InvalidPath,
     #[error("the body of the request is invalid")]
-    Body,
+    InvalidBody,
     #[error("no route has this host and path")]
     NoRoute,
     #[error("CONNECT is not supported")]
-    Connect,
+    ConnectMethod,
     #[error("the upload made no progress")]
     SlowUpload,
     #[error("this connection is for another host")]
@@ -38,9 +38,9 @@ pub enum Refusal {
 impl Refusal {
     pub(crate) fn status(self) -> StatusCode {
         match self {
-            Self::Host | Self::Path | Self::Body => StatusCode::BAD_REQUEST,
+            Self::InvalidHost | Self::InvalidPath | Self::InvalidBody => StatusCode::BAD_REQUEST,
             Self::NoRoute => StatusCode::NOT_FOUND,
-            Self::Connect => StatusCode::METHOD_NOT_ALLOWED,
+            Self::ConnectMethod => StatusCode::METHOD_NOT_ALLOWED,
             Self::SlowUpload => StatusCode::REQUEST_TIMEOUT,
             Self::Misdirected => StatusCode::MISDIRECTED_REQUEST,
             Self::LargeHeaders => StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,

@@ -19,7 +19,7 @@ use crate::trial::{PerSide, Side};
 pub struct Routes {
     hosts: HashMap<String, Host>,
     /// By service ID.
-    pub(crate) services: HashMap<String, Arc<Balancer>>,
+    pub(crate) balancers: HashMap<String, Arc<Balancer>>,
     pub(crate) https_port: u32,
     trusted_proxies: Vec<IpNet>,
 }
@@ -28,6 +28,7 @@ pub struct Routes {
 #[derive(Default)]
 pub struct Host {
     pub(crate) name: String,
+    /// Whether any of its routes has TLS, and likewise ACME.
     pub(crate) has_tls: bool,
     pub(crate) has_acme: bool,
     /// Sorted by path.
@@ -36,41 +37,40 @@ pub struct Host {
     path_bytes_max: usize,
 }
 
-/// A route with its tasks.
 pub struct Route {
     pub spec: proxy_client::Route,
-    pub(crate) service: Arc<Balancer>,
+    pub(crate) balancer: Arc<Balancer>,
     pub(crate) counters: Arc<PerSide<Counters>>,
 }
 
 impl Routes {
     /// The next version. Tasks and routes that stay keep their connections and counters.
     pub fn updated(&self, table: Table) -> Self {
-        let trusted = table.trusted_proxies.iter();
+        let trusted_proxies = table.trusted_proxies.iter().filter_map(|text| text.parse().ok());
         let mut next = Self {
             hosts: HashMap::with_capacity(self.hosts.len()),
-            services: HashMap::with_capacity(table.services.len()),
+            balancers: HashMap::with_capacity(table.services.len()),
             https_port: table.https_port,
-            trusted_proxies: trusted.filter_map(|text| text.parse().ok()).collect(),
+            trusted_proxies: trusted_proxies.collect(), // The daemon sends only valid networks.
         };
         for mut service in table.services {
             let specs = std::mem::take(&mut service.routes);
-            let previous = self.services.get(&service.id);
-            let balancer = Balancer::new(service, previous);
+            let old_balancer = self.balancers.get(&service.id);
+            let balancer = Balancer::new(service, old_balancer);
             for spec in specs {
-                let previous = self
+                let old_route = self
                     .hosts
                     .get(&spec.host)
                     .and_then(|host| host.exact(spec.path.as_bytes()))
-                    .filter(|route| route.service.spec.id == balancer.spec.id);
+                    .filter(|route| route.balancer.spec.id == balancer.spec.id);
                 let counters =
-                    previous.map_or_else(Arc::default, |route| Arc::clone(&route.counters));
-                next.insert(Route { spec, service: Arc::clone(&balancer), counters });
+                    old_route.map_or_else(Arc::default, |route| Arc::clone(&route.counters));
+                next.insert(Route { spec, balancer: Arc::clone(&balancer), counters });
             }
-            next.services.insert(balancer.spec.id.clone(), balancer);
+            next.balancers.insert(balancer.spec.id.clone(), balancer);
         }
         for host in next.hosts.values_mut() {
-            host.routes.sort_by(|a, b| a.spec.path.cmp(&b.spec.path));
+            host.routes.sort_by(|left, right| left.spec.path.cmp(&right.spec.path));
         }
         next
     }
@@ -86,8 +86,10 @@ impl Routes {
 
     /// The host with this name, or else the wildcard for its first label.
     pub fn host(&self, name: &str) -> Option<&Host> {
-        let wildcard = || self.hosts.get(&format!("*.{}", name.split_once('.')?.1));
-        self.hosts.get(name).or_else(wildcard)
+        self.hosts.get(name).or_else(|| {
+            let (_, parent_domain) = name.split_once('.')?;
+            self.hosts.get(&format!("*.{parent_domain}"))
+        })
     }
 
     pub(crate) fn trusts(&self, address: IpAddr) -> bool {
@@ -95,16 +97,17 @@ impl Routes {
     }
 
     pub(crate) fn tasks(&self) -> impl Iterator<Item = &Arc<Task>> {
-        self.services.values().flat_map(|service| service.tasks())
+        self.balancers.values().flat_map(|balancer| balancer.tasks())
     }
 
+    /// The counts of every route. Most have no trial, so an unused candidate side is omitted.
     pub(crate) fn counts(&self) -> Vec<RouteCounts> {
         let mut counts = Vec::new();
         for route in self.hosts.values().flat_map(|host| &host.routes) {
             for side in [Side::Stable, Side::Candidate] {
                 let counters = route.counters.get(side);
                 if side == Side::Stable || counters.is_used() {
-                    counts.push(counters.read(route.service.spec.id.clone(), route.name(), side));
+                    counts.push(counters.read(route.balancer.spec.id.clone(), route.name(), side));
                 }
             }
         }
@@ -117,14 +120,15 @@ impl Host {
     /// a path is refused if normalizing it would select another route.
     pub fn route(&self, path: &str) -> Result<&Arc<Route>, Refusal> {
         let route = self.longest_prefix(path.as_bytes());
-        if let Some(lenient) = target::lenient_path(path)?
-            && self.longest_prefix(&lenient).map(Arc::as_ptr) != route.map(Arc::as_ptr)
+        if let Some(normalized) = target::normalized_path(path)?
+            && self.longest_prefix(&normalized).map(Arc::as_ptr) != route.map(Arc::as_ptr)
         {
-            return Err(Refusal::Path);
+            return Err(Refusal::InvalidPath);
         }
         route.ok_or(Refusal::NoRoute)
     }
 
+    /// A prefix ends at a segment boundary. The root's path is empty, and so matches everything.
     fn longest_prefix(&self, path: &[u8]) -> Option<&Arc<Route>> {
         (0..=path.len().min(self.path_bytes_max))
             .rev()
@@ -168,8 +172,8 @@ mod tests {
     }
 
     fn find(routes: &Routes, host: &str, path: &str) -> Result<String, Refusal> {
-        let host = routes.host(&target::host(&host.parse().unwrap())?);
-        Ok(host.ok_or(Refusal::NoRoute)?.route(path)?.name())
+        let name = target::host(&host.parse().unwrap())?.into_owned();
+        Ok(routes.host(&name).ok_or(Refusal::NoRoute)?.route(path)?.name())
     }
 
     #[test]
@@ -184,9 +188,9 @@ mod tests {
             ("b.test", "/", Err(Refusal::NoRoute)),
             ("d.c.test", "/", Err(Refusal::NoRoute)),
             ("test", "/", Err(Refusal::NoRoute)),
-            ("*.test", "/", Err(Refusal::Host)),
-            (".test", "/", Err(Refusal::Host)),
-            ("a.test:@b.test", "/", Err(Refusal::Host)),
+            ("*.test", "/", Err(Refusal::InvalidHost)),
+            (".test", "/", Err(Refusal::InvalidHost)),
+            ("a.test:@b.test", "/", Err(Refusal::InvalidHost)),
         ] {
             assert_eq!(find(&routes(), host, path), expected.map(String::from), "{host}{path}");
         }
@@ -194,11 +198,10 @@ mod tests {
 
     #[test]
     fn dot_segments_and_ambiguous_paths_are_refused() {
-        for path in
-            r"* /./api /x/../y /%2e%2E/ /x/..;/y /x\..\y /..%00 //api /api%2fv1 /%61pi /api;x"
-                .split(' ')
-        {
-            assert_eq!(find(&routes(), "a.test", path), Err(Refusal::Path), "{path}");
+        let dot_segments = ["/./api", "/x/../y", "/%2e%2E/", "/x/..;/y", r"/x\..\y", "/..%00"];
+        let ambiguous = ["*", "//api", "/api%2fv1", "/%61pi", "/api;x"];
+        for path in dot_segments.into_iter().chain(ambiguous) {
+            assert_eq!(find(&routes(), "a.test", path), Err(Refusal::InvalidPath), "{path}");
         }
     }
 
@@ -206,6 +209,7 @@ mod tests {
     fn normalizing_an_accepted_path_never_changes_its_route() {
         let routes = routes();
         let mut random = StdRng::seed_from_u64(1);
+        // "/" occurs twice, so that paths have more segments.
         let pieces = ["/", "/", "api", "v1", ".", "%2e", "%2f", "\\", "%61pi"];
         let normalizations =
             [("%2e", "."), ("%2f", "/"), ("\\", "/"), ("//", "/"), ("/./", "/"), ("%61", "a")];

@@ -15,23 +15,25 @@ use crate::clients::Clients;
 use crate::routes::Routes;
 use crate::tls::Keyring;
 
-/// Most open requests to tasks, over all clients. Each HTTP/2 connection alone can have 128.
+/// Limit for open requests to tasks. That for connections is not enough: HTTP/2 has many on each.
 const REQUESTS_MAX: usize = 40_000;
 
-/// Most open shadow copies, which are requests that are mirrored to a new version.
-const COPIES_MAX: usize = 100;
+/// Limit for open shadow copies, which are requests that are mirrored to a new version.
+const SHADOW_COPIES_MAX: usize = 100;
 
-/// Time in which at most [`WARNINGS_MAX`] errors are reported.
+/// Time in which at most [`WARNINGS_MAX`] warnings are reported.
 const WARNING_PERIOD: Duration = Duration::from_secs(10);
 
 pub(crate) struct State {
     pub(crate) routes: ArcSwap<Routes>,
+    /// The TLS certificates with their private keys.
     pub(crate) keys: ArcSwap<Keyring>,
     pub(crate) clients: Clients,
-    pub(crate) requests: Semaphore,
-    pub(crate) copies: Semaphore,
-    /// Whether the process has reached [`Phase::Retired`] and [`Phase::Stale`].
+    pub(crate) request_permits: Semaphore,
+    pub(crate) shadow_copy_permits: Semaphore,
+    /// Whether a successor has the listening sockets.
     pub(crate) is_retired: AtomicBool,
+    /// Whether the retired process no longer receives changes of the routes.
     pub(crate) is_stale: AtomicBool,
     /// Owns the async tasks, which end with their connections.
     pub(crate) tracker: TaskTracker,
@@ -52,8 +54,8 @@ impl State {
             routes: ArcSwap::default(),
             keys: ArcSwap::default(),
             clients,
-            requests: Semaphore::new(REQUESTS_MAX),
-            copies: Semaphore::new(COPIES_MAX),
+            request_permits: Semaphore::new(REQUESTS_MAX),
+            shadow_copy_permits: Semaphore::new(SHADOW_COPIES_MAX),
             is_retired: AtomicBool::new(false),
             is_stale: AtomicBool::new(false),
             tracker: TaskTracker::new(),
@@ -71,7 +73,7 @@ impl State {
         }
     }
 
-    /// Keeps an error for the daemon, which escapes and logs it.
+    /// Keeps a warning for the daemon, which escapes its control characters and logs it.
     pub(crate) fn warn(&self, text: fmt::Arguments<'_>) {
         let mut warnings = self.warnings.lock();
         let now = Instant::now();
@@ -98,9 +100,12 @@ mod tests {
 
     #[test]
     fn warnings_have_a_limited_rate() {
-        let state = State::new(Clients::new(0));
+        let state = State::new(Clients::new(1));
+        // The second round falls into the period of the first.
         for expected in [WARNINGS_MAX, 0] {
-            (0..100).for_each(|number| state.warn(format_args!("{number}")));
+            for number in 0..=WARNINGS_MAX {
+                state.warn(format_args!("{number}"));
+            }
             assert_eq!(state.take_warnings().len(), expected);
         }
     }

@@ -8,31 +8,31 @@ use percent_encoding::percent_decode_str;
 
 use crate::refusal::Refusal;
 
-const HOST_BYTES_MAX: usize = 253;
-const TOKEN_BYTES_MAX: usize = 256;
+const HOST_BYTES_MAX: usize = 253; // The limit of DNS.
+const ACME_TOKEN_BYTES_MAX: usize = 256;
 
-pub(crate) const CHALLENGES: &str = "/.well-known/acme-challenge";
+pub(crate) const ACME_CHALLENGE_PATH: &str = "/.well-known/acme-challenge";
 /// Load balancers check this path, with any host or none.
-pub(crate) const HEALTH: &str = "/.well-known/swarm-health";
+pub(crate) const HEALTH_PATH: &str = "/.well-known/swarm-health";
 
 /// Host and port as the client wrote them. If both URI and `Host` name a host, they must agree.
 pub fn authority(uri: &Uri, headers: &HeaderMap) -> Result<HeaderValue, Refusal> {
     let mut values = headers.get_all(HOST).iter();
     let header = values.next();
     if values.next().is_some() {
-        return Err(Refusal::Host);
+        return Err(Refusal::InvalidHost);
     }
-    let Some(authority) = uri.authority() else { return header.cloned().ok_or(Refusal::Host) };
-    let authority = HeaderValue::from_str(authority.as_str()).map_err(|_| Refusal::Host)?;
+    let Some(in_uri) = uri.authority() else { return header.cloned().ok_or(Refusal::InvalidHost) };
+    let value = HeaderValue::from_str(in_uri.as_str()).map_err(|_| Refusal::InvalidHost)?;
     match header {
-        Some(header) if host(header)? != host(&authority)? => Err(Refusal::Host),
-        _ => Ok(authority),
+        Some(header) if host(header)? != host(&value)? => Err(Refusal::InvalidHost),
+        _ => Ok(value),
     }
 }
 
 /// The host in lower case, without port and final dot.
 pub fn host(authority: &HeaderValue) -> Result<Cow<'_, str>, Refusal> {
-    let text = authority.to_str().map_err(|_| Refusal::Host)?;
+    let text = authority.to_str().map_err(|_| Refusal::InvalidHost)?;
     if text.starts_with('[') {
         // No route has an IPv6 address.
         return Err(Refusal::NoRoute);
@@ -41,10 +41,10 @@ pub fn host(authority: &HeaderValue) -> Result<Cow<'_, str>, Refusal> {
     let name = name.strip_suffix('.').unwrap_or(name);
     let is_valid = (1..=HOST_BYTES_MAX).contains(&name.len())
         && !name.starts_with('.')
-        && name.bytes().all(|byte| byte == b'.' || is_base64url(byte))
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
         && port.bytes().all(|byte| byte.is_ascii_digit());
     if !is_valid {
-        Err(Refusal::Host)
+        Err(Refusal::InvalidHost)
     } else if name.bytes().any(|byte| byte.is_ascii_uppercase()) {
         Ok(name.to_ascii_lowercase().into())
     } else {
@@ -52,48 +52,49 @@ pub fn host(authority: &HeaderValue) -> Result<Cow<'_, str>, Refusal> {
     }
 }
 
-/// The path as the most lenient server reads it: decoded, with backslashes as slashes, without `;`
-/// parameters, and without segments that are empty or a dot. `None` if the path contains nothing
-/// that servers read differently. `..` is refused.
-pub(crate) fn lenient_path(path: &str) -> Result<Option<Vec<u8>>, Refusal> {
+/// The path as the most lenient server reads it, so that another spelling cannot bypass a route:
+/// decoded, with backslashes as slashes, each segment cut at `;` or NUL, and without segments that
+/// are empty or a dot. `None` if all servers read the path alike. `..` is refused.
+pub(crate) fn normalized_path(path: &str) -> Result<Option<Vec<u8>>, Refusal> {
     if !path.starts_with('/') {
-        return Err(Refusal::Path);
+        return Err(Refusal::InvalidPath);
     }
-    let is_special = |pair: &[u8]| matches!(pair, [_, b'%' | b'\\' | b';'] | b"//" | b"/.");
-    if !path.as_bytes().windows(2).any(is_special) {
+    let is_special = path.contains(['%', '\\', ';']) || path.contains("//") || path.contains("/.");
+    if !is_special {
         return Ok(None);
     }
     let decoded = Cow::from(percent_decode_str(path));
-    let mut lenient = Vec::with_capacity(decoded.len());
+    let mut normalized = Vec::with_capacity(decoded.len());
     for segment in decoded.split(|byte| b"/\\".contains(byte)) {
         match segment.split(|byte| b";\0".contains(byte)).next() {
             None | Some(b"" | b".") => {}
-            Some(b"..") => return Err(Refusal::Path),
-            Some(name) => lenient.extend(b"/".iter().chain(name)),
+            Some(b"..") => return Err(Refusal::InvalidPath),
+            Some(name) => normalized.extend(b"/".iter().chain(name)),
         }
     }
-    Ok(Some(lenient))
+    Ok(Some(normalized))
 }
 
 /// Path and query, without a prefix of whole segments.
 pub fn without_prefix(uri: &Uri, prefix: &str) -> Result<Uri, Refusal> {
-    let target = uri.path_and_query().ok_or(Refusal::Path)?;
-    let rest = target.as_str().strip_prefix(prefix).ok_or(Refusal::Path)?;
-    match rest.strip_prefix('/') {
-        Some(_) if prefix.is_empty() => Ok(target.clone().into()),
-        relative => format!("/{}", relative.unwrap_or(rest)).try_into().map_err(|_| Refusal::Path),
+    let target = uri.path_and_query().ok_or(Refusal::InvalidPath)?;
+    let rest = target.as_str().strip_prefix(prefix).ok_or(Refusal::InvalidPath)?;
+    if prefix.is_empty() && rest.starts_with('/') {
+        return Ok(target.clone().into()); // The usual case needs no new text.
     }
+    let relative = rest.strip_prefix('/').unwrap_or(rest);
+    format!("/{relative}").try_into().map_err(|_| Refusal::InvalidPath)
 }
 
 /// The token, if the path is that of an ACME challenge.
-pub(crate) fn challenge(path: &str) -> Result<Option<&str>, Refusal> {
-    let rest = path.strip_prefix(CHALLENGES);
+pub(crate) fn challenge_token(path: &str) -> Result<Option<&str>, Refusal> {
+    let rest = path.strip_prefix(ACME_CHALLENGE_PATH);
     let Some(token) = rest.and_then(|rest| rest.strip_prefix('/')) else { return Ok(None) };
-    let is_valid = (1..=TOKEN_BYTES_MAX).contains(&token.len()) && token.bytes().all(is_base64url);
+    let is_valid =
+        (1..=ACME_TOKEN_BYTES_MAX).contains(&token.len()) && token.bytes().all(is_base64url);
     if is_valid { Ok(Some(token)) } else { Err(Refusal::NoRoute) }
 }
 
-/// Whether the byte is in the base64url alphabet, which is also that of the labels of host names.
-pub(crate) fn is_base64url(byte: u8) -> bool {
+fn is_base64url(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_'
 }

@@ -1,4 +1,4 @@
-//! A task of a service: its load, its health and its idle connections.
+//! A task of a service: its load, its health and the idle connections (links) to it.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -12,12 +12,12 @@ use tokio::sync::Notify;
 use crate::hash::hash;
 use crate::link::Link;
 
-/// Most idle connections to a task.
+/// Maximum number of idle connections to a task.
 const IDLE_MAX: usize = 1024;
 
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Number of sweeps, one each second, for which a task that left packets unanswered is avoided.
+/// Number of calls of [`Task::sweep`] for which a silent task is avoided.
 const SILENT_SWEEPS: u8 = 3;
 
 pub(crate) struct Task {
@@ -27,13 +27,17 @@ pub(crate) struct Task {
     /// Hash of the ID, for session affinity.
     pub(crate) hash: u64,
     /// Wakes the waiting requests when gossip reports the task's node as unreachable (lost).
-    pub(crate) loss: Notify,
+    pub(crate) became_lost: Notify,
     is_lost: AtomicBool,
     silent_sweeps_left: AtomicU8,
-    requests: AtomicUsize,
-    /// Idle connections with the time of their last use, the latest one last. `None` once the task
-    /// has left the routing table.
-    idle: Mutex<Option<Vec<(Link, Instant)>>>,
+    open_requests: AtomicUsize,
+    /// The most recently used one is last. `None` once the task has left the routing table.
+    idle: Mutex<Option<Vec<IdleLink>>>,
+}
+
+struct IdleLink {
+    link: Link,
+    last_use: Instant,
 }
 
 /// Counts as an open request to a task until it is dropped.
@@ -46,16 +50,16 @@ impl Task {
             node: backend.node.clone(),
             address: backend.address.into(),
             hash: hash(backend.task.as_bytes()),
-            loss: Notify::new(),
+            became_lost: Notify::new(),
             is_lost: AtomicBool::new(false),
             silent_sweeps_left: AtomicU8::new(0),
-            requests: AtomicUsize::new(0),
+            open_requests: AtomicUsize::new(0),
             idle: Mutex::new(Some(Vec::new())),
         }
     }
 
-    pub(crate) fn requests(&self) -> usize {
-        self.requests.load(Relaxed)
+    pub(crate) fn open_requests(&self) -> usize {
+        self.open_requests.load(Relaxed)
     }
 
     pub(crate) fn is_lost(&self) -> bool {
@@ -65,12 +69,14 @@ impl Task {
     pub(crate) fn set_lost(&self, is_lost: bool) {
         let was_lost = self.is_lost.swap(is_lost, Relaxed);
         if is_lost && !was_lost {
-            self.idle.lock().iter_mut().for_each(Vec::clear);
-            self.loss.notify_waiters();
+            if let Some(idle) = &mut *self.idle.lock() {
+                idle.clear();
+            }
+            self.became_lost.notify_waiters();
         }
     }
 
-    /// Whether the task recently left packets unanswered, which shows a failure before gossip does.
+    /// Whether TCP recently timed out or found no host, which shows a failure before gossip does.
     pub(crate) fn is_silent(&self) -> bool {
         self.silent_sweeps_left.load(Relaxed) > 0
     }
@@ -88,26 +94,26 @@ impl Task {
         *self.idle.lock() = None;
     }
 
-    /// The connection for a route that was used last, if it has been idle for less than `age_max`.
+    /// The most recently used connection that fits the route, unless it has idled for `age_max`.
     pub(crate) fn take_idle(&self, route: &Route, age_max: Duration, now: Instant) -> Option<Link> {
-        let mut idle = self.idle.lock();
-        let idle = idle.as_mut()?;
-        let index = idle.iter().rposition(|(link, _)| link.is_ready_for(route))?;
-        let (_, last_use) = idle[index];
-        if now - last_use < age_max { Some(idle.remove(index).0) } else { None }
+        let mut guard = self.idle.lock();
+        let idle = guard.as_mut()?;
+        let index = idle.iter().rposition(|entry| entry.link.is_ready_for(route))?;
+        (now - idle[index].last_use < age_max).then(|| idle.remove(index).link)
     }
 
+    /// Called each second: counts down the silence, and closes old idle connections.
     pub(crate) fn sweep(&self, now: Instant) {
         self.silent_sweeps_left.update(Relaxed, Relaxed, |left| left.saturating_sub(1));
         if let Some(idle) = &mut *self.idle.lock() {
-            idle.retain(|(link, since)| !link.is_closed() && now - *since < IDLE_TIMEOUT);
+            idle.retain(|entry| !entry.link.is_closed() && now - entry.last_use < IDLE_TIMEOUT);
         }
     }
 }
 
 impl Load {
     pub(crate) fn new(task: &Arc<Task>) -> Self {
-        task.requests.fetch_add(1, Relaxed);
+        task.open_requests.fetch_add(1, Relaxed);
         Self(Arc::clone(task))
     }
 
@@ -120,13 +126,13 @@ impl Load {
         if let Some(idle) = &mut *self.0.idle.lock()
             && idle.len() < IDLE_MAX
         {
-            idle.push((link, Instant::now()));
+            idle.push(IdleLink { link, last_use: Instant::now() });
         }
     }
 }
 
 impl Drop for Load {
     fn drop(&mut self) {
-        self.0.requests.fetch_sub(1, Relaxed);
+        self.0.open_requests.fetch_sub(1, Relaxed);
     }
 }

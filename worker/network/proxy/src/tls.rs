@@ -30,23 +30,26 @@ struct Entry {
     parsed: OnceLock<Result<Arc<CertifiedKey>, String>>,
 }
 
-struct Resolver(&'static State);
+struct Resolver {
+    state: &'static State,
+}
 
 impl Keyring {
-    /// Returns a keyring with these keys. A host with an empty PEM keeps its current certificate.
+    /// Returns a keyring with only these hosts. The daemon sends an empty PEM for an unchanged one.
     pub(crate) fn updated(&self, keys: Keys) -> Self {
-        let entry = |Certificate { host, pem }| match self.hosts.get(&host) {
+        let host_and_entry = |Certificate { host, pem }| match self.hosts.get(&host) {
             Some(known) if pem.is_empty() => (host, Arc::clone(known)),
             _ => (host, Arc::new(Entry { pem, parsed: OnceLock::new() })),
         };
-        let names = keys.certificates.iter().map(|certificate| &certificate.host);
+        let hosts = keys.certificates.iter().map(|certificate| &certificate.host);
         Self {
-            default_host: names.min().cloned(),
+            default_host: hosts.min().cloned(),
             thumbprint: keys.thumbprint,
-            hosts: keys.certificates.into_iter().map(entry).collect(),
+            hosts: keys.certificates.into_iter().map(host_and_entry).collect(),
         }
     }
 
+    /// The keys for a restarted daemon, which passes them to the successor of this process.
     pub(crate) fn export(&self) -> Keys {
         let certificates = self
             .hosts
@@ -55,31 +58,33 @@ impl Keyring {
         Keys { thumbprint: self.thumbprint.clone(), certificates: certificates.collect() }
     }
 
-    /// Whether two hosts have the same certificate.
-    pub(crate) fn are_same(&self, one: &str, other: &str, state: &State) -> bool {
-        let both = self.get(one, state).zip(self.get(other, state));
-        both.is_some_and(|(one, other)| one.cert.first() == other.cert.first())
+    /// Whether two hosts have the same certificate, so that one connection may serve both.
+    pub(crate) fn share_certificate(&self, host: &str, other_host: &str, state: &State) -> bool {
+        let keys = self.get(host, state).zip(self.get(other_host, state));
+        keys.is_some_and(|(key, other_key)| key.cert.first() == other_key.cert.first())
     }
 
+    /// `None` for an unknown host, and with a warning in `state` for an invalid certificate.
     pub(crate) fn get(&self, host: &str, state: &State) -> Option<Arc<CertifiedKey>> {
         let entry = self.hosts.get(host)?;
         let parsed = entry.parsed.get_or_init(|| parse(&entry.pem)).clone();
-        parsed.map_err(|reason| state.warn(format_args!("certificate of {host}: {reason}"))).ok()
+        let warn = |reason: &String| state.warn(format_args!("certificate of {host}: {reason}"));
+        parsed.inspect_err(warn).ok()
     }
 }
 
 /// Reads a chain and its key, with the same reader that managers use to check certificates.
 fn parse(pem: &[u8]) -> Result<Arc<CertifiedKey>, String> {
-    let file = PemFile::new("the same file", pem); // This name appears in errors.
-    let key = tls_client::certified_key(&file, &file);
-    key.map(Arc::new).map_err(|error| error.reason)
+    // One text has both the chain and the key, so error messages call it by this name.
+    let file = PemFile::new("the same file", pem);
+    tls_client::certified_key(&file, &file).map(Arc::new).map_err(|error| error.reason)
 }
 
 pub(crate) fn acceptor(state: &'static State) -> Result<TlsAcceptor, rustls::Error> {
     let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
-        .with_cert_resolver(Arc::new(Resolver(state)));
+        .with_cert_resolver(Arc::new(Resolver { state }));
     config.alpn_protocols = ["h2", "http/1.1", "http/1.0"].map(Vec::from).into();
     config.ticketer = Ticketer::new()?;
     Ok(Arc::new(config).into())
@@ -87,16 +92,17 @@ pub(crate) fn acceptor(state: &'static State) -> Result<TlsAcceptor, rustls::Err
 
 impl ResolvesServerCert for Resolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let keys = self.0.keys.load();
+        let keyring = self.state.keys.load();
         let Some(name) = hello.server_name() else {
-            return keys.get(keys.default_host.as_ref()?, self.0);
+            return keyring.get(keyring.default_host.as_ref()?, self.state);
         };
-        let routes = self.0.routes.load();
-        let host = routes.host(name.trim_end_matches('.'));
-        keys.get(&host.filter(|host| host.has_tls)?.name, self.0)
+        let routes = self.state.routes.load();
+        let tls_host = routes.host(name.trim_end_matches('.')).filter(|host| host.has_tls)?;
+        keyring.get(&tls_host.name, self.state)
     }
 }
 
+// rustls requires `Debug`, which `State` does not have.
 impl fmt::Debug for Resolver {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("Resolver")
@@ -109,15 +115,15 @@ mod tests {
 
     #[test]
     fn chain_and_key_may_have_any_order() {
-        let other = rcgen::generate_simple_self_signed([]).unwrap().cert.pem();
+        let unrelated = rcgen::generate_simple_self_signed([]).unwrap().cert.pem();
         for algorithm in [&rcgen::PKCS_ED25519, &rcgen::PKCS_ECDSA_P384_SHA384] {
             let key = rcgen::KeyPair::generate_for(algorithm).unwrap();
             let leaf = rcgen::CertificateParams::default().self_signed(&key).unwrap();
             // A certificate of another key, a byte order mark and the key: the leaf is missing.
-            let pem = format!("{other}\u{feff}{}", key.serialize_pem());
-            assert!(parse(pem.as_bytes()).is_err());
-            let pem = (pem + &leaf.pem()).replace('\n', "\r\n");
-            assert_eq!(&parse(pem.as_bytes()).unwrap().cert[0], leaf.der());
+            let without_leaf = format!("{unrelated}\u{feff}{}", key.serialize_pem());
+            assert!(parse(without_leaf.as_bytes()).is_err());
+            let complete_with_crlf = (without_leaf + &leaf.pem()).replace('\n', "\r\n");
+            assert_eq!(&parse(complete_with_crlf.as_bytes()).unwrap().cert[0], leaf.der());
         }
     }
 }

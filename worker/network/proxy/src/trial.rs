@@ -1,5 +1,5 @@
-//! Decides which side of a trial (a canary or blue-green deployment) receives a request. A client's
-//! cookie holds a number below 100. It reaches the candidates while that is below their percentage.
+//! Decides which side of a trial (a canary or blue-green deployment) receives a request. A cookie
+//! gives each visitor a number below 100. At a share of 30 %, 0 to 29 reach the candidates.
 
 use http::header::{CACHE_CONTROL, COOKIE, SET_COOKIE};
 use http::{HeaderMap, HeaderValue};
@@ -55,15 +55,16 @@ impl Decision {
     }
 }
 
-/// Decides by the headers, or else by `drawn`, a random number below 100.
-pub fn decide(trial: &Trial, headers: &HeaderMap, drawn: u32) -> Decision {
+/// Decides by the headers, or else by `random_percent`, which is below 100.
+pub fn decide(trial: &Trial, headers: &HeaderMap, random_percent: u32) -> Decision {
     let to_candidate = Decision { is_candidate: true, falls_back: true, ..Decision::default() };
-    if trial.matches.iter().any(|wanted| meets(headers, wanted)) {
+    if trial.matches.iter().any(|wanted| has_match(headers, wanted)) {
         return to_candidate;
     }
-    // Candidates must not answer in these cases, not even as a fallback.
+    // With mirroring or a share of 0, candidates must not answer, not even as a fallback. The share
+    // then is that of the requests that are copied.
     if trial.is_shadow || trial.share == 0 {
-        return Decision { is_copied: drawn < trial.share, ..Decision::default() };
+        return Decision { is_copied: random_percent < trial.share, ..Decision::default() };
     }
     if trial.share >= 100 {
         return to_candidate;
@@ -72,9 +73,10 @@ pub fn decide(trial: &Trial, headers: &HeaderMap, drawn: u32) -> Decision {
         .filter_map(|value| str::from_utf8(value).ok()?.parse().ok())
         .find(|&number: &u32| number < 100);
     Decision {
-        new_cookie: cookie_number.is_none().then_some(drawn),
-        is_candidate: cookie_number.unwrap_or(drawn) < trial.share,
-        ..to_candidate
+        new_cookie: cookie_number.is_none().then_some(random_percent),
+        is_candidate: cookie_number.unwrap_or(random_percent) < trial.share,
+        falls_back: true,
+        is_copied: false,
     }
 }
 
@@ -83,6 +85,7 @@ pub fn set_cookie(headers: &mut HeaderMap, number: u32, is_tls: bool) {
     let secure = if is_tls { "; Secure" } else { "" };
     let cookie = format!("{COOKIE_NAME}={number}; Path=/; HttpOnly; SameSite=Lax{secure}");
     headers.append(SET_COOKIE, cookie.try_into().expect("it is printable"));
+    // `private` replaces the directives for shared caches.
     let mut directives = b"private".to_vec();
     for directive in elements(headers, &CACHE_CONTROL, b',') {
         let lower = directive.to_ascii_lowercase();
@@ -90,11 +93,12 @@ pub fn set_cookie(headers: &mut HeaderMap, number: u32, is_tls: bool) {
             directives.extend(b", ".iter().chain(directive));
         }
     }
-    let directives = directives.try_into().unwrap_or(HeaderValue::from_static("no-store"));
-    headers.insert(CACHE_CONTROL, directives);
+    // Parts of valid headers form a valid one. Otherwise, no caching would be the safe choice.
+    let value = directives.try_into().unwrap_or(HeaderValue::from_static("no-store"));
+    headers.insert(CACHE_CONTROL, value);
 }
 
-fn meets(headers: &HeaderMap, wanted: &Match) -> bool {
+fn has_match(headers: &HeaderMap, wanted: &Match) -> bool {
     let value = wanted.value.as_bytes();
     if wanted.is_cookie {
         cookies(headers, &wanted.name).any(|sent| sent == value)

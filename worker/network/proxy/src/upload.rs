@@ -14,13 +14,13 @@ use tokio::sync::Notify;
 use crate::headers;
 use crate::refusal::Refusal;
 
-/// How long the body is held back for a task that does not answer `Expect`. curl and Go also wait
-/// for a second.
+/// How long the body is held back for a task that ignores `Expect`. curl and Go wait as long.
 const CONTINUE_WAIT: Duration = Duration::from_secs(1);
 
 /// The body of a request. The default is empty.
 #[derive(Default)]
 pub(crate) struct Upload {
+    /// `None` if the body is empty.
     body: Option<(Incoming, Progress)>,
     is_http2: bool,
     /// Completes when the task has answered `Expect: 100-continue`. The body is not read before,
@@ -29,10 +29,10 @@ pub(crate) struct Upload {
 }
 
 /// The state of an upload, shared with the code that waits for the response.
-pub(crate) type Progress = Arc<Mutex<Step>>;
+pub(crate) type Progress = Arc<Mutex<UploadState>>;
 
 #[derive(Clone, Copy)]
-pub(crate) struct Step {
+pub(crate) struct UploadState {
     pub(crate) stage: Stage,
     /// When the upload last advanced.
     pub(crate) since: Instant,
@@ -40,7 +40,9 @@ pub(crate) struct Step {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
+    /// The client has not sent the next part yet.
     AwaitsClient,
+    /// The task has not taken the previous part yet.
     AwaitsTask,
     Complete,
     /// The client has aborted it, or sent invalid bytes.
@@ -49,17 +51,16 @@ pub(crate) enum Stage {
 
 impl Upload {
     pub(crate) fn new(body: Incoming, version: Version) -> Self {
-        let progress =
-            || Arc::new(Mutex::new(Step { stage: Stage::AwaitsTask, since: Instant::now() }));
+        let initial = || UploadState { stage: Stage::AwaitsTask, since: Instant::now() };
         Self {
-            body: (!body.is_end_stream()).then(|| (body, progress())),
+            body: (!body.is_end_stream()).then(|| (body, Arc::new(Mutex::new(initial())))),
             is_http2: version == Version::HTTP_2,
             consent: None,
         }
     }
 
     /// Holds back the body of a request until the task has answered with `100 Continue`.
-    pub(crate) fn await_consent(request: &mut Request<Self>) {
+    pub(crate) fn hold_until_continue(request: &mut Request<Self>) {
         let sender = Arc::new(Notify::new());
         let receiver = Arc::clone(&sender);
         hyper::ext::on_informational(request, move |response| {
@@ -73,7 +74,6 @@ impl Upload {
         }));
     }
 
-    /// `None` for an empty body.
     pub(crate) fn progress(&self) -> Option<Progress> {
         self.body.as_ref().map(|(_, progress)| Arc::clone(progress))
     }
@@ -93,11 +93,11 @@ impl Body for Upload {
         }
         let is_http2 = self.is_http2;
         let Some((body, progress)) = &mut self.body else { return Poll::Ready(None) };
-        let Poll::Ready(frame) = Pin::new(&mut *body).poll_frame(cx) else {
-            progress.lock().stage = Stage::AwaitsClient;
+        let Poll::Ready(polled) = Pin::new(&mut *body).poll_frame(cx) else {
+            progress.lock().stage = Stage::AwaitsClient; // Not an advance, so `since` stays.
             return Poll::Pending;
         };
-        let (stage, frame) = match frame {
+        let (stage, item) = match polled {
             Some(Ok(mut frame)) => {
                 if let Some(trailers) = frame.trailers_mut() {
                     headers::rewrite_trailers(trailers);
@@ -106,14 +106,15 @@ impl Body for Upload {
                 let is_last = frame.is_trailers()
                     || body.is_end_stream()
                     || body.size_hint().exact() == Some(0);
-                (if is_last { Stage::Complete } else { Stage::AwaitsTask }, Some(Ok(frame)))
+                let stage = if is_last { Stage::Complete } else { Stage::AwaitsTask };
+                (stage, Some(Ok(frame)))
             }
             // With HTTP/2, hyper also returns `None` for a stream that was reset with NO_ERROR.
             None if !is_http2 || body.is_end_stream() => (Stage::Complete, None),
-            None | Some(Err(_)) => (Stage::Broken, Some(Err(Refusal::Body))),
+            None | Some(Err(_)) => (Stage::Broken, Some(Err(Refusal::InvalidBody))),
         };
-        *progress.lock() = Step { stage, since: Instant::now() };
-        Poll::Ready(frame)
+        *progress.lock() = UploadState { stage, since: Instant::now() };
+        Poll::Ready(item)
     }
 
     fn is_end_stream(&self) -> bool {

@@ -1,8 +1,8 @@
-//! Checks on which ports packets from the other nodes arrive, for `swarmctl doctor`.
+//! Checks for `swarmctl doctor` which ports work between nodes, and the node's firewall and
+//! network card. TCP ports are checked by connecting, and UDP ports with probes.
 //!
-//! All nodes do this at the same time: each sends probes to all others, and reports those that it
-//! does not receive. A raw socket receives the probes behind the node's firewall, even on ports
-//! that the kernel serves, such as VXLAN's. The regular receivers on these ports discard them.
+//! All nodes probe at the same time, and report the probes that they do not receive. A raw socket
+//! receives those that the firewall has accepted, even on ports that the kernel serves (VXLAN).
 //!
 //! ```text
 //! every 200 ms for 5 s   a short probe to each UDP port, and one of the full MTU to VXLAN's port
@@ -26,25 +26,25 @@ use types::host_check::{BlockedPath, CheckedNode, Finding, HostCheck, HostCheckO
 use types::network::{ENCRYPTED_PORT, GOSSIP_PORT, IMAGE_PORT};
 
 /// How long a node sends probes and waits for those of the others, which start a little later.
-const DURATION: Duration = Duration::from_secs(5);
-/// Interval between the probes to a node.
-const INTERVAL: Duration = Duration::from_millis(200);
+const PROBE_DURATION: Duration = Duration::from_secs(5);
+const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Start of a probe. VXLAN and WireGuard ignore packets that begin with zeros.
 const MAGIC: &[u8] = b"\0\0\0\0\0\0\0\0swarm port check ";
-/// Size of the IP header plus the UDP header.
-const HEADERS_V4_BYTES: usize = 28;
-const HEADERS_V6_BYTES: usize = 48;
+const UDP_IPV4_HEADERS_BYTES: usize = 28;
+const UDP_IPV6_HEADERS_BYTES: usize = 48;
 const UDP_HEADER_BYTES: usize = 8;
 /// Size of the largest packets if the MTU is unknown: that of Ethernet.
 const PACKET_BYTES_DEFAULT: u32 = 1500;
 const PACKET_BYTES_MAX: usize = 1 << 16;
+/// Large enough that the traffic of overlay networks does not displace the probes.
+const RECEIVE_BUFFER_BYTES: usize = 8 << 20;
 /// Value of `BlockedPath::packet_bytes` for a path on which no packets arrive at all.
 const ANY_SIZE: u32 = 0;
 
 /// The paths between this node and the other nodes that a check probes.
 #[derive(Clone, Debug)]
-pub(crate) struct Connections {
+pub(crate) struct PortCheck {
     node: NodeId,
     peers: Vec<PeerPath>,
     vxlan_port: u16,
@@ -52,36 +52,32 @@ pub(crate) struct Connections {
     route_ports: Vec<String>,
 }
 
-/// The path to another node.
 #[derive(Clone, Debug)]
 struct PeerPath {
     node: NodeId,
-    /// Address of this node.
-    own: IpAddr,
-    /// Address of the other node.
-    address: IpAddr,
+    own_address: IpAddr,
+    peer_address: IpAddr,
     /// Ports to which this node connects: for image transfers, and a manager's listening port.
-    tcp: Vec<SocketAddr>,
+    tcp_targets: Vec<SocketAddr>,
     /// Size of the largest packets that this node sends to the other one.
     packet_bytes: u32,
 }
 
 impl PeerPath {
     /// `None` if the nodes have no address family in common.
-    fn new(other: &CheckedNode, own: &[IpAddr]) -> Option<Self> {
-        let (own, address) = network::path(own, &other.data_path)?;
-        let images = SocketAddr::new(address, IMAGE_PORT);
+    fn new(other: &CheckedNode, own_addresses: &[IpAddr]) -> Option<Self> {
+        let (own_address, peer_address) = network::path(own_addresses, &other.data_path)?;
+        let image_server = SocketAddr::new(peer_address, IMAGE_PORT);
         Some(Self {
             node: other.node,
-            own,
-            address,
-            tcp: [images].into_iter().chain(other.manager).collect(),
-            packet_bytes: mtu(own, address).unwrap_or(PACKET_BYTES_DEFAULT),
+            own_address,
+            peer_address,
+            tcp_targets: [image_server].into_iter().chain(other.manager).collect(),
+            packet_bytes: mtu(own_address, peer_address).unwrap_or(PACKET_BYTES_DEFAULT),
         })
     }
 }
 
-/// The MTU of the path between two addresses.
 fn mtu(own: IpAddr, address: IpAddr) -> Option<u32> {
     let socket = UdpSocket::bind((own, 0)).ok()?;
     socket.connect((address, GOSSIP_PORT)).ok()?;
@@ -98,7 +94,7 @@ struct Probe {
     min_bytes: Option<u32>,
 }
 
-impl Connections {
+impl PortCheck {
     pub(crate) fn new(
         node: NodeId,
         data_path: &[IpAddr],
@@ -106,20 +102,19 @@ impl Connections {
         endpoints: Option<&EndpointTable>,
     ) -> Self {
         let others = order.nodes.iter().filter(|other| other.node != node);
-        let peers = others.filter_map(|other| PeerPath::new(other, data_path));
         Self {
             node,
-            peers: peers.collect(),
+            peers: others.filter_map(|other| PeerPath::new(other, data_path)).collect(),
             vxlan_port: order.data_path_port,
-            route_ports: endpoints.map(crate::routes::ports).unwrap_or_default(),
+            route_ports: endpoints.map(crate::routes::served_ports).unwrap_or_default(),
         }
     }
 
     pub(crate) async fn check(self) -> HostCheck {
-        let this = self.clone();
-        let machine_check = blocking(move || this.check_machine());
-        let (mut check, blocked) = tokio::join!(machine_check, self.blocked_paths());
-        match blocked {
+        let for_thread = self.clone();
+        let machine_check = blocking(move || for_thread.check_machine());
+        let (mut check, probed) = tokio::join!(machine_check, self.blocked_paths());
+        match probed {
             Ok(blocked) => check.blocked = blocked,
             Err(error) => check.findings.push(Finding::warning(
                 "ports",
@@ -130,7 +125,7 @@ impl Connections {
         check
     }
 
-    /// Checks the firewall (ports of routes, forwarded packets) and the offloads. Blocks.
+    /// Checks the firewall (ports of routes, forwarding) and the network card's offloads. Blocks.
     fn check_machine(&self) -> HostCheck {
         let mut check = HostCheck::default();
         if let Some((firewall, closed)) =
@@ -154,20 +149,19 @@ impl Connections {
         check
     }
 
-    /// Returns the ports on which packets do not arrive.
     async fn blocked_paths(self) -> std::io::Result<Vec<BlockedPath>> {
-        let uses_v4 = self.peers.iter().any(|peer| peer.own.is_ipv4());
-        let uses_v6 = self.peers.iter().any(|peer| peer.own.is_ipv6());
+        let is_used = |family: &AddressFamily| {
+            self.peers.iter().any(|peer| family_of(peer.own_address) == *family)
+        };
         // The sockets are opened before anything is sent, so that no probe is missed.
-        let sockets = [(AddressFamily::INET, uses_v4), (AddressFamily::INET6, uses_v6)]
+        let sockets = [AddressFamily::INET, AddressFamily::INET6]
             .into_iter()
-            .filter(|(_, is_used)| *is_used)
-            .map(|(family, _)| raw_socket(family).map(|socket| (socket, family)))
+            .filter(is_used)
+            .map(|family| raw_socket(family).map(|socket| (socket, family)))
             .collect::<std::io::Result<Vec<_>>>()?;
-        let deadline = Instant::now() + DURATION;
+        let deadline = Instant::now() + PROBE_DURATION;
         let sender = self.clone();
-        // The sender is not awaited: other nodes still need its probes after this node has received
-        // all of theirs.
+        // The sender is not awaited: other nodes need its probes even after theirs have arrived.
         drop(tokio::task::spawn_blocking(move || sender.send_probes(deadline)));
         let receivers = sockets.into_iter().map(|(socket, family)| {
             let receiver = self.clone();
@@ -179,7 +173,7 @@ impl Connections {
         for probe in &missing {
             // A missing full-size probe is only reported if short probes arrive at its port.
             let short = Probe { min_bytes: None, ..*probe };
-            if *probe == short || !missing.contains(&short) {
+            if probe.min_bytes.is_none() || !missing.contains(&short) {
                 blocked.push(BlockedPath {
                     from: probe.from,
                     to: self.node,
@@ -196,48 +190,43 @@ impl Connections {
     }
 
     async fn blocked_tcp_paths(&self) -> Vec<BlockedPath> {
-        let connect = |(peer, address): (NodeId, SocketAddr)| async move {
-            let connecting = tokio::net::TcpStream::connect(address);
+        let if_blocked = |to: NodeId, target: SocketAddr| async move {
+            let connecting = tokio::net::TcpStream::connect(target);
             let connected = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await;
-            (!matches!(connected, Ok(Ok(_)))).then_some((peer, address.port()))
+            let port = format!("{}/tcp", target.port());
+            let path = BlockedPath { from: self.node, to, port, packet_bytes: ANY_SIZE };
+            if matches!(connected, Ok(Ok(_))) { None } else { Some(path) }
         };
-        let targets = self.peers.iter().flat_map(|peer| {
-            let addresses = peer.tcp.iter();
-            addresses.map(|address| (peer.node, *address))
-        });
-        let failed = future::join_all(targets.map(connect)).await;
-        let blocked = failed.into_iter().flatten().map(|(to, port)| BlockedPath {
-            from: self.node,
-            to,
-            port: format!("{port}/tcp"),
-            packet_bytes: ANY_SIZE,
-        });
-        blocked.collect()
+        let mut attempts = Vec::new();
+        for peer in &self.peers {
+            for target in &peer.tcp_targets {
+                attempts.push(if_blocked(peer.node, *target));
+            }
+        }
+        future::join_all(attempts).await.into_iter().flatten().collect()
     }
 
     /// Sends probes to all nodes. Errors are ignored, because the receivers report missing probes.
     fn send_probes(&self, deadline: Instant) {
-        let mut probe = [MAGIC, self.node.to_string().as_bytes()].concat();
-        let short_bytes = probe.len();
+        let mut payload = [MAGIC, self.node.to_string().as_bytes()].concat();
+        let short_bytes = payload.len();
         let sockets: Vec<_> = self
             .peers
             .iter()
-            .filter_map(|peer| {
-                let socket = UdpSocket::bind((peer.own, 0)).ok()?;
-                let headers = headers_bytes(peer.own.is_ipv4());
-                let full_size_bytes = (peer.packet_bytes as usize).saturating_sub(headers);
-                Some((socket, peer.address, full_size_bytes))
-            })
+            .filter_map(|peer| Some((peer, UdpSocket::bind((peer.own_address, 0)).ok()?)))
             .collect();
         while Instant::now() < deadline {
-            for (socket, address, full_size_bytes) in &sockets {
+            for (peer, socket) in &sockets {
                 for port in self.udp_ports() {
-                    let _ = socket.send_to(&probe[..short_bytes], (*address, port));
+                    let _ = socket.send_to(&payload[..short_bytes], (peer.peer_address, port));
                 }
-                probe.resize(short_bytes.max(*full_size_bytes), 0);
-                let _ = socket.send_to(&probe, (*address, self.vxlan_port));
+                // Zeros pad the same payload to the MTU of this peer.
+                let headers = headers_bytes(family_of(peer.own_address));
+                let full_bytes = (peer.packet_bytes as usize).saturating_sub(headers);
+                payload.resize(short_bytes.max(full_bytes), 0);
+                let _ = socket.send_to(&payload, (peer.peer_address, self.vxlan_port));
             }
-            std::thread::sleep(INTERVAL);
+            std::thread::sleep(PROBE_INTERVAL);
         }
     }
 
@@ -248,8 +237,7 @@ impl Connections {
         family: AddressFamily,
         deadline: Instant,
     ) -> BTreeSet<Probe> {
-        let is_v4 = family == AddressFamily::INET;
-        let peers = self.peers.iter().filter(|peer| peer.own.is_ipv4() == is_v4);
+        let peers = self.peers.iter().filter(|peer| family_of(peer.own_address) == family);
         let mut missing: BTreeSet<Probe> = peers
             .flat_map(|peer| {
                 let probe = |port, min_bytes| Probe { from: peer.node, port, min_bytes };
@@ -259,44 +247,49 @@ impl Connections {
             .collect();
         let mut packet = vec![0; PACKET_BYTES_MAX];
         while !missing.is_empty() && Instant::now() < deadline {
-            // The timeout of the socket and interruptions are no errors.
+            // After any error, usually the socket's timeout, the loop continues until the deadline.
             let Ok((length, _)) = recv(socket, &mut packet[..], RecvFlags::empty()) else {
                 continue;
             };
             if let Some((node, port, bytes)) = parse_probe(&packet[..length], family) {
-                let same_path = |probe: &Probe| (probe.from, probe.port) == (node, port);
-                missing.retain(|probe| !same_path(probe) || probe.min_bytes > Some(bytes));
+                missing.retain(|probe| {
+                    let is_too_short = probe.min_bytes.is_some_and(|min| bytes < min);
+                    (probe.from, probe.port) != (node, port) || is_too_short
+                });
             }
         }
         missing
     }
 }
 
-fn headers_bytes(is_v4: bool) -> usize {
-    if is_v4 { HEADERS_V4_BYTES } else { HEADERS_V6_BYTES }
+fn family_of(address: IpAddr) -> AddressFamily {
+    if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 }
+}
+
+fn headers_bytes(family: AddressFamily) -> usize {
+    if family == AddressFamily::INET { UDP_IPV4_HEADERS_BYTES } else { UDP_IPV6_HEADERS_BYTES }
 }
 
 /// A socket that receives a copy of all UDP packets that the firewall accepts.
 fn raw_socket(family: AddressFamily) -> std::io::Result<OwnedFd> {
     let socket = socket_with(family, SocketType::RAW, SocketFlags::CLOEXEC, Some(ipproto::UDP))?;
-    sockopt::set_socket_timeout(&socket, sockopt::Timeout::Recv, Some(INTERVAL))?;
-    // Overlay networks can carry much traffic.
-    let _ = sockopt::set_socket_recv_buffer_size(&socket, 8 << 20);
+    sockopt::set_socket_timeout(&socket, sockopt::Timeout::Recv, Some(PROBE_INTERVAL))?;
+    let _ = sockopt::set_socket_recv_buffer_size(&socket, RECEIVE_BUFFER_BYTES); // Best effort.
     Ok(socket)
 }
 
 /// Sender, port and size of a probe. Raw sockets return the IP header only for IPv4.
 fn parse_probe(packet: &[u8], family: AddressFamily) -> Option<(NodeId, u16, u32)> {
     let is_v4 = family == AddressFamily::INET;
-    let header = if is_v4 { usize::from(packet.first()? & 0xf) * 4 } else { 0 };
-    let udp = packet.get(header..)?;
-    let port = u16::from_be_bytes(udp.get(2..4)?.try_into().ok()?);
+    // The low four bits of an IPv4 header are its length, in words of four bytes.
+    let ip_header_bytes = if is_v4 { usize::from(packet.first()? & 0xf) * 4 } else { 0 };
+    let udp = packet.get(ip_header_bytes..)?;
+    let destination_port = u16::from_be_bytes(udp.get(2..4)?.try_into().ok()?);
     let payload = udp.get(UDP_HEADER_BYTES..)?;
-    let text = payload.strip_prefix(MAGIC)?;
-    let text = text.split(|byte| *byte == 0).next()?;
-    let node = std::str::from_utf8(text).ok()?.parse().ok()?;
-    let bytes = payload.len() + headers_bytes(is_v4);
-    Some((node, port, u32::try_from(bytes).ok()?))
+    let without_padding = payload.strip_prefix(MAGIC)?.split(|byte| *byte == 0).next()?;
+    let node = std::str::from_utf8(without_padding).ok()?.parse().ok()?;
+    let bytes = payload.len() + headers_bytes(family);
+    Some((node, destination_port, u32::try_from(bytes).ok()?))
 }
 
 #[cfg(test)]

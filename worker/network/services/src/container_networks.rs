@@ -27,16 +27,15 @@ const NAME_BYTES_MAX: usize = 253;
 /// Networks and published ports of a container without a service.
 ///
 /// The node allocates nothing before the container starts: each start can get other addresses, and
-/// other host ports where the user has not specified them. For each container, the crate `local`
+/// other host ports where the user has not specified them. The crate `local`, which manages such
+/// containers, takes these steps for each:
 ///
-/// 1. converts the spec with [`Self::new`], and sets `TaskSpec::networks` to [`Self::targets`].
-///    `Task::attachments` and `Task::host_ports` stay empty;
-/// 2. passes the result to `Networks::set_container`: when the daemon starts, before
-///    `Executor::retain`, and after each change, such as a new name;
-/// 3. runs the container with its `Controller`, which reserves interfaces, addresses and ports when
-///    it creates the container, and releases them when the program has ended;
-/// 4. reads the addresses and ports of a running container from `Networks::sandbox`;
-/// 5. calls `Networks::remove_container` after it has removed the container.
+/// 1. It converts the spec with [`Self::new`], and sets `TaskSpec::networks` to [`Self::targets`].
+/// 2. It passes the result to `Networks::set_container`: when the daemon starts, before
+///    `Executor::retain`, and after each change, such as a new name.
+/// 3. It runs the container, whose `Controller` reserves interfaces, addresses and ports until the
+///    program has ended. They are in `Networks::sandbox`, and not in the container's `Task`.
+/// 4. It calls `Networks::remove_container` after it has removed the container.
 ///
 /// To change the networks, it saves the spec returned by `Networks::connected` or
 /// `Networks::disconnected`, repeats the first two steps, and calls `Networks::adjust` if the
@@ -49,7 +48,7 @@ pub struct ContainerNetworks {
     /// Its networks. Without any, the container only has a loopback interface.
     pub(crate) endpoints: Vec<CheckedEndpoint>,
     pub(crate) links: Vec<Link>,
-    /// Published ports. For the number 0, the node selects a free port.
+    /// Published ports. Where `published_port` is 0, the node selects a free port.
     pub(crate) ports: Vec<PublishedPort>,
     pub(crate) port_ranges: Vec<PortRange>,
     /// Whether it keeps its host ports even if a service has published them since its last run.
@@ -60,7 +59,6 @@ pub struct ContainerNetworks {
 /// Containers without a service by their ID.
 pub(crate) type ContainerMap = BTreeMap<TaskId, Arc<ContainerNetworks>>;
 
-/// The network namespace of a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Namespace {
     Own,
@@ -78,7 +76,6 @@ pub(crate) struct CheckedEndpoint {
     pub(crate) aliases: Vec<String>,
     pub(crate) ips: Vec<IpAddr>,
     pub(crate) mac: Option<Mac>,
-    /// Link-local addresses with their prefix lengths.
     pub(crate) link_local: Vec<IpNet>,
     pub(crate) interface: InterfaceOptions,
     pub(crate) gateway_priority: i64,
@@ -120,38 +117,26 @@ impl ContainerNetworks {
             | NetworkMode::Named(_) => Namespace::Own,
         };
         let excludes_networks = mode.is_exclusive();
-        if excludes_networks && !endpoints.is_empty() {
+        if !excludes_networks {
+            add_network_of_mode(&mut endpoints, mode);
+        } else if !endpoints.is_empty() {
             return invalid(format!(
                 "network mode {mode} excludes other networks: omit one of them"
             ));
         }
-        if !excludes_networks {
-            let network = if let NetworkMode::Named(network) = mode {
-                network.as_str()
-            } else {
-                DEFAULT_BRIDGE_NAMES[0]
-            };
-            let is_listed = endpoints.iter().any(|endpoint| endpoint.network == network);
-            // The network that the mode selects comes first, unless the list already contains it.
-            if endpoints.is_empty() || (*mode != NetworkMode::Listed && !is_listed) {
-                let first =
-                    CheckedEndpoint { network: network.to_owned(), ..CheckedEndpoint::default() };
-                endpoints.insert(0, first);
-            }
-        }
-        if endpoints.len().max(spec.links.len()) > LIST_LEN_MAX {
+        if endpoints.len() > LIST_LEN_MAX || spec.links.len() > LIST_LEN_MAX {
             return invalid(format!("more than {LIST_LEN_MAX} networks or links"));
         }
         let ports = published_ports(spec, image_ports)?;
         let mut port_ranges = spec.port_ranges.clone();
         for PortRange { port, last } in &mut port_ranges {
             *port = checked_port(port)?;
-            if !(1..=*last).contains(&port.published_port) {
-                let first = port.published_port;
+            let first = port.published_port;
+            if first == 0 || first > *last {
                 return invalid(format!("{first}-{last} is not a range of ports"));
             }
         }
-        let publishes = !(ports.is_empty() && port_ranges.is_empty());
+        let publishes = !ports.is_empty() || !port_ranges.is_empty();
         if matches!(namespace, Namespace::Container(_)) && publishes {
             return invalid(
                 "ports belong to the container whose network is shared: publish them there",
@@ -208,7 +193,7 @@ impl ContainerNetworks {
         }
     }
 
-    /// Whether `id` is the full ID of this container. Only the short ID in `names` is compared.
+    /// Whether `id` starts with the short ID of this container, the second of its `names`.
     pub(crate) fn has_id(&self, id: &str) -> bool {
         self.names.get(1).is_some_and(|short_id| id.starts_with(short_id.as_str()))
     }
@@ -216,6 +201,17 @@ impl ContainerNetworks {
     /// Its name, for messages.
     pub(crate) fn name(&self) -> &str {
         self.names.first().map_or("", String::as_str)
+    }
+}
+
+/// Puts the network that the mode selects first, unless the list already contains it. `Listed`
+/// selects the default bridge, but only for an empty list.
+fn add_network_of_mode(endpoints: &mut Vec<CheckedEndpoint>, mode: &NetworkMode) {
+    let [default_bridge, _alias] = DEFAULT_BRIDGE_NAMES;
+    let name = if let NetworkMode::Named(name) = mode { name.as_str() } else { default_bridge };
+    let is_listed = endpoints.iter().any(|endpoint| endpoint.network == name);
+    if endpoints.is_empty() || (*mode != NetworkMode::Listed && !is_listed) {
+        endpoints.insert(0, CheckedEndpoint { network: name.into(), ..CheckedEndpoint::default() });
     }
 }
 
@@ -240,7 +236,7 @@ fn checked_endpoint(requested: &NetworkEndpoint) -> Result<CheckedEndpoint> {
         ));
     }
     let is_default = DEFAULT_BRIDGE_NAMES.contains(&network.as_str());
-    if is_default && !(aliases.is_empty() && ips.is_empty()) {
+    if is_default && (!aliases.is_empty() || !ips.is_empty()) {
         return invalid(
             "the default bridge supports neither aliases nor requested addresses: create a network",
         );
@@ -250,8 +246,7 @@ fn checked_endpoint(requested: &NetworkEndpoint) -> Result<CheckedEndpoint> {
     }
     aliases.iter().try_for_each(|alias| check_name(alias))?;
     for (index, ip) in ips.iter().enumerate() {
-        let mut before = ips[..index].iter();
-        if before.any(|earlier| earlier.is_ipv4() == ip.is_ipv4()) {
+        if ips[..index].iter().any(|earlier| earlier.is_ipv4() == ip.is_ipv4()) {
             return invalid(format!(
                 "{ip} on network {network}: use at most one address per address family"
             ));
@@ -265,14 +260,14 @@ fn checked_endpoint(requested: &NetworkEndpoint) -> Result<CheckedEndpoint> {
             "" => None,
             text => Some(parse_mac(text)?),
         },
-        link_local: link_local_ips.iter().map(link_local).collect::<Result<_>>()?,
+        link_local: link_local_ips.iter().map(checked_link_local).collect::<Result<_>>()?,
         interface: InterfaceOptions::new(driver_options).map_err(InvalidNetworks)?,
         gateway_priority: *gateway_priority,
     })
 }
 
 /// Checks a link-local address, and adds the standard prefix length of its family.
-fn link_local(ip: &IpAddr) -> Result<IpNet> {
+fn checked_link_local(ip: &IpAddr) -> Result<IpNet> {
     let length = match ip {
         IpAddr::V4(ip) if ip.is_link_local() => 16,
         IpAddr::V6(ip) if ip.is_unicast_link_local() => 64,
@@ -283,7 +278,7 @@ fn link_local(ip: &IpAddr) -> Result<IpNet> {
 
 fn check_name(name: &str) -> Result<()> {
     let is_valid = (1..=NAME_BYTES_MAX).contains(&name.len())
-        && !name.chars().any(|c| c.is_whitespace() || c.is_control());
+        && !name.chars().any(|letter| letter.is_whitespace() || letter.is_control());
     if is_valid { Ok(()) } else { invalid(format!("{name:?} is not a valid name of a container")) }
 }
 
@@ -293,18 +288,16 @@ fn parse_mac(text: &str) -> Result<Mac> {
         .split([':', '-'])
         .map(|byte| if byte.len() == 2 { u8::from_str_radix(byte, 16).ok() } else { None })
         .collect();
-    let mac = bytes.and_then(|bytes| Mac::try_from(bytes).ok());
-    // The lowest bit of the first byte marks multicast addresses.
-    match mac.filter(|mac| mac[0] & 1 == 0 && *mac != [0; 6]) {
-        Some(mac) => Ok(mac),
-        None => {
+    // The lowest bit of the first byte marks multicast addresses. All zeros are no address.
+    match bytes.and_then(|bytes| Mac::try_from(bytes).ok()) {
+        Some(mac) if mac[0] & 1 == 0 && mac != [0; 6] => Ok(mac),
+        Some(_) | None => {
             invalid(format!("{text:?} is not a valid MAC address: use one like 02:42:ac:11:00:02"))
         }
     }
 }
 
-/// The container and the alias in `CONTAINER[:ALIAS]`, or in `/CONTAINER:/OWNER/ALIAS` as `inspect`
-/// shows it.
+/// The container and the alias in `CONTAINER[:ALIAS]`, or in `inspect`'s `/CONTAINER:/OWNER/ALIAS`.
 pub fn split_link(text: &str) -> (&str, &str) {
     let (container, alias) = text.split_once(':').unwrap_or((text, text));
     let alias = alias.rsplit_once('/').map_or(alias, |(_, last)| last);
@@ -323,9 +316,9 @@ fn checked_port(port: &PublishedPort) -> Result<PublishedPort> {
     if port.target_port == 0 {
         return invalid("the container port of a published port is required: use 1 to 65535");
     }
-    // The kernel does not forward packets for ::1, so the node relays these connections itself.
-    let is_relayed = port.protocol == Protocol::Tcp && port.interface.is_empty();
-    if port.host_ip == Some(std::net::Ipv6Addr::LOCALHOST.into()) && !is_relayed {
+    // The kernel does not forward packets for ::1, and the node's own relay supports only TCP.
+    let can_be_relayed = port.protocol == Protocol::Tcp && port.interface.is_empty();
+    if port.host_ip == Some(std::net::Ipv6Addr::LOCALHOST.into()) && !can_be_relayed {
         return invalid(format!(
             "port {} cannot be published at ::1, which only supports TCP without an interface: use \
              127.0.0.1",
@@ -365,8 +358,8 @@ fn published_ports(spec: &LocalSpec, image_ports: &[String]) -> Result<Vec<Publi
 
 /// Parses the exposed ports of an image or container, such as `80`, `80/tcp` or `80-89/udp`.
 pub fn exposed_ports(text: &str) -> Result<(Protocol, RangeInclusive<u16>)> {
-    let (numbers, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
-    let protocol = match protocol.to_ascii_lowercase().as_str() {
+    let (numbers, protocol_name) = text.split_once('/').unwrap_or((text, "tcp"));
+    let protocol = match protocol_name.to_ascii_lowercase().as_str() {
         "tcp" => Some(Protocol::Tcp),
         "udp" => Some(Protocol::Udp),
         "sctp" => Some(Protocol::Sctp),

@@ -19,7 +19,7 @@ use types::id::short_id;
 use types::network::EndpointMode;
 use types::{Network, NetworkId, TaskId};
 
-use crate::local_records::LocalRecords;
+use crate::local_records::LocalRecordSources;
 use crate::resolv_conf::{host_resolv_conf, user_resolv_conf};
 
 mod check;
@@ -27,14 +27,13 @@ mod trials;
 
 use check::Checked;
 
-/// How long the start of a container waits for the datapath process. After a timeout, the
-/// configuration is still sent as soon as the process responds.
+/// How long a caller waits for the datapath process. A timeout is no error: the configuration is
+/// still sent as soon as the process responds.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-const REQUESTS_MAX: usize = 16;
+const QUEUED_REQUESTS_MAX: usize = 16;
 
-/// Requests to [`run_sync`].
-enum Request {
+enum SyncRequest {
     /// Compare the process with the desired configuration.
     Check {
         /// Containers with DNS.
@@ -49,36 +48,34 @@ enum Request {
 pub(crate) struct Discovery {
     datapath: Datapath,
     endpoints: watch::Sender<Arc<EndpointTable>>,
-    requests: mpsc::Sender<Request>,
-    /// Number of differences that checks have found.
-    repairs: AtomicU64,
+    requests: mpsc::Sender<SyncRequest>,
+    differences_found: AtomicU64,
     /// Containers for which DNS was configured.
     configured: Mutex<BTreeSet<TaskId>>,
 }
 
 impl Discovery {
-    /// Starts configuring the process. Requires an async runtime.
-    pub(crate) fn start(datapath: Datapath, local: LocalRecords, tasks: &TaskGroup) -> Self {
+    /// Starts configuring the process. `local` has the records of containers without a service.
+    pub(crate) fn start(datapath: Datapath, local: LocalRecordSources, tasks: &TaskGroup) -> Self {
         let (endpoints, endpoints_rx) = watch::channel(Arc::default());
-        let (requests, requests_rx) = mpsc::channel(REQUESTS_MAX);
+        let (requests, requests_rx) = mpsc::channel(QUEUED_REQUESTS_MAX);
         let sync = run_sync(datapath.clone(), endpoints_rx, local, requests_rx);
         tasks.spawn_endless("DNS configuration", sync);
         Self {
             datapath,
             endpoints,
             requests,
-            repairs: AtomicU64::new(0),
+            differences_found: AtomicU64::new(0),
             configured: Mutex::default(),
         }
     }
 
-    /// Sets the endpoint table, from which the records are derived.
     pub(crate) fn set_endpoints(&self, endpoints: Arc<EndpointTable>) {
         self.endpoints.send_replace(endpoints);
     }
 
-    /// Enables DNS in a container, with upstream servers from `dns`. Errors are only logged, so
-    /// that the container still starts.
+    /// Enables DNS in a container, with upstream servers from `dns`. No error is returned, so that
+    /// the container still starts.
     pub(crate) async fn add(&self, sandbox: &Sandbox, pid: i32, dns: &DnsConfig) {
         if !sandbox.has_dns() {
             return;
@@ -93,10 +90,11 @@ impl Discovery {
             ),
             dns_port: NAMES_PORT,
         };
-        let namespace = std::fs::File::open(format!("/proc/{pid}/ns/net")).map(OwnedFd::from);
-        let (Ok(id), Ok(namespace)) = (sandbox.task.as_str().parse(), namespace) else { return };
+        // The namespace is missing if the container has ended. A task's ID is a valid sandbox ID.
+        let Ok(namespace) = std::fs::File::open(format!("/proc/{pid}/ns/net")) else { return };
+        let Ok(sandbox_id) = sandbox.task.as_str().parse() else { return };
         self.configured.lock().insert(sandbox.task);
-        let added = self.datapath.set_sandbox(id, Arc::new(namespace), view);
+        let added = self.datapath.set_sandbox(sandbox_id, Arc::new(OwnedFd::from(namespace)), view);
         match tokio::time::timeout(TIMEOUT, added).await {
             Ok(Ok(_)) => {}
             Ok(Err(error)) => {
@@ -108,11 +106,10 @@ impl Discovery {
         }
     }
 
-    /// Disables DNS in a container.
     pub(crate) async fn remove(&self, task: TaskId) {
-        let Ok(id) = task.as_str().parse() else { return };
+        let Ok(sandbox_id) = task.as_str().parse() else { return };
         self.configured.lock().remove(&task);
-        let removed = tokio::time::timeout(TIMEOUT, self.datapath.remove_sandbox(id)).await;
+        let removed = tokio::time::timeout(TIMEOUT, self.datapath.remove_sandbox(sandbox_id)).await;
         if let Ok(Err(error)) = removed {
             tracing::warn!(%task, %error, "failed to stop DNS in container");
         }
@@ -130,34 +127,31 @@ impl Discovery {
     pub(crate) async fn check(&self) -> Checked {
         let sandboxes = self.configured.lock().clone();
         let (reply, response) = oneshot::channel();
-        let stopped = || Checked {
+        // If the queue is closed, `reply` is dropped, which ends the wait below.
+        let _ = self.requests.send(SyncRequest::Check { sandboxes, reply }).await;
+        let checked = response.await.unwrap_or_else(|_| Checked {
             unrepaired: vec!["DNS configuration has stopped".to_owned()],
             ..Checked::default()
-        };
-        let check = Request::Check { sandboxes, reply };
-        if self.requests.send(check).await.is_err() {
-            return stopped();
-        }
-        let checked = response.await.unwrap_or_else(|_| stopped());
-        self.repairs.fetch_add(checked.differences.len() as u64, Ordering::Relaxed);
+        });
+        self.differences_found.fetch_add(checked.differences.len() as u64, Ordering::Relaxed);
         checked
     }
 
     /// Waits until the process knows the records of all containers that run now.
     pub(crate) async fn flush(&self) {
         let (reply, response) = oneshot::channel();
-        if self.requests.send(Request::Flush { reply }).await.is_ok() {
+        if self.requests.send(SyncRequest::Flush { reply }).await.is_ok() {
             // If the process does not respond in time, the records are sent later.
             let _ = tokio::time::timeout(TIMEOUT, response).await;
         }
     }
 
     /// Number of differences found since the daemon started.
-    pub(crate) fn repairs(&self) -> u64 {
-        self.repairs.load(Ordering::Relaxed)
+    pub(crate) fn differences_found(&self) -> u64 {
+        self.differences_found.load(Ordering::Relaxed)
     }
 
-    /// Makes the process forget the containers that only a previous daemon had configured.
+    /// Declares the configuration complete: the process forgets containers of a previous daemon.
     pub(crate) async fn remove_stale(&self) {
         let completed = tokio::time::timeout(TIMEOUT, self.datapath.complete()).await;
         if let Ok(Err(error)) = completed {
@@ -170,38 +164,31 @@ impl Discovery {
 async fn run_sync(
     datapath: Datapath,
     mut endpoints: watch::Receiver<Arc<EndpointTable>>,
-    mut local: LocalRecords,
-    mut requests: mpsc::Receiver<Request>,
+    mut local: LocalRecordSources,
+    mut requests: mpsc::Receiver<SyncRequest>,
 ) {
     let mut sent: BTreeMap<NetworkId, NetworkRecords> = BTreeMap::new();
     loop {
-        let request = tokio::select! {
-            biased;
-            changed = endpoints.changed() => match changed {
-                Ok(()) => None,
-                Err(_) => return,
-            },
-            changed = local.changed() => match changed {
-                Ok(()) => None,
-                Err(_) => return,
-            },
-            Some(request) = requests.recv() => Some(request),
+        let changed = tokio::select! {
+            biased; // Changes come first, so that a flush is answered only after they are sent.
+            changed = endpoints.changed() => changed,
+            changed = local.changed() => changed,
+            Some(request) = requests.recv() => {
+                // A requester may have stopped waiting for the reply.
+                match request {
+                    SyncRequest::Check { sandboxes, reply } => {
+                        let _ = reply.send(check::check(&datapath, &sent, &sandboxes).await);
+                    }
+                    SyncRequest::Flush { reply } => _ = reply.send(()),
+                }
+                continue;
+            }
         };
-        // A request only needs a reply, whose receiver may be gone. `None` means changed records.
-        match request {
-            None => {}
-            Some(Request::Check { sandboxes, reply }) => {
-                let checked = check::check(&datapath, &sent, &sandboxes).await;
-                let _ = reply.send(checked);
-                continue;
-            }
-            Some(Request::Flush { reply }) => {
-                let _ = reply.send(());
-                continue;
-            }
+        if changed.is_err() {
+            return;
         }
         let mut wanted = records(&endpoints.borrow_and_update());
-        wanted.extend(local.get());
+        wanted.extend(local.current_records());
         for gone in sent.keys().filter(|network| !wanted.contains_key(network)) {
             if let Err(error) = datapath.remove_network(*gone).await {
                 tracing::warn!(network = %gone, %error, "failed to remove DNS records of network");
@@ -215,7 +202,7 @@ async fn run_sync(
                 tracing::warn!(%network, %error, "failed to update DNS records of network");
             }
         }
-        sent = wanted;
+        sent = wanted; // This includes failed updates, which `check` repairs.
     }
 }
 
@@ -227,7 +214,7 @@ pub(crate) fn records(endpoints: &EndpointTable) -> BTreeMap<NetworkId, NetworkR
 
 fn records_of(network: &Network, endpoints: &EndpointTable) -> NetworkRecords {
     let mut sets: BTreeMap<String, RecordSet> = BTreeMap::new();
-    // A record for a service that is not on this network would hide its name on another network.
+    // An empty record here would hide the service from containers that also have its network.
     let is_on_network = |service: &&Arc<ServiceEndpoint>| has_record_on(network.id, service);
     for service in endpoints.services.values().filter(is_on_network) {
         let set = service_set(network.id, service);
@@ -239,14 +226,7 @@ fn records_of(network: &Network, endpoints: &EndpointTable) -> NetworkRecords {
         let owner = task.service.to_string();
         let service = endpoints.services.get(&task.service);
         if service.is_none_or(|service| !has_record_on(network.id, service)) {
-            // A user attached the task directly, with its own aliases.
-            let attachments =
-                task.attachments.iter().filter(|attached| attached.network == network.id);
-            for alias in attachments.flat_map(|attached| &attached.aliases) {
-                if !record.names.contains(alias) {
-                    record.names.push(alias.clone());
-                }
-            }
+            add_direct_aliases(&mut record, network.id, task);
         }
         // In a canary or blue-green deployment, the tasks of the new version are the candidates.
         if task.is_candidate
@@ -254,14 +234,14 @@ fn records_of(network: &Network, endpoints: &EndpointTable) -> NetworkRecords {
         {
             trials::add_candidate(&mut sets, service_set(network.id, service), &record);
         }
-        // The names of a service resolve either to its candidates or to its other tasks.
-        if task.is_candidate != resolving_to_candidates.contains(&task.service) {
+        let is_on_resolved_side =
+            task.is_candidate == resolving_to_candidates.contains(&task.service);
+        if !is_on_resolved_side {
             trials::hide(&mut record, task);
         }
         // A `dnsrr` service has no virtual IP, so it gets its record wherever it has a task.
         if let Some(service) = service.filter(|service| service.mode == EndpointMode::Dnsrr) {
-            let set = service_set(network.id, service);
-            sets.entry(owner.clone()).or_insert(set);
+            sets.entry(owner.clone()).or_insert_with(|| service_set(network.id, service));
         }
         let set = sets.entry(owner.clone()).or_insert_with(|| RecordSet {
             owner,
@@ -276,12 +256,20 @@ fn records_of(network: &Network, endpoints: &EndpointTable) -> NetworkRecords {
     NetworkRecords { network: network.id, name: network.spec.name.clone(), sets: sets.collect() }
 }
 
-/// Whether a service has its own record on a network. With `dnsrr` only its tasks have addresses.
+/// Adds the aliases of a task that a user has attached directly, without its service.
+fn add_direct_aliases(record: &mut TaskRecord, network: NetworkId, task: &TaskEndpoint) {
+    let attachments = task.attachments.iter().filter(|attachment| attachment.network == network);
+    for alias in attachments.flat_map(|attachment| &attachment.aliases) {
+        if !record.names.contains(alias) {
+            record.names.push(alias.clone());
+        }
+    }
+}
+
+/// Whether a service has a virtual IP on a network, or an alias, as a `dnsrr` service can.
 fn has_record_on(network: NetworkId, service: &ServiceEndpoint) -> bool {
-    let mut addresses = service.virtual_ips.iter();
-    let mut aliases = service.aliases.iter();
-    addresses.any(|vip| vip.network == network)
-        || aliases.any(|(alias_network, _)| *alias_network == network)
+    service.virtual_ips.iter().any(|vip| vip.network == network)
+        || service.aliases.iter().any(|(alias_network, _)| *alias_network == network)
 }
 
 fn service_set(network: NetworkId, service: &ServiceEndpoint) -> RecordSet {
@@ -290,7 +278,7 @@ fn service_set(network: NetworkId, service: &ServiceEndpoint) -> RecordSet {
     let names = std::iter::once(&service.name).chain(aliases.map(|(_, name)| name));
     RecordSet {
         owner: service.service.to_string(),
-        version: 0,
+        version: 0, // Only one sender exists, so no older set can overtake a newer one.
         names: names.cloned().collect(),
         virtual_ips: match service.mode {
             EndpointMode::Vip => addresses.map(|vip| vip.address.addr()).collect(),

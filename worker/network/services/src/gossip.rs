@@ -14,13 +14,12 @@ use types::endpoint_table::EndpointTable;
 use types::network::GOSSIP_PORT;
 use zeroize::Zeroizing;
 
-/// Delay before a rejected configuration is sent again: the port may be in use, or the address may
-/// not exist yet.
+/// Delay before a rejected configuration is resent: the port may be in use, or the address missing.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum DesiredGossip {
-    /// Unchanged, because no configuration is known yet.
+    /// Keeps the gossip that the datapath process runs, because no configuration is known yet.
     Unchanged,
     /// Off: the node is in no cluster.
     Off,
@@ -69,7 +68,7 @@ impl Gossip {
     }
 
     /// Whether a peer is alive. `None` if gossip has never reached it.
-    pub(crate) fn answers(&self, node: NodeId) -> Option<bool> {
+    pub(crate) fn is_alive(&self, node: NodeId) -> Option<bool> {
         match self.peers.borrow().get(&node)? {
             Liveness::Unknown => None,
             Liveness::Up => Some(true),
@@ -89,10 +88,12 @@ pub(crate) fn desired(
     endpoints: &EndpointTable,
 ) -> DesiredGossip {
     let Some(settings) = &endpoints.settings else { return DesiredGossip::Off };
-    let own = data_path.iter().find(|address| address.is_ipv4());
-    let (Some(node), Some(own)) = (node, own.or(data_path.first()).copied()) else {
+    let ipv4 = data_path.iter().find(|address| address.is_ipv4());
+    let Some(&own) = ipv4.or(data_path.first()) else { return DesiredGossip::Unchanged };
+    let Some(node) = node else { return DesiredGossip::Unchanged };
+    if settings.gossip_keys.is_empty() {
         return DesiredGossip::Unchanged;
-    };
+    }
     let address_in_own_family = |addresses: &[IpAddr]| {
         addresses.iter().copied().find(|address| address.is_ipv4() == own.is_ipv4())
     };
@@ -105,21 +106,18 @@ pub(crate) fn desired(
             Some(Peer { node: peer.node, address })
         })
         .collect();
-    if settings.gossip_keys.is_empty() {
-        return DesiredGossip::Unchanged;
-    }
-    let key = |key: &types::SecretBytes| GossipKey(Zeroizing::new(key.bytes().to_vec()));
+    let to_gossip_key = |key: &types::SecretBytes| GossipKey(Zeroizing::new(key.bytes().to_vec()));
     let listen = SocketAddr::new(own, GOSSIP_PORT);
     DesiredGossip::On(GossipView {
         node,
         listen,
         advertise: listen,
         peers,
-        keys: settings.gossip_keys.iter().map(key).collect(),
+        keys: settings.gossip_keys.iter().map(to_gossip_key).collect(),
     })
 }
 
-/// Sends the desired state until the process accepts it.
+/// Sends the desired state until the process accepts it. `dead_peers` is `Some` while gossip runs.
 async fn send_configuration(
     datapath: &Datapath,
     mut desired_rx: watch::Receiver<DesiredGossip>,
@@ -139,18 +137,18 @@ async fn send_configuration(
                 // A node without peers needs no gossip, so no process is started for it.
                 DesiredGossip::On(view) if view.peers.is_empty() && !is_running => Ok(()),
                 DesiredGossip::On(view) => {
-                    let set = datapath.set_gossip(view).await;
-                    if set.is_ok() {
+                    let sent = datapath.set_gossip(view).await;
+                    if sent.is_ok() {
                         is_running = true;
-                        dead_peers.send_if_modified(|dead_peers| {
-                            let was_off = dead_peers.is_none();
+                        dead_peers.send_if_modified(|current| {
+                            let was_off = current.is_none();
                             if was_off {
-                                *dead_peers = Some(dead_nodes(&datapath.peers().borrow()));
+                                *current = Some(dead_nodes(&datapath.peers().borrow()));
                             }
                             was_off
                         });
                     }
-                    set
+                    sent
                 }
             };
             let Err(error) = result else { break };
@@ -168,7 +166,7 @@ async fn publish_dead_peers(
 ) {
     let mut peers = datapath.peers();
     let mut published = Arc::default();
-    let mut logged_counts = (0, 0);
+    let mut logged_counts = (0, 0); // Peers that are up, and dead ones.
     loop {
         let states = peers.borrow_and_update().clone();
         let dead = dead_nodes(&states);
@@ -180,10 +178,10 @@ async fn publish_dead_peers(
         if dead != published {
             published = Arc::clone(&dead);
             on_change(Arc::clone(&dead));
-            dead_peers.send_if_modified(|dead_peers| {
-                let is_on = dead_peers.is_some();
+            dead_peers.send_if_modified(|current| {
+                let is_on = current.is_some();
                 if is_on {
-                    *dead_peers = Some(dead);
+                    *current = Some(dead);
                 }
                 is_on
             });
@@ -206,7 +204,8 @@ mod tests {
 
     use super::*;
 
-    /// Each peer is the number of its node ID and its addresses, separated by spaces.
+    /// Each peer is the number of its node ID and its addresses, separated by spaces. The indexes
+    /// and the port are arbitrary.
     fn endpoints(keys: Vec<SecretBytes>, peers: &[(u128, &str)]) -> EndpointTable {
         let peer = |(number, addresses): &(u128, &str)| {
             let node = NodeId::from_number(*number);

@@ -13,13 +13,14 @@ use crate::container_networks::{ContainerMap, ContainerNetworks, Link};
 use crate::networks::local::find_local;
 
 /// The sources of the records. A sandbox has the interfaces of a running container.
-pub(crate) struct LocalRecords {
+pub(crate) struct LocalRecordSources {
     pub(crate) networks: watch::Receiver<Arc<NodeOnlyNetworks>>,
     pub(crate) sandboxes: watch::Receiver<Arc<RunningSandboxes>>,
     pub(crate) containers: watch::Receiver<Arc<ContainerMap>>,
 }
 
-impl LocalRecords {
+impl LocalRecordSources {
+    /// Fails at shutdown, when a sender is dropped.
     pub(crate) async fn changed(&mut self) -> Result<(), watch::error::RecvError> {
         tokio::select! {
             changed = self.networks.changed() => changed,
@@ -30,20 +31,20 @@ impl LocalRecords {
 
     /// The current records of the networks that belong to this node only, and of the private zones
     /// in which containers resolve the aliases of their links.
-    pub(crate) fn get(&mut self) -> BTreeMap<NetworkId, NetworkRecords> {
+    pub(crate) fn current_records(&mut self) -> BTreeMap<NetworkId, NetworkRecords> {
         let networks = Arc::clone(&self.networks.borrow_and_update());
         let sandboxes = Arc::clone(&self.sandboxes.borrow_and_update());
         let containers = Arc::clone(&self.containers.borrow_and_update());
-        records(&networks, &sandboxes, &containers)
+        derive_records(&networks, &sandboxes, &containers)
     }
 }
 
-fn records(
+fn derive_records(
     networks: &NodeOnlyNetworks,
     sandboxes: &RunningSandboxes,
     containers: &ContainerMap,
 ) -> BTreeMap<NetworkId, NetworkRecords> {
-    let mut all: BTreeMap<NetworkId, NetworkRecords> = networks
+    let mut zones: BTreeMap<NetworkId, NetworkRecords> = networks
         .values()
         .map(|network| (network.id, empty_records(network.id, &network.spec.name)))
         .collect();
@@ -51,41 +52,39 @@ fn records(
         let Some(sandbox) = sandboxes.get(id) else { continue };
         for interface in &sandbox.interfaces {
             let Some(network) = interface.network else { continue };
-            if let Some(records) = all.get_mut(&network) {
-                let names = names(container, networks, network);
+            if let Some(records) = zones.get_mut(&network) {
+                let names = names_on_network(container, networks, network);
                 records.sets.push(record_set(*id, names, addresses(interface, networks)));
             }
         }
-        if let Some(zone) = sandbox.own_names {
-            let mut records = empty_records(zone, "");
-            let links = container.links.iter();
-            records.sets = links
-                .filter_map(|link| link_record(link, sandbox, networks, sandboxes, containers))
-                .collect();
-            all.insert(zone, records);
+        if let Some(private_zone) = sandbox.own_names {
+            let to_record = |link| link_record(link, sandbox, networks, sandboxes, containers);
+            let mut records = empty_records(private_zone, ""); // It has no network's name.
+            records.sets = container.links.iter().filter_map(to_record).collect();
+            zones.insert(private_zone, records);
         }
     }
-    all
+    zones
 }
 
 fn empty_records(network: NetworkId, name: &str) -> NetworkRecords {
     NetworkRecords { network, name: name.to_owned(), sets: Vec::new() }
 }
 
-/// The names of a container on a network.
-fn names(
+fn names_on_network(
     container: &ContainerNetworks,
     networks: &NodeOnlyNetworks,
     network: NetworkId,
 ) -> Vec<String> {
-    let requested = container.endpoints.iter();
-    let on_network = requested.filter(|endpoint| {
+    // Networks of the swarm are not found, and have their records from the managers.
+    let on_network = container.endpoints.iter().filter(|endpoint| {
         find_local(networks, &endpoint.network).is_ok_and(|found| found.id == network)
     });
     let aliases = on_network.flat_map(|endpoint| &endpoint.aliases);
     container.names.iter().chain(aliases).cloned().collect()
 }
 
+/// The version, the names and the virtual IPs of a set, and the node, only matter for services.
 fn record_set(container: TaskId, names: Vec<String>, addresses: Vec<IpAddr>) -> RecordSet {
     RecordSet {
         owner: container.to_string(),
@@ -97,8 +96,8 @@ fn record_set(container: TaskId, names: Vec<String>, addresses: Vec<IpAddr>) -> 
 }
 
 fn addresses(interface: &Interface, networks: &NodeOnlyNetworks) -> Vec<IpAddr> {
-    // An unknown network is the default bridge, whose IPv6 addresses get no names, or belongs to
-    // the swarm, where an interface only has IPv6 addresses if the network enables IPv6.
+    // A network that is not in `networks` is the default bridge, whose IPv6 addresses get no names,
+    // or belongs to the swarm, where an interface only has IPv6 addresses if that is enabled.
     let has_ipv6 = |id| networks.get(&id).map_or(id != DEFAULT_BRIDGE, |network| network.spec.ipv6);
     interface.named_addresses(interface.network.is_some_and(has_ipv6))
 }
@@ -116,15 +115,15 @@ fn link_record(
         containers.iter().find(|(_, container)| container.names.contains(&link.container))?;
     let target = match container.shared_with() {
         // With the network mode `container:`, the addresses are those of the shared container.
-        Some(key) => {
-            let (shared_id, _) = containers.iter().find(|(_, shared)| shared.has_id(key))?;
+        Some(full_id) => {
+            let (shared_id, _) = containers.iter().find(|(_, shared)| shared.has_id(full_id))?;
             sandboxes.get(shared_id)?
         }
         None => sandboxes.get(id)?,
     };
     let is_common = |interface: &&Interface| {
-        let mut own = linking.interfaces.iter();
-        own.any(|own| own.network.is_some() && own.network == interface.network)
+        let mut own_networks = linking.interfaces.iter().filter_map(|own| own.network);
+        own_networks.any(|network| interface.network == Some(network))
     };
     let interface = target.interfaces.iter().find(is_common)?;
     let mut names = vec![link.alias.clone()];
@@ -132,7 +131,7 @@ fn link_record(
     if interface.network == Some(DEFAULT_BRIDGE) {
         names.push(link.container.clone());
     }
-    names.dedup();
+    names.dedup(); // The alias can equal the name.
     let mut set = record_set(*id, names, addresses(interface, networks));
     // `owner` identifies a record set in its zone, but two links can lead to the same container.
     set.owner = format!("{}.{}", link.alias, set.owner);

@@ -28,14 +28,14 @@ use types::local::ContainerAttachments;
 use types::network::{NetworkAttachment, NetworkTarget};
 use types::network_check::{NetworkCheck, NetworkDifference};
 use types::node::NodeNetwork;
-use types::{NetworkId, NodeId, Task, TaskId, Timestamp};
+use types::{Network, NetworkId, NodeId, Task, TaskId, Timestamp};
 
-use crate::connections::Connections;
+use crate::connections::PortCheck;
 use crate::container_networks::ContainerMap;
 use crate::discovery::Discovery;
 use crate::encryption::Encryption;
 use crate::gossip::{self, Gossip};
-use crate::local_records::LocalRecords;
+use crate::local_records::LocalRecordSources;
 use crate::routes::Routes;
 use crate::swarm_attachments::SwarmAttachments;
 use crate::wireguard_keys::KeyTiming;
@@ -44,8 +44,10 @@ pub(crate) mod containers;
 pub(crate) mod local;
 mod swarm;
 
+/// The networks of this node, for its tasks and local containers.
 pub struct Networks {
-    network: NetworkHandle,
+    /// Handle of the thread that configures the kernel.
+    handle: NetworkHandle,
     received: Arc<Mutex<ReceivedState>>,
     /// Containers without a service.
     containers: watch::Sender<Arc<ContainerMap>>,
@@ -69,7 +71,6 @@ pub struct Options {
     pub datapath: Option<ProgramSource>,
     /// Rotation of the keys for encrypted networks.
     pub key_timing: KeyTiming,
-    /// The implementation that encrypts networks.
     pub wireguard: Wireguard,
     pub firewall: FirewallIntegration,
     pub bridge_defaults: local::BridgeDefaults,
@@ -91,10 +92,9 @@ struct ReceivedState {
     node: Option<NodeId>,
     /// The addresses of this node for traffic between nodes.
     data_path: Vec<IpAddr>,
-    manager_port: u16,
+    manager_port: u16, // 0 until it is known.
     /// `None` until the endpoint table was received, even if it is empty.
     endpoints: Option<Arc<EndpointTable>>,
-    /// Nodes that gossip considers dead.
     dead_nodes: Arc<BTreeSet<NodeId>>,
     /// Subnets of the machine in the latest description of the node.
     described_subnets: Vec<IpNet>,
@@ -103,8 +103,8 @@ struct ReceivedState {
 }
 
 impl Networks {
-    /// Reads the saved state and starts the services, which the caller must restart if one of
-    /// `tasks` fails. Blocks for some milliseconds.
+    /// Reads the saved state and starts the services as background `tasks`. If one of those fails,
+    /// the caller must open the networks again. Blocks for some milliseconds.
     pub fn open(options: Options, tasks: &TaskGroup) -> Result<Self, network::Error> {
         let Options {
             state_dir,
@@ -122,40 +122,40 @@ impl Networks {
             program: ProgramSource::BesideExecutable,
             socket: state_dir.join("proxy.sock"),
         };
-        let network = NetworkHandle::open(network::Options {
+        let handle = NetworkHandle::open(network::Options {
             wireguard,
             firewall,
             ..network::Options::new(state_dir)
         })?;
         let stopping = tasks.stopping();
-        let ended = network.ended();
+        let thread_ended = handle.ended();
         tasks.spawn("network", async move {
-            let ended = stopping.run_until_cancelled(ended).await;
-            ended.unwrap_or(Ok(()))
+            // A shutdown is no failure.
+            stopping.run_until_cancelled(thread_ended).await.unwrap_or(Ok(()))
         });
         let received = Arc::new(Mutex::new(ReceivedState::default()));
         let containers = watch::Sender::default();
         let services = datapath.map(|program| {
             let datapath = connect_datapath(datapath_client::Options { program, socket }, tasks);
-            let handle = network.clone();
+            let gossip_handle = handle.clone();
             let received = Arc::clone(&received);
-            let on_change = move |dead_nodes| {
+            let on_dead_nodes = move |dead_nodes| {
                 let mut received = received.lock();
                 received.dead_nodes = dead_nodes;
-                received.apply(&handle);
+                received.send_inputs(&gossip_handle);
             };
-            let local = LocalRecords {
-                networks: network.watch_networks(),
-                sandboxes: network.watch_sandboxes(),
+            let local = LocalRecordSources {
+                networks: handle.watch_networks(),
+                sandboxes: handle.watch_sandboxes(),
                 containers: containers.subscribe(),
             };
-            let gossip = Gossip::start(datapath.clone(), tasks, on_change);
+            let gossip = Gossip::start(datapath.clone(), tasks, on_dead_nodes);
             DatapathServices {
                 discovery: Discovery::start(datapath.clone(), local, tasks),
                 routes: Routes::start(proxy, gossip.dead_peers(), tasks),
                 gossip,
                 encryption: Encryption::start(
-                    network.clone(),
+                    handle.clone(),
                     datapath,
                     wireguard,
                     &run_dir,
@@ -165,7 +165,7 @@ impl Networks {
             }
         });
         Ok(Self {
-            network,
+            handle,
             received,
             containers,
             swarm: SwarmAttachments::default(),
@@ -184,11 +184,11 @@ impl Networks {
         self.services.as_ref().map(|services| &services.routes)
     }
 
+    /// Passes the inputs to the network thread and to gossip.
     fn apply(&self, received: &ReceivedState) {
-        received.apply(&self.network);
+        received.send_inputs(&self.handle);
         if let (Some(services), Some(endpoints)) = (&self.services, &received.endpoints) {
-            let wanted = gossip::desired(received.node, &received.data_path, endpoints);
-            services.gossip.set(wanted);
+            services.gossip.set(gossip::desired(received.node, &received.data_path, endpoints));
         }
     }
 
@@ -198,7 +198,7 @@ impl Networks {
         if let Some(container) = self.container(task.id) {
             return self.reserve_container(task.id, &container).await;
         }
-        // With the host network, the program itself binds its ports.
+        // With the network `host` or `none`, a task has no interfaces of its own.
         if task.spec.networks.iter().any(|spec| spec.target.is_exclusive()) {
             return Ok(None);
         }
@@ -207,21 +207,20 @@ impl Networks {
         if attachments.is_empty() && task.host_ports.is_empty() {
             attachments.push(default_bridge(Vec::new()));
         }
-        let request = NetworkRequest::new(task.name(), attachments, task.host_ports.clone());
-        let request = request.limited(&task.spec.container.labels);
+        let request = NetworkRequest::new(task.name(), attachments, task.host_ports.clone())
+            .limited(&task.spec.container.labels); // The labels can limit the bandwidth.
         self.reserve_sandbox(task.id, request).await.map(Some).map_err(executor_error)
     }
 
-    /// Attaches a task's container to its networks, and enables DNS with the upstream servers of
-    /// `dns`.
+    /// Attaches a task's container to its networks, and enables DNS with the servers of `dns`.
     pub async fn attach(&self, sandbox: &Sandbox, pid: i32, dns: &DnsConfig) -> Result<(), Error> {
         let unsigned_pid = u32::try_from(pid).unwrap_or_default();
-        self.network.attach(sandbox.task, unsigned_pid).await.map_err(executor_error)?;
+        self.handle.attach(sandbox.task, unsigned_pid).await.map_err(executor_error)?;
         let encrypted = self.received.lock().encrypted_vnis(sandbox);
         if !encrypted.is_empty()
             && let Some(services) = &self.services
         {
-            let ready = services.encryption.ready(&encrypted).await;
+            let ready = services.encryption.wait_ready(&encrypted).await;
             ready.map_err(|problem| Error::Fatal(format!("encrypted network: {problem}")))?;
         }
         self.enable_dns(sandbox, pid, dns).await;
@@ -239,13 +238,14 @@ impl Networks {
 
     /// Attaches a running container to the current networks of its task, and updates DNS.
     pub async fn adjust(&self, task: &Task, pid: i32) -> Result<(), Error> {
-        let request = match self.container(task.id) {
-            Some(container) => self.request(task.id, &container).await?,
-            None => NetworkRequest::new(task.name(), attachments(task), Vec::new()),
+        let no_new_ports = Vec::new();
+        let unlimited = match self.container(task.id) {
+            Some(container) => self.prepare_request(task.id, &container).await?,
+            None => NetworkRequest::new(task.name(), attachments(task), no_new_ports),
         };
-        let request = request.limited(&task.spec.container.labels);
+        let request = unlimited.limited(&task.spec.container.labels);
         let dns = &task.spec.container.dns;
-        match self.network.adjust(task.id, request.clone()).await {
+        match self.handle.adjust(task.id, request.clone()).await {
             Ok(AttachmentChange::Same) => Ok(()),
             // `Unknown` means that nothing was reserved for the task so far.
             Ok(AttachmentChange::Unknown) if request.attachments.is_empty() => Ok(()),
@@ -268,7 +268,7 @@ impl Networks {
             discovery.remove(task).await;
         }
         self.swarm.detach(task);
-        self.network.release(task).await.map_err(|error| Error::temporary(&error))
+        self.handle.release(task).await.map_err(|error| Error::temporary(&error))
     }
 
     /// Releases all tasks except `known`, and configures DNS in running containers again.
@@ -276,17 +276,17 @@ impl Networks {
     pub async fn retain(
         &self,
         known: &BTreeSet<TaskId>,
-        dns: impl Fn(TaskId) -> DnsConfig + Send,
+        dns_of: impl Fn(TaskId) -> DnsConfig + Send,
     ) -> Result<(), Error> {
-        let known: BTreeSet<TaskId> = self.container_ids().chain(known.iter().copied()).collect();
-        let retained = self.network.retain(known.clone()).await;
+        let kept: BTreeSet<TaskId> = known.iter().copied().chain(self.container_ids()).collect();
+        let retained = self.handle.retain(kept.clone()).await;
         let running = retained.map_err(|error| Error::temporary(&error))?;
-        self.resume_on_swarm(&running);
+        self.resume_swarm_attachments(&running);
         if let Some(discovery) = self.discovery() {
-            discovery.retain(&known).await;
+            discovery.retain(&kept).await;
             for (sandbox, pid) in running {
                 let pid = i32::try_from(pid).unwrap_or_default();
-                let dns = dns(sandbox.task);
+                let dns = dns_of(sandbox.task);
                 discovery.add(&sandbox, pid, &dns).await;
             }
             // The records must replace those that the previous daemon has sent.
@@ -298,21 +298,23 @@ impl Networks {
 
     /// Name of a network that this node uses.
     pub fn name(&self, id: NetworkId) -> Option<String> {
-        let own = self.network.networks();
-        let cluster = self.endpoints();
-        let network = own.get(&id).or_else(|| cluster.networks.get(&id));
-        match id {
-            DEFAULT_BRIDGE => Some("bridge".to_owned()),
-            _ => network.map(|network| network.spec.name.clone()),
+        if id == DEFAULT_BRIDGE {
+            return Some("bridge".to_owned());
         }
+        self.network_by_id(id).map(|network| network.spec.name.clone())
+    }
+
+    /// A network of this node only, or one of the swarm that this node uses.
+    fn network_by_id(&self, id: NetworkId) -> Option<Arc<Network>> {
+        let own = self.handle.networks().get(&id).cloned();
+        own.or_else(|| self.endpoints().networks.get(&id).cloned())
     }
 
     /// The addresses to which a container resolves its own hostname: those on all networks for a
     /// container without a service, and those of the main interface for a task.
     pub fn hostname_addresses(&self, sandbox: &Sandbox) -> Vec<IpAddr> {
         let interfaces: Vec<&Interface> = if self.container(sandbox.task).is_some() {
-            let all = sandbox.interfaces.iter();
-            all.filter(|interface| interface.network.is_some()).collect()
+            sandbox.interfaces.iter().filter(|interface| interface.network.is_some()).collect()
         } else {
             sandbox.own_interface().into_iter().collect()
         };
@@ -321,14 +323,11 @@ impl Networks {
 
     /// The addresses of an interface that DNS returns.
     fn named_addresses(&self, interface: &Interface) -> Vec<IpAddr> {
-        let own = self.network.networks();
-        let cluster = self.endpoints();
-        let network =
-            interface.network.and_then(|id| own.get(&id).or_else(|| cluster.networks.get(&id)));
-        // A network of the swarm with `config-from` has the address families of its source.
+        let network = interface.network.and_then(|id| self.network_by_id(id));
+        // A swarm network with `config-from` has IPv6 addresses only if its source enables them.
         let has_ipv6 = network.is_some_and(|network| {
-            network.spec.ipv6
-                || (network.spec.config_from.is_some() && !own.contains_key(&network.id))
+            let is_of_swarm = !self.handle.networks().contains_key(&network.id);
+            network.spec.ipv6 || (is_of_swarm && network.spec.config_from.is_some())
         });
         interface.named_addresses(has_ipv6)
     }
@@ -343,7 +342,7 @@ impl Networks {
 impl NodeNetworks for Networks {
     fn describe(&self) -> NodeNetwork {
         let encryption = self.services.as_ref().map(|services| &services.encryption);
-        let machine_subnets = self.network.machine_subnets();
+        let machine_subnets = self.handle.machine_subnets();
         let mut received = self.received.lock();
         received.described_subnets.clone_from(&machine_subnets);
         received.described_proxy_problem =
@@ -353,28 +352,28 @@ impl NodeNetworks for Networks {
             data_path: received.data_path.clone(),
             wireguard_keys: encryption.map_or_else(Vec::new, Encryption::describe),
             machine_subnets,
-            public_addresses: self.network.public_addresses(),
+            public_addresses: self.handle.public_addresses(),
         }
     }
 
     async fn description_changed(&self) {
         let described = self.received.lock().described_subnets.clone();
-        let keys = async {
+        let keys_changed = async {
             match &self.services {
                 Some(services) => services.encryption.description_changed().await,
                 None => std::future::pending().await,
             }
         };
         let problem = self.received.lock().described_proxy_problem.clone();
-        let proxy = async {
+        // Without a proxy, this yields `None`, which disables its branch below.
+        let problem_changed = async {
             let mut problems = self.routes()?.problem.clone();
-            let has_changed = problems.wait_for(|current| *current != problem).await.is_ok();
-            has_changed.then_some(())
+            problems.wait_for(|current| *current != problem).await.ok().map(drop)
         };
         tokio::select! {
-            () = keys => {}
-            Some(()) = proxy => {}
-            () = self.network.machine_subnets_changed(&described) => {}
+            () = keys_changed => {}
+            Some(()) = problem_changed => {}
+            () = self.handle.machine_subnets_changed(&described) => {}
         }
     }
 
@@ -386,9 +385,9 @@ impl NodeNetworks for Networks {
         self.apply(&received);
     }
 
-    fn set_known_keys(&self, keys: Vec<[u8; 32]>) {
+    fn set_known_keys(&self, wireguard_keys: Vec<[u8; 32]>) {
         if let Some(services) = &self.services {
-            services.encryption.set_known(keys);
+            services.encryption.set_known(wireguard_keys);
         }
     }
 
@@ -397,10 +396,10 @@ impl NodeNetworks for Networks {
         if let Some(services) = &self.services {
             services.discovery.set_endpoints(Arc::clone(&endpoints));
             services.routes.set_endpoints(Arc::clone(&endpoints));
-        }
-        // The endpoint table contains settings unless the node has left the swarm.
-        if let (Some(services), None) = (&self.services, &endpoints.settings) {
-            services.encryption.leave();
+            // The endpoint table contains settings unless the node has left the swarm.
+            if endpoints.settings.is_none() {
+                services.encryption.leave();
+            }
         }
         received.endpoints = Some(endpoints);
         self.apply(&received);
@@ -408,7 +407,7 @@ impl NodeNetworks for Networks {
 
     async fn endpoints_applied(&self) {
         // This only fails if the network thread has stopped, which ends the whole worker anyway.
-        drop(self.network.flush().await);
+        drop(self.handle.flush().await);
         if let Some(services) = &self.services {
             services.discovery.flush().await;
             services.routes.flush().await;
@@ -416,13 +415,14 @@ impl NodeNetworks for Networks {
     }
 
     fn dead_peers(&self) -> watch::Receiver<DeadPeers> {
-        let without_gossip = || watch::channel(None).1;
-        let gossip = self.services.as_ref().map(|services| &services.gossip);
-        gossip.map_or_else(without_gossip, Gossip::dead_peers)
+        match &self.services {
+            Some(services) => services.gossip.dead_peers(),
+            None => watch::Sender::new(None).subscribe(), // Gossip stays off.
+        }
     }
 
     fn answers(&self, node: NodeId) -> Option<bool> {
-        self.services.as_ref()?.gossip.answers(node)
+        self.services.as_ref()?.gossip.is_alive(node)
     }
 
     fn connected_containers(&self) -> watch::Receiver<ConnectedContainers> {
@@ -448,68 +448,63 @@ impl NodeNetworks for Networks {
     }
 
     fn statistics(&self) -> NetworkStatistics {
-        let counts = self.network.counts();
-        let repairs = counts.repairs.into_iter();
+        let counts = self.handle.counts();
         let endpoints = self.received.lock().endpoints.clone();
         NetworkStatistics {
             networks: endpoints.map_or(0, |endpoints| endpoints.networks.len()),
             passes: counts.passes,
-            repairs: repairs.map(|(kind, count)| (kind.to_string(), count)).collect(),
+            repairs: by_name(counts.repairs),
             failed_changes: counts.refusals,
         }
     }
 
     async fn check(&self) -> Result<NetworkCheck, Error> {
         let endpoints = self.endpoints();
-        let verified = self.network.verify().await.map_err(|error| Error::temporary(&error))?;
+        let verified = self.handle.verify().await.map_err(|error| Error::temporary(&error))?;
         let found = verified.differences.into_iter().map(|difference| NetworkDifference {
             kind: difference.kind.to_string(),
             network: difference.network,
             description: difference.description,
         });
-        let counts = self.network.counts();
-        let repairs = counts.repairs.into_iter();
+        let counts = self.handle.counts();
         let mut check = NetworkCheck {
             networks: endpoints.networks.keys().copied().collect(),
             differences: found.collect(),
             unrepaired: verified.unrepaired,
             passes: counts.passes,
             pass_last_us: u64::try_from(counts.pass_last.as_micros()).unwrap_or(u64::MAX),
-            repairs: repairs.map(|(kind, count)| (kind.to_string(), count)).collect(),
+            repairs: by_name(counts.repairs),
             failed_changes: counts.refusals,
         };
         if let Some(discovery) = self.discovery() {
             let dns_check = discovery.check().await;
             check.differences.extend(dns_check.differences);
             check.unrepaired.extend(dns_check.unrepaired);
-            check.repairs.extend([("dns".to_owned(), discovery.repairs())]);
+            check.repairs.insert("dns".to_owned(), discovery.differences_found());
         }
         Ok(check)
     }
 
     async fn check_connections(&self, order: HostCheckOrder) -> HostCheck {
-        let connections = {
+        let port_check = {
             let received = self.received.lock();
             let endpoints = received.endpoints.as_deref();
-            let new = |node| Connections::new(node, &received.data_path, &order, endpoints);
-            received.node.map(new)
+            received.node.map(|node| PortCheck::new(node, &received.data_path, &order, endpoints))
         };
-        match connections {
-            Some(connections) => connections.check().await,
-            None => HostCheck::default(),
-        }
+        let Some(port_check) = port_check else { return HostCheck::default() };
+        port_check.check().await
     }
 }
 
 impl ReceivedState {
     /// Nothing is configured before the node ID and the endpoint table are known. Otherwise a
     /// restarted daemon would first remove all networks.
-    fn apply(&self, network: &NetworkHandle) {
+    fn send_inputs(&self, handle: &NetworkHandle) {
         if let (Some(node), Some(endpoints)) = (self.node, &self.endpoints) {
             let inputs = NetworkInputs::new(node, self.data_path.clone(), Arc::clone(endpoints))
                 .with_dead_nodes(Arc::clone(&self.dead_nodes))
                 .with_manager_port(self.manager_port);
-            network.set_view(Arc::new(inputs));
+            handle.set_view(Arc::new(inputs));
         }
     }
 
@@ -524,6 +519,10 @@ impl ReceivedState {
             .map(|subnet| subnet.vni)
             .collect()
     }
+}
+
+fn by_name(counts: BTreeMap<impl ToString, u64>) -> BTreeMap<String, u64> {
+    counts.into_iter().map(|(kind, count)| (kind.to_string(), count)).collect()
 }
 
 fn connect_datapath(options: datapath_client::Options, tasks: &TaskGroup) -> Datapath {

@@ -6,7 +6,6 @@ use datapath_client::DNS_ADDRESS;
 use datapath_client::resolv_conf::ResolvConf;
 use types::container_spec::DnsConfig;
 
-/// DNS settings of the user.
 pub fn user_resolv_conf(dns: &DnsConfig) -> ResolvConf {
     ResolvConf {
         servers: dns.nameservers.clone(),
@@ -15,32 +14,34 @@ pub fn user_resolv_conf(dns: &DnsConfig) -> ResolvConf {
     }
 }
 
-/// DNS settings of the node. Blocks.
+/// A file that cannot be read counts as empty.
+fn read(path: &str) -> ResolvConf {
+    ResolvConf::parse(&std::fs::read_to_string(path).unwrap_or_default())
+}
+
+/// DNS settings of the host. Blocks.
 pub fn host_resolv_conf() -> ResolvConf {
-    let text = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
-    let mut conf = ResolvConf::parse(&text);
+    let mut conf = read("/etc/resolv.conf");
     if conf.servers.is_empty() {
-        // The default of C libraries.
-        conf.servers = vec![Ipv4Addr::LOCALHOST.into()];
+        conf.servers = vec![Ipv4Addr::LOCALHOST.into()]; // The default of C libraries.
     }
     conf
 }
 
-/// DNS settings of the node for a container without user-defined networks. Blocks.
+/// DNS settings of the host for a container without user-defined networks, which queries the
+/// servers directly and so must be able to reach them. Blocks.
 pub fn reachable_resolv_conf() -> ResolvConf {
-    let upstream = std::fs::read_to_string("/run/systemd/resolve/resolv.conf");
-    let upstream = ResolvConf::parse(&upstream.unwrap_or_default());
-    reachable(host_resolv_conf(), &upstream)
+    let upstream = read("/run/systemd/resolve/resolv.conf");
+    with_reachable_servers(host_resolv_conf(), &upstream)
 }
 
 /// Removes servers at loopback addresses, which a container cannot reach. If none remain, uses the
 /// `upstream` servers of systemd-resolved, or else the embedded DNS server, which forwards queries
 /// from the namespace of the node.
-fn reachable(mut conf: ResolvConf, upstream: &ResolvConf) -> ResolvConf {
+fn with_reachable_servers(mut conf: ResolvConf, upstream: &ResolvConf) -> ResolvConf {
     conf.servers.retain(|server| !server.is_loopback());
     if conf.servers.is_empty() {
-        let others = upstream.servers.iter().filter(|server| !server.is_loopback());
-        conf.servers = others.copied().collect();
+        conf.servers.extend(upstream.servers.iter().filter(|server| !server.is_loopback()));
     }
     if conf.servers.is_empty() {
         conf.servers = vec![DNS_ADDRESS.into()];
@@ -65,7 +66,8 @@ mod tests {
             (loopback.to_owned(), loopback, "127.0.0.11"),
             ("nameserver ::1".to_owned(), "", "127.0.0.11"),
         ] {
-            let servers = reachable(ResolvConf::parse(&node), &ResolvConf::parse(upstream)).servers;
+            let host = ResolvConf::parse(&node);
+            let servers = with_reachable_servers(host, &ResolvConf::parse(upstream)).servers;
             assert_eq!(servers, [expected.parse::<IpAddr>().unwrap()], "{node}");
         }
     }

@@ -2,19 +2,20 @@
 //! [`Table`] is derived from the [`EndpointTable`]: the services and tasks that the managers send.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use background::TaskGroup;
 use executor::{DeadPeers, ProxyStatistics, RouteStatistics};
+use ipnet::IpNet;
 use proxy_client::{
     Backend, Certificate, DURATION_BOUNDS, Keys, Proxy, RouteCounts, RoutedService, Status, Table,
     Trial,
 };
 use tokio::sync::watch;
+use types::NetworkId;
 use types::certificate::RouteKeys;
-use types::endpoint_table::{EndpointTable, ServiceEndpoint};
+use types::endpoint_table::{EndpointTable, ServiceEndpoint, TaskEndpoint};
 use types::network::Affinity;
 use types::route::{Route, Tls};
 
@@ -41,8 +42,8 @@ impl Routes {
         dead_peers: watch::Receiver<DeadPeers>,
         tasks: &TaskGroup,
     ) -> Self {
-        let (proxy, service) = Proxy::new(options);
-        let supervising = service.run(tasks.stopping());
+        let (proxy, supervisor) = Proxy::new(options);
+        let supervising = supervisor.run(tasks.stopping());
         tasks.spawn("connection to the proxy", async move {
             supervising.await;
             Ok(())
@@ -64,7 +65,7 @@ impl Routes {
     }
 
     pub(crate) fn set_endpoints(&self, endpoints: Arc<EndpointTable>) {
-        // Without settings, the node has left the swarm, and must not keep the keys of its routes.
+        // The managers send settings to every node. One that has left must not keep the keys.
         if endpoints.settings.is_none() {
             self.set_keys(RouteKeys::default());
         }
@@ -78,7 +79,7 @@ impl Routes {
         self.keys.send_replace(keys);
     }
 
-    /// Waits until the proxy uses the last table, or has failed.
+    /// Waits until the last table was passed to the proxy, successfully or not, or until shutdown.
     pub(crate) async fn flush(&self) {
         let (latest_serial, _) = *self.endpoints.borrow();
         drop(self.applied.clone().wait_for(|serial| *serial >= latest_serial).await);
@@ -87,31 +88,29 @@ impl Routes {
     pub(crate) async fn statistics(&self) -> Option<ProxyStatistics> {
         self.flush().await;
         let status = self.proxy.status().await?;
-        let route = |counts: RouteCounts| {
-            Some(RouteStatistics {
-                service: counts.service.parse().ok()?,
-                route: counts.route,
-                is_candidate: counts.is_candidate,
-                responses: counts.responses.try_into().ok()?,
-                other_errors: counts.other_errors,
-                durations: DURATION_BOUNDS
-                    .iter()
-                    .copied()
-                    .chain([f64::MAX])
-                    .zip(counts.duration_buckets)
-                    .collect(),
-                seconds: counts.duration_sum,
-            })
-        };
         Some(ProxyStatistics {
             is_up: status.error.is_empty() && status.taken_ports.is_empty(),
             connections: status.connections,
-            routes: status.routes.into_iter().filter_map(route).collect(),
+            routes: status.routes.into_iter().filter_map(route_statistics).collect(),
         })
     }
 }
 
-/// Sends the latest table, keys and dead nodes to the proxy, and watches its status.
+/// `None` for malformed counts. The last bucket of durations has no upper bound.
+fn route_statistics(counts: RouteCounts) -> Option<RouteStatistics> {
+    let upper_bounds = DURATION_BOUNDS.iter().copied().chain([f64::MAX]);
+    Some(RouteStatistics {
+        service: counts.service.parse().ok()?,
+        route: counts.route,
+        is_candidate: counts.is_candidate,
+        responses: counts.responses.try_into().ok()?,
+        other_errors: counts.other_errors,
+        durations: upper_bounds.zip(counts.duration_buckets).collect(),
+        seconds: counts.duration_sum,
+    })
+}
+
+/// Sends the latest table, keys and dead peers to the proxy, and watches its status.
 struct ProxySync {
     proxy: Proxy,
     endpoints: watch::Receiver<(u64, Arc<EndpointTable>)>,
@@ -125,12 +124,12 @@ impl ProxySync {
     async fn run(mut self) {
         // `None` before the first table; `Some(None)` if the node needs no proxy.
         let mut sent = None;
-        let mut last_taken_ports = vec![];
+        let mut last_taken_ports: Vec<u32> = vec![];
         let mut last_error = String::new();
         let mut check = tokio::time::interval(CHECK_PERIOD);
         check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            let is_watched = matches!(sent, Some(Some(_))) || !self.problem.borrow().is_empty();
+            let needs_check = matches!(sent, Some(Some(_))) || !self.problem.borrow().is_empty();
             tokio::select! {
                 biased;
                 Ok(()) = self.keys.changed() => {
@@ -151,12 +150,15 @@ impl ProxySync {
                     }
                     self.applied.send_replace(serial);
                 }
-                _ = check.tick(), if is_watched => {
-                    let Status { taken_ports, error, .. } = self.proxy.status().await.unwrap_or_default();
-                    if (&taken_ports, &error) != (&last_taken_ports, &last_error) {
-                        last_taken_ports = taken_ports.clone();
-                        last_error = error.clone();
-                        self.problem.send_replace(background::blocking(move || describe(&taken_ports, error)).await);
+                _ = check.tick(), if needs_check => {
+                    // Without a status, no proxy is wanted, so there is no problem either.
+                    let Status { taken_ports, error, .. } =
+                        self.proxy.status().await.unwrap_or_default();
+                    if taken_ports != last_taken_ports || error != last_error {
+                        last_taken_ports.clone_from(&taken_ports);
+                        last_error.clone_from(&error);
+                        let describe = move || describe_problem(&taken_ports, error);
+                        self.problem.send_replace(background::blocking(describe).await);
                     }
                 }
                 else => return,
@@ -166,12 +168,13 @@ impl ProxySync {
 }
 
 /// Describes the problem of the proxy. Blocks, because it searches for the programs on taken ports.
-fn describe(taken_ports: &[u32], error: String) -> String {
+fn describe_problem(taken_ports: &[u32], error: String) -> String {
     let taken = taken_ports.iter().map(|port| {
         let program = u16::try_from(*port).ok().and_then(network::program_on_tcp_port);
         format!("port {port}/tcp is in use by {}", program.as_deref().unwrap_or("another program"))
     });
-    taken.chain(Some(error).filter(|error| !error.is_empty())).collect::<Vec<_>>().join("; ")
+    let failure = (!error.is_empty()).then_some(error);
+    taken.chain(failure).collect::<Vec<_>>().join("; ")
 }
 
 fn proxy_keys(keys: &RouteKeys) -> Keys {
@@ -183,17 +186,16 @@ fn proxy_keys(keys: &RouteKeys) -> Keys {
 }
 
 /// The ports on which this node serves routes, such as `80/tcp`.
-pub(crate) fn ports(endpoints: &EndpointTable) -> Vec<String> {
+pub(crate) fn served_ports(endpoints: &EndpointTable) -> Vec<String> {
     let Some(table) = proxy_table(endpoints) else { return vec![] };
     let mut routes = table.services.iter().flat_map(|service| &service.routes);
     let https = routes.any(|route| route.tls).then_some(table.https_port);
     let ports = [table.http_port].into_iter().chain(https);
     // The number 0 disables a port.
-    let open = ports.filter(|port| *port != 0);
-    open.map(|port| format!("{port}/tcp")).collect()
+    ports.filter(|port| *port != 0).map(|port| format!("{port}/tcp")).collect()
 }
 
-/// Derives the configuration of the proxy; `None` if this node needs no proxy.
+/// Derives the configuration of the proxy; `None` without routes or without the ingress network.
 fn proxy_table(endpoints: &EndpointTable) -> Option<Table> {
     let settings = endpoints.settings.as_ref()?.proxy.as_ref()?;
     let ingress = endpoints.networks.values().find(|network| network.spec.ingress)?.id;
@@ -201,21 +203,8 @@ fn proxy_table(endpoints: &EndpointTable) -> Option<Table> {
     let mut services: BTreeMap<_, _> =
         routed.map(|entry| (entry.service, (entry, vec![]))).collect();
     for task in endpoints.tasks.values().filter(|task| task.serving) {
-        let on_ingress = task.attachments.iter().filter(|attached| attached.network == ingress);
-        let address = on_ingress
-            .flat_map(|attachment| &attachment.addresses)
-            .map(|address| address.addr())
-            .find(IpAddr::is_ipv4);
-        if let (Some((_, tasks)), Some(IpAddr::V4(address))) =
-            (services.get_mut(&task.service), address)
-        {
-            tasks.push(Backend {
-                address: address.into(),
-                task: task.task.to_string(),
-                node: task.node.to_string(),
-                is_candidate: task.is_candidate,
-                other_routes: task.other_routes.iter().map(proxy_route).collect(),
-            });
+        if let Some((_, tasks)) = services.get_mut(&task.service) {
+            tasks.extend(backend(task, ingress));
         }
     }
     if services.is_empty() {
@@ -227,6 +216,23 @@ fn proxy_table(endpoints: &EndpointTable) -> Option<Table> {
         https_port: settings.https_port.into(),
         trusted_proxies: settings.trusted_proxies.iter().map(ToString::to_string).collect(),
         services: services.collect(),
+    })
+}
+
+/// `None` if the task has no IPv4 address on the ingress network, over which the proxy reaches it.
+fn backend(task: &TaskEndpoint, ingress: NetworkId) -> Option<Backend> {
+    let on_ingress = task.attachments.iter().filter(|attachment| attachment.network == ingress);
+    let mut addresses = on_ingress.flat_map(|attachment| &attachment.addresses);
+    let ipv4 = addresses.find_map(|address| match address {
+        IpNet::V4(address) => Some(address.addr()),
+        IpNet::V6(_) => None,
+    })?;
+    Some(Backend {
+        address: ipv4.into(),
+        task: task.task.to_string(),
+        node: task.node.to_string(),
+        is_candidate: task.is_candidate,
+        other_routes: task.other_routes.iter().map(proxy_route).collect(),
     })
 }
 
@@ -256,7 +262,7 @@ fn routed_service(service: &ServiceEndpoint, tasks: Vec<Backend>) -> RoutedServi
         routes: routing.routes.iter().map(proxy_route).collect(),
         hashes_source: service.affinity == Affinity::SourceIp,
         // During a canary or blue-green deployment, candidates are the tasks of the new version.
-        // A shadow share is the percentage of requests of which they receive a copy.
+        // They either answer a share of the requests or receive copies of it; the other share is 0.
         trial: tasks.iter().any(|task| task.is_candidate).then(|| Trial {
             share: service.candidate_share.max(routing.shadow_share).into(),
             is_shadow: routing.shadow_share > 0,

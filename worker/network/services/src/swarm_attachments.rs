@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! resume([])     the daemon has started: from now on the set is published
-//! attach(web)    publishes {web}, and waits up to 20 s
+//! attach(web)    publishes {web}, and waits for the response
 //! respond(...)   the managers have allocated 10.0.1.5: `attach` returns it
 //! detach(web)    publishes the empty set, which releases the address
 //! ```
@@ -15,51 +15,47 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use executor::{ConnectedContainers, Error};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use types::TaskId;
 use types::local::{ConnectedContainer, ContainerAttachments};
 use types::network::NetworkAttachment;
 
-/// How long a container waits for the managers.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+const MANAGERS_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// For each container, its request and the managers' response to that request.
 type Responses = BTreeMap<TaskId, (ConnectedContainer, ContainerAttachments)>;
 
-/// The containers on networks of the swarm.
 #[derive(Debug, Default)]
 pub(crate) struct SwarmAttachments {
-    /// The published copy of `requested`. `None` before [`Self::resume`], because the managers
-    /// would release the addresses of running containers that an incomplete set omits.
-    sent: watch::Sender<ConnectedContainers>,
-    requested: watch::Sender<BTreeMap<TaskId, ConnectedContainer>>,
+    /// A copy of `requested`. `None` before [`Self::resume`], because the managers would release
+    /// the addresses of running containers that an incomplete set omits.
+    published: watch::Sender<ConnectedContainers>,
+    requested: Mutex<BTreeMap<TaskId, ConnectedContainer>>,
     responses: watch::Sender<Responses>,
 }
 
 impl SwarmAttachments {
     /// Subscribes to the set of containers that the agent sends to the managers.
     pub(crate) fn watch(&self) -> watch::Receiver<ConnectedContainers> {
-        self.sent.subscribe()
+        self.published.subscribe()
     }
 
-    /// Adds the running containers of an earlier daemon. From now on, the managers receive all
-    /// containers.
+    /// Adds the running containers of an earlier daemon. From now on, the set is published.
     pub(crate) fn resume(&self, running: impl Iterator<Item = ConnectedContainer>) {
-        self.requested.send_modify(|requested| {
-            for container in running {
-                requested.entry(container.id).or_insert(container);
-            }
-        });
+        for container in running {
+            self.requested.lock().entry(container.id).or_insert(container);
+        }
         // This enables `publish`, which does nothing while the value is `None`.
-        self.sent.send_replace(Some(Arc::default()));
+        self.published.send_replace(Some(Arc::default()));
         self.publish();
     }
 
     fn publish(&self) {
-        let requested = self.requested.borrow().clone();
-        self.sent.send_if_modified(|sent| match sent {
-            Some(sent) if **sent != requested => {
-                *sent = Arc::new(requested);
+        let requested = self.requested.lock().clone();
+        self.published.send_if_modified(|published| match published {
+            Some(published) if **published != requested => {
+                *published = Arc::new(requested);
                 true
             }
             _ => false,
@@ -76,14 +72,12 @@ impl SwarmAttachments {
     ) -> Result<Vec<NetworkAttachment>, Error> {
         let id = container.id;
         let mut responses = self.responses.subscribe();
-        self.requested.send_modify(|requested| {
-            requested.insert(id, container.clone());
-        });
+        self.requested.lock().insert(id, container.clone());
         self.publish();
-        let is_response =
+        let has_response =
             |all: &Responses| all.get(&id).is_some_and(|(request, _)| *request == container);
-        let waiting = responses.wait_for(is_response);
-        let response = match tokio::time::timeout(RESPONSE_TIMEOUT, waiting).await {
+        let waiting = responses.wait_for(has_response);
+        let response = match tokio::time::timeout(MANAGERS_TIMEOUT, waiting).await {
             Ok(Ok(responses)) => responses.get(&id).map(|(_, response)| response.clone()),
             // Only the timeout occurs, because this object owns the sender.
             Ok(Err(_)) | Err(_) => None,
@@ -92,9 +86,9 @@ impl SwarmAttachments {
             Some(response) if response.problem.is_empty() => return Ok(response.attachments),
             Some(response) => response.problem,
             None => format!(
-                "no manager has attached the container to its networks within {} s: check `swarmctl info`, \
-                 and upgrade managers of earlier versions",
-                RESPONSE_TIMEOUT.as_secs()
+                "no manager has attached the container to its networks within {} s: check \
+                 `swarmctl info`, and upgrade managers of earlier versions",
+                MANAGERS_TIMEOUT.as_secs()
             ),
         };
         self.detach(id);
@@ -104,30 +98,29 @@ impl SwarmAttachments {
     /// Releases the attachments of a container. Idempotent.
     pub(crate) fn detach(&self, id: TaskId) {
         self.responses.send_if_modified(|responses| responses.remove(&id).is_some());
-        self.requested.send_if_modified(|requested| requested.remove(&id).is_some());
+        self.requested.lock().remove(&id);
         self.publish();
     }
 
-    /// Handles the managers' response `attached` to the published set `containers`.
+    /// Handles the managers' response `attached` to a set that was `published` earlier.
     pub(crate) fn respond(
         &self,
-        containers: &ConnectedContainers,
+        published: &ConnectedContainers,
         attached: Vec<ContainerAttachments>,
     ) {
-        let requested = self.requested.borrow().clone();
+        let requested = self.requested.lock().clone();
         let mut received = Responses::new();
         for response in attached {
-            let container = containers.as_ref().and_then(|all| all.get(&response.id));
+            let answered = published.as_ref().and_then(|all| all.get(&response.id));
             // A response to a request that has changed since is ignored.
-            let container =
-                container.filter(|container| requested.get(&container.id) == Some(*container));
-            let Some(container) = container else { continue };
+            let current = answered.filter(|&request| requested.get(&request.id) == Some(request));
+            let Some(request) = current else { continue };
             if !response.problem.is_empty() {
-                let container = &container.name;
+                let container = &request.name;
                 let problem = &response.problem;
                 tracing::warn!(container, problem, "failed to attach a container to the swarm");
             }
-            received.insert(response.id, (container.clone(), response));
+            received.insert(response.id, (request.clone(), response));
         }
         self.responses.send_modify(|all| all.extend(received));
     }
@@ -139,7 +132,7 @@ mod tests {
 
     use super::*;
 
-    /// The request of one container, always the same, for this network.
+    /// The request to attach the container `db` to this network.
     fn container(network: &str) -> ConnectedContainer {
         ConnectedContainer {
             id: TaskId::from_number(1),
@@ -152,7 +145,7 @@ mod tests {
     }
 
     /// An empty `problem` means success.
-    fn response(problem: &str) -> Vec<ContainerAttachments> {
+    fn responses(problem: &str) -> Vec<ContainerAttachments> {
         let id = TaskId::from_number(1);
         vec![ContainerAttachments { id, attachments: vec![], problem: problem.to_owned() }]
     }
@@ -169,8 +162,8 @@ mod tests {
             assert_eq!(request_a.as_ref().unwrap()[&TaskId::from_number(1)], container("a"));
             // A refusal for another network is ignored, so the following success counts.
             let other = BTreeMap::from([(TaskId::from_number(1), container("b"))]);
-            attachments.respond(&Some(Arc::new(other)), response("of another request"));
-            attachments.respond(&request_a, response(""));
+            attachments.respond(&Some(Arc::new(other)), responses("of another request"));
+            attachments.respond(&request_a, responses(""));
         };
         let (attached, ()) = tokio::join!(attachments.attach(container("a")), managers);
         assert_eq!(attached, Ok(vec![]));
@@ -178,7 +171,7 @@ mod tests {
         let managers = async {
             sent.changed().await.unwrap();
             let request_b = sent.borrow_and_update().clone();
-            attachments.respond(&request_b, response("not attachable"));
+            attachments.respond(&request_b, responses("not attachable"));
         };
         let (refused, ()) = tokio::join!(attachments.attach(container("b")), managers);
         assert_eq!(refused, Err(Error::Fatal("not attachable".to_owned())));

@@ -23,18 +23,18 @@ use tunnel::{PrivateKey, PublicKey};
 use types::Timestamp;
 use zeroize::{Zeroize as _, Zeroizing};
 
+/// The pace of the key rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyTiming {
     /// Time between two rotations.
     pub period: Duration,
-    /// Delay between the managers' confirmation of a key and its first use, in which other nodes
-    /// receive it.
+    /// Time for other nodes to receive a key: from the managers' confirmation to its first use.
     pub settle: Duration,
 }
 
 impl KeyTiming {
-    /// Twice a day. Recorded traffic is safe after minutes, when the session keys are deleted. The
-    /// rotation limits how long a stolen key can impersonate this node.
+    /// Twice a day suffices: WireGuard itself replaces its session keys every few minutes, which
+    /// protects recorded traffic. This limits how long a stolen key can impersonate the node.
     pub const PERIOD_DEFAULT: Duration = Duration::from_secs(12 * 3600);
 
     /// Creates the timing for a period. The delay is a minute, or a tenth of a shorter period.
@@ -57,12 +57,6 @@ struct Key {
     since: Timestamp,
 }
 
-impl Key {
-    fn new(secret: PrivateKey, since: Timestamp) -> Self {
-        Self { secret, since }
-    }
-}
-
 /// A new key first accepts packets and is published, then it is used for sending. The previous
 /// key accepts packets until the next rotation, so each peer always knows a key that works.
 #[derive(Debug, PartialEq, Eq)]
@@ -76,14 +70,14 @@ pub(crate) struct WireguardKeys {
 
 impl WireguardKeys {
     pub(crate) fn new(first: PrivateKey, now: Timestamp) -> Self {
-        Self { current: Key::new(first, now), next: None, previous: None, known_since: None }
+        let current = Key { secret: first, since: now };
+        Self { current, next: None, previous: None, known_since: None }
     }
 
     /// All keys, the preferred one first.
     pub(crate) fn secrets(&self) -> Vec<PrivateKey> {
         let others = self.next.iter().chain(&self.previous);
-        let all = std::iter::once(&self.current).chain(others);
-        all.map(|key| key.secret.clone()).collect()
+        std::iter::once(&self.current).chain(others).map(|key| key.secret.clone()).collect()
     }
 
     /// The public keys in the same order.
@@ -104,7 +98,7 @@ impl WireguardKeys {
             if now.since(self.current.since) < timing.period {
                 return false;
             }
-            self.next = Some(Key::new(generate(), now));
+            self.next = Some(Key { secret: generate(), since: now });
             self.previous = None;
             return true;
         };
@@ -112,10 +106,11 @@ impl WireguardKeys {
             self.known_since = None;
             return false;
         }
-        if now.since(*self.known_since.get_or_insert(now)) < timing.settle {
+        let known_since = *self.known_since.get_or_insert(now);
+        if now.since(known_since) < timing.settle {
             return false;
         }
-        let promoted = Key::new(next.secret.clone(), now);
+        let promoted = Key { secret: next.secret.clone(), since: now };
         self.previous = Some(std::mem::replace(&mut self.current, promoted));
         self.next = None;
         self.known_since = None;
@@ -138,7 +133,7 @@ pub(crate) struct WireguardKeyFile(PathBuf);
 #[derive(Serialize, Deserialize)]
 struct StoredKey {
     secret: [u8; 32],
-    since: u64,
+    since: u64, // The value of a `Timestamp`.
 }
 
 #[derive(Serialize, Deserialize)]
@@ -162,36 +157,38 @@ impl WireguardKeyFile {
 
     /// Reads the keys; `None` if the file is missing or invalid.
     pub(crate) fn read(&self) -> Option<WireguardKeys> {
-        let text = match std::fs::read(&self.0) {
+        let read = match std::fs::read(&self.0) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
-            read => read.map(Zeroizing::new),
+            result => result.map(Zeroizing::new),
         };
-        let stored = text
-            .and_then(|text| Ok(serde_json::from_slice::<StoredKeys>(&text)?))
+        let stored = read
+            .and_then(|json| Ok(serde_json::from_slice::<StoredKeys>(&json)?))
             .inspect_err(|error| {
                 let path = self.0.display();
                 tracing::warn!(%path, %error, "failed to read WireGuard keys, generating new keys");
-            });
-        let key = |stored: &StoredKey| {
-            Key::new(PrivateKey::from_bytes(&stored.secret), Timestamp(stored.since))
+            })
+            .ok()?;
+        let restore = |key: &StoredKey| Key {
+            secret: PrivateKey::from_bytes(&key.secret),
+            since: Timestamp(key.since),
         };
-        stored.ok().map(|stored| WireguardKeys {
-            current: key(&stored.current),
-            next: stored.next.as_ref().map(key),
-            previous: stored.previous.as_ref().map(key),
+        Some(WireguardKeys {
+            current: restore(&stored.current),
+            next: stored.next.as_ref().map(restore),
+            previous: stored.previous.as_ref().map(restore),
             known_since: None,
         })
     }
 
-    /// Saves the keys for the next daemon.
-    pub(crate) fn write(&self, ring: &WireguardKeys) -> io::Result<()> {
+    /// Saves the keys, so that a restarted daemon keeps them.
+    pub(crate) fn write(&self, keys: &WireguardKeys) -> io::Result<()> {
         let stored = |key: &Key| StoredKey { secret: *key.secret.to_bytes(), since: key.since.0 };
-        let text = Zeroizing::new(serde_json::to_vec(&StoredKeys {
-            current: stored(&ring.current),
-            next: ring.next.as_ref().map(stored),
-            previous: ring.previous.as_ref().map(stored),
+        let json = Zeroizing::new(serde_json::to_vec(&StoredKeys {
+            current: stored(&keys.current),
+            next: keys.next.as_ref().map(stored),
+            previous: keys.previous.as_ref().map(stored),
         })?);
-        files::replace_volatile(&self.0, &text)
+        files::replace_volatile(&self.0, &json)
     }
 }
 
@@ -216,13 +213,13 @@ mod tests {
         numbers.iter().map(|number| key(*number).public().0).collect()
     }
 
-    fn keys_in_order(ring: &WireguardKeys) -> Vec<[u8; 32]> {
-        ring.public().iter().map(|key| key.0).collect()
+    fn keys_in_order(keys: &WireguardKeys) -> Vec<[u8; 32]> {
+        keys.public().iter().map(|key| key.0).collect()
     }
 
     #[test]
     fn key_is_published_before_it_is_used() {
-        let mut ring = WireguardKeys::new(key(1), at(0));
+        let mut keys = WireguardKeys::new(key(1), at(0));
         // Time, keys known to the managers, whether the keys change, and their order afterwards.
         let steps: [(u64, &[u8], bool, &[u8]); 10] = [
             (0, &[], false, &[1]),
@@ -244,23 +241,23 @@ mod tests {
                 last_key_number += 1;
                 key(last_key_number)
             };
-            let has_changed = ring.advance(at(secs), &public_keys(known), TIMING, generate);
+            let has_changed = keys.advance(at(secs), &public_keys(known), TIMING, generate);
             assert_eq!(has_changed, changes, "at {secs}");
-            assert_eq!(keys_in_order(&ring), public_keys(expected), "at {secs}");
+            assert_eq!(keys_in_order(&keys), public_keys(expected), "at {secs}");
         }
     }
 
     #[test]
     fn next_rotation_time_is_known() {
-        let mut ring = WireguardKeys::new(key(1), at(0));
-        assert_eq!(ring.due_at(TIMING), Some(at(100)));
-        assert!(ring.advance(at(100), &[], TIMING, || key(2)));
-        assert_eq!(ring.due_at(TIMING), None, "the new key must be published first");
-        assert!(!ring.advance(at(120), &public_keys(&[2]), TIMING, || key(3)));
-        assert_eq!(ring.due_at(TIMING), Some(at(130)));
+        let mut keys = WireguardKeys::new(key(1), at(0));
+        assert_eq!(keys.due_at(TIMING), Some(at(100)));
+        assert!(keys.advance(at(100), &[], TIMING, || key(2)));
+        assert_eq!(keys.due_at(TIMING), None, "the new key must be published first");
+        assert!(!keys.advance(at(120), &public_keys(&[2]), TIMING, || key(3)));
+        assert_eq!(keys.due_at(TIMING), Some(at(130)));
         // If the managers lose the next key, the rotation waits for a new confirmation.
-        assert!(!ring.advance(at(131), &public_keys(&[1]), TIMING, || key(3)));
-        assert_eq!(ring.due_at(TIMING), None);
+        assert!(!keys.advance(at(131), &public_keys(&[1]), TIMING, || key(3)));
+        assert_eq!(keys.due_at(TIMING), None);
     }
 
     #[test]
@@ -268,12 +265,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = WireguardKeyFile::in_dir(dir.path());
         assert_eq!(file.read(), None);
-        let mut ring = WireguardKeys::new(key(1), at(0));
-        file.write(&ring).unwrap();
+        let mut keys = WireguardKeys::new(key(1), at(0));
+        file.write(&keys).unwrap();
         assert_eq!(file.read(), Some(WireguardKeys::new(key(1), at(0))));
-        ring.advance(at(100), &[], TIMING, || key(2));
-        file.write(&ring).unwrap();
-        assert_eq!(file.read().as_ref(), Some(&ring));
+        keys.advance(at(100), &[], TIMING, || key(2));
+        file.write(&keys).unwrap();
+        assert_eq!(file.read().as_ref(), Some(&keys));
         let mode = std::fs::metadata(&file.0).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         std::fs::write(&file.0, "not JSON").unwrap();
@@ -281,8 +278,8 @@ mod tests {
     }
 
     #[test]
-    fn settle_time_is_limited_by_key_lifetime() {
+    fn settle_time_is_at_most_a_tenth_of_the_period() {
         let settle = |secs| KeyTiming::every(Duration::from_secs(secs)).settle.as_secs();
-        assert_eq!((settle(43_200), settle(100)), (60, 10));
+        assert_eq!([43_200, 100].map(settle), [60, 10]);
     }
 }

@@ -1,13 +1,14 @@
-//! Coalesces packets of a TCP flow, so that the kernel receives many at once: they are written
-//! to the TAP device as one large frame, whose TAP header ([`VnetHeader`]) has their size.
+//! Coalesces packets of a TCP flow, so that the kernel receives many at once: they are written to
+//! the TAP device as one large frame, whose [`VnetHeader`] has the payload size of each packet.
 
-use crate::frame::{ETHERNET_LEN, Family, TcpOffsets};
+use crate::frame::{
+    ETHERNET_LEN, Family, IPV4_HEADER_LEN, IPV6_HEADER_LEN, TCP_CHECKSUM_AT, TCP_FLAGS_AT,
+    TcpOffsets,
+};
 use crate::segment::{VNET_HEADER_LEN, VnetHeader};
 
 /// Longest coalesced frame in bytes, limited by IP's 16-bit length.
 const COALESCED_MAX: usize = 65_000;
-/// Additional capacity of the buffer: more than one packet of a usual MTU.
-const SPARE_BYTES: usize = 2000;
 
 const TCP_ACK: u8 = 0x10;
 const TCP_PSH: u8 = 0x08;
@@ -19,7 +20,7 @@ pub(crate) struct Coalescer {
     pending: Vec<u8>,
     /// Offsets in the waiting frame; `None` if it is not TCP, or no frame waits.
     tcp: Option<TcpOffsets>,
-    /// Payload size of the first packet. All others except the last have the same size.
+    /// TCP payload size of the first packet, or 0. All others except the last have the same size.
     segment_size: usize,
     packet_count: usize,
 }
@@ -27,7 +28,7 @@ pub(crate) struct Coalescer {
 impl Coalescer {
     pub(crate) fn new() -> Self {
         Self {
-            pending: Vec::with_capacity(VNET_HEADER_LEN + COALESCED_MAX + SPARE_BYTES),
+            pending: Vec::with_capacity(VNET_HEADER_LEN + COALESCED_MAX),
             tcp: None,
             segment_size: 0,
             packet_count: 0,
@@ -36,18 +37,18 @@ impl Coalescer {
 
     /// Adds a frame. `write` receives completed frames with their TAP header.
     pub(crate) fn push(&mut self, frame: &[u8], mut write: impl FnMut(&[u8])) {
-        if self.continues_pending(frame) {
-            let tcp = self.tcp.expect("only TCP joins");
-            self.pending.extend_from_slice(&frame[tcp.data..]);
-            // Byte 13 of the TCP header has the flags.
-            self.pending[VNET_HEADER_LEN + tcp.header + 13] |= tcp.flags(frame) & TCP_PSH;
+        if let Some(tcp) = self.tcp.filter(|&tcp| self.continues_pending(frame, tcp)) {
+            self.pending.extend_from_slice(&frame[tcp.payload_start..]);
+            self.pending[VNET_HEADER_LEN + tcp.header_start + TCP_FLAGS_AT] |=
+                tcp.flags(frame) & TCP_PSH;
             self.packet_count += 1;
         } else {
             self.flush(&mut write);
             self.pending.resize(VNET_HEADER_LEN, 0);
             self.pending.extend_from_slice(frame);
             self.tcp = TcpOffsets::find(frame);
-            self.segment_size = self.tcp.map_or(0, |tcp| packet_end(frame, tcp) - tcp.data);
+            self.segment_size =
+                self.tcp.map_or(0, |tcp| packet_end(frame, tcp) - tcp.payload_start);
             self.packet_count = 1;
         }
         if !self.may_grow() {
@@ -55,7 +56,6 @@ impl Coalescer {
         }
     }
 
-    /// Writes the waiting frame.
     pub(crate) fn flush(&mut self, mut write: impl FnMut(&[u8])) {
         if self.pending.is_empty() {
             return;
@@ -65,13 +65,13 @@ impl Coalescer {
         {
             let frame = &mut self.pending[VNET_HEADER_LEN..];
             tcp.set_lengths(frame);
-            let pseudo = tcp.pseudo_sum(frame, frame.len() - tcp.header);
-            // The kernel completes the checksum (bytes 16 and 17) from the pseudo header's sum.
-            let partial = crate::frame::fold(pseudo);
-            frame[tcp.header + 16..tcp.header + 18].copy_from_slice(&partial.to_be_bytes());
+            let pseudo = tcp.pseudo_sum(frame, frame.len() - tcp.header_start);
+            // The kernel completes the checksum from the pseudo header's sum, folded to 16 bits.
+            let at = tcp.header_start + TCP_CHECKSUM_AT;
+            frame[at..at + 2].copy_from_slice(&crate::frame::fold(pseudo).to_be_bytes());
             let segment_size =
                 u16::try_from(self.segment_size).expect("a packet's data is below 64 KiB");
-            let header = VnetHeader::coalesced(tcp, segment_size).write();
+            let header = VnetHeader::coalesced(tcp, segment_size).to_bytes();
             self.pending[..VNET_HEADER_LEN].copy_from_slice(&header);
         }
         write(&self.pending);
@@ -79,30 +79,27 @@ impl Coalescer {
         self.tcp = None;
     }
 
+    /// Whether further packets can follow. A shorter packet or a PSH flag ends the frame.
     fn may_grow(&self) -> bool {
+        let Some(tcp) = self.tcp else { return false };
         let frame = &self.pending[VNET_HEADER_LEN..];
-        self.tcp.is_some_and(|tcp| {
-            let payload_len = frame.len() - tcp.data;
-            // A shorter packet or a PSH flag ends the frame.
-            self.segment_size > 0
-                && payload_len.is_multiple_of(self.segment_size)
-                && tcp.flags(frame) == TCP_ACK
-                // Padding after the first packet would become part of the payload.
-                && (self.packet_count > 1 || packet_end(frame, tcp) == frame.len())
-        })
+        let payload_len = frame.len() - tcp.payload_start;
+        let all_are_full = self.segment_size > 0 && payload_len.is_multiple_of(self.segment_size);
+        // Padding after the first packet would become part of the payload.
+        let is_padded = self.packet_count == 1 && packet_end(frame, tcp) != frame.len();
+        all_are_full && tcp.flags(frame) == TCP_ACK && !is_padded
     }
 
-    /// Whether `frame` continues the waiting frame.
-    fn continues_pending(&self, frame: &[u8]) -> bool {
-        let Some(tcp) = self.tcp else { return false };
+    /// Whether `frame` continues the waiting frame, which has the offsets `tcp`.
+    fn continues_pending(&self, frame: &[u8], tcp: TcpOffsets) -> bool {
         let pending = &self.pending[VNET_HEADER_LEN..];
         if TcpOffsets::find(frame) != Some(tcp) || packet_end(frame, tcp) != frame.len() {
             return false;
         }
-        let payload_len = frame.len() - tcp.data;
-        let next_sequence = tcp
-            .sequence(pending)
-            .wrapping_add(u32::try_from(pending.len() - tcp.data).unwrap_or(u32::MAX));
+        let payload_len = frame.len() - tcp.payload_start;
+        let pending_len =
+            u32::try_from(pending.len() - tcp.payload_start).expect("a frame is below 4 GiB");
+        let next_sequence = tcp.sequence(pending).wrapping_add(pending_len);
         payload_len > 0
             && payload_len <= self.segment_size
             && pending.len() + payload_len < COALESCED_MAX
@@ -112,34 +109,34 @@ impl Coalescer {
     }
 }
 
-/// End of the packet according to its length field; padding may follow.
+/// End of the packet according to its length field, which can be wrong. Padding may follow.
 fn packet_end(frame: &[u8], tcp: TcpOffsets) -> usize {
-    let word = |at: usize| usize::from(u16::from_be_bytes([frame[at], frame[at + 1]]));
+    let ip = &frame[ETHERNET_LEN..];
+    let length_at = |at: usize| usize::from(u16::from_be_bytes([ip[at], ip[at + 1]]));
     let end = match tcp.family {
-        Family::V4 => ETHERNET_LEN + word(ETHERNET_LEN + 2),
-        Family::V6 => ETHERNET_LEN + 40 + word(ETHERNET_LEN + 4),
+        Family::V4 => ETHERNET_LEN + length_at(2),
+        Family::V6 => ETHERNET_LEN + IPV6_HEADER_LEN + length_at(4),
     };
-    end.clamp(tcp.data, frame.len().max(tcp.data))
+    end.clamp(tcp.payload_start, frame.len().max(tcp.payload_start))
 }
 
-/// Whether the headers are equal except for length, identification, checksums, sequence number and
-/// PSH.
+/// Whether the headers are equal except for length, ID, checksums, sequence number and PSH.
 fn same_flow(pending: &[u8], frame: &[u8], tcp: TcpOffsets) -> bool {
     let same = |from: usize, to: usize| pending[from..to] == frame[from..to];
-    let ip = ETHERNET_LEN;
+    let same_ip = |from: usize, to: usize| same(ETHERNET_LEN + from, ETHERNET_LEN + to);
+    let same_tcp = |from: usize, to: usize| same(tcp.header_start + from, tcp.header_start + to);
     let same_ip_header = match tcp.family {
         // Version and traffic class, then flags to protocol, then addresses.
-        Family::V4 => same(ip, ip + 2) && same(ip + 6, ip + 10) && same(ip + 12, ip + 20),
-        Family::V6 => same(ip, ip + 4) && same(ip + 6, ip + 40),
+        Family::V4 => same_ip(0, 2) && same_ip(6, 10) && same_ip(12, IPV4_HEADER_LEN),
+        // Version to flow label, then everything after the length.
+        Family::V6 => same_ip(0, 4) && same_ip(6, IPV6_HEADER_LEN),
     };
-    let start = tcp.header;
-    // Ports, acknowledgment number, header length, window, urgent pointer and options.
-    same(0, ETHERNET_LEN)
-        && same_ip_header
-        && same(start, start + 4)
-        && same(start + 8, start + 13)
-        && same(start + 14, start + 16)
-        && same(start + 18, tcp.data)
+    // Ports, then acknowledgment number and header length, window, and all after the checksum.
+    let same_tcp_header = same_tcp(0, 4)
+        && same_tcp(8, TCP_FLAGS_AT)
+        && same_tcp(TCP_FLAGS_AT + 1, TCP_CHECKSUM_AT)
+        && same_tcp(TCP_CHECKSUM_AT + 2, tcp.payload_start - tcp.header_start);
+    same(0, ETHERNET_LEN) && same_ip_header && same_tcp_header
 }
 
 #[cfg(test)]
@@ -182,9 +179,9 @@ mod tests {
             prop_assert_eq!(written.len(), 1);
             let frame = &written[0][VNET_HEADER_LEN..];
             let tcp = TcpOffsets::find(frame).unwrap();
-            prop_assert_eq!(&frame[tcp.data..], &data[..]);
-            // Segmenting it again returns the same packets with valid checksums.
-            let header = VnetHeader::read(written[0][..VNET_HEADER_LEN].try_into().unwrap());
+            prop_assert_eq!(&frame[tcp.payload_start..], &data[..]);
+            // Segmenting it again returns packets with valid checksums.
+            let header = VnetHeader::from_bytes(written[0][..VNET_HEADER_LEN].try_into().unwrap());
             let mut again = vec![];
             let collect = |packet: &[u8]| again.push(packet.to_vec());
             for_each_packet(header, &mut frame.to_vec(), &mut vec![], collect).unwrap();
@@ -197,19 +194,17 @@ mod tests {
         ) {
             let total: usize = frames.iter().map(Vec::len).sum();
             let written = coalesce(&frames);
-            let written_len: usize = written.iter().map(|out| out.len() - VNET_HEADER_LEN).sum();
-            prop_assert_eq!(written_len, total);
+            let lengths = written.iter().map(|bytes| bytes.len() - VNET_HEADER_LEN);
+            prop_assert_eq!(lengths.sum::<usize>(), total);
         }
     }
 
     #[test]
     fn other_flows_and_gaps_are_not_coalesced() {
-        let first = segments(Family::V4, &[1; 1000], 500)[0].clone();
-        let mut other = segments(Family::V4, &[1; 1000], 500)[1].clone();
-        let source_port_offset = ETHERNET_LEN + 20;
-        other[source_port_offset] ^= 1;
-        assert_eq!(coalesce(&[first.clone(), other]).len(), 2, "another port");
-        let gap = segments(Family::V4, &[1; 1500], 500)[2].clone();
-        assert_eq!(coalesce(&[first, gap]).len(), 2, "a gap in the sequence");
+        let [first, mut second, third]: [Vec<u8>; 3] =
+            segments(Family::V4, &[1; 1500], 500).try_into().unwrap();
+        second[ETHERNET_LEN + IPV4_HEADER_LEN] ^= 1; // The source port.
+        assert_eq!(coalesce(&[first.clone(), second]).len(), 2, "another port");
+        assert_eq!(coalesce(&[first, third]).len(), 2, "a gap in the sequence");
     }
 }

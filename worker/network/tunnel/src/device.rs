@@ -14,14 +14,14 @@ use crate::segment::VNET_HEADER_LEN;
 
 // Flags of `linux/if_tun.h`.
 const IFF_TAP: u16 = 0x0002;
-const IFF_NO_PI: u16 = 0x1000;
-const IFF_VNET_HDR: u16 = 0x4000;
-const TUN_F_CSUM: libc::c_ulong = 0x01;
-const TUN_F_TSO4: libc::c_ulong = 0x02;
-const TUN_F_TSO6: libc::c_ulong = 0x04;
+const IFF_NO_PI: u16 = 0x1000; // No "packet information" before each frame.
+const IFF_VNET_HDR: u16 = 0x4000; // A `virtio_net_hdr` before each frame.
+const TUN_F_CSUM: libc::c_ulong = 0x01; // Checksum offload.
+const TUN_F_TSO4: libc::c_ulong = 0x02; // TCP segmentation offload for IPv4.
+const TUN_F_TSO6: libc::c_ulong = 0x04; // The same for IPv6.
 
-/// Control device, and its major and minor number.
-const CONTROL: &str = "/dev/net/tun";
+/// The file through which TAP devices are created, and its major and minor number.
+const CONTROL_PATH: &str = "/dev/net/tun";
 const CONTROL_MAJOR: u32 = 10;
 const CONTROL_MINOR: u32 = 200;
 
@@ -30,27 +30,27 @@ const TUNSETIFF: libc::c_ulong = 0x4004_54ca;
 const TUNSETOFFLOAD: libc::c_ulong = 0x4004_54d0;
 const TUNSETVNETHDRSZ: libc::c_ulong = 0x4004_54d8;
 
-/// A TAP device that is deleted when closed, so that no plaintext path remains.
+/// A TAP device. The kernel deletes it when its last descriptor is closed.
 #[derive(Debug)]
 pub(crate) struct Device(File);
 
 impl Device {
     /// Creates the device in the network namespace of the calling thread.
     pub(crate) fn create(name: &str) -> io::Result<Self> {
-        // A `struct ifreq`: the name in the first 16 bytes, followed by the flags.
-        let mut request = [0u8; 40];
         if name.is_empty() || name.len() >= libc::IFNAMSIZ || name.contains(['/', '\0']) {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
                 format!("{name:?} is not a device name of 1 to 15 bytes"),
             ));
         }
+        // A `struct ifreq`: the name, followed by the flags.
+        let mut request = [0u8; size_of::<libc::ifreq>()];
         request[..name.len()].copy_from_slice(name.as_bytes());
         let flags = (IFF_TAP | IFF_NO_PI | IFF_VNET_HDR).to_ne_bytes();
-        request[16..18].copy_from_slice(&flags);
-        let file = open_control(Path::new(CONTROL))?;
+        request[libc::IFNAMSIZ..][..flags.len()].copy_from_slice(&flags);
+        let file = open_control(Path::new(CONTROL_PATH))?;
         let fd = file.as_raw_fd();
-        // SAFETY: the request is a `struct ifreq` of 40 bytes that outlives the call.
+        // SAFETY: the request has the size of a `struct ifreq`, and outlives the call.
         check_ioctl(unsafe { libc::ioctl(fd, TUNSETIFF as _, request.as_mut_ptr()) })?;
         let header_len = libc::c_int::try_from(VNET_HEADER_LEN).expect("the header has ten bytes");
         // SAFETY: the argument is a pointer to an int that outlives the call.
@@ -122,9 +122,8 @@ fn create_control(path: &Path) -> io::Result<()> {
     let mode = Mode::from_raw_mode(0o666);
     let number = rustix::fs::makedev(CONTROL_MAJOR, CONTROL_MINOR);
     match mknodat(CWD, path, FileType::CharacterDevice, mode, number) {
-        Ok(()) => Ok(chmod(path, mode)?),
-        // Created in the meantime.
-        Err(Errno::EXIST) => Ok(()),
+        Ok(()) => Ok(chmod(path, mode)?), // The umask has restricted the mode.
+        Err(Errno::EXIST) => Ok(()),      // Created in the meantime.
         Err(errno) => Err(errno.into()),
     }
 }

@@ -1,5 +1,6 @@
 //! Tunnel threads and their handle. A *peer* is another node, identified by its *index* (its number
-//! in the cluster). A *link* has the WireGuard sessions between one key of each of the two nodes.
+//! in the cluster). A *link* has the WireGuard sessions between one key of each of the two nodes,
+//! and its *slot* identifies it in packets. A *segment* is a network with its TAP device.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -16,7 +17,7 @@ use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
 
 use crate::peers::{Link, Peer};
 use crate::socket::Socket;
-use crate::table::{Devices, Segment, Table};
+use crate::table::{AdoptedDevices, Segment, Table};
 use crate::{DesiredTunnels, Error};
 
 mod receive;
@@ -39,7 +40,7 @@ const READS_PER_TURN: usize = 64;
 
 type ThreadMain = fn(&Shared);
 
-/// Packet counters since the start.
+/// Totals since the start. Frames pass the TAP devices, and encrypted packets the sockets.
 #[derive(Debug, Default)]
 pub struct Counters {
     /// Packets encrypted and sent.
@@ -56,15 +57,15 @@ pub struct Counters {
     pub failed: AtomicU64,
 }
 
-fn count(counter: &AtomicU64) {
+fn increment(counter: &AtomicU64) {
     counter.fetch_add(1, Ordering::Relaxed);
 }
 
+/// The state of the three threads and the handle.
 struct Shared {
-    /// The current keys, peers, links and devices.
     table: ArcSwap<Table>,
-    /// Serializes updates and holds adopted devices that no table uses yet.
-    adopted_devices: Mutex<Devices>,
+    /// Serializes updates, and holds the devices of a previous process until the next update.
+    adopted_devices: Mutex<AdoptedDevices>,
     v4: Socket,
     /// `None` on machines without IPv6.
     v6: Option<Socket>,
@@ -91,10 +92,8 @@ impl Tunnel {
         let v6 = match bind(IpAddr::V6(Ipv6Addr::UNSPECIFIED)) {
             Ok(socket) => Some(socket),
             Err(error) => {
-                tracing::info!(
-                    error = failure::chain(&error),
-                    "IPv6 not available for encrypted networks"
-                );
+                let error = failure::chain(&error);
+                tracing::info!(error, "IPv6 not available for encrypted networks");
                 None
             }
         };
@@ -136,8 +135,8 @@ impl Tunnel {
         let shared = &self.shared;
         let mut devices = shared.adopted_devices.lock();
         let previous = shared.table.load_full();
-        let (next, errors) = previous.next(desired, &mut devices);
-        devices.clear();
+        let (next, errors) = previous.updated_for(desired, &mut devices);
+        devices.clear(); // Deletes the adopted devices that are no longer desired.
         let new_links: Vec<_> = next
             .links
             .values()
@@ -163,9 +162,9 @@ impl Tunnel {
     /// many open files; the devices are deleted then.
     pub fn into_devices(self) -> io::Result<Vec<(String, OwnedFd)>> {
         let table = self.shared.table.load_full();
-        let share =
+        let duplicate =
             |segment: &Arc<Segment>| Ok((segment.device_name.clone(), segment.device.share()?));
-        let devices: io::Result<Vec<_>> = table.segments.values().map(share).collect();
+        let devices: io::Result<Vec<_>> = table.segments.values().map(duplicate).collect();
         // The threads have stopped reading when this returns.
         drop(self);
         devices
@@ -175,17 +174,17 @@ impl Tunnel {
         &self.shared.counters
     }
 
-    /// The index of each peer, and whether there is a session with it.
+    /// The index of each peer, and whether any link to it is established.
     pub fn peers(&self) -> Vec<(u32, bool)> {
         let table = self.shared.table.load();
-        let is_ready = |peer: &Peer| peer.links.iter().any(|link| link.is_established());
+        let has_session = |peer: &Peer| peer.links.iter().any(|link| link.is_established());
         let mut peers: Vec<_> =
-            table.peers.iter().map(|(index, peer)| (*index, is_ready(peer))).collect();
+            table.peers.iter().map(|(index, peer)| (*index, has_session(peer))).collect();
         peers.sort_unstable();
         peers
     }
 
-    /// Whether there is a session with a node for the preferred keys.
+    /// Whether the link to a peer for the first, preferred key of both nodes is established.
     pub fn is_established(&self, peer: u32) -> bool {
         let table = self.shared.table.load();
         let first = table.peers.get(&peer).and_then(|peer| peer.links.first());
@@ -213,15 +212,16 @@ impl Shared {
         }
     }
 
+    /// Sends a buffer with one or more packets of `packet_size`; the last one may be shorter.
     fn send(&self, packets: &[u8], packet_size: usize, to: SocketAddr) {
         let socket = match (to, &self.v6) {
             (SocketAddr::V4(_), _) => &self.v4,
             (SocketAddr::V6(_), Some(socket)) => socket,
-            (SocketAddr::V6(_), None) => return count(&self.counters.failed),
+            (SocketAddr::V6(_), None) => return increment(&self.counters.failed),
         };
         if let Err(error) = socket.send(packets, packet_size, to) {
             tracing::debug!(%error, %to, "failed to send encrypted packets");
-            count(&self.counters.failed);
+            increment(&self.counters.failed);
         }
     }
 
@@ -251,7 +251,7 @@ fn wait(wake: &OwnedFd, fds: &[&dyn AsFd], timeout: Option<Duration>) -> Vec<boo
         tracing::error!(%error, "failed to poll tunnel sockets");
     }
     if !polled[0].revents().is_empty() {
-        let _ = rustix::io::read(wake, &mut [0; 8]);
+        let _ = rustix::io::read(wake, &mut [0; 8]); // This only resets the eventfd.
     }
     polled[1..].iter().map(|fd| !fd.revents().is_empty()).collect()
 }
@@ -269,20 +269,20 @@ fn run_timers(shared: &Shared) {
         }
         for peer in table.peers.values() {
             for (position, link) in peer.links.iter().enumerate() {
-                // The side with the lower index keeps the first link alive; other links may expire.
-                let keep_ready = position == 0 && table.index < link.peer;
-                run_link_timers(shared, link, keep_ready);
+                // The node with the lower index renews the first link; other links may expire.
+                let must_renew = position == 0 && table.own_index < link.peer_index;
+                run_link_timers(shared, link, must_renew);
             }
         }
     }
 }
 
-/// Runs the timers of a link. With `keep_ready`, an expired session starts a new handshake.
-fn run_link_timers(shared: &Shared, link: &Link, keep_ready: bool) {
+/// Runs the timers of a link. With `must_renew`, an expired session starts a new handshake.
+fn run_link_timers(shared: &Shared, link: &Link, must_renew: bool) {
     let mut out = [0; HANDSHAKE_BYTES];
     let mut sessions = link.lock();
     let result = match sessions.update_timers(&mut out) {
-        TunnResult::Err(_) if keep_ready => {
+        TunnResult::Err(_) if must_renew => {
             // The session gave up, or its keys were wiped after a long idle time.
             let force_resend = true;
             sessions.format_handshake_initiation(&mut out, force_resend)

@@ -1,15 +1,25 @@
-//! Layout of Ethernet frames, and the Internet checksum.
+//! Layout and checksums of Ethernet frames, for splitting and coalescing TCP, and a flow hash.
+
+use std::ops::Range;
 
 use types::network::Mac;
 
 pub(crate) const ETHERNET_LEN: usize = 14;
+pub(crate) const ETHER_TYPE: Range<usize> = 12..ETHERNET_LEN;
+pub(crate) const IPV4_HEADER_LEN: usize = 20;
+pub(crate) const IPV6_HEADER_LEN: usize = 40;
+const TCP_HEADER_LEN_MIN: usize = 20;
+
+// Offsets in a TCP header.
+pub(crate) const TCP_SEQUENCE_AT: usize = 4;
+pub(crate) const TCP_FLAGS_AT: usize = 13;
+pub(crate) const TCP_CHECKSUM_AT: usize = 16;
 
 const TYPE_IPV4: [u8; 2] = [0x08, 0x00];
-const TYPE_IPV6: [u8; 2] = [0x86, 0xdd];
+pub(crate) const TYPE_IPV6: [u8; 2] = [0x86, 0xdd];
+const PROTOCOL_TCP: u8 = 6;
 
-pub(crate) const PROTOCOL_TCP: u8 = 6;
-
-/// Adds `bytes` to a ones' complement sum.
+/// Adds `bytes` to the ones' complement sum `start`, which is 0 for a new sum.
 pub(crate) fn sum(start: u32, bytes: &[u8]) -> u32 {
     // 64 bits hold the carries of any frame.
     let mut total = u64::from(start);
@@ -50,7 +60,6 @@ pub(crate) fn macs(frame: &[u8]) -> Option<(Mac, Mac)> {
     Some((to, from))
 }
 
-/// IP families with segmentation offload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Family {
     V4,
@@ -61,46 +70,41 @@ pub(crate) enum Family {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TcpOffsets {
     pub(crate) family: Family,
-    /// Start of the TCP header.
-    pub(crate) header: usize,
-    /// Start of the payload.
-    pub(crate) data: usize,
+    pub(crate) header_start: usize,
+    pub(crate) payload_start: usize,
 }
 
 impl TcpOffsets {
     /// Finds TCP directly after IPv4 or IPv6 without options, fragments or extension headers.
     pub(crate) fn find(frame: &[u8]) -> Option<Self> {
-        let ether_type: [u8; 2] = frame.get(12..ETHERNET_LEN)?.try_into().ok()?;
+        let ether_type: [u8; 2] = frame.get(ETHER_TYPE)?.try_into().ok()?;
         let ip = &frame[ETHERNET_LEN..];
-        let (is_plain_tcp, family, ip_len) = match ether_type {
-            TYPE_IPV4 => {
-                // Version 4 with a header of 20 bytes; no "more fragments" flag or fragment offset.
-                let is_plain_tcp = *ip.first()? == 0x45
-                    && *ip.get(9)? == PROTOCOL_TCP
-                    && ip[6] & 0x3f == 0
-                    && ip[7] == 0;
-                (is_plain_tcp, Family::V4, 20)
+        let (family, ip_len) = match (ether_type, ip) {
+            // Version 4 with a header of 20 bytes; no "more fragments" flag or fragment offset.
+            (TYPE_IPV4, &[0x45, _, _, _, _, _, fragment, 0, _, PROTOCOL_TCP, ..])
+                if fragment & 0x3f == 0 =>
+            {
+                (Family::V4, IPV4_HEADER_LEN)
             }
-            TYPE_IPV6 => {
-                let is_plain_tcp = ip.first()? >> 4 == 6 && *ip.get(6)? == PROTOCOL_TCP;
-                (is_plain_tcp, Family::V6, 40)
+            (TYPE_IPV6, &[version, _, _, _, _, _, PROTOCOL_TCP, ..]) if version >> 4 == 6 => {
+                (Family::V6, IPV6_HEADER_LEN)
             }
             _ => return None,
         };
-        if !is_plain_tcp {
-            return None;
-        }
-        let header = ETHERNET_LEN + ip_len;
-        let header_len = usize::from(frame.get(header + 12)? >> 4) * 4;
-        let data = header + header_len;
-        (header_len >= 20 && data <= frame.len()).then_some(Self { family, header, data })
+        let header_start = ETHERNET_LEN + ip_len;
+        // The four bits before the flags are the length of the header, in words of four bytes.
+        let header_len = usize::from(frame.get(header_start + TCP_FLAGS_AT - 1)? >> 4) * 4;
+        let payload_start = header_start + header_len;
+        let is_complete = header_len >= TCP_HEADER_LEN_MIN && payload_start <= frame.len();
+        is_complete.then_some(Self { family, header_start, payload_start })
     }
 
     /// The sum of the pseudo header, with which TCP's checksum starts.
     pub(crate) fn pseudo_sum(self, frame: &[u8], tcp_len: usize) -> u32 {
+        // Source and destination are the last fields of the IP header.
         let addresses = match self.family {
-            Family::V4 => &frame[ETHERNET_LEN + 12..ETHERNET_LEN + 20],
-            Family::V6 => &frame[ETHERNET_LEN + 8..ETHERNET_LEN + 40],
+            Family::V4 => &frame[self.header_start - 2 * 4..self.header_start],
+            Family::V6 => &frame[self.header_start - 2 * 16..self.header_start],
         };
         let len = u32::try_from(tcp_len).expect("a frame is shorter than 4 GiB");
         sum(u32::from(PROTOCOL_TCP) + (len >> 16) + (len & 0xffff), addresses)
@@ -108,43 +112,43 @@ impl TcpOffsets {
 
     /// Writes the length fields and IPv4's checksum.
     pub(crate) fn set_lengths(self, frame: &mut [u8]) {
-        let total = frame.len() - ETHERNET_LEN;
-        let bytes =
-            |len: usize| u16::try_from(len).expect("a packet is below 64 KiB").to_be_bytes();
         let ip = &mut frame[ETHERNET_LEN..];
+        let packet_len = ip.len();
+        let field =
+            |len: usize| u16::try_from(len).expect("a packet is below 64 KiB").to_be_bytes();
         match self.family {
             Family::V4 => {
-                ip[2..4].copy_from_slice(&bytes(total));
-                ip[10..12].copy_from_slice(&[0, 0]);
-                let checksum = checksum_of(sum(0, &ip[..20]));
+                ip[2..4].copy_from_slice(&field(packet_len));
+                ip[10..12].fill(0); // The checksum, which counts as zero in its own sum.
+                let checksum = checksum_of(sum(0, &ip[..IPV4_HEADER_LEN]));
                 ip[10..12].copy_from_slice(&checksum.to_be_bytes());
             }
-            Family::V6 => ip[4..6].copy_from_slice(&bytes(total - 40)),
+            Family::V6 => ip[4..6].copy_from_slice(&field(packet_len - IPV6_HEADER_LEN)),
         }
     }
 
-    /// Writes TCP's checksum, which is at offset 16 of its header.
     pub(crate) fn set_checksum(self, frame: &mut [u8]) {
-        frame[self.header + 16..self.header + 18].copy_from_slice(&[0, 0]);
-        let pseudo = self.pseudo_sum(frame, frame.len() - self.header);
-        let checksum = checksum_of(sum(pseudo, &frame[self.header..]));
-        frame[self.header + 16..self.header + 18].copy_from_slice(&checksum.to_be_bytes());
+        let at = self.header_start + TCP_CHECKSUM_AT;
+        frame[at..at + 2].fill(0);
+        let pseudo = self.pseudo_sum(frame, frame.len() - self.header_start);
+        let checksum = checksum_of(sum(pseudo, &frame[self.header_start..]));
+        frame[at..at + 2].copy_from_slice(&checksum.to_be_bytes());
     }
 
     pub(crate) fn sequence(self, frame: &[u8]) -> u32 {
-        let at = self.header + 4;
+        let at = self.header_start + TCP_SEQUENCE_AT;
         u32::from_be_bytes([frame[at], frame[at + 1], frame[at + 2], frame[at + 3]])
     }
 
     pub(crate) fn flags(self, frame: &[u8]) -> u8 {
-        frame[self.header + 13]
+        frame[self.header_start + TCP_FLAGS_AT]
     }
 }
 
-/// Flow hash for the source port of the VXLAN packet. It covers bytes 12 to 43 of the IP packet,
-/// which contain the ports and (in IPv6, most of) the addresses.
+/// Flow hash for the source port of the VXLAN packet, over bytes 12 to 43 of the IP packet: the
+/// ports and (in IPv6, most of) the addresses. In IPv4, they also include the rest of TCP's header.
 pub(crate) fn flow_hash(frame: &[u8]) -> u16 {
-    let end = frame.len().min(ETHERNET_LEN + 40 + 4);
+    let end = frame.len().min(ETHERNET_LEN + 44);
     let start = (ETHERNET_LEN + 12).min(end);
     fold(sum(0, &frame[start..end]))
 }

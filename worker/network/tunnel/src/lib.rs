@@ -34,28 +34,29 @@ use types::network::Mac;
 /// UDP port of WireGuard between nodes.
 pub const PORT: u16 = types::network::ENCRYPTED_PORT;
 
-/// Bytes that WireGuard adds to a packet: a header and a tag of 16 each.
+/// Bytes that WireGuard adds to a packet: a header and a tag of 16 bytes each.
 pub const WIREGUARD_OVERHEAD_BYTES: usize = 32;
 
 /// UDP port of VXLAN inside a tunnel. Always IANA's, independent of the cluster's data path port.
 pub const VXLAN_PORT: u16 = 4789;
 
+/// The first address of 240.0.0.0/4, which is also the mask of that network.
+const TUNNEL_NETWORK: u32 = 0xf000_0000;
+
 /// Complete desired state of the encrypted networks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DesiredTunnels {
-    /// Number of this node in the cluster, which determines its [`tunnel_address`]. While it is 0,
-    /// no traffic passes.
+    /// Index of this node in the cluster, for its [`tunnel_address`]. With 0, no traffic passes.
     pub index: u32,
-    /// Private keys of this node, the preferred one first. All of them accept sessions.
+    /// Private keys of this node, the preferred one first. In a rotation, peers may use any.
     pub keys: Vec<PrivateKey>,
     pub peers: Vec<PeerNode>,
-    /// The encrypted networks of this node.
     pub networks: Vec<EncryptedNetwork>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerNode {
-    /// Its number in the cluster, from 1.
+    /// Its index in the cluster, from 1.
     pub index: u32,
     pub address: IpAddr,
     /// UDP port of its WireGuard.
@@ -64,7 +65,7 @@ pub struct PeerNode {
     pub keys: Vec<PublicKey>,
 }
 
-/// A VXLAN segment of an encrypted network.
+/// One subnet of an encrypted network, which is a VXLAN segment of its own.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EncryptedNetwork {
     /// Its VXLAN network identifier.
@@ -76,7 +77,6 @@ pub struct EncryptedNetwork {
     pub neighbors: Vec<NeighborEntry>,
 }
 
-/// A MAC address with its IP addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NeighborEntry {
     pub mac: Mac,
@@ -99,7 +99,7 @@ pub enum Error {
         #[source]
         source: std::io::Error,
     },
-    /// A thread, timer or event could not be created.
+    /// A thread or its eventfd could not be created.
     #[error("failed to start the threads of encrypted networks")]
     Start(#[source] std::io::Error),
 }
@@ -108,11 +108,11 @@ pub enum Error {
 /// and never routed, so it conflicts with no network.
 #[must_use]
 pub fn tunnel_address(index: u32) -> Ipv4Addr {
-    Ipv4Addr::from(0xf000_0000_u32.wrapping_add(index & 0x0fff_ffff))
+    Ipv4Addr::from(TUNNEL_NETWORK | index)
 }
 
-/// Whether an address is one of [`tunnel_address`].
+/// Whether an address is in the range of [`tunnel_address`].
 #[must_use]
 pub fn is_tunnel_address(address: IpAddr) -> bool {
-    matches!(address, IpAddr::V4(address) if address.octets()[0] >= 0xf0)
+    matches!(address, IpAddr::V4(address) if address.to_bits() >= TUNNEL_NETWORK)
 }

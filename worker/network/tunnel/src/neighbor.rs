@@ -4,11 +4,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use types::network::Mac;
 
-use crate::frame::{ETHERNET_LEN, checksum_of, sum};
+use crate::frame::{ETHER_TYPE, ETHERNET_LEN, IPV6_HEADER_LEN, TYPE_IPV6, checksum_of, sum};
 
-/// Lengths of a frame with an ARP message, and of one with an IPv6 neighbor advertisement.
-const ARP_LEN: usize = ETHERNET_LEN + 28;
-const ND_LEN: usize = ETHERNET_LEN + 40 + 32;
+const TYPE_ARP: [u8; 2] = [0x08, 0x06];
+const ARP_LEN: usize = 28;
+const SOLICITATION_LEN: usize = 24;
+const ADVERTISEMENT_LEN: u8 = 32;
 const ICMPV6: u8 = 58;
 const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;
@@ -17,52 +18,52 @@ const ADVERTISEMENT_FLAGS: u8 = 0x60;
 
 /// Returns the IP address whose MAC address a frame requests; `None` for other frames.
 pub(crate) fn requested_address(frame: &[u8]) -> Option<IpAddr> {
-    match frame.get(12..14)? {
-        // The EtherType of ARP.
-        [0x08, 0x06] => {
-            let arp = frame.get(ETHERNET_LEN..ARP_LEN)?;
+    let ether_type: [u8; 2] = frame.get(ETHER_TYPE)?.try_into().ok()?;
+    let packet = &frame[ETHERNET_LEN..];
+    match ether_type {
+        TYPE_ARP => {
+            let arp = packet.get(..ARP_LEN)?;
             // Ethernet, IPv4, lengths 6 and 4, request.
             if arp[..8] != [0, 1, 8, 0, 6, 4, 0, 1] {
                 return None;
             }
             let target: [u8; 4] = arp[24..28].try_into().ok()?;
             let sender: [u8; 4] = arp[14..18].try_into().ok()?;
-            // A request for the sender's own address is an announcement or a probe.
+            // A request for the sender's own address is an announcement, and one from zero a probe.
             (target != sender && sender != [0; 4]).then_some(Ipv4Addr::from(target).into())
         }
-        // The EtherType of IPv6.
-        [0x86, 0xdd] => {
-            let ip = frame.get(ETHERNET_LEN..ETHERNET_LEN + 40 + 24)?;
+        TYPE_IPV6 => {
+            let (ip, rest) = packet.split_at_checked(IPV6_HEADER_LEN)?;
+            let icmp = rest.get(..SOLICITATION_LEN)?;
             // Next header, hop limit (255 proves that no router forwarded it), ICMP type and code.
-            if ip[6] != ICMPV6 || ip[7] != 255 || ip[40] != SOLICITATION || ip[41] != 0 {
+            if ip[6] != ICMPV6 || ip[7] != 255 || icmp[..2] != [SOLICITATION, 0] {
                 return None;
             }
-            let target: [u8; 16] = ip[48..64].try_into().ok()?;
-            // An unspecified source probes for duplicate addresses, which the managers never
-            // allocate.
+            let target: [u8; 16] = icmp[8..].try_into().ok()?;
+            // An unspecified source probes for duplicates. Addresses are unique, so none answers.
             (ip[8..24] != [0; 16]).then_some(Ipv6Addr::from(target).into())
         }
         _ => None,
     }
 }
 
-/// Creates the response that `mac` owns `address`, for a frame that [`requested_address`]
-/// recognized.
+/// Creates the response that `mac` owns `address`, for a frame with a [`requested_address`].
 pub(crate) fn answer(frame: &[u8], address: IpAddr, mac: Mac) -> Vec<u8> {
-    let mut reply = Vec::with_capacity(ND_LEN);
-    reply.extend_from_slice(&frame[6..12]);
+    let mut reply = frame[6..12].to_vec(); // The requester's MAC address is the destination.
     reply.extend_from_slice(&mac);
     match address {
         IpAddr::V4(address) => {
             // An ARP reply (operation 2), whose target is the sender of the request.
-            reply.extend([0x08, 0x06, 0, 1, 8, 0, 6, 4, 0, 2]);
+            reply.extend(TYPE_ARP);
+            reply.extend([0, 1, 8, 0, 6, 4, 0, 2]);
             reply.extend(mac);
             reply.extend(address.octets());
             reply.extend_from_slice(&frame[ETHERNET_LEN + 8..ETHERNET_LEN + 18]);
         }
         IpAddr::V6(address) => {
-            // An IPv6 header for 32 bytes of ICMPv6, addressed to the source of the request.
-            reply.extend([0x86, 0xdd, 0x60, 0, 0, 0, 0, 32, ICMPV6, 255]);
+            // An IPv6 header that is addressed to the source of the request.
+            reply.extend(TYPE_IPV6);
+            reply.extend([0x60, 0, 0, 0, 0, ADVERTISEMENT_LEN, ICMPV6, 255]);
             reply.extend(address.octets());
             reply.extend_from_slice(&frame[ETHERNET_LEN + 8..ETHERNET_LEN + 24]);
             reply.extend([ADVERTISEMENT, 0, 0, 0, ADVERTISEMENT_FLAGS, 0, 0, 0]);
@@ -70,10 +71,11 @@ pub(crate) fn answer(frame: &[u8], address: IpAddr, mac: Mac) -> Vec<u8> {
             // The option "target link-layer address" (type 2), with a length of 8 bytes.
             reply.extend([2, 1]);
             reply.extend(mac);
-            let message = ETHERNET_LEN + 40;
-            let pseudo = sum(32 + u32::from(ICMPV6), &reply[ETHERNET_LEN + 8..message]);
-            let checksum = checksum_of(sum(pseudo, &reply[message..]));
-            reply[message + 2..message + 4].copy_from_slice(&checksum.to_be_bytes());
+            let icmp_start = ETHERNET_LEN + IPV6_HEADER_LEN;
+            let addresses = &reply[ETHERNET_LEN + 8..icmp_start];
+            let pseudo_header_sum = sum(u32::from(ADVERTISEMENT_LEN + ICMPV6), addresses);
+            let checksum = checksum_of(sum(pseudo_header_sum, &reply[icmp_start..]));
+            reply[icmp_start + 2..icmp_start + 4].copy_from_slice(&checksum.to_be_bytes());
         }
     }
     reply
@@ -86,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn arp_and_ndp_requests_are_answered() {
+    fn arp_requests_are_answered() {
         // An ARP broadcast from 02:42:0a:00:00:01 at 10.0.0.1 for the address 10.0.0.2.
         let mut request = vec![0xff; 6];
         request.extend([2, 0x42, 10, 0, 0, 1, 8, 6, 0, 1, 8, 0, 6, 4, 0, 1]);

@@ -1,8 +1,8 @@
 //! WireGuard keys and sessions.
 //!
-//! A *link* has the sessions between one own key and one key of a peer. Packets use the first link
-//! that is ready. Handshakes start on both sides, because a restarted node could otherwise wait
-//! 15 s until its peer gives up the old session.
+//! A *link* has the WireGuard sessions between one own key and one key of a peer. Packets use the
+//! first established link. Handshakes start on both sides, because a restarted node could otherwise
+//! wait 15 s until its peer gives up the old session.
 //!
 //! While this node changes from key A to key B, it has two links to a peer with key P:
 //!
@@ -23,7 +23,7 @@ use boringtun::x25519;
 use parking_lot::{Mutex, MutexGuard};
 use zeroize::Zeroizing;
 
-/// Handshakes per second that are answered without a cookie (WireGuard section 5.3).
+/// Above this rate, the sender of a handshake must first prove its address by returning a cookie.
 const HANDSHAKES_PER_SECOND: u64 = 1000;
 
 /// A node's private key. It is generated on the node and never leaves it.
@@ -73,79 +73,79 @@ pub struct PublicKey(pub [u8; 32]);
 
 impl fmt::Debug for PublicKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // A short prefix suffices for logs.
         self.0[..4].iter().try_for_each(|byte| write!(f, "{byte:02x}"))
     }
 }
 
-/// A private key of this node in use.
 pub(crate) struct OwnKey {
-    pub(crate) secret: PrivateKey,
+    pub(crate) private: PrivateKey,
     pub(crate) public: PublicKey,
     /// Shared by all links of the key, so that the handshake limit applies to all peers together.
     pub(crate) limiter: Arc<RateLimiter>,
 }
 
 impl OwnKey {
-    pub(crate) fn new(secret: PrivateKey) -> Self {
-        let public = secret.public();
+    pub(crate) fn new(private: PrivateKey) -> Self {
+        let public = private.public();
         let limiter = RateLimiter::new(&public.0.into(), HANDSHAKES_PER_SECOND);
-        Self { secret, public, limiter: Arc::new(limiter) }
+        Self { private, public, limiter: Arc::new(limiter) }
     }
 
-    /// Returns the sender of a handshake addressed to this key.
+    /// Returns the sender of a handshake; `None` if it cannot be decrypted with this key.
     pub(crate) fn initiator(
         &self,
         packet: &boringtun::noise::HandshakeInit<'_>,
     ) -> Option<PublicKey> {
         let public = x25519::PublicKey::from(self.public.0);
-        boringtun::noise::handshake::parse_handshake_anon(&self.secret.0, &public, packet)
+        boringtun::noise::handshake::parse_handshake_anon(&self.private.0, &public, packet)
             .ok()
             .map(|handshake| PublicKey(handshake.peer_static_public))
     }
 }
 
-/// Sessions between one local and one remote key.
+/// The sessions between an own key and a key of a peer.
 pub(crate) struct Link {
     /// 24-bit identifier of this link, which the peer writes into its packets.
     pub(crate) slot: u32,
-    pub(crate) ours: PublicKey,
-    pub(crate) theirs: PublicKey,
-    /// The number of the peer in the cluster.
-    pub(crate) peer: u32,
+    pub(crate) own_key: PublicKey,
+    pub(crate) peer_key: PublicKey,
+    pub(crate) peer_index: u32,
+    /// The peer's UDP address, which can change.
     pub(crate) endpoint: ArcSwap<SocketAddr>,
-    tunn: Mutex<Tunn>,
+    sessions: Mutex<Tunn>,
 }
 
 impl Link {
     pub(crate) fn new(
         slot: u32,
-        ours: &OwnKey,
-        theirs: PublicKey,
-        peer: u32,
+        own_key: &OwnKey,
+        peer_key: PublicKey,
+        peer_index: u32,
         endpoint: SocketAddr,
     ) -> Self {
         let preshared_key = None;
         let persistent_keepalive = None;
-        let tunn = Tunn::new(
-            ours.secret.0.clone(),
-            theirs.0.into(),
+        let sessions = Tunn::new(
+            own_key.private.0.clone(),
+            peer_key.0.into(),
             preshared_key,
             persistent_keepalive,
             slot,
-            Some(ours.limiter.clone()),
+            Some(own_key.limiter.clone()),
         );
         Self {
             slot,
-            ours: ours.public,
-            theirs,
-            peer,
+            own_key: own_key.public,
+            peer_key,
+            peer_index,
             endpoint: ArcSwap::from_pointee(endpoint),
-            tunn: Mutex::new(tunn),
+            sessions: Mutex::new(sessions),
         }
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Tunn> {
-        self.tunn.lock()
+        self.sessions.lock()
     }
 
     pub(crate) fn is_established(&self) -> bool {
@@ -159,9 +159,8 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// The link for sending: the first one with a session, so that key rotations lose no packets.
+    /// The first established link, so that key rotations lose no packets, or else the first link.
     pub(crate) fn sending_link(&self) -> Option<&Arc<Link>> {
-        let ready = self.links.iter().find(|link| link.is_established());
-        ready.or(self.links.first())
+        self.links.iter().find(|link| link.is_established()).or(self.links.first())
     }
 }

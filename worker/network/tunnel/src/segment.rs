@@ -1,9 +1,10 @@
 //! Segments large frames from the kernel into packets of the network's MTU.
 
-use crate::frame::{Family, TcpOffsets, checksum_of, sum};
+use crate::frame::{
+    Family, TCP_CHECKSUM_AT, TCP_FLAGS_AT, TCP_SEQUENCE_AT, TcpOffsets, checksum_of, sum,
+};
 
-/// Length of the header before each frame of a TAP device with `IFF_VNET_HDR` (`struct
-/// virtio_net_hdr`).
+/// Length of the `struct virtio_net_hdr` before each frame of a TAP device with `IFF_VNET_HDR`.
 pub(crate) const VNET_HEADER_LEN: usize = 10;
 
 // Values of `linux/virtio_net.h`. GSO is generic segmentation offload.
@@ -21,7 +22,7 @@ const TCP_CWR: u8 = 0x80;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct VnetHeader {
     pub(crate) flags: u8,
-    pub(crate) gso: u8,
+    pub(crate) gso_type: u8,
     pub(crate) header_len: u16,
     /// Payload size of each packet.
     pub(crate) gso_size: u16,
@@ -31,11 +32,11 @@ pub(crate) struct VnetHeader {
 }
 
 impl VnetHeader {
-    pub(crate) fn read(bytes: [u8; VNET_HEADER_LEN]) -> Self {
+    pub(crate) fn from_bytes(bytes: [u8; VNET_HEADER_LEN]) -> Self {
         let word = |at: usize| u16::from_ne_bytes([bytes[at], bytes[at + 1]]);
         Self {
             flags: bytes[0],
-            gso: bytes[1],
+            gso_type: bytes[1],
             header_len: word(2),
             gso_size: word(4),
             checksum_start: word(6),
@@ -43,8 +44,8 @@ impl VnetHeader {
         }
     }
 
-    pub(crate) fn write(self) -> [u8; VNET_HEADER_LEN] {
-        let mut bytes = [self.flags, self.gso, 0, 0, 0, 0, 0, 0, 0, 0];
+    pub(crate) fn to_bytes(self) -> [u8; VNET_HEADER_LEN] {
+        let mut bytes = [self.flags, self.gso_type, 0, 0, 0, 0, 0, 0, 0, 0];
         bytes[2..4].copy_from_slice(&self.header_len.to_ne_bytes());
         bytes[4..6].copy_from_slice(&self.gso_size.to_ne_bytes());
         bytes[6..8].copy_from_slice(&self.checksum_start.to_ne_bytes());
@@ -52,19 +53,19 @@ impl VnetHeader {
         bytes
     }
 
-    /// Creates the header of a frame coalesced from segments with `size` bytes of payload.
-    pub(crate) fn coalesced(tcp: TcpOffsets, size: u16) -> Self {
-        let at = |offset: usize| u16::try_from(offset).expect("headers end below 64 KiB");
+    /// Creates the header of a frame that is coalesced from segments of this payload size.
+    pub(crate) fn coalesced(tcp: TcpOffsets, payload_size: u16) -> Self {
+        let to_u16 = |offset: usize| u16::try_from(offset).expect("headers end below 64 KiB");
         Self {
             flags: NEEDS_CHECKSUM,
-            gso: match tcp.family {
+            gso_type: match tcp.family {
                 Family::V4 => GSO_TCPV4,
                 Family::V6 => GSO_TCPV6,
             },
-            header_len: at(tcp.data),
-            gso_size: size,
-            checksum_start: at(tcp.header),
-            checksum_offset: 16,
+            header_len: to_u16(tcp.payload_start),
+            gso_size: payload_size,
+            checksum_start: to_u16(tcp.header_start),
+            checksum_offset: to_u16(TCP_CHECKSUM_AT),
         }
     }
 }
@@ -81,7 +82,7 @@ pub(crate) fn for_each_packet(
     scratch: &mut Vec<u8>,
     mut on_packet: impl FnMut(&[u8]),
 ) -> Result<(), Malformed> {
-    match header.gso & !GSO_ECN {
+    match header.gso_type & !GSO_ECN {
         GSO_NONE => {
             if header.flags & NEEDS_CHECKSUM != 0 {
                 finish_checksum(header, frame)?;
@@ -118,29 +119,29 @@ fn segment_tcp(
     mut on_packet: impl FnMut(&[u8]),
 ) -> Result<(), Malformed> {
     let tcp = TcpOffsets::find(frame).ok_or(Malformed)?;
-    let size = usize::from(header.gso_size);
-    if size == 0 {
+    let payload_size = usize::from(header.gso_size);
+    if payload_size == 0 {
         return Err(Malformed);
     }
-    let data = &frame[tcp.data..];
+    let data = &frame[tcp.payload_start..];
     let first_sequence = tcp.sequence(frame);
     let flags = tcp.flags(frame);
-    // Bytes 18 and 19 of the frame are IPv4's identification, which increases with each packet.
-    let first_id = u16::from_be_bytes([frame[18], frame[19]]);
-    let packet_count = data.len().div_ceil(size).max(1);
+    let ipv4_id = 18..20; // The identification, which increases with each packet.
+    let mut id = u16::from_be_bytes([frame[ipv4_id.start], frame[ipv4_id.start + 1]]);
+    let packet_count = data.len().div_ceil(payload_size).max(1); // Also one without payload.
     for index in 0..packet_count {
-        let from = index * size;
-        let to = (from + size).min(data.len());
+        let from = index * payload_size;
+        let to = (from + payload_size).min(data.len());
         scratch.clear();
-        scratch.extend_from_slice(&frame[..tcp.data]);
+        scratch.extend_from_slice(&frame[..tcp.payload_start]);
         scratch.extend_from_slice(&data[from..to]);
         if tcp.family == Family::V4 {
-            let id = first_id.wrapping_add(u16::try_from(index).unwrap_or(u16::MAX));
-            scratch[18..20].copy_from_slice(&id.to_be_bytes());
+            scratch[ipv4_id.clone()].copy_from_slice(&id.to_be_bytes());
+            id = id.wrapping_add(1);
         }
         tcp.set_lengths(scratch);
         let sequence = first_sequence.wrapping_add(u32::try_from(from).map_err(|_| Malformed)?);
-        scratch[tcp.header + 4..tcp.header + 8].copy_from_slice(&sequence.to_be_bytes());
+        scratch[tcp.header_start + TCP_SEQUENCE_AT..][..4].copy_from_slice(&sequence.to_be_bytes());
         // As in the kernel, only the last packet keeps FIN and PSH, and only the first keeps CWR.
         let mut packet_flags = flags;
         if index + 1 < packet_count {
@@ -149,7 +150,7 @@ fn segment_tcp(
         if index > 0 {
             packet_flags &= !TCP_CWR;
         }
-        scratch[tcp.header + 13] = packet_flags;
+        scratch[tcp.header_start + TCP_FLAGS_AT] = packet_flags;
         tcp.set_checksum(scratch);
         on_packet(scratch);
     }
@@ -168,16 +169,16 @@ pub(crate) mod tests {
     pub(crate) fn tcp_frame(family: Family, sequence: u32, flags: u8, data: &[u8]) -> Vec<u8> {
         let mut frame = vec![2, 0x42, 10, 0, 0, 2, 2, 0x42, 10, 0, 0, 1];
         let tcp_len = 20 + data.len();
-        // Each branch appends the EtherType and the IP header to the two MAC addresses.
         if family == Family::V6 {
-            frame.extend([0x86, 0xdd, 0x60, 0, 0, 0]);
+            frame.extend([0x86, 0xdd, 0x60, 0, 0, 0]); // EtherType, version and flow label.
             frame.extend(u16::try_from(tcp_len).unwrap().to_be_bytes());
-            frame.extend([6, 64]);
+            frame.extend([6, 64]); // TCP and hop limit, before the two addresses.
             frame.extend([0xfd; 16]);
             frame.extend([0xfe; 16]);
         } else {
-            frame.extend([0x08, 0x00, 0x45, 0]);
+            frame.extend([0x08, 0x00, 0x45, 0]); // EtherType, version and traffic class.
             frame.extend(u16::try_from(20 + tcp_len).unwrap().to_be_bytes());
+            // Identification, flags, TTL, TCP, checksum and the two addresses.
             frame.extend([0, 9, 0x40, 0, 64, 6, 0, 0, 10, 0, 0, 1, 10, 0, 0, 2]);
         }
         // The TCP header: ports, sequence, acknowledgment, length, flags, window and zeros.
@@ -190,8 +191,8 @@ pub(crate) mod tests {
 
     pub(crate) fn has_valid_checksum(frame: &[u8]) -> bool {
         let tcp = TcpOffsets::find(frame).unwrap();
-        let pseudo = tcp.pseudo_sum(frame, frame.len() - tcp.header);
-        checksum_of(sum(pseudo, &frame[tcp.header..])) == 0
+        let pseudo = tcp.pseudo_sum(frame, frame.len() - tcp.header_start);
+        checksum_of(sum(pseudo, &frame[tcp.header_start..])) == 0
     }
 
     proptest! {
@@ -201,23 +202,23 @@ pub(crate) mod tests {
             data in proptest::collection::vec(any::<u8>(), 0..9000),
             size in 1u16..1500,
         ) {
-            // The sequence number wraps around within the data.
-            let mut frame = tcp_frame(family, u32::MAX - 100, TCP_ACK | TCP_PSH | TCP_FIN, &data);
+            let first_sequence = u32::MAX - 100; // It wraps around within the data.
+            let mut frame = tcp_frame(family, first_sequence, TCP_ACK | TCP_PSH | TCP_FIN, &data);
             let tcp = TcpOffsets::find(&frame).unwrap();
             let header = VnetHeader::coalesced(tcp, size);
             let mut packets = vec![];
             let collect = |packet: &[u8]| packets.push(packet.to_vec());
             for_each_packet(header, &mut frame, &mut vec![], collect).unwrap();
             let mut joined = vec![];
-            for (n, packet) in packets.iter().enumerate() {
+            for (index, packet) in packets.iter().enumerate() {
                 prop_assert!(has_valid_checksum(packet));
                 let tcp = TcpOffsets::find(packet).unwrap();
                 let at = u32::try_from(joined.len()).unwrap();
-                prop_assert_eq!(tcp.sequence(packet), (u32::MAX - 100).wrapping_add(at));
-                let last = n + 1 == packets.len();
+                prop_assert_eq!(tcp.sequence(packet), first_sequence.wrapping_add(at));
+                let is_last = index + 1 == packets.len();
                 let ends_data = tcp.flags(packet) & (TCP_FIN | TCP_PSH) != 0;
-                prop_assert_eq!(ends_data, last, "FIN and PSH end the data");
-                joined.extend_from_slice(&packet[tcp.data..]);
+                prop_assert_eq!(ends_data, is_last, "FIN and PSH end the data");
+                joined.extend_from_slice(&packet[tcp.payload_start..]);
             }
             prop_assert_eq!(joined, data);
         }
@@ -227,7 +228,8 @@ pub(crate) mod tests {
             header: [u8; VNET_HEADER_LEN],
             mut frame in proptest::collection::vec(any::<u8>(), 0..200),
         ) {
-            let _ = for_each_packet(VnetHeader::read(header), &mut frame, &mut vec![], |_| {});
+            let parsed = VnetHeader::from_bytes(header);
+            let _ = for_each_packet(parsed, &mut frame, &mut vec![], |_| {});
         }
     }
 }

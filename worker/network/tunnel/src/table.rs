@@ -1,6 +1,6 @@
-//! Immutable lookup table of the tunnel threads, replaced on each change. A node's *index* is its
-//! number in the cluster. A [`Link`] has the sessions for one pair of keys, and its *slot* is the
-//! number by which received packets identify it.
+//! Lookup table of the tunnel threads, replaced on each change. A node's *index* is its number in
+//! the cluster, and it has several keys during a rotation. A [`Link`] has the WireGuard sessions
+//! for one key of each of two nodes, and its *slot* is the number by which packets identify it.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -13,13 +13,13 @@ use crate::device::Device;
 use crate::peers::{Link, OwnKey, Peer, PrivateKey, PublicKey};
 use crate::{DesiredTunnels, EncryptedNetwork, Error, PeerNode};
 
-/// Maximum number of links: packets have 32 bits for the slot and the session, which needs 8.
-const SLOTS: u32 = 1 << 24;
+/// WireGuard's receiver index has 24 bits for the slot, and 8 for the session of the link.
+const SLOTS_MAX: u32 = 1 << 24;
 
 #[derive(Default)]
 pub(crate) struct Table {
-    /// Index of this node.
-    pub(crate) index: u32,
+    pub(crate) own_index: u32,
+    /// The keys of this node, the preferred one first.
     pub(crate) keys: Vec<Arc<OwnKey>>,
     /// By node index.
     pub(crate) peers: HashMap<u32, Peer>,
@@ -33,7 +33,7 @@ pub(crate) struct Table {
 }
 
 /// Unused devices of a previous process, by name.
-pub(crate) type Devices = HashMap<String, OwnedFd>;
+pub(crate) type AdoptedDevices = HashMap<String, OwnedFd>;
 
 /// A VXLAN segment with its TAP device.
 pub(crate) struct Segment {
@@ -42,8 +42,7 @@ pub(crate) struct Segment {
     pub(crate) device: Arc<Device>,
     /// Index of the node that owns each MAC address; `None` for this node.
     neighbors: HashMap<Mac, Option<u32>>,
-    /// MAC addresses for IP addresses on other nodes.
-    remote: HashMap<IpAddr, Mac>,
+    remote_macs: HashMap<IpAddr, Mac>,
 }
 
 impl Segment {
@@ -54,85 +53,86 @@ impl Segment {
 
     /// The MAC address of an IP address on another node.
     pub(crate) fn resolve(&self, address: IpAddr) -> Option<Mac> {
-        self.remote.get(&address).copied()
+        self.remote_macs.get(&address).copied()
     }
 }
 
 impl Table {
     /// Creates the table for `desired` and keeps links and devices that are still needed. Returns
     /// errors for devices that could not be created.
-    pub(crate) fn next(
+    pub(crate) fn updated_for(
         &self,
         desired: &DesiredTunnels,
-        devices: &mut Devices,
+        devices: &mut AdoptedDevices,
     ) -> (Self, Vec<Error>) {
-        let mut next = Self { index: desired.index, next_slot: self.next_slot, ..Self::default() };
-        next.keys = desired.keys.iter().map(|key| self.own_key(key)).collect();
+        let mut next =
+            Self { own_index: desired.index, next_slot: self.next_slot, ..Self::default() };
+        next.keys = desired.keys.iter().map(|key| self.reuse_or_create_key(key)).collect();
         for peer in &desired.peers {
             let links = next.add_links_to(peer, self);
             next.peers.insert(peer.index, Peer { links });
         }
         let mut errors = vec![];
         for network in &desired.networks {
-            match self.segment(network, devices) {
-                Ok(segment) => {
-                    next.segments.insert(network.vni, Arc::new(segment));
-                }
+            match self.build_segment(network, devices) {
+                Ok(segment) => _ = next.segments.insert(network.vni, Arc::new(segment)),
                 Err(source) => errors.push(Error::Device { name: network.device.clone(), source }),
             }
         }
         (next, errors)
     }
 
-    pub(crate) fn link_between(&self, ours: PublicKey, theirs: PublicKey) -> Option<&Arc<Link>> {
-        self.by_keys.get(&(ours, theirs))
+    pub(crate) fn link_between(&self, own: PublicKey, peer: PublicKey) -> Option<&Arc<Link>> {
+        self.by_keys.get(&(own, peer))
     }
 
-    fn own_key(&self, key: &PrivateKey) -> Arc<OwnKey> {
+    fn reuse_or_create_key(&self, key: &PrivateKey) -> Arc<OwnKey> {
         let public = key.public();
         let known = self.keys.iter().find(|own| own.public == public);
         known.cloned().unwrap_or_else(|| Arc::new(OwnKey::new(key.clone())))
     }
 
-    /// Adds and returns the links to a peer for all pairs of keys, the preferred pair first.
+    /// Adds and returns the links to a peer for all pairs of keys, in the order of both key lists.
     fn add_links_to(&mut self, peer: &PeerNode, previous: &Self) -> Vec<Arc<Link>> {
         let endpoint = SocketAddr::new(peer.address, peer.port);
         let mut links = vec![];
-        for theirs in &peer.keys {
-            for ours in self.keys.clone() {
-                let known = previous.link_between(ours.public, *theirs);
-                let link = match known.filter(|link| link.peer == peer.index) {
+        for peer_key in &peer.keys {
+            for own_key in self.keys.clone() {
+                let known = previous.link_between(own_key.public, *peer_key);
+                // A key can reappear with another index, when its node has joined again.
+                let link = match known.filter(|link| link.peer_index == peer.index) {
                     Some(link) => {
-                        link.endpoint.store(Arc::new(endpoint));
+                        link.endpoint.store(Arc::new(endpoint)); // Shared with `previous`.
                         link.clone()
                     }
                     None => {
                         let slot = self.free_slot(previous);
-                        Arc::new(Link::new(slot, &ours, *theirs, peer.index, endpoint))
+                        Arc::new(Link::new(slot, &own_key, *peer_key, peer.index, endpoint))
                     }
                 };
                 self.links.insert(link.slot, link.clone());
-                self.by_keys.insert((link.ours, link.theirs), link.clone());
+                self.by_keys.insert((link.own_key, link.peer_key), link.clone());
                 links.push(link);
             }
         }
         links
     }
 
+    /// Avoids the slots of the previous table too, because their packets can still arrive.
     fn free_slot(&mut self, previous: &Self) -> u32 {
         loop {
-            let slot = self.next_slot % SLOTS;
-            self.next_slot = (slot + 1) % SLOTS;
+            let slot = self.next_slot;
+            self.next_slot = (slot + 1) % SLOTS_MAX;
             if !self.links.contains_key(&slot) && !previous.links.contains_key(&slot) {
                 return slot;
             }
         }
     }
 
-    fn segment(
+    fn build_segment(
         &self,
         network: &EncryptedNetwork,
-        devices: &mut Devices,
+        devices: &mut AdoptedDevices,
     ) -> std::io::Result<Segment> {
         let previous = self.segments.get(&network.vni);
         let device = match previous.filter(|previous| previous.device_name == network.device) {
@@ -142,14 +142,13 @@ impl Table {
                 None => Device::create(&network.device)?,
             }),
         };
-        let neighbors = network.neighbors.iter();
         let remote = network.neighbors.iter().filter(|entry| entry.peer.is_some());
         Ok(Segment {
             vni: network.vni,
             device_name: network.device.clone(),
             device,
-            neighbors: neighbors.map(|entry| (entry.mac, entry.peer)).collect(),
-            remote: remote
+            neighbors: network.neighbors.iter().map(|entry| (entry.mac, entry.peer)).collect(),
+            remote_macs: remote
                 .flat_map(|entry| entry.addresses.iter().map(|address| (*address, entry.mac)))
                 .collect(),
         })

@@ -1,4 +1,4 @@
-//! Traffic between two machines in network namespaces, and its visibility on the cable.
+//! Two machines in network namespaces: intact traffic, no plaintext, key rotation and spoofing.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -16,13 +16,13 @@ use tunnel::PrivateKey;
 use machines::{Family, Machine, Machines, is_link_control, is_underlay, overlay_address};
 
 const MIB: usize = 1 << 20;
-/// The node indexes of the machines `a` and `b`, from which their addresses are derived.
-const A: u32 = 1;
-const B: u32 = 2;
+const INDEX_A: u32 = 1;
+const INDEX_B: u32 = 2;
+const TIMEOUT: Duration = Duration::from_secs(20);
 const TCP_PORT: u16 = 7000;
 const UDP_PORT: u16 = 9;
 
-/// Bytes that depend on their position.
+/// Bytes that depend on their position. The primes keep the pattern from repeating with packets.
 fn pattern(len: usize) -> Vec<u8> {
     (0..len).map(|at| (at / 7 + at % 251) as u8).collect()
 }
@@ -31,15 +31,15 @@ fn pattern(len: usize) -> Vec<u8> {
 fn transfer(from: &Machine, to: &Machine, address: SocketAddr, len: usize) {
     let listener = to.run(move || TcpListener::bind(address).unwrap());
     let sender = from.namespace.spawn(move || {
-        let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(20))?;
+        let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
         Ok(stream.write_all(&pattern(len))?)
     });
     let (mut stream, _) = listener.accept().unwrap();
-    stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let mut received = vec![];
     stream.read_to_end(&mut received).unwrap();
     sender.join().unwrap().unwrap();
-    assert!(received == pattern(len), "{} of {len} bytes, or other ones", received.len());
+    assert!(received == pattern(len), "the data differs: {} of {len} bytes", received.len());
 }
 
 #[test]
@@ -48,28 +48,27 @@ fn streams_are_intact_for_all_address_families() {
     for underlay in [Family::V4, Family::V6] {
         let Some(mut machines) = Machines::new() else { return };
         machines.connect(underlay);
+        let Machines { a, b, .. } = &machines;
         for (family, port) in [(Family::V4, TCP_PORT), (Family::V6, TCP_PORT + 1)] {
-            let a = &machines.a;
-            let b = &machines.b;
-            transfer(a, b, SocketAddr::new(overlay_address(B, family), port), bytes);
-            transfer(b, a, SocketAddr::new(overlay_address(A, family), port), bytes);
+            transfer(a, b, SocketAddr::new(overlay_address(INDEX_B, family), port), bytes);
+            transfer(b, a, SocketAddr::new(overlay_address(INDEX_A, family), port), bytes);
         }
         let counters = machines.a.tunnel().counters();
-        assert!(counters.sealed.load(Ordering::Relaxed) > 1000, "the data uses the tunnel");
+        assert!(counters.sealed.load(Ordering::Relaxed) > 1000, "2 MiB need over 1000 packets");
         assert_eq!(counters.spoofed.load(Ordering::Relaxed), 0);
     }
 }
 
 #[test]
 fn no_plaintext_is_sent() {
-    const MARK: &[u8] = b"plaintext that must not appear";
+    const PLAINTEXT: &[u8] = b"plaintext that must not appear";
     let Some(mut machines) = Machines::new() else { return };
     let capture = machines.b.namespace.inside(Capture::start).unwrap();
     let send = |machines: &Machines| {
         machines.a.run(|| {
             let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
             // Without a tunnel there may be no route or no neighbor entry.
-            let _ = socket.send_to(MARK, (overlay_address(B, Family::V4), UDP_PORT));
+            let _ = socket.send_to(PLAINTEXT, (overlay_address(INDEX_B, Family::V4), UDP_PORT));
         });
     };
     // The text is sent before the tunnels exist, while they run, and after each has stopped.
@@ -77,7 +76,7 @@ fn no_plaintext_is_sent() {
     machines.connect(Family::V4);
     send(&machines);
     let receiver = machines.b.run(|| {
-        let socket = UdpSocket::bind((overlay_address(B, Family::V4), UDP_PORT)).unwrap();
+        let socket = UdpSocket::bind((overlay_address(INDEX_B, Family::V4), UDP_PORT)).unwrap();
         socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
         socket
     });
@@ -85,21 +84,21 @@ fn no_plaintext_is_sent() {
         send(&machines);
         let mut buffer = [0; 100];
         let length = uninterrupted(|| receiver.recv(&mut buffer))?;
-        Ok(&buffer[..length] == MARK)
+        Ok(&buffer[..length] == PLAINTEXT)
     })
     .unwrap();
     machines.b.stop();
     send(&machines);
     machines.a.stop();
     send(&machines);
-    let frames = capture.frames();
-    let frames: Vec<_> = frames.iter().filter(|frame| is_underlay(frame)).collect();
-    let wireguard_port = tunnel::PORT.to_be_bytes();
-    let encrypted = frames.iter().filter(|frame| frame.holds(&wireguard_port)).count();
-    assert!(encrypted > 2, "expected a handshake and data: {} frames", frames.len());
+    let captured = capture.frames();
+    let frames: Vec<_> = captured.iter().filter(|frame| is_underlay(frame)).collect();
+    let port_bytes = tunnel::PORT.to_be_bytes(); // `holds` searches them anywhere in a frame.
+    let encrypted_count = frames.iter().filter(|frame| frame.holds(&port_bytes)).count();
+    assert!(encrypted_count > 2, "expected two handshake messages and data: {}", frames.len());
     for frame in frames {
-        assert!(!frame.holds(MARK), "plaintext: {frame:?}");
-        assert!(is_link_control(frame) || frame.holds(&wireguard_port), "{frame:?}");
+        assert!(!frame.holds(PLAINTEXT), "plaintext: {frame:?}");
+        assert!(is_link_control(frame) || frame.holds(&port_bytes), "{frame:?}");
     }
 }
 
@@ -107,11 +106,11 @@ fn no_plaintext_is_sent() {
 fn key_rotation_does_not_interrupt_streams() {
     let Some(mut machines) = Machines::new() else { return };
     machines.connect(Family::V4);
-    let address = SocketAddr::new(overlay_address(B, Family::V4), TCP_PORT);
+    let address = SocketAddr::new(overlay_address(INDEX_B, Family::V4), TCP_PORT);
     let listener = machines.b.run(move || TcpListener::bind(address).unwrap());
     let sender = machines.a.namespace.spawn(move || {
-        let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(20)).unwrap();
-        // A handshake delays a write briefly; a lost session would stall it for 15 s and fail here.
+        let mut stream = TcpStream::connect_timeout(&address, TIMEOUT).unwrap();
+        // A handshake delays a write briefly; WireGuard notices a lost session only after 15 s.
         stream.set_write_timeout(Some(Duration::from_secs(10))).unwrap();
         let block = pattern(64 * 1024);
         let mut sent = 0usize;
@@ -128,33 +127,36 @@ fn key_rotation_does_not_interrupt_streams() {
         stream.read_to_end(&mut received).unwrap();
         received.len()
     });
+    // Rotations while the sender writes. Each publishes a key, prefers it and drops the old one.
     for _ in 0..3 {
-        // The steps of a rotation: publish a new key, prefer it, and remove the old one.
         machines.a.keys.push(PrivateKey::generate());
         machines.b.keys.push(PrivateKey::generate());
         machines.update();
         machines.a.keys.rotate_left(1);
         machines.b.keys.rotate_left(1);
         machines.update();
-        eventually("the new keys to be in use", || Ok(machines.a.tunnel().is_established(B)))
-            .unwrap();
+        eventually("a session for the preferred keys", || {
+            Ok(machines.a.tunnel().is_established(INDEX_B))
+        })
+        .unwrap();
         machines.a.keys.truncate(1);
         machines.b.keys.truncate(1);
         machines.update();
     }
-    assert_eq!(sender.join().unwrap().unwrap(), reader.join().unwrap());
+    let sent = sender.join().unwrap().unwrap();
+    assert_eq!(reader.join().unwrap(), sent);
 }
 
 #[test]
 fn node_cannot_use_addresses_of_other_nodes() {
     let Some(mut machines) = Machines::new() else { return };
     machines.connect(Family::V4);
-    // For node b, the address of node a belongs to a third node.
-    machines.b.owner_of_peer_address = Some(3);
+    let third_node = 3;
+    machines.b.owner_of_peer_address = Some(third_node); // Node b expects a's address there.
     machines.update();
     machines.a.run(|| {
         let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
-        socket.connect((overlay_address(B, Family::V4), UDP_PORT)).unwrap();
+        socket.connect((overlay_address(INDEX_B, Family::V4), UDP_PORT)).unwrap();
         socket.send(b"x").unwrap();
     });
     let counters = machines.b.tunnel().counters();

@@ -14,7 +14,7 @@ pub(crate) const WAIT_MAX: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub struct Options {
     pub program: ProgramSource,
-    /// Where the process waits for the daemon. The directory must exist.
+    /// The Unix socket on which the process listens for the daemon. Its directory must exist.
     pub socket: PathBuf,
 }
 
@@ -29,53 +29,53 @@ pub enum Error {
     Ended,
 }
 
-/// Handle of the [`Service`], the async task that manages the process. Calls wait at most 1 s.
+/// Handle of the [`Service`], the async task that manages the process. Calls wait only briefly.
 #[derive(Clone, Debug)]
 pub struct Proxy {
     desired: watch::Sender<Desired>,
     outcome: watch::Receiver<Outcome>,
 }
 
+/// The state that the daemon has declared through the methods of [`Proxy`].
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Desired {
-    /// Sequence number of the latest call of a [`Proxy`] method.
-    pub(crate) call: u64,
-    /// Number of the latest call that asked for the status.
-    pub(crate) status_call: u64,
-    /// Whether the daemon has set a table, or declared that it needs no proxy.
-    pub(crate) is_known: bool,
+    /// Sequence number of the latest call of such a method.
+    pub(crate) call_number: u64,
+    /// Number of the latest call that requested the status; 0 before the first.
+    pub(crate) status_call_number: u64,
+    /// Whether [`Proxy::set_table`] was called. Only then does a missing `table` end the proxy.
+    pub(crate) is_table_set: bool,
     pub(crate) table: Option<Arc<Table>>,
     pub(crate) keys: Option<Arc<Keys>>,
-    /// The nodes that gossip reports as unreachable.
-    pub(crate) lost: Arc<Vec<String>>,
+    pub(crate) unreachable_nodes: Arc<Vec<String>>,
 }
 
-/// The state after the service has handled all calls up to the number `call`.
+/// The state after the [`Service`] has handled all calls up to `call_number`.
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
-    pub(crate) call: u64,
+    pub(crate) call_number: u64,
     pub(crate) status: Status,
 }
 
 impl Proxy {
     /// Nothing happens until the service runs and [`Self::set_table`] is called.
     pub fn new(options: Options) -> (Self, Service) {
-        let (desired, changes) = watch::channel(Desired::default());
-        let (outcomes, outcome) = watch::channel(Outcome::default());
-        (Self { desired, outcome }, Service::new(options, changes, outcomes))
+        let (desired, desired_receiver) = watch::channel(Desired::default());
+        let (outcome_sender, outcome) = watch::channel(Outcome::default());
+        (Self { desired, outcome }, Service::new(options, desired_receiver, outcome_sender))
     }
 
-    /// Starts or changes the proxy; `None` ends it. A taken port is not an error, but part of the
-    /// status.
+    /// Starts or changes the proxy; `None` ends it. A port that another program uses is not an
+    /// error, but part of the status.
     pub async fn set_table(&self, table: Option<Table>) -> Result<(), Error> {
         self.call(|desired| {
-            desired.is_known = true;
+            desired.is_table_set = true;
             desired.table = table.map(Arc::new);
         })
         .await
     }
 
-    /// Replaces all keys. Until the first call, a running process keeps the keys that it has.
+    /// Replaces the TLS certificates and keys. Until the first call, a process keeps those it has.
     pub async fn set_keys(&self, keys: Keys) {
         // The status shows failures.
         let _ = self.call(|desired| desired.keys = Some(Arc::new(keys))).await;
@@ -84,16 +84,16 @@ impl Proxy {
     /// Sets the nodes that gossip reports as unreachable. Their tasks are used only as a fallback.
     pub async fn set_lost(&self, nodes: Vec<String>) {
         // The status shows failures.
-        let _ = self.call(|desired| desired.lost = Arc::new(nodes)).await;
+        let _ = self.call(|desired| desired.unreachable_nodes = Arc::new(nodes)).await;
     }
 
-    /// `None` if no proxy is wanted. With an error, the counters may be the last known ones.
+    /// `None` if no proxy is wanted. If the status has an error, its counts may be outdated.
     pub async fn status(&self) -> Option<Status> {
         let is_wanted = self.desired.borrow().table.is_some();
         if !is_wanted {
             return None;
         }
-        let result = self.call(|desired| desired.status_call = desired.call).await;
+        let result = self.call(|desired| desired.status_call_number = desired.call_number).await;
         let mut status = self.outcome.borrow().status.clone();
         if let Err(error) = result {
             status.error = error.to_string();
@@ -101,15 +101,16 @@ impl Proxy {
         Some(status)
     }
 
+    /// Numbers and declares a change, and waits up to [`WAIT_MAX`] for an outcome that includes it.
     async fn call(&self, change: impl FnOnce(&mut Desired)) -> Result<(), Error> {
-        let mut call = 0;
+        let mut number = 0;
         self.desired.send_modify(|desired| {
-            desired.call += 1;
-            call = desired.call;
+            desired.call_number += 1;
+            number = desired.call_number;
             change(desired);
         });
         let mut outcome = self.outcome.clone();
-        let applied = outcome.wait_for(|outcome| outcome.call >= call);
+        let applied = outcome.wait_for(|outcome| outcome.call_number >= number);
         match tokio::time::timeout(WAIT_MAX, applied).await {
             Ok(Ok(outcome)) if outcome.status.error.is_empty() => Ok(()),
             Ok(Ok(outcome)) => Err(Error::Failed(outcome.status.error.clone())),

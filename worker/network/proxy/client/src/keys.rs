@@ -5,39 +5,40 @@ use std::fmt;
 
 use prost::Message;
 
-/// The keys that a proxy needs for HTTPS.
+/// The certificates of the routes with their private keys, and the ACME account's thumbprint.
 #[derive(Clone, PartialEq, Message)]
 pub struct Keys {
-    /// Thumbprint of the ACME account; empty without one.
+    /// Part of the answer to each HTTP-01 challenge; empty without an ACME account.
     #[prost(string, tag = "1")]
     pub thumbprint: String,
     #[prost(message, repeated, tag = "2")]
     pub certificates: Vec<Certificate>,
 }
 
+/// The certificate of a host. Its `Debug` output omits the PEM, which contains the private key.
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 pub struct Certificate {
     /// The host as its route names it, which can be a wildcard.
     #[prost(string, tag = "1")]
     pub host: String,
-    /// Chain and private key, in any order.
+    /// Chain and private key, in any order. Empty if the process already has them.
     #[prost(bytes = "vec", tag = "2")]
     pub pem: Vec<u8>,
 }
 
 impl Keys {
     /// A copy for a process that already has `known`: the PEMs of unchanged certificates are empty.
-    pub(crate) fn without(&self, known: &Self) -> Self {
+    pub(crate) fn without_known_pems(&self, known: &Self) -> Self {
         let known_pems: HashMap<_, _> =
             known.certificates.iter().map(|old| (&old.host, &old.pem)).collect();
-        let shorten = |Certificate { host, pem }: &Certificate| Certificate {
+        let omit_known_pem = |Certificate { host, pem }: &Certificate| Certificate {
             host: host.clone(),
             pem: if known_pems.get(host) == Some(&pem) { Vec::new() } else { pem.clone() },
         };
         Self {
             thumbprint: self.thumbprint.clone(),
-            certificates: self.certificates.iter().map(shorten).collect(),
+            certificates: self.certificates.iter().map(omit_known_pem).collect(),
         }
     }
 }
@@ -63,11 +64,12 @@ mod tests {
 
     #[test]
     fn only_changed_keys_are_sent() {
-        assert_eq!(keys(["1", "3"]).without(&keys(["1", "2"])), keys(["", "3"]));
+        let known = keys(["same", "old"]);
+        assert_eq!(keys(["same", "new"]).without_known_pems(&known), keys(["", "new"]));
     }
 
     #[test]
     fn debug_output_has_no_keys() {
-        assert_eq!(format!("{:?}", keys(["1", "2"])), format!("{:?}", keys(["", ""])));
+        assert_eq!(format!("{:?}", keys(["secret"; 2])), format!("{:?}", keys([""; 2])));
     }
 }

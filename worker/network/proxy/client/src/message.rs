@@ -1,4 +1,4 @@
-//! The protocol between daemon and process: one response for each request.
+//! The protocol between the daemon and the proxy process: one response for each request.
 //!
 //! During an upgrade, daemon and process are of different releases, so fields can only be added.
 
@@ -10,10 +10,9 @@ use prost::Message;
 
 use crate::{Keys, Status, Table};
 
-/// Most warnings in a response.
 pub const WARNINGS_MAX: usize = 10;
 
-/// Longest warning.
+/// Maximum number of characters of a warning in a response.
 pub const WARNING_CHARS_MAX: usize = 400;
 
 /// Limit for messages with keys or a table.
@@ -22,16 +21,17 @@ pub const LARGE_BYTES_MAX: usize = 256 << 20;
 /// Size of a [`Part`], well below the limit for one frame of the channel.
 const PART_BYTES: usize = MESSAGE_BYTES_MAX / 4;
 
-/// Changes and questions. An empty request only shows that the process lives.
+/// Changes and queries that the daemon sends. An absent field keeps its value in the process, so an
+/// empty request only checks that the process responds.
 #[derive(Clone, PartialEq, Message)]
 pub struct Request {
     #[prost(message, optional, tag = "1")]
     pub table: Option<Table>,
-    /// A host with an empty PEM keeps the certificate that the process already has.
+    /// The TLS certificates. A host with an empty PEM keeps the one that the process already has.
     #[prost(message, optional, tag = "2")]
     pub keys: Option<Keys>,
     #[prost(message, optional, tag = "3")]
-    pub lost: Option<Lost>,
+    pub lost: Option<LostNodes>,
     /// Replaces the listeners. Without any, the process ends when the daemon disconnects.
     #[prost(message, optional, tag = "4")]
     pub listeners: Option<Listeners>,
@@ -40,19 +40,19 @@ pub struct Request {
     pub retires: bool,
     #[prost(bool, tag = "6")]
     pub wants_status: bool,
-    /// Asks for the keys, and for the listeners as descriptors.
+    /// Requests the keys and the listening sockets, which a restarted daemon no longer has.
     #[prost(bool, tag = "7")]
     pub wants_handover: bool,
 }
 
 /// The nodes that gossip reports as unreachable.
 #[derive(Clone, PartialEq, Message)]
-pub struct Lost {
+pub struct LostNodes {
     #[prost(string, repeated, tag = "1")]
     pub nodes: Vec<String>,
 }
 
-/// Says for each descriptor of a request whether it is for TLS. They replace all listening sockets.
+/// Whether each descriptor of a request is for TLS. The descriptors replace all listening sockets.
 #[derive(Clone, PartialEq, Message)]
 pub struct Listeners {
     #[prost(bool, repeated, tag = "1")]
@@ -77,14 +77,14 @@ pub struct Response {
     pub failure: String,
 }
 
-/// A piece of a message, which may be larger than a frame.
+/// A piece of a message, which may be larger than a frame. `Debug` is omitted: it can contain keys.
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 struct Part {
     #[prost(bytes = "vec", tag = "1")]
-    pub bytes: Vec<u8>,
+    bytes: Vec<u8>,
     #[prost(bool, tag = "2")]
-    pub is_last: bool,
+    is_last: bool,
 }
 
 /// Sends a message of any size. Not cancel safe.
@@ -96,8 +96,8 @@ pub async fn send(
     let encoded = message.encode_to_vec();
     let mut parts = encoded.chunks(PART_BYTES);
     loop {
-        let part =
-            Part { bytes: parts.next().unwrap_or_default().to_vec(), is_last: parts.len() == 0 };
+        let bytes = parts.next().unwrap_or_default().to_vec(); // An empty message has one part.
+        let part = Part { bytes, is_last: parts.len() == 0 };
         if part.is_last {
             return channel.send(&part, descriptors).await;
         }

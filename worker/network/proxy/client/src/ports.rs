@@ -1,4 +1,5 @@
-//! The listening sockets. The daemon holds them too, so that clients wait while no process runs.
+//! The proxy's listening sockets. The daemon holds them too, so that visitors wait in the listen
+//! queue while the proxy process is restarted.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -14,29 +15,32 @@ const BACKLOG: i32 = 8192;
 
 #[derive(Debug, Default)]
 pub(crate) struct Ports {
+    /// By port.
     pub(crate) sockets: BTreeMap<u32, Socket>,
     /// Ports of the table that another program has bound.
     pub(crate) taken: Vec<u32>,
 }
 
 impl Ports {
-    /// Keeps those descriptors of a process that are listening sockets.
+    /// Keeps the sockets that a restarted daemon receives from the running proxy process. That is
+    /// untrusted, so they must listen on all addresses, like those from [`listen`].
     pub(crate) fn adopt(&mut self, descriptors: Vec<OwnedFd>) {
         for socket in descriptors.into_iter().map(Socket::from) {
             if let Ok(Some(address)) = socket.local_addr().map(|address| address.as_socket())
                 && address.ip().is_unspecified()
-                && socket.is_listener().unwrap_or(false)
+                && socket.is_listener().is_ok_and(|is_listener| is_listener)
             {
                 self.sockets.insert(address.port().into(), socket);
             }
         }
     }
 
-    /// Binds the free ports of the table, except port 0, and closes those that it no longer has.
+    /// Binds the ports of the table that are not bound yet, and closes all others. Port 0 means
+    /// disabled. Continues after a failure, and returns the last error.
     pub(crate) fn bind(&mut self, table: &Table) -> Result<(), String> {
         let wanted = [table.http_port, table.https_port];
         self.sockets.retain(|port, _| wanted.contains(port));
-        let taken_before = std::mem::take(&mut self.taken);
+        let already_logged = std::mem::take(&mut self.taken);
         let mut result = Ok(());
         for port in wanted {
             if port == 0 || self.sockets.contains_key(&port) {
@@ -48,7 +52,7 @@ impl Ports {
                 Err(error) => result = Err(format!("failed to listen on port {port}: {error}")),
             }
         }
-        if !self.taken.is_empty() && self.taken != taken_before {
+        if !self.taken.is_empty() && self.taken != already_logged {
             tracing::warn!(ports = ?self.taken, "another program has ports of the proxy");
         }
         result

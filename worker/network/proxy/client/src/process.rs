@@ -7,14 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fd_socket::{Channel, DetachedProgram};
-use rustix::event::{PollFd, PollFlags, poll};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 
 use crate::client::{Desired, WAIT_MAX};
 use crate::message::{
-    self, LARGE_BYTES_MAX, Listeners, Lost, Request, Response, WARNING_CHARS_MAX, WARNINGS_MAX,
+    self, LARGE_BYTES_MAX, Listeners, LostNodes, Request, Response, WARNING_CHARS_MAX, WARNINGS_MAX,
 };
 use crate::ports::Ports;
 use crate::{Keys, Status, Table};
@@ -28,13 +28,14 @@ const RESPONSE_BYTES_MAX: usize = 16 << 20;
 #[derive(Debug)]
 pub(crate) struct Process {
     channel: Channel,
-    /// Missing if the process is in another PID namespace.
+    /// Missing if it cannot be opened, for example for a process in another PID namespace.
     pidfd: Option<OwnedFd>,
     /// Digest of its program; empty before its first response.
     pub(crate) release: String,
     sent: Desired,
-    /// Its ports, and whether each is for TLS.
+    /// The ports that were last sent to it, each with whether it is for TLS.
     listeners: Option<Vec<(u32, bool)>>,
+    /// Its warnings that are not logged yet, at most [`WARNINGS_MAX`].
     warnings: Vec<String>,
 }
 
@@ -58,12 +59,13 @@ impl Process {
         }))
     }
 
+    /// Starts a process that listens on `socket`. Its greeting reports whether it could start.
     pub(crate) async fn start(program: Arc<DetachedProgram>, socket: &Path) -> io::Result<Self> {
         let path = socket.to_owned();
-        let startup = tokio::task::spawn_blocking(move || program.start(&path, &[])).await??;
-        let mut startup = Channel::new(UnixStream::from_std(startup)?);
-        let greeting = message::receive::<Response>(&mut startup, RESPONSE_BYTES_MAX);
-        let (greeting, _) = timeout(RESPONSE_TIMEOUT, greeting).await??;
+        let stdin = tokio::task::spawn_blocking(move || program.start(&path, &[])).await??;
+        let mut channel = Channel::new(UnixStream::from_std(stdin)?);
+        let receiving = message::receive::<Response>(&mut channel, RESPONSE_BYTES_MAX);
+        let (greeting, _) = timeout(RESPONSE_TIMEOUT, receiving).await??;
         if !greeting.failure.is_empty() {
             return Err(io::Error::other(printable(&greeting.failure)));
         }
@@ -81,15 +83,15 @@ impl Process {
 
     /// Sends what has changed. Returns the status if a caller has asked for it.
     pub(crate) async fn configure(&mut self, desired: &Desired) -> io::Result<Option<Status>> {
-        let sent = std::mem::replace(&mut self.sent, desired.clone());
-        let is_first = sent.table.is_none();
-        let wants_status = desired.status_call != sent.status_call;
+        let previous = std::mem::replace(&mut self.sent, desired.clone());
+        let is_first = previous.table.is_none();
+        let wants_status = desired.status_call_number != previous.status_call_number;
+        let sends_nodes = is_first || desired.unreachable_nodes != previous.unreachable_nodes;
         let request = Request {
-            table: changed(&desired.table, &sent.table).cloned(),
-            keys: changed(&desired.keys, &sent.keys)
-                .map(|keys| keys.without(&sent.keys.unwrap_or_default())),
-            lost: (is_first || desired.lost != sent.lost)
-                .then(|| Lost { nodes: desired.lost.to_vec() }),
+            table: changed(&desired.table, &previous.table).cloned(),
+            keys: changed(&desired.keys, &previous.keys)
+                .map(|keys| keys.without_known_pems(&previous.keys.unwrap_or_default())),
+            lost: sends_nodes.then(|| LostNodes { nodes: desired.unreachable_nodes.to_vec() }),
             wants_status,
             ..Request::default()
         };
@@ -97,6 +99,7 @@ impl Process {
         Ok(if wants_status { response.status } else { None })
     }
 
+    /// Sends the listening sockets, unless the process already has them.
     pub(crate) async fn listen(&mut self, ports: &Ports, table: &Table) -> io::Result<()> {
         let wanted: Vec<_> =
             ports.sockets.keys().map(|&port| (port, port == table.https_port)).collect();
@@ -122,16 +125,17 @@ impl Process {
         if let Some(pidfd) = self.pidfd.take()
             && pidfd_send_signal(&pidfd, Signal::KILL).is_ok()
         {
-            let limit = WAIT_MAX.try_into().ok();
-            let exit = move || poll(&mut [PollFd::new(&pidfd, PollFlags::IN)], limit.as_ref());
-            let _ = tokio::task::spawn_blocking(move || rustix::io::retry_on_intr(exit)).await;
+            let limit = Timespec::try_from(WAIT_MAX).expect("it is short");
+            // A pidfd becomes readable when its process exits.
+            let wait = move || poll(&mut [PollFd::new(&pidfd, PollFlags::IN)], Some(&limit));
+            let _ = tokio::task::spawn_blocking(move || rustix::io::retry_on_intr(wait)).await;
         } else {
             let _ = timeout(WAIT_MAX, self.retire()).await;
         }
     }
 
     /// Waits until the process ends, or sends a message without a request. Cancel safe.
-    pub(crate) async fn failed(&mut self) {
+    pub(crate) async fn wait_for_failure(&mut self) {
         let _ = self.channel.receive().await;
     }
 
@@ -151,11 +155,11 @@ impl Process {
             message::send(&mut self.channel, &request, descriptors).await?;
             message::receive::<Response>(&mut self.channel, bytes_max).await
         };
-        let (response, descriptors) = timeout(RESPONSE_TIMEOUT, exchange).await??;
+        let (response, received) = timeout(RESPONSE_TIMEOUT, exchange).await??;
         let warnings = response.warnings.iter().take(WARNINGS_MAX - self.warnings.len());
         self.warnings.extend(warnings.map(|text| printable(text)));
         self.release = printable(&response.release);
-        Ok((response, descriptors))
+        Ok((response, received))
     }
 }
 
@@ -164,7 +168,7 @@ fn changed<'a, T>(new: &'a Option<Arc<T>>, old: &Option<Arc<T>>) -> Option<&'a T
     new.as_deref().filter(|&new| !old.as_deref().is_some_and(|old| std::ptr::eq(new, old)))
 }
 
-/// Escapes and shortens a text from the untrusted process.
+/// Escapes any text from the untrusted process, and shortens it to the length of a warning.
 fn printable(text: &str) -> String {
     text.escape_debug().take(WARNING_CHARS_MAX).collect()
 }

@@ -1,15 +1,15 @@
 //! Keeps a process of the current release running with the desired state.
 //!
-//! The daemon binds the ports and keeps the sockets, so clients wait in the backlog while no
-//! process accepts. After a restart, the daemon fetches the sockets and keys back from the running
-//! process. If that process is of another release, it is replaced without closing a port:
+//! The daemon binds the ports and keeps the sockets, so visitors wait in the backlog while no
+//! process accepts. After a restart, the daemon fetches the sockets and TLS keys back from the
+//! running process. One of another release is replaced without closing a port, by these requests:
 //!
 //! ```text
-//! daemon -> old   wants_handover: the response has the listening sockets and the keys
-//! daemon -> new   starts it at proxy.next, and sends the table and the keys
-//!                 renames proxy.next to proxy.sock, where the next daemon looks
-//! daemon -> old   retires: it stops accepting, and finishes its connections
-//! daemon -> new   listeners: it starts accepting
+//! daemon -> old   `wants_handover`: the response has the listening sockets and the keys
+//! daemon -> new   the table of routes and the keys, after starting it on the socket proxy.next
+//! daemon          renames proxy.next to proxy.sock, where the next daemon looks
+//! daemon -> old   `retires`: it stops accepting, and finishes its connections
+//! daemon -> new   `listeners`: it starts accepting
 //! ```
 //!
 //! If the new process fails before the rename, the old one continues, and the start is repeated.
@@ -29,19 +29,20 @@ use crate::ports::Ports;
 use crate::process::Process;
 use crate::{Keys, Options, PROGRAM, Status, Table};
 
-/// Interval for checking the process, logging its warnings and trying taken ports.
+/// Interval for checking the process, logging its warnings and retrying ports that are in use.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time between two starts, doubled up to the maximum while processes fail early.
 const RESTART_MIN: Duration = Duration::from_millis(50);
 const RESTART_MAX: Duration = Duration::from_secs(2);
 
-/// The async task that applies the calls of all [`crate::Proxy`] handles.
+/// The async task that supervises the proxy process, as the [`crate::Proxy`] handles declare.
 #[derive(Debug)]
 pub struct Service {
     options: Options,
     desired: watch::Receiver<Desired>,
     outcome: watch::Sender<Outcome>,
+    /// The program of the current release, loaded when it is first needed.
     program: Option<Arc<DetachedProgram>>,
     ports: Ports,
     process: Option<Process>,
@@ -51,10 +52,9 @@ pub struct Service {
     inherited_keys: Option<Arc<Keys>>,
     /// The latest status of the process, until it is published.
     new_status: Option<Status>,
-    /// Earliest time for the next start of a process.
-    start_at: Instant,
+    next_start_at: Instant,
     start_error: Option<String>,
-    restart: Backoff,
+    restart_backoff: Backoff,
 }
 
 impl Service {
@@ -73,9 +73,9 @@ impl Service {
             predecessor: None,
             inherited_keys: None,
             new_status: None,
-            start_at: Instant::now(),
+            next_start_at: Instant::now(),
             start_error: None,
-            restart: Backoff::new(RESTART_MIN, RESTART_MAX),
+            restart_backoff: Backoff::new(RESTART_MIN, RESTART_MAX),
         }
     }
 
@@ -104,13 +104,13 @@ impl Service {
                 let processes = self.process.iter_mut().chain(&mut self.predecessor);
                 processes.for_each(Process::log_warnings);
             }
-            let wake_at = if self.process.is_some() { check_at } else { self.start_at };
+            let wake_at = if self.process.is_some() { check_at } else { self.next_start_at };
             tokio::select! {
                 () = shutdown.cancelled() => return,
                 result = self.desired.changed() => if result.is_err() {
                     return;
                 },
-                () = failed(&mut self.process) => {
+                () = wait_for_failure(&mut self.process) => {
                     tracing::warn!("proxy process ended unexpectedly");
                     end(&mut self.process).await;
                 }
@@ -120,11 +120,11 @@ impl Service {
     }
 
     async fn reconcile(&mut self, desired: Desired) {
-        let call = desired.call;
+        let call_number = desired.call_number;
         let mut error = String::new(); // In a status, an empty error means success.
         if let Some(table) = desired.table.clone() {
             error = self.apply(desired, &table).await.err().unwrap_or_default();
-        } else if desired.is_known {
+        } else if desired.is_table_set {
             self.stop().await;
         }
         self.outcome.send_modify(|outcome| {
@@ -134,13 +134,14 @@ impl Service {
             if let Some(status) = self.new_status.take() {
                 outcome.status = status;
             }
-            outcome.call = call;
+            outcome.call_number = call_number;
             outcome.status.error = error;
             outcome.status.taken_ports.clone_from(&self.ports.taken);
         });
     }
 
     async fn apply(&mut self, mut desired: Desired, table: &Table) -> Result<(), String> {
+        // A daemon without sockets may just have restarted, and then finds them in the process.
         if self.process.is_none()
             && self.ports.sockets.is_empty()
             && let Err(error) = self.adopt().await
@@ -152,7 +153,7 @@ impl Service {
             Some(_) => self.inherited_keys = None,
             None => desired.keys.clone_from(&self.inherited_keys),
         }
-        let bind_result = self.ports.bind(table);
+        let bind_result = self.ports.bind(table); // After a failure, the other port is served.
         self.start_if_due(&desired).await;
         let Some(process) = &mut self.process else {
             let reason = self.start_error.as_deref().unwrap_or("it ended early");
@@ -164,19 +165,19 @@ impl Service {
         };
         match update.await {
             Ok(Some(status)) => self.new_status = Some(status.checked(table)),
-            Ok(None) => {}
+            Ok(None) => {} // No status was requested.
             Err(error) => {
                 end(&mut self.process).await;
                 return Err(format!("lost the proxy process: {error}"));
             }
         }
-        // The predecessor only receives changes. Zero means that no call has asked for the status.
-        desired.status_call = 0;
-        if let Some(predecessor) = &mut self.predecessor
-            && !matches!(timeout(WAIT_MAX, predecessor.configure(&desired)).await, Ok(Ok(_)))
-        {
-            // Without this connection its routes may be outdated, so it soon refuses requests.
-            self.predecessor = None;
+        if let Some(predecessor) = &mut self.predecessor {
+            let changes = without_status_request(desired);
+            let result = timeout(WAIT_MAX, predecessor.configure(&changes)).await;
+            if !matches!(result, Ok(Ok(_))) {
+                // Its routes are outdated. It notices the closed connection and refuses requests.
+                self.predecessor = None;
+            }
         }
         bind_result
     }
@@ -190,14 +191,16 @@ impl Service {
     }
 
     async fn start_if_due(&mut self, desired: &Desired) {
-        if Instant::now() < self.start_at {
+        if Instant::now() < self.next_start_at {
             return;
         }
         if self.runs_current_release() {
-            return self.restart.reset();
+            self.restart_backoff.reset();
+            return;
         }
         let error = self.start(desired).await.err().map(|error| error.to_string());
-        if self.process.is_some() && error.is_some() && error != self.start_error {
+        let is_new_error = error.is_some() && error != self.start_error;
+        if is_new_error && self.process.is_some() {
             tracing::warn!(error, "failed to upgrade proxy process");
         }
         if error.is_some() {
@@ -205,30 +208,30 @@ impl Service {
             self.program = None;
         }
         self.start_error = error;
-        self.start_at = Instant::now() + self.restart.next_delay(failure::random());
+        self.next_start_at = Instant::now() + self.restart_backoff.next_delay(failure::random());
     }
 
     fn runs_current_release(&self) -> bool {
-        let both = self.process.as_ref().zip(self.program.as_ref());
-        both.is_some_and(|(process, program)| process.release == program.release())
+        let (Some(process), Some(program)) = (&self.process, &self.program) else { return false };
+        process.release == program.release()
     }
 
-    /// Starts a process. A process of another release continues until the new one has accepted its
-    /// configuration.
+    /// Starts a process. One of another release continues until the new one is configured.
     async fn start(&mut self, desired: &Desired) -> io::Result<()> {
         let program = self.load_program().await?;
+        // The current release is known only now that the program is loaded.
         if self.runs_current_release() {
             return Ok(());
         }
         let temporary_socket = self.options.socket.with_extension("next");
         let mut process = Process::start(program, &temporary_socket).await?;
-        process.configure(&Desired { status_call: 0, ..desired.clone() }).await?;
+        process.configure(&without_status_request(desired.clone())).await?;
         std::fs::rename(temporary_socket, &self.options.socket)?;
         if let Some(mut old) = self.process.replace(process) {
             tracing::info!(from = old.release, "replacing proxy process");
             match old.retire().await {
                 Ok(()) => self.predecessor = Some(old),
-                Err(_) => old.end().await,
+                Err(_) => old.end().await, // Otherwise it could continue to accept connections.
             }
         }
         Ok(())
@@ -259,8 +262,12 @@ impl Service {
         self.program = None;
         self.inherited_keys = None;
         self.new_status = Some(Status::default());
-        self.start_at = Instant::now();
+        self.next_start_at = Instant::now();
     }
+}
+
+fn without_status_request(desired: Desired) -> Desired {
+    Desired { status_call_number: 0, ..desired }
 }
 
 async fn end(process: &mut Option<Process>) {
@@ -269,9 +276,9 @@ async fn end(process: &mut Option<Process>) {
     }
 }
 
-async fn failed(process: &mut Option<Process>) {
+async fn wait_for_failure(process: &mut Option<Process>) {
     match process {
-        Some(process) => process.failed().await,
+        Some(process) => process.wait_for_failure().await,
         None => std::future::pending().await,
     }
 }

@@ -10,13 +10,12 @@ use crate::Table;
 pub const DURATION_BOUNDS: &[f64] =
     &[0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0];
 
-/// 1xx to 5xx.
+/// Number of classes of HTTP statuses, 1xx to 5xx.
 pub const STATUS_CLASSES: usize = 5;
 
-/// Limit for a counter from the untrusted process, so that sums cannot overflow.
+/// Limit for counters, so that sums cannot overflow even if the proxy process is compromised.
 const COUNT_MAX: u64 = 1 << 48;
 
-/// State of the proxy of a node.
 #[derive(Clone, PartialEq, Message)]
 pub struct Status {
     /// Ports of the table that another program has bound.
@@ -25,7 +24,7 @@ pub struct Status {
     /// Why the proxy does not run; empty if it does.
     #[prost(string, tag = "2")]
     pub error: String,
-    /// Open connections of clients.
+    /// Open connections of visitors.
     #[prost(uint64, tag = "3")]
     pub connections: u64,
     /// The stable side of every route, and the candidate side once it had a request.
@@ -45,7 +44,7 @@ pub struct RouteCounts {
     /// Whether it counts the new version in a trial, which includes mirrored requests.
     #[prost(bool, tag = "3")]
     pub is_candidate: bool,
-    /// By status class. A missing response counts as 5xx, a client's own failure never does.
+    /// By status class. A missing response counts as 5xx, or as 4xx if the visitor is at fault.
     #[prost(uint64, repeated, tag = "4")]
     pub responses: Vec<u64>,
     /// One for each of [`DURATION_BOUNDS`], and one for the rest. Not cumulative.
@@ -54,14 +53,25 @@ pub struct RouteCounts {
     /// Sum of the times until the response headers, in seconds.
     #[prost(double, tag = "6")]
     pub duration_sum: f64,
-    /// Requests that were counted with a status below 500, but were abandoned by their client, were
-    /// interrupted or ended with a gRPC error.
+    /// Requests that were counted with a status below 500, but were abandoned by their visitor,
+    /// were interrupted or ended with a gRPC error.
     #[prost(uint64, tag = "7")]
     pub other_errors: u64,
 }
 
+impl RouteCounts {
+    fn is_well_formed(&self) -> bool {
+        self.responses.len() == STATUS_CLASSES
+            && self.duration_buckets.len() == DURATION_BOUNDS.len() + 1
+            && self.other_errors < COUNT_MAX
+            && self.responses.iter().chain(&self.duration_buckets).all(|&count| count < COUNT_MAX)
+            && (0.0..COUNT_MAX as f64).contains(&self.duration_sum)
+    }
+}
+
 impl Status {
-    /// Keeps only well-formed counters for the routes of `table`.
+    /// Keeps only well-formed counters for the routes of `table`, each route and side once. Clears
+    /// `taken_ports` and `error`, which the daemon fills in itself.
     pub(crate) fn checked(mut self, table: &Table) -> Self {
         let mut expected = HashSet::new();
         for service in &table.services {
@@ -74,13 +84,7 @@ impl Status {
         }
         self.routes.retain(|counts| {
             let key = (counts.service.clone(), counts.route.clone(), counts.is_candidate);
-            let mut numbers = counts.responses.iter().chain(&counts.duration_buckets);
-            counts.responses.len() == STATUS_CLASSES
-                && counts.duration_buckets.len() == DURATION_BOUNDS.len() + 1
-                && counts.other_errors < COUNT_MAX
-                && numbers.all(|&count| count < COUNT_MAX)
-                && (0.0..COUNT_MAX as f64).contains(&counts.duration_sum)
-                && expected.remove(&key) // Each route and side is accepted only once.
+            counts.is_well_formed() && expected.remove(&key)
         });
         Self {
             connections: self.connections.min(COUNT_MAX),

@@ -2,7 +2,7 @@
 
 use prost::Message;
 
-/// Everything that a proxy needs apart from keys.
+/// Everything that a proxy needs apart from the TLS certificates and their keys.
 #[derive(Clone, PartialEq, Message)]
 pub struct Table {
     #[prost(uint32, tag = "1")]
@@ -16,7 +16,6 @@ pub struct Table {
     pub services: Vec<RoutedService>,
 }
 
-/// A service with routes.
 #[derive(Clone, PartialEq, Message)]
 pub struct RoutedService {
     #[prost(string, tag = "1")]
@@ -28,10 +27,10 @@ pub struct RoutedService {
     /// The tasks that are ready for requests.
     #[prost(message, repeated, tag = "4")]
     pub tasks: Vec<Backend>,
-    /// Whether the client's address selects the task.
+    /// Whether a hash of the visitor's address selects the task, which keeps it on one task.
     #[prost(bool, tag = "5")]
     pub hashes_source: bool,
-    /// The running canary or blue-green deployment. Without one, `is_candidate` is ignored.
+    /// The running canary or blue-green deployment. [`Backend::is_candidate`] counts only with one.
     #[prost(message, optional, tag = "6")]
     pub trial: Option<Trial>,
 }
@@ -39,16 +38,19 @@ pub struct RoutedService {
 /// A task that receives requests.
 #[derive(Clone, PartialEq, Message)]
 pub struct Backend {
-    /// IPv4 address, as from `Ipv4Addr::to_bits`. Another task may have it later.
+    /// IPv4 address, as from `Ipv4Addr::to_bits`. Later tasks can reuse it; their IDs differ.
     #[prost(uint32, tag = "1")]
     pub address: u32,
+    /// ID of the task.
     #[prost(string, tag = "2")]
     pub task: String,
+    /// ID of its node.
     #[prost(string, tag = "3")]
     pub node: String,
+    /// Whether it runs the new version in a trial.
     #[prost(bool, tag = "4")]
     pub is_candidate: bool,
-    /// The routes of its service for which this task has another port or protocol.
+    /// The routes for which this task has another port or protocol, as during an update.
     #[prost(message, repeated, tag = "5")]
     pub other_routes: Vec<Route>,
 }
@@ -59,12 +61,13 @@ pub struct Route {
     /// The host name in lower case. A wildcard starts with `*.`.
     #[prost(string, tag = "1")]
     pub host: String,
-    /// Empty or like `/a/b`, with only unreserved characters.
+    /// A prefix like `/a/b` of unreserved characters (RFC 3986), or empty for all paths.
     #[prost(string, tag = "2")]
     pub path: String,
     /// The port in the container.
     #[prost(uint32, tag = "3")]
     pub port: u32,
+    /// Whether visitors use HTTPS.
     #[prost(bool, tag = "4")]
     pub tls: bool,
     /// Whether the proxy answers ACME challenges for the host.
@@ -87,7 +90,7 @@ pub struct Trial {
     /// Percentage for the candidates.
     #[prost(uint32, tag = "1")]
     pub share: u32,
-    /// Whether candidates receive copies, while stable tasks answer.
+    /// Whether candidates only receive copies of the requests, while stable tasks answer.
     #[prost(bool, tag = "2")]
     pub is_shadow: bool,
     /// A request that meets one of these conditions goes to the candidates, whatever the share.

@@ -1,30 +1,31 @@
 //! The needs of real applications and their clients.
 //! `node!()` routes `a.test` and, with TLS, `s.test` to task 1; `change` edits the first service.
-//! `get` takes `[HOST]/PATH` and further headers. A response shows the request and ends in "bytes".
+//! Requests are text with `\n` for CRLF. A task responds like `/path {HEADERS} 2 bytes`.
 
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::client::{assert_has, get, header, read_all, read_until, send, write};
+use crate::client::{assert_has, connect, get, header, read_all, read_until, send, write};
 use crate::node::{service, task};
 
 #[tokio::test]
 async fn login_of_a_connection_stays_with_its_client() {
     let mut node = node!();
-    node.table.trusted_proxies.push("127.0.0.1/32".into());
-    node.change(|service| service.tasks.push(task(3))).await;
+    node.table.trusted_proxies.push("127.0.0.1/32".into()); // It may name other visitors.
+    node.change(|service| service.tasks.push(task(3))).await; // A wrong task can be selected.
     // The proxy's source port as the task sees it, which identifies their connection.
-    let port = async |client: &mut TcpStream, headers: &str| {
+    let source_port = async |client: &mut TcpStream, headers: &str| {
         write(client, &format!("GET / HTTP/1.1\nhost: a.test\n{headers}\n")).await;
         header(&read_until(client, "bytes").await, "peer").unwrap().to_owned()
     };
+    // These schemes authenticate a connection, which no other client or visitor may then use.
     for scheme in ["NTLM", "negotiate"] {
-        let mut user = send("").await;
-        let login_port = port(&mut user, &format!("authorization: {scheme} abc\n")).await;
+        let mut user = connect().await;
+        let login_port = source_port(&mut user, &format!("authorization: {scheme} abc\n")).await;
         for _ in 0..10 {
-            assert_ne!(port(&mut send("").await, "").await, login_port);
-            assert_ne!(port(&mut user, "x-forwarded-for: 192.0.2.7\n").await, login_port);
-            assert_eq!(port(&mut user, "").await, login_port);
+            assert_ne!(source_port(&mut connect().await, "").await, login_port);
+            assert_ne!(source_port(&mut user, "x-forwarded-for: 192.0.2.7\n").await, login_port);
+            assert_eq!(source_port(&mut user, "").await, login_port);
         }
     }
 }
@@ -39,7 +40,7 @@ async fn task_decides_about_an_upload() {
     assert_has(&read_until(&mut client, "bytes").await, " 2 bytes");
 
     // A task that refuses the upload: the client gets the 413 instead of `100 Continue`.
-    let listener = TcpListener::bind("127.0.1.1:9").await.unwrap();
+    let listener = TcpListener::bind("127.0.1.1:9").await.unwrap(); // The address of task 1.
     node.change(|service| service.routes[0].port = 9).await;
     let refuse = async || {
         let mut stream = listener.accept().await.unwrap().0;
@@ -50,10 +51,11 @@ async fn task_decides_about_an_upload() {
     let (response, ()) = tokio::join!(read_until(&mut client, "end"), refuse());
     assert!(response.starts_with("HTTP/1.1 413"), "{response}");
 
-    // The 413 also arrives if the client sends a large body without waiting.
+    // The 413 also wins the race with a large body, whose line ends satisfy `refuse` at any point.
     let body = vec![b'\n'; 8 << 20];
+    let large = format!("PUT / HTTP/1.1\nhost: a.test\ncontent-length: {}\n\n", body.len());
     for _ in 0..20 {
-        let mut client = send("PUT / HTTP/1.1\nhost: a.test\ncontent-length: 8388608\n\n").await;
+        let mut client = send(&large).await;
         let (mut reader, mut writer) = client.split();
         let (response, ..) =
             tokio::join!(read_until(&mut reader, "end"), refuse(), writer.write_all(&body));
@@ -64,8 +66,11 @@ async fn task_decides_about_an_upload() {
 #[tokio::test]
 async fn client_that_closes_its_sending_side_gets_its_response() {
     let _node = node!();
-    for rest in ["1.0\n\n", "1.1\nconnection: close\ncontent-length: 2\n\nhi"] {
-        let mut client = send(&format!("POST http://a.test/ HTTP/{rest}")).await;
+    for request in [
+        "POST http://a.test/ HTTP/1.0\n\n",
+        "POST http://a.test/ HTTP/1.1\nconnection: close\ncontent-length: 2\n\nhi",
+    ] {
+        let mut client = send(request).await;
         client.shutdown().await.unwrap();
         assert_has(&read_all(&mut client).await, " 200 OK");
     }
@@ -75,26 +80,25 @@ async fn client_that_closes_its_sending_side_gets_its_response() {
 async fn task_learns_the_prefix_and_the_port() {
     let mut node = node!();
     node.table.services.push(service("a.test", "/app", 2));
-    node.table.services[2].routes[0].strip = true;
+    node.table.services.last_mut().unwrap().routes[0].strip = true;
     node.apply().await;
-    let seen = get("a.test:8000/app/./x", "x-forwarded-prefix: /forged\n").await;
-    for part in
-        ["\n/./x {", "x-forwarded-prefix: /app", "x-forwarded-port: 8000", "x-real-ip: 127.0.0.1"]
-    {
-        assert_has(&seen, part);
+    let response = get("a.test:8000/app/./x", "x-forwarded-prefix: /forged\n").await;
+    assert_has(&response, "\n/./x {"); // The body starts with the path that the task received.
+    for line in ["x-forwarded-prefix: /app", "x-forwarded-port: 8000", "x-real-ip: 127.0.0.1"] {
+        assert_has(&response, line);
     }
     assert!(!get("/", "").await.contains("prefix"));
 }
 
 #[tokio::test]
-async fn route_for_challenges_comes_before_the_proxy() {
+async fn route_for_challenges_overrides_the_answer_of_the_proxy() {
     let mut node = node!();
     node.table.services.push(service("s.test", "/.well-known/acme-challenge", 2));
     node.apply().await;
     let target = "s.test/.well-known/acme-challenge/a";
     assert_has(&get(target, "").await, "task: 2");
-    node.table.services[2].tasks.clear();
+    node.table.services.last_mut().unwrap().tasks.clear();
     node.apply().await;
-    // Without a task, the proxy answers with the token and the account's thumbprint, `print`.
+    // Without a task, the proxy answers with the token and the test node's thumbprint, `print`.
     assert_has(&get(target, "").await, "\na.print");
 }

@@ -1,6 +1,5 @@
-//! The proxy behind the load balancer of a cloud, or a CDN, which is called a trusted proxy.
-//! `node!()` routes `a.test` and, with TLS, `s.test` to task 1; `change` edits the first service.
-//! `get` takes `[HOST]/PATH` and further headers. A response shows the request and ends in "bytes".
+//! The proxy behind a cloud's load balancer or a CDN (a trusted proxy), and shared certificates.
+//! `node!()` routes `a.test` and, with TLS, `s.test` to task 1. `get` takes `[HOST]/PATH`.
 
 use std::collections::BTreeSet;
 
@@ -42,22 +41,23 @@ async fn https_that_ends_at_a_trusted_proxy_is_not_redirected() {
 }
 
 #[tokio::test]
-async fn only_trusted_proxies_name_the_client_before_its_bytes() {
+async fn only_trusted_proxies_can_use_the_proxy_protocol() {
     let mut node = node!();
     let request = "GET / HTTP/1.0\nhost: a.test\nx-forwarded-for: forged\n\n";
     assert_has(&exchange(&format!("{PREAMBLE}{request}")).await, " 400 ");
     trust_loopback(&mut node).await;
-    assert_has(&exchange(&format!("{PREAMBLE}{request}")).await, "x-forwarded-for: 192.0.2.7,");
-    assert!(!exchange(&format!("{PREAMBLE}{request}")).await.contains("forged"));
+    let response = exchange(&format!("{PREAMBLE}{request}")).await;
+    assert_has(&response, "x-forwarded-for: 192.0.2.7,");
+    assert!(!response.contains("forged"));
     assert_eq!(exchange(&format!("PROXY nonsense\n{request}")).await, "");
 }
 
 #[tokio::test]
-async fn handshake_without_a_name_serves_the_hosts_with_tls() {
+async fn handshake_without_sni_serves_the_hosts_with_tls() {
     let mut node = node!();
     trust_loopback(&mut node).await;
     for (host, expected) in [("s.test", "x-real-ip: 192.0.2.7"), ("a.test", " 421 ")] {
-        let preamble = PREAMBLE.replace('\n', "\r\n");
+        let preamble = PREAMBLE.replace('\n', "\r\n"); // `handshake` sends it unchanged.
         let mut stream = node
             .handshake(&TLS13, |config| config.enable_sni = false, preamble.as_bytes())
             .await
@@ -73,6 +73,7 @@ async fn connection_serves_all_hosts_of_its_certificate() {
     let mut node = node!();
     let other = rcgen::generate_simple_self_signed([]).unwrap();
     let other_pem = (other.cert.pem() + &other.signing_key.serialize_pem()).into();
+    // `http2` connects for `s.test`, whose certificate only `t.test` shares.
     for (host, pem) in [("t.test", node.keys.certificates[0].pem.clone()), ("u.test", other_pem)] {
         let mut routed = service(host, "", 1);
         routed.routes[0].tls = true;
@@ -104,5 +105,5 @@ async fn affinity_ignores_the_port_of_a_forwarded_address() {
         assert_eq!(task_of(format!("[2001:db8::{number}]:5100")).await, task_without_port);
         tasks.insert(task_of(format!("192.0.2.{number}:5100")).await);
     }
-    assert_eq!(tasks.len(), 2);
+    assert_eq!(tasks.len(), 2, "the addresses are spread over the tasks 1 and 3");
 }

@@ -11,6 +11,7 @@ use proxy_client::{
 use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process, setrlimit};
 use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
 use test_machine::{Namespace, until};
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_rustls::{TlsConnector, client::TlsStream};
@@ -37,7 +38,7 @@ pub(crate) struct Node {
 /// Task N, at 127.0.1.N on the node `nN`. Only task 2 belongs to the new version in a trial.
 pub(crate) fn task(number: u32) -> Backend {
     Backend {
-        address: 0x7f00_0100 + number,
+        address: u32::from_be_bytes([127, 0, 1, 0]) + number,
         task: format!("t{number}"),
         node: format!("n{number}"),
         is_candidate: number == 2,
@@ -64,22 +65,22 @@ pub(crate) fn service(host: &str, path: &str, number: u32) -> RoutedService {
     }
 }
 
-fn daemon(dir: &Path, program: &Path) -> (Proxy, JoinSet<()>) {
-    let (proxy, service) = Proxy::new(Options {
+fn start_client(dir: &Path, program: &Path) -> (Proxy, JoinSet<()>) {
+    let (proxy, supervisor) = Proxy::new(Options {
         program: ProgramSource::Path(program.into()),
         socket: dir.join("proxy.sock"),
     });
-    (proxy, JoinSet::from_iter([service.run(CancellationToken::new())]))
+    (proxy, JoinSet::from_iter([supervisor.run(CancellationToken::new())]))
 }
 
 impl Node {
     pub(crate) async fn new() -> Self {
         let mut limit = getrlimit(Resource::Nofile);
         limit.current = limit.maximum;
-        setrlimit(Resource::Nofile, limit).unwrap();
+        setrlimit(Resource::Nofile, limit).unwrap(); // Some tests open thousands of connections.
         let namespace = Namespace::new().unwrap();
         let dir = tempfile::tempdir().unwrap();
-        namespace.enter().unwrap();
+        namespace.enter().unwrap(); // The test's thread stays in it.
         let tasks = Arc::<Tasks>::default();
         let listener = TcpListener::bind("0.0.0.0:8080").await.unwrap();
         let background = JoinSet::from_iter([Arc::clone(&tasks).serve(listener)]);
@@ -88,7 +89,7 @@ impl Node {
         roots.add(issued.cert.der().clone()).unwrap();
         let pem = (issued.cert.pem() + &issued.signing_key.serialize_pem()).into();
         let keys = Keys {
-            thumbprint: "print".into(),
+            thumbprint: "print".into(), // It ends the answers to ACME challenges.
             certificates: vec![Certificate { host: "s.test".into(), pem }],
         };
         let table = Table {
@@ -97,7 +98,7 @@ impl Node {
             trusted_proxies: vec![],
             services: vec![service("a.test", "", 1), service("s.test", "", 1)],
         };
-        let (proxy, daemon) = daemon(dir.path(), PROGRAM.as_ref());
+        let (proxy, daemon) = start_client(dir.path(), PROGRAM.as_ref());
         proxy.set_keys(keys.clone()).await;
         let node = Self { namespace, dir, proxy, table, keys, tasks, background, daemon, roots };
         node.apply().await;
@@ -106,10 +107,10 @@ impl Node {
 
     pub(crate) async fn restart_daemon(&mut self, program: impl AsRef<Path>) {
         self.daemon.shutdown().await;
-        (self.proxy, self.daemon) = daemon(self.dir.path(), program.as_ref());
+        (self.proxy, self.daemon) = start_client(self.dir.path(), program.as_ref());
     }
 
-    /// Sends `self.table` to the proxy, and waits until it is applied.
+    /// Sends `self.table` to the proxy, and waits until it is applied, also if the process is slow.
     pub(crate) async fn apply(&self) {
         if self.proxy.set_table(Some(self.table.clone())).await.is_err() {
             until("the proxy", async || self.proxy.status().await.unwrap().error.is_empty()).await;
@@ -124,7 +125,7 @@ impl Node {
 
     /// The counts of `a.test` for the new version of a trial, or else for the old one.
     async fn counts(&self, is_candidate: bool) -> proxy_client::RouteCounts {
-        self.apply().await;
+        self.apply().await; // Waits until a process runs.
         let mut routes = self.proxy.status().await.unwrap().routes.into_iter();
         routes
             .find(|counts| counts.route == "a.test" && counts.is_candidate == is_candidate)
@@ -139,7 +140,7 @@ impl Node {
         self.counts(true).await
     }
 
-    pub(crate) async fn tls(
+    pub(crate) async fn tls_handshake(
         &self,
         version: &'static SupportedProtocolVersion,
     ) -> std::io::Result<TlsStream<TcpStream>> {
@@ -159,14 +160,14 @@ impl Node {
         configure(&mut config);
         let mut stream = TcpStream::connect(format!("127.0.0.1:{}", self.table.https_port)).await?;
         stream.set_nodelay(true)?;
-        tokio::io::AsyncWriteExt::write_all(&mut stream, preamble).await?;
+        stream.write_all(preamble).await?;
         TlsConnector::from(Arc::new(config)).connect("s.test".try_into().unwrap(), stream).await
     }
 
     pub(crate) async fn http2(&mut self) -> http2::SendRequest<Body> {
-        let stream = TokioIo::new(self.tls(&rustls::version::TLS13).await.unwrap());
+        let stream = TokioIo::new(self.tls_handshake(&rustls::version::TLS13).await.unwrap());
         let (sender, driver) = http2::handshake(TokioExecutor::new(), stream).await.unwrap();
-        self.background.spawn(async { drop(driver.await) });
+        self.background.spawn(async { drop(driver.await) }); // Requests report its errors.
         sender
     }
 

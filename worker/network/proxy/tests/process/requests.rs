@@ -2,7 +2,7 @@
 //! `responses` counts the classes 1xx to 5xx, and an equal `peer` means a reused connection. Task N
 //! never answers `/hang?N`, and closes the connection at `/close?N`.
 //! `node!()` routes `a.test` and, with TLS, `s.test` to task 1; `change` edits the first service.
-//! `get` takes `[HOST]/PATH` and further headers. A response shows the request and ends in "bytes".
+//! Requests are text with `\n` for CRLF. A task responds like `/path {HEADERS} 2 bytes`.
 
 use std::sync::atomic::Ordering::SeqCst;
 
@@ -44,7 +44,7 @@ async fn ten_thousand_routes_and_certificates_fit() {
     node.proxy.set_keys(node.keys.clone()).await;
     node.apply().await;
     assert_has(&get("9999.test/", "").await, "task: 3");
-    node.tls(&TLS12).await.unwrap();
+    node.tls_handshake(&TLS12).await.unwrap();
 }
 
 #[tokio::test]
@@ -148,11 +148,11 @@ async fn http_redirects_once_there_is_a_certificate() {
         &get("s.test/", "").await,
         "308 Permanent Redirect\r\nlocation: https://s.test:8443/",
     );
-    node.tls(&TLS12).await.unwrap();
+    node.tls_handshake(&TLS12).await.unwrap();
     node.proxy.set_keys(Keys::default()).await;
     node.apply().await;
     assert_has(&get("s.test/", "").await, "1.1 503");
-    assert!(node.tls(&TLS12).await.is_err());
+    assert!(node.tls_handshake(&TLS12).await.is_err());
 }
 
 #[tokio::test]
@@ -208,7 +208,7 @@ async fn shadow_copies_are_counted_and_limited() {
         assert_has(&get("/hang?2", "").await, "task: 1");
     }
     // The copy of `/close`, and the limit of 100 open copies.
-    until("the copies", async || node.tasks.copies.load(SeqCst) == 101).await;
+    until("the copies", async || node.tasks.mirrored.load(SeqCst) == 101).await;
 }
 
 #[tokio::test]

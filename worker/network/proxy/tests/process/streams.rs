@@ -1,4 +1,5 @@
 //! Streamed bodies and long-lived connections. At `/echo`, a task sends the request's body back.
+//! In requests, `\n` stands for CRLF.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use hyper::body::Frame;
 use test_machine::{short_or_long, with_timeout};
 
 use crate::client::{
-    assert_echoes, assert_has, read_all, read_until, send, text_body, websocket, write,
+    assert_echoes, assert_has, open_websocket, read_all, read_until, send, text_body, write,
 };
 use crate::node::{service, task};
 
@@ -17,6 +18,7 @@ use crate::node::{service, task};
 async fn events_pass_at_once_also_from_a_stopping_task() {
     let mut node = node!();
     let mut stream = send("GET /echo HTTP/1.1\nhost: a.test\ntransfer-encoding: chunked\n\n").await;
+    // Like server-sent events: the first passes before the task has left, and two more after it.
     for _ in 0..3 {
         write(&mut stream, "5\nevent\n").await;
         assert_has(&read_until(&mut stream, "event\r\n").await, "event");
@@ -29,14 +31,14 @@ async fn both_directions_stream_with_trailers() {
     let mut node = node!();
     let mut client = node.http2().await;
     for (h2c, has_trailers) in [(true, true), (true, false), (false, true), (false, false)] {
-        node.table.services[1].routes[0].h2c = h2c; // The route of `s.test`.
+        node.table.services[1].routes[0].h2c = h2c; // Whether `s.test` uses HTTP/2 to its task.
         node.apply().await;
         let (mut frames, body) = futures::channel::mpsc::channel(1);
         let request = Request::post("https://s.test/echo")
             .header("te", "trailers")
             .header("trailer", "grpc-status");
-        let response = client.send_request(request.body(StreamBody::new(body).boxed()).unwrap());
-        let mut response = with_timeout(response).await.unwrap();
+        let sending = client.send_request(request.body(StreamBody::new(body).boxed()).unwrap());
+        let mut response = with_timeout(sending).await.unwrap();
         frames.send(Ok(Frame::data("hi".into()))).await.unwrap();
         let frame = with_timeout(response.frame()).await.unwrap().unwrap();
         assert_eq!(frame.into_data().unwrap(), "hi");
@@ -47,11 +49,12 @@ async fn both_directions_stream_with_trailers() {
         }
         drop(frames); // Ends the request's body.
         let rest = with_timeout(response.collect()).await.unwrap();
-        // The proxy has removed `x-real-ip`, so only `grpc-status` returns.
+        // The proxy has removed the forged `x-real-ip`, so only `grpc-status` returns.
         assert_eq!(rest.trailers().map(HeaderMap::len), has_trailers.then_some(1));
-        let large = Request::post("https://s.test/echo").body(text_body(&"x".repeat(3 << 20)));
-        let response = client.send_request(large.unwrap()).await.unwrap();
-        assert_eq!(with_timeout(response.collect()).await.unwrap().to_bytes().len(), 3 << 20);
+        let large = "x".repeat(3 << 20); // Beyond all buffers and windows.
+        let request = Request::post("https://s.test/echo").body(text_body(&large));
+        let response = client.send_request(request.unwrap()).await.unwrap();
+        assert_eq!(with_timeout(response.collect()).await.unwrap().to_bytes().len(), large.len());
     }
 }
 
@@ -59,6 +62,7 @@ async fn both_directions_stream_with_trailers() {
 async fn upload_outlasts_the_timeout() {
     let mut node = node!();
     node.change(|service| service.routes[0].timeout_ms = 2000).await;
+    // One byte a second, for longer than the route's timeout, or than the idle timeout of 120 s.
     let length = short_or_long(4, 121);
     let mut stream =
         send(&format!("PUT / HTTP/1.0\nhost: a.test\ncontent-length: {length}\n\n")).await;
@@ -75,7 +79,7 @@ async fn thousand_websockets_survive_hundred_changes() {
     let mut node = node!();
     let mut sockets = Vec::new();
     for _ in 0..1000 {
-        sockets.push(websocket().await);
+        sockets.push(open_websocket().await);
     }
     for number in 0..100 {
         node.table.services.push(service(&format!("{number}.test"), "", 1));

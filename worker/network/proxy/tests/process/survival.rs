@@ -1,5 +1,5 @@
 //! Privileges, ports, crashes and upgrades. `node!()` routes `a.test` and, with TLS, `s.test` to
-//! task 1. `get("/", "")` requests `a.test/` without further headers; responses end in "bytes".
+//! task 1, whose responses end with the word "bytes".
 
 use std::cell::Cell;
 use std::net::TcpListener;
@@ -9,11 +9,12 @@ use rustix::process::Signal;
 use test_machine::until;
 
 use crate::client::{
-    assert_echoes, assert_has, get, read_all, read_until, send, text_body, websocket, write,
+    assert_echoes, assert_has, connect, get, open_websocket, read_all, read_until, send, text_body,
+    write,
 };
 use crate::node::{PROGRAM, task};
 
-const REQUEST: &str = "POST / HTTP/1.1\nhost: a.test\ncontent-length: 1\n\nx";
+const POST_REQUEST: &str = "POST / HTTP/1.1\nhost: a.test\ncontent-length: 1\n\nx";
 
 #[tokio::test]
 async fn no_thread_has_privileges() {
@@ -21,7 +22,7 @@ async fn no_thread_has_privileges() {
     for thread in std::fs::read_dir(format!("/proc/{}/task", node.pids()[0])).unwrap() {
         let status = std::fs::read_to_string(thread.unwrap().path().join("status")).unwrap();
         for line in [
-            "Uid:\t65087\t65087\t65087",
+            "Uid:\t65087\t65087\t65087", // The ID that is reserved for the proxy.
             "Gid:\t65087",
             "CapPrm:\t0000000000000000",
             "NoNewPrivs:\t1",
@@ -40,7 +41,7 @@ async fn taken_port_is_reported_and_retried() {
     assert_eq!(node.proxy.status().await.unwrap().taken_ports, [444]);
     assert_has(&get("/", "").await, "1.1 200");
     drop(other);
-    until("the port", async || node.tls(&rustls::version::TLS13).await.is_ok()).await;
+    until("the retry", async || node.tls_handshake(&rustls::version::TLS13).await.is_ok()).await;
 }
 
 #[tokio::test]
@@ -55,16 +56,17 @@ async fn process_outlives_the_daemon_until_it_is_unwanted() {
         node.http2().await; // The handshake fails if the process has lost its keys.
         assert_eq!(node.pids(), pids);
     }
+    // A new daemon that needs no proxy ends the process. A call times out until that is done.
     node.restart_daemon(PROGRAM).await;
-    until("the end", async || node.proxy.set_table(None).await.is_ok()).await;
-    until("the port", async || TcpListener::bind("0.0.0.0:80").is_ok()).await;
+    until("the process to end", async || node.proxy.set_table(None).await.is_ok()).await;
+    until("a free port", async || TcpListener::bind("0.0.0.0:80").is_ok()).await;
     assert!(node.pids().is_empty() && node.proxy.status().await.is_none());
 }
 
 #[tokio::test]
 async fn crash_under_load_refuses_no_connection() {
     let mut node = node!();
-    node.restart_daemon(PROGRAM).await;
+    node.restart_daemon(PROGRAM).await; // The daemon must have fetched sockets and keys back.
     node.apply().await;
     let load = join_all((0..4).map(async |client| {
         let mut failures = 0;
@@ -76,7 +78,7 @@ async fn crash_under_load_refuses_no_connection() {
         }
         failures
     }));
-    // Only requests that the process had accepted can fail.
+    // Only requests that the process had accepted can fail: at most one per client.
     assert!(load.await.iter().all(|&failures| failures <= 1));
     node.http2().await; // The new process has received the keys.
 }
@@ -85,6 +87,7 @@ async fn crash_under_load_refuses_no_connection() {
 async fn stopped_process_is_replaced() {
     let node = node!();
     node.signal(Signal::STOP);
+    // The process does not respond to this call, which makes the daemon replace it.
     until("an error", async || node.proxy.set_table(Some(node.table.clone())).await.is_err()).await;
     assert_has(&get("/", "").await, "1.1 200");
 }
@@ -97,8 +100,9 @@ async fn upgrade_under_load_fails_no_request() {
     std::fs::write(&new_program, [std::fs::read(PROGRAM).unwrap(), vec![0]].concat()).unwrap();
     let old_pid = node.pids()[0];
     let is_done = Cell::new(false);
-    let mut socket = websocket().await;
-    let mut idle = send(REQUEST).await;
+    // Three kinds of connections to the old process.
+    let mut socket = open_websocket().await;
+    let mut idle = send(POST_REQUEST).await;
     let mut http2 = node.http2().await;
     read_until(&mut idle, "bytes").await;
     http2
@@ -106,13 +110,13 @@ async fn upgrade_under_load_fails_no_request() {
         .await
         .unwrap();
     let load = join_all((0..4).map(async |_| {
-        let mut stream = send("").await;
+        let mut stream = connect().await;
         while !is_done.get() {
-            write(&mut stream, REQUEST).await;
+            write(&mut stream, POST_REQUEST).await;
             let response = read_until(&mut stream, "bytes").await;
             assert_has(&response, "1.1 200");
             if response.contains("connection: close") {
-                stream = send("").await;
+                stream = connect().await;
             }
         }
     }));
@@ -121,7 +125,7 @@ async fn upgrade_under_load_fails_no_request() {
         node.apply().await;
         node.change(|service| service.tasks = vec![task(2)]).await;
         // The old process still receives new tables, and serves its open connections.
-        write(&mut idle, REQUEST).await;
+        write(&mut idle, POST_REQUEST).await;
         assert_has(&read_all(&mut idle).await, "task: 2");
         until("GOAWAY", async || http2.is_closed()).await;
         assert_echoes(&mut socket).await;

@@ -11,23 +11,22 @@ fn port(published_port: u16, target_port: u16, host_ip: &str) -> PublishedPort {
     PublishedPort {
         published_port,
         target_port,
-        host_ip: host_ip.parse().ok(),
+        host_ip: (!host_ip.is_empty()).then(|| host_ip.parse().unwrap()),
         ..PublishedPort::default()
     }
 }
 
-/// The error, or the networks, `target=MODE`, `shares=CONTAINER` and the ports, which are written
-/// as `[IP:]HOST_PORT:CONTAINER_PORT/PROTOCOL`. The host port 0 lets the node select one.
-/// The image exposes the ports 80 and 81.
+/// The error, or a summary like `bridge 127.0.0.1:8080:80/tcp`: the networks, then `target=MODE`
+/// for the modes host and none, `shares=CONTAINER`, and the ports. The host port 0 lets the node
+/// select one. The image exposes the ports 80 and 81.
 fn show(spec: &LocalSpec) -> String {
     let image_ports = ["80-81".to_owned()];
-    let networks = match ContainerNetworks::new(vec!["c1".to_owned()], spec, &image_ports) {
+    let networks = match ContainerNetworks::new(vec!["name".to_owned()], spec, &image_ports) {
         Ok(networks) => networks,
         Err(error) => return error.to_string(),
     };
     let endpoints = networks.endpoints.iter().map(|endpoint| endpoint.network.clone());
-    let targets = networks.targets();
-    let targets = targets.iter().map(|spec| format!("target={}", spec.target));
+    let targets = networks.targets().into_iter().map(|mode| format!("target={}", mode.target));
     let shared = networks.shared_with().map(|key| format!("shares={key}"));
     let ports = networks.ports.iter().map(|port| {
         let address = port.host_ip.map_or_else(String::new, |ip| format!("{ip}:"));
@@ -36,8 +35,7 @@ fn show(spec: &LocalSpec) -> String {
         assert_eq!(port.mode, PublishMode::Host);
         format!("{address}{published}:{target}/{}", port.protocol)
     });
-    let all = endpoints.chain(targets).chain(shared).chain(ports);
-    all.collect::<Vec<_>>().join(" ")
+    endpoints.chain(targets).chain(shared).chain(ports).collect::<Vec<_>>().join(" ")
 }
 
 #[test]
@@ -69,6 +67,7 @@ fn network_modes_follow_docker() {
 
 #[test]
 fn published_and_exposed_ports() {
+    // The spec also exposes 9/sctp. The empty mode is the default.
     for (mode, ports, publish_all, expected) in [
         ("", vec![port(8080, 80, "")], false, "bridge 8080:80/tcp"),
         ("", vec![port(0, 80, "0.0.0.0")], false, "bridge 0.0.0.0:0:80/tcp"),
@@ -85,7 +84,7 @@ fn published_and_exposed_ports() {
             "port 80 cannot be published at ::1",
         ),
         ("", vec![port(1, 0, "")], false, "the container port of a published port is required"),
-        ("", vec![port(1, 80, ""); 1025], false, "1025 published ports exceed the limit"),
+        ("", vec![port(1, 80, ""); PORTS_MAX + 1], false, "1025 published ports exceed the limit"),
     ] {
         let spec = LocalSpec {
             network_mode: NetworkMode::new(mode),
@@ -124,7 +123,7 @@ fn addresses_and_names_are_checked() {
         (|endpoint| endpoint.mac_address = "01:00:00:00:00:01".to_owned(), "is not a valid MAC"),
         (|endpoint| endpoint.mac_address = "02:42:ac:11:00".to_owned(), "is not a valid MAC"),
         (|endpoint| endpoint.aliases = vec!["a b".to_owned()], "\"a b\" is not a valid name"),
-        (|endpoint| endpoint.aliases = vec!["a".to_owned(); 65], "more than 64 aliases"),
+        (|endpoint| endpoint.aliases = vec!["a".into(); LIST_LEN_MAX + 1], "more than 64 aliases"),
         (
             |endpoint| {
                 endpoint.network = "bridge".to_owned();
@@ -136,11 +135,10 @@ fn addresses_and_names_are_checked() {
         let error = check_changed(change).unwrap_err().to_string();
         assert!(error.contains(expected), "{expected}: {error}");
     }
-    let link = |text| parse_link(text).map(|link| (link.container, link.alias));
-    let pair = |container: &str, alias: &str| Ok((container.to_owned(), alias.to_owned()));
-    assert_eq!(link("db"), pair("db", "db"));
-    assert_eq!(link("/c1:db"), pair("c1", "db"));
-    link("c1:").unwrap_err();
+}
+
+#[test]
+fn invalid_exposed_ports_are_rejected() {
     for invalid_ports in ["", "0", "9-8", "80/icmp", "70000", "a-b/tcp"] {
         exposed_ports(invalid_ports).unwrap_err();
     }
@@ -148,8 +146,9 @@ fn addresses_and_names_are_checked() {
 
 #[test]
 fn links_are_accepted_as_inspect_shows_them() {
-    for text in ["db:sql", "/db:/app/sql"] {
-        assert_eq!(split_link(text), ("db", "sql"));
+    for (text, alias) in [("db", "db"), ("/db", "db"), ("db:sql", "sql"), ("/db:sql", "sql")] {
+        assert_eq!(parse_link(text), Ok(Link { container: "db".into(), alias: alias.into() }));
     }
-    assert_eq!(split_link("/db"), ("db", "db"));
+    assert_eq!(split_link("/db:/app/sql"), ("db", "sql"));
+    parse_link("db:").unwrap_err();
 }

@@ -6,8 +6,7 @@ use datapath_client::{Datapath, NetworkRecords, Status};
 use types::network_check::NetworkDifference;
 use types::{NetworkId, TaskId};
 
-/// Kind of these differences in reports.
-const KIND: &str = "dns";
+const DIFFERENCE_KIND: &str = "dns";
 
 #[derive(Debug, Default)]
 pub(crate) struct Checked {
@@ -18,38 +17,39 @@ pub(crate) struct Checked {
 }
 
 /// Compares the records, sends everything again if they differ, and compares once more.
-/// `sandboxes` are the tasks whose containers must have DNS.
+/// `desired_tasks` are the tasks whose containers must have DNS.
 pub(crate) async fn check(
     datapath: &Datapath,
-    sent: &BTreeMap<NetworkId, NetworkRecords>,
-    sandboxes: &BTreeSet<TaskId>,
+    desired_records: &BTreeMap<NetworkId, NetworkRecords>,
+    desired_tasks: &BTreeSet<TaskId>,
 ) -> Checked {
-    let found = match differences(datapath, sent, sandboxes).await {
-        Ok(found) if found.is_empty() => return Checked::default(),
-        Ok(found) => found,
+    let found = match differences(datapath, desired_records, desired_tasks).await {
+        Ok(list) if list.is_empty() => return Checked::default(),
+        Ok(list) => list,
         Err(problem) => return Checked { unrepaired: vec![problem], ..Checked::default() },
     };
     for difference in &found {
         tracing::warn!(what = difference.description, "repairing DNS records");
     }
+    // This sends the complete configuration again.
     if let Err(error) = datapath.repeat().await {
         tracing::warn!(%error, "failed to resend DNS records");
     }
-    let remaining = match differences(datapath, sent, sandboxes).await {
+    let unrepaired = match differences(datapath, desired_records, desired_tasks).await {
         Ok(remaining) => remaining.into_iter().map(|difference| difference.description).collect(),
         Err(problem) => vec![problem],
     };
-    Checked { differences: found, unrepaired: remaining }
+    Checked { differences: found, unrepaired }
 }
 
 async fn differences(
     datapath: &Datapath,
-    sent: &BTreeMap<NetworkId, NetworkRecords>,
-    sandboxes: &BTreeSet<TaskId>,
+    desired_records: &BTreeMap<NetworkId, NetworkRecords>,
+    desired_tasks: &BTreeSet<TaskId>,
 ) -> Result<Vec<NetworkDifference>, String> {
     match datapath.status().await {
-        Ok(Some(status)) => Ok(compare(&status, sent, sandboxes)),
-        Ok(None) if sandboxes.is_empty() => Ok(Vec::new()),
+        Ok(Some(status)) => Ok(compare(&status, desired_records, desired_tasks)),
+        Ok(None) if desired_tasks.is_empty() => Ok(Vec::new()), // The process need not run.
         Ok(None) => Err("the DNS server for containers is not running".to_owned()),
         Err(error) => Err(format!("failed to read the DNS records: {error}")),
     }
@@ -57,37 +57,37 @@ async fn differences(
 
 fn compare(
     status: &Status,
-    sent: &BTreeMap<NetworkId, NetworkRecords>,
-    sandboxes: &BTreeSet<TaskId>,
+    desired_records: &BTreeMap<NetworkId, NetworkRecords>,
+    desired_tasks: &BTreeSet<TaskId>,
 ) -> Vec<NetworkDifference> {
     let mut found = Vec::new();
     let mut report = |network, description| {
-        found.push(NetworkDifference { kind: KIND.to_owned(), network, description });
+        found.push(NetworkDifference { kind: DIFFERENCE_KIND.to_owned(), network, description });
     };
     let configured: BTreeSet<&str> = status.sandboxes.iter().map(|id| id.as_str()).collect();
-    let wanted: BTreeSet<&str> = sandboxes.iter().map(TaskId::as_str).collect();
+    let wanted: BTreeSet<&str> = desired_tasks.iter().map(TaskId::as_str).collect();
     for task in wanted.difference(&configured) {
         report(None, format!("start DNS in task {task}"));
     }
     for task in configured.difference(&wanted) {
         report(None, format!("stop DNS in task {task}"));
     }
-    // For each network, the process reports a hash of the records of each service or container.
-    let known = &status.networks;
-    for network in known.keys().filter(|id| !sent.contains_key(id)) {
+    // The process reports a hash (fingerprint) of the records of each service or container (owner).
+    let reported = &status.networks;
+    for network in reported.keys().filter(|network| !desired_records.contains_key(network)) {
         report(Some(*network), format!("remove DNS records of network {network}"));
     }
-    for (id, records) in sent {
+    for (network, records) in desired_records {
         let name = &records.name;
-        let mut fingerprints = known.get(id).cloned().unwrap_or_default();
+        let mut fingerprints = reported.get(network).cloned().unwrap_or_default();
         for set in &records.sets {
             if fingerprints.remove(&set.owner) != Some(set.fingerprint()) {
                 let owner = &set.owner;
-                report(Some(*id), format!("send DNS records of {owner} on {name}"));
+                report(Some(*network), format!("send DNS records of {owner} on {name}"));
             }
         }
         for owner in fingerprints.into_keys() {
-            report(Some(*id), format!("remove DNS records of {owner} on {name}"));
+            report(Some(*network), format!("remove DNS records of {owner} on {name}"));
         }
     }
     found
@@ -131,9 +131,9 @@ mod tests {
         let wanted_task = TaskId::from_number(1);
         let stale_task = TaskId::from_number(2);
         let front = records(&[("a", "web"), ("b", "db")]);
-        let sent = BTreeMap::from([(front.network, front.clone())]);
+        let desired_records = BTreeMap::from([(front.network, front.clone())]);
         let find = |status: &Status| -> Vec<String> {
-            let found = compare(status, &sent, &[wanted_task].into());
+            let found = compare(status, &desired_records, &[wanted_task].into());
             found.into_iter().map(|difference| difference.description).collect()
         };
         assert_eq!(find(&status_of(&[front], &[wanted_task])), [] as [String; 0]);

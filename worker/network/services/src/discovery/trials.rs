@@ -8,31 +8,32 @@ use datapath_client::{RecordSet, TaskRecord};
 use types::endpoint_table::{EndpointTable, TaskEndpoint};
 use types::{NetworkId, ServiceId};
 
-/// The services whose names resolve to their candidates: these have a share of the traffic and
-/// serve on this network, and either the share is 100 % or no stable task serves there.
+/// The services whose names resolve to their candidates. The candidates have a share of the traffic
+/// and serve on this network, and either the share is 100 % or no stable task serves there.
 pub(super) fn resolving_to_candidates(
     network: NetworkId,
     endpoints: &EndpointTable,
 ) -> BTreeSet<ServiceId> {
-    let serves = |service: ServiceId, is_candidate: bool| {
-        endpoints.tasks.values().any(|task| {
-            (task.service, task.is_candidate) == (service, is_candidate)
+    let serving_tasks = |service: ServiceId| {
+        endpoints.tasks.values().filter(move |task| {
+            task.service == service
                 && task.serving
                 && task.attachments.iter().any(|attachment| attachment.network == network)
         })
     };
-    let candidate_serves = |service| serves(service, true);
-    let stable_serves = |service| serves(service, false);
-    let in_trial = endpoints
+    let candidate_serves = |service| serving_tasks(service).any(|task| task.is_candidate);
+    let stable_serves = |service| serving_tasks(service).any(|task| !task.is_candidate);
+    endpoints
         .services
         .values()
-        .filter(|service| service.candidate_share > 0 && candidate_serves(service.service));
-    let switched = in_trial
-        .filter(|service| service.candidate_share == 100 || !stable_serves(service.service));
-    switched.map(|service| service.service).collect()
+        .filter(|entry| entry.candidate_share > 0 && candidate_serves(entry.service))
+        .filter(|entry| entry.candidate_share == 100 || !stable_serves(entry.service))
+        .map(|entry| entry.service)
+        .collect()
 }
 
-/// Lists a task under `next.NAME`, for each name in the set of its service.
+/// Lists a task under `next.NAME`, for each name of its service. That record set has no virtual IP,
+/// which would lead to both sides, and the task's own names stay in its service's set.
 pub(super) fn add_candidate(
     sets: &mut BTreeMap<String, RecordSet>,
     service_set: RecordSet,
@@ -48,8 +49,8 @@ pub(super) fn add_candidate(
     set.tasks.push(TaskRecord { names: vec![], ..task.clone() });
 }
 
-/// Removes a task from the answers for its service, and drops its name and hostname, which a task
-/// of the other side can also have. The names that contain its ID still resolve.
+/// Removes a task of the side to which the names do not resolve from the answers. It loses its name
+/// and hostname, which the other side can also have. The names that contain its ID still resolve.
 pub(super) fn hide(record: &mut TaskRecord, task: &TaskEndpoint) {
     record.is_serving = false;
     record.names.retain(|name| *name != task.name && *name != task.hostname);

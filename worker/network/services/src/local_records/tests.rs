@@ -10,7 +10,7 @@ use super::*;
 /// Number of the ID of the user-defined network `front`.
 const FRONT: u128 = 50;
 
-fn front() -> NodeOnlyNetworks {
+fn local_networks_with_front() -> NodeOnlyNetworks {
     let id = NetworkId::from_number(FRONT);
     let network = Network {
         id,
@@ -48,25 +48,20 @@ fn interface(network: NetworkId, address: &str) -> Interface {
     }
 }
 
-/// A container at 172.18.0.`number` with one `--link`. On `front`, it also has the alias `app`.
+/// A container at 172.18.0.`number` with one `--link NAME[:ALIAS]`. On `front`, its alias is `app`.
 fn container(number: u8, name: &str, network: &str, link: &str) -> (ContainerNetworks, Sandbox) {
+    let on_front = network == "front";
     let spec = LocalSpec {
         networks: vec![NetworkEndpoint {
             network: network.to_owned(),
-            aliases: match network {
-                "bridge" => vec![],
-                _ => vec!["app".to_owned()],
-            },
+            aliases: if on_front { vec!["app".to_owned()] } else { vec![] },
             ..NetworkEndpoint::default()
         }],
         links: vec![link.to_owned()],
         ..LocalSpec::default()
     };
     let networks = ContainerNetworks::new(vec![name.to_owned()], &spec, &[]).unwrap();
-    let id = match network {
-        "bridge" => DEFAULT_BRIDGE,
-        _ => NetworkId::from_number(FRONT),
-    };
+    let id = if on_front { NetworkId::from_number(FRONT) } else { DEFAULT_BRIDGE };
     let task = TaskId::from_number(number.into());
     let interface = interface(id, &format!("172.18.0.{number}/16"));
     let mut sandbox = Sandbox::new(task, vec![interface]);
@@ -76,7 +71,7 @@ fn container(number: u8, name: &str, network: &str, link: &str) -> (ContainerNet
 }
 
 #[test]
-fn containers_are_known_on_own_networks_only() {
+fn names_and_links_resolve_only_on_shared_networks() {
     let all = [
         container(2, "web", "front", "db:sql"),
         container(3, "db", "front", "other"),
@@ -85,11 +80,10 @@ fn containers_are_known_on_own_networks_only() {
         container(6, "stopped", "front", "web"),
     ];
     let running = all.iter().filter(|(networks, _)| networks.name() != "stopped");
-    let sandboxes = running.map(|(_, sandbox)| (sandbox.task, sandbox.clone()));
+    let sandboxes = running.map(|(_, sandbox)| (sandbox.task, sandbox.clone())).collect();
     let containers =
-        all.iter().map(|(networks, sandbox)| (sandbox.task, Arc::new(networks.clone())));
-    let records = records(&front(), &sandboxes.collect(), &containers.collect());
-    let shown: Vec<String> = records
+        all.iter().map(|(networks, sandbox)| (sandbox.task, Arc::new(networks.clone()))).collect();
+    let shown: Vec<String> = derive_records(&local_networks_with_front(), &sandboxes, &containers)
         .values()
         .flat_map(|records| {
             let tasks = records.sets.iter().flat_map(|set| &set.tasks);
@@ -99,8 +93,9 @@ fn containers_are_known_on_own_networks_only() {
             })
         })
         .collect();
-    // Each line is `NETWORK: NAMES [ADDRESSES]`. The first two are the unnamed zones with the links
-    // of `web` and `old`. Links to containers that are unknown or on other networks have no record.
+    // Each line is `NETWORK: NAMES [ADDRESSES]`. The first two are the private zones with the links
+    // of `web` and `old`; on the default bridge, a link also makes the name `peer` known. Stopped
+    // containers have no record, nor have links to unknown ones or to those on other networks.
     assert_eq!(
         shown,
         [

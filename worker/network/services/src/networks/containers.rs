@@ -13,8 +13,8 @@ use types::{NetworkId, TaskId};
 
 use super::local::{HOST_ADDRESS_OPTION, find_local};
 use super::{Networks, executor_error};
+use crate::LocalNetworkError;
 use crate::container_networks::{ContainerNetworks, Namespace};
-use crate::{InvalidNetworks, LocalNetworkError};
 
 impl Networks {
     /// Sets the networks of a container without a service. They apply to its next start; for a
@@ -34,7 +34,7 @@ impl Networks {
 
     /// Interfaces, addresses and published ports of a running task or container.
     pub fn sandbox(&self, id: TaskId) -> Option<Sandbox> {
-        let running = self.network.watch_sandboxes();
+        let running = self.handle.watch_sandboxes();
         running.borrow().get(&id).cloned()
     }
 
@@ -57,17 +57,15 @@ impl Networks {
         is_running: bool,
     ) -> Result<LocalSpec, LocalNetworkError> {
         let mut spec = with_listed_networks(spec)?;
-        let added =
-            validated(LocalSpec { networks: vec![endpoint.clone()], ..LocalSpec::default() })?;
-        self.check_addresses(&added)?;
+        let only_new = LocalSpec { networks: vec![endpoint.clone()], ..LocalSpec::default() };
+        self.check_addresses(&validated(only_new)?)?;
+        // A network of the swarm has no ID here until a container of this node uses it.
         let id = if self.is_swarm_network(&endpoint.network) {
             self.swarm_network(&endpoint.network)
         } else {
             Some(self.find_network(&endpoint.network)?)
         };
-        let is_same = |other: &NetworkEndpoint| {
-            other.network == endpoint.network || id.is_some_and(|id| self.is_on_network(other, id))
-        };
+        let is_same = |other: &NetworkEndpoint| self.refers_to(other, &endpoint.network, id);
         let position = spec.networks.iter().position(is_same);
         match position {
             Some(_) if is_running => {
@@ -79,20 +77,19 @@ impl Networks {
             Some(index) => add_settings(&mut spec.networks[index], endpoint),
             None => spec.networks.push(endpoint),
         }
-        spec.network_mode = NetworkMode::Listed;
         validated(spec)
     }
 
-    /// Rejects requested addresses outside of the subnets of their network, if this node has it
-    /// already.
+    /// Rejects requested addresses outside of the subnets of their network. Only local networks
+    /// that exist are checked.
     pub fn check_addresses(&self, spec: &LocalSpec) -> Result<(), LocalNetworkError> {
         for endpoint in &spec.networks {
-            let Ok(network) = find_local(&self.network.networks(), &endpoint.network) else {
+            let Ok(network) = find_local(&self.handle.networks(), &endpoint.network) else {
                 continue;
             };
             let pools = &network.spec.pools;
-            let is_outside = |ip: &&IpAddr| !pools.iter().any(|pool| pool.subnet.contains(*ip));
-            if let Some(ip) = endpoint.ips.iter().find(is_outside) {
+            let is_inside = |ip: IpAddr| pools.iter().any(|pool| pool.subnet.contains(&ip));
+            if let Some(ip) = endpoint.ips.iter().find(|&&address| !is_inside(address)) {
                 let subnets: Vec<String> =
                     pools.iter().map(|pool| pool.subnet.to_string()).collect();
                 return Err(LocalNetworkError::Invalid(format!(
@@ -122,13 +119,10 @@ impl Networks {
         network: &str,
     ) -> Result<LocalSpec, LocalNetworkError> {
         let mut spec = with_listed_networks(spec)?;
-        // A removed network has no ID.
+        // A container can still list a removed network, which has no ID and is matched by name.
         let id = self.find_network(network).ok();
-        let is_same = |endpoint: &NetworkEndpoint| {
-            endpoint.network == network || id.is_some_and(|id| self.is_on_network(endpoint, id))
-        };
         let count_before = spec.networks.len();
-        spec.networks.retain(|endpoint| !is_same(endpoint));
+        spec.networks.retain(|endpoint| !self.refers_to(endpoint, network, id));
         if spec.networks.len() == count_before {
             return Err(LocalNetworkError::Invalid(format!(
                 "the container is not connected to network {network}"
@@ -140,8 +134,9 @@ impl Networks {
         validated(spec)
     }
 
-    fn is_on_network(&self, endpoint: &NetworkEndpoint, network: NetworkId) -> bool {
-        self.find_network(&endpoint.network).ok() == Some(network)
+    /// Whether an endpoint names its network as `key`, or in another way that leads to `id`.
+    fn refers_to(&self, endpoint: &NetworkEndpoint, key: &str, id: Option<NetworkId>) -> bool {
+        endpoint.network == key || (id.is_some() && self.find_network(&endpoint.network).ok() == id)
     }
 
     pub(crate) fn container(&self, id: TaskId) -> Option<Arc<ContainerNetworks>> {
@@ -154,7 +149,7 @@ impl Networks {
         id: TaskId,
         request: NetworkRequest,
     ) -> Result<Sandbox, network::Error> {
-        self.network.reserve(id, request).await.map_err(|error| self.with_container_names(error))
+        self.handle.reserve(id, request).await.map_err(|error| self.with_container_names(error))
     }
 
     /// Replaces container IDs in an error by names. Errors contain IDs after a restart of the
@@ -175,13 +170,11 @@ impl Networks {
         error
     }
 
-    pub(crate) fn container_ids(&self) -> impl Iterator<Item = TaskId> + use<> {
-        let ids: Vec<TaskId> = self.containers.borrow().keys().copied().collect();
-        ids.into_iter()
+    pub(crate) fn container_ids(&self) -> Vec<TaskId> {
+        self.containers.borrow().keys().copied().collect()
     }
 
-    /// Reserves the interfaces of a container that [`Self::set_container`] has defined; `None` if
-    /// it needs none.
+    /// Reserves the interfaces of a container from [`Self::set_container`], if it needs any.
     pub async fn reserve_defined(&self, id: TaskId) -> Result<Option<Sandbox>, Error> {
         match self.container(id) {
             Some(container) => self.reserve_container(id, &container).await,
@@ -195,19 +188,19 @@ impl Networks {
         id: TaskId,
         container: &ContainerNetworks,
     ) -> Result<Option<Sandbox>, Error> {
-        let request = self.request(id, container).await?;
+        let request = self.prepare_request(id, container).await?;
         if request.attachments.is_empty() {
             return Ok(None);
         }
+        // A container that continues an earlier run had its ports before any such service.
         if !container.keeps_ports {
             self.check_ports(&request.host_ports)?;
         }
-        self.reserve_current(id, request).await.map(Some).map_err(executor_error)
+        self.reserve_or_replace(id, request).await.map(Some).map_err(executor_error)
     }
 
-    /// Converts the networks of a container to IDs, and has the managers allocate addresses on
-    /// those of the swarm.
-    pub(crate) async fn request(
+    /// Converts a container's networks to IDs. On those of the swarm, managers allocate addresses.
+    pub(crate) async fn prepare_request(
         &self,
         id: TaskId,
         container: &ContainerNetworks,
@@ -223,10 +216,11 @@ impl Networks {
             ..NetworkRequest::default()
         };
         for endpoint in &container.endpoints {
-            let attachment =
+            // `allocated` has one attachment for each network of the swarm, in the same order.
+            let from_managers =
                 if self.is_swarm_network(&endpoint.network) { allocated.next() } else { None };
-            let is_from_managers = attachment.is_some();
-            let attachment = match attachment {
+            let is_from_managers = from_managers.is_some();
+            let attachment = match from_managers {
                 Some(attachment) => attachment,
                 None => NetworkAttachment {
                     network: self
@@ -262,15 +256,12 @@ impl Networks {
     /// Gives ports without a host address the default address: the first network's option
     /// `host_binding_ipv4`, or the daemon's setting if that network is the default bridge.
     fn add_host_address(&self, request: &mut NetworkRequest) {
-        let networks = self.network.networks();
-        let first = request.attachments.first();
-        let options =
-            first.and_then(|attachment| Some(&networks.get(&attachment.network)?.spec.options));
-        let option_address =
-            options.and_then(|options| options.get(HOST_ADDRESS_OPTION)?.parse().ok());
-        let is_default_bridge = first.is_none_or(|attachment| attachment.network == DEFAULT_BRIDGE);
+        let networks = self.handle.networks();
+        let first = request.attachments.first().map(|attachment| attachment.network);
+        let option = first.and_then(|id| networks.get(&id)?.spec.options.get(HOST_ADDRESS_OPTION));
+        let is_default_bridge = first.is_none_or(|id| id == DEFAULT_BRIDGE);
         let daemon_address = if is_default_bridge { self.bridge_defaults.address } else { None };
-        let address = option_address.or(daemon_address);
+        let address = option.and_then(|text| text.parse().ok()).or(daemon_address);
         let ranges = request.port_ranges.iter_mut().map(|range| &mut range.port);
         for port in request.host_ports.iter_mut().chain(ranges) {
             port.host_ip = port.host_ip.or(address);
@@ -294,7 +285,7 @@ impl Networks {
     /// Ports of running local containers that a service has published later. On this node, clients
     /// still reach the container there, and not the service.
     pub fn port_conflicts(&self) -> Vec<PortConflict> {
-        let running = self.network.watch_sandboxes().borrow().clone();
+        let running = self.handle.watch_sandboxes().borrow().clone();
         let containers = self.containers.borrow().clone();
         let endpoints = self.endpoints();
         let mut conflicts = Vec::new();
@@ -328,15 +319,14 @@ pub struct PortConflict {
 fn service_publishing(endpoints: &EndpointTable, port: &PublishedPort) -> Option<String> {
     let is_same = |other: &PublishedPort| {
         other.mode == PublishMode::Ingress
-            && port.published_port != 0
+            && port.published_port != 0 // 0 stands for any free port.
             && (other.protocol, other.published_port) == (port.protocol, port.published_port)
     };
-    let mut services = endpoints.services.values();
-    let service = services.find(|service| service.ports.iter().any(is_same));
-    service.map(|service| service.name.clone())
+    let service = endpoints.services.values().find(|service| service.ports.iter().any(is_same))?;
+    Some(service.name.clone())
 }
 
-/// Adds names and options to an endpoint, and replaces those of its addresses that are given again.
+/// Adds names and options to an endpoint. A priority or addresses replace the old ones, if given.
 fn add_settings(endpoint: &mut NetworkEndpoint, added: NetworkEndpoint) {
     endpoint.aliases.retain(|alias| !added.aliases.contains(alias));
     endpoint.aliases.extend(added.aliases);
@@ -357,7 +347,7 @@ fn add_settings(endpoint: &mut NetworkEndpoint, added: NetworkEndpoint) {
 
 /// An equivalent spec whose `networks` also contain the network that its network mode implies.
 pub(super) fn with_listed_networks(spec: &LocalSpec) -> Result<LocalSpec, LocalNetworkError> {
-    let networks = ContainerNetworks::new(Vec::new(), spec, &[]).map_err(invalid_request)?;
+    let networks = networks_of(spec)?;
     if networks.namespace != Namespace::Own {
         return Err(LocalNetworkError::Invalid(format!(
             "a container with network mode {} has no networks of its own",
@@ -377,12 +367,14 @@ pub(super) fn with_listed_networks(spec: &LocalSpec) -> Result<LocalSpec, LocalN
 }
 
 pub(super) fn validated(spec: LocalSpec) -> Result<LocalSpec, LocalNetworkError> {
-    let checked = ContainerNetworks::new(Vec::new(), &spec, &[]);
-    checked.map(|_| spec).map_err(invalid_request)
+    networks_of(&spec)?;
+    Ok(spec)
 }
 
-fn invalid_request(error: InvalidNetworks) -> LocalNetworkError {
-    LocalNetworkError::Invalid(error.to_string())
+/// Converts a spec without the container's names and its image's ports, which checks do not need.
+fn networks_of(spec: &LocalSpec) -> Result<ContainerNetworks, LocalNetworkError> {
+    ContainerNetworks::new(Vec::new(), spec, &[])
+        .map_err(|error| LocalNetworkError::Invalid(error.to_string()))
 }
 
 #[cfg(test)]

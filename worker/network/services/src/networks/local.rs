@@ -1,4 +1,4 @@
-//! Networks that belong to this node only. A [`Sandbox`] has the interfaces of one container.
+//! Creates, validates, lists, finds and removes the networks that belong to this node only.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -10,7 +10,7 @@ use selection::prune;
 use types::filter::{Filter, Filters};
 use types::id::OsRandom;
 use types::network::{AddressPool, NetworkDriver};
-use types::{Event, EventKind, Labels, Meta, Network, NetworkId, NetworkSpec, TaskId, Timestamp};
+use types::{Event, EventKind, Meta, Network, NetworkId, NetworkSpec, TaskId, Timestamp};
 
 use super::Networks;
 use crate::container_networks::DEFAULT_BRIDGE_NAMES;
@@ -21,11 +21,10 @@ pub use options::BridgeDefaults;
 pub(crate) use options::HOST_ADDRESS_OPTION;
 
 const NAME_BYTES_MAX: usize = 128;
-/// Maximum number of subnets of a network.
 const POOLS_MAX: usize = 32;
-/// Maximum number of labels and options.
+/// Maximum number of labels, and separately of options.
 const LABELS_MAX: usize = 1000;
-/// Permitted prefix lengths: with space for the gateway and a container.
+/// Permitted prefix lengths. The longest leave space for the gateway and a container.
 const PREFIXES_V4: std::ops::RangeInclusive<u8> = 8..=30;
 const PREFIXES_V6: std::ops::RangeInclusive<u8> = 32..=126;
 /// Every node has one predefined network for each of these drivers, with the name of the driver.
@@ -50,7 +49,6 @@ pub struct LocalEndpoint {
     pub mac: types::network::Mac,
 }
 
-/// A request about the networks of this node failed.
 #[derive(Debug, thiserror::Error)]
 pub enum LocalNetworkError {
     #[error("network {0} not found")]
@@ -74,7 +72,7 @@ impl Networks {
     /// Creates a network that belongs to this node only. Missing subnets are chosen.
     /// Fails if the spec is invalid, or the name or a subnet is in use.
     pub async fn create_network(&self, spec: NetworkSpec) -> Result<NetworkId> {
-        let mut spec = with_copied_config(spec, &self.network.networks())?;
+        let mut spec = with_copied_config(spec, &self.handle.networks())?;
         self.bridge_defaults.apply(&mut spec);
         check(&spec)?;
         if predefined_driver(&spec.name).is_some() {
@@ -87,16 +85,13 @@ impl Networks {
         let now = Timestamp::now();
         let meta = Meta { created_at: now, updated_at: now, ..Meta::default() };
         let network = Network { id, meta, spec, subnets: Vec::new() };
-        self.network.create_network(network.clone()).await?;
+        self.handle.create_network(network.clone()).await?;
         self.report_event("create", &network);
         Ok(id)
     }
 
-    /// The driver of a network that a container uses.
     pub fn driver(&self, id: NetworkId) -> NetworkDriver {
-        let own = self.network.networks();
-        let swarm = self.endpoints();
-        match own.get(&id).or_else(|| swarm.networks.get(&id)) {
+        match self.network_by_id(id) {
             Some(network) => network.spec.driver,
             None if id == DEFAULT_BRIDGE => NetworkDriver::Bridge,
             // This is a network of the swarm that is no longer in the endpoint table.
@@ -112,30 +107,26 @@ impl Networks {
 
     /// The predefined networks, and those that belong to this node only, sorted by name.
     pub fn list_networks(&self) -> Vec<LocalNetwork> {
-        let running = self.network.watch_sandboxes().borrow().clone();
-        let all = self.network.networks();
-        let mut networks: Vec<_> = all.values().cloned().collect();
-        networks.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
-        let next_pool = || self.next_pool(&running);
+        let running = self.handle.watch_sandboxes().borrow().clone();
+        let mut own: Vec<_> = self.handle.networks().values().cloned().collect();
+        own.sort_by(|left, right| left.spec.name.cmp(&right.spec.name));
+        let next_pool = || self.next_default_bridge_pool(&running);
         let predefined = PREDEFINED_DRIVERS
-            .map(|driver| (predefined_network(driver, &running, next_pool, self.opened_at), true));
-        let own = networks.into_iter().map(|network| (network, false));
-        let all = predefined.into_iter().chain(own);
-        all.map(|(network, is_predefined)| LocalNetwork {
+            .map(|driver| predefined_network(driver, &running, next_pool, self.opened_at));
+        let describe = |network: Arc<Network>| LocalNetwork {
             endpoints: self.running_on(&network, &running),
+            is_predefined: network.id == DEFAULT_BRIDGE, // All predefined networks have this ID.
             network,
-            is_predefined,
-        })
-        .collect()
+        };
+        predefined.into_iter().chain(own).map(describe).collect()
     }
 
-    /// The subnet that the default bridge gets with its first container, unless another network
-    /// takes it before.
-    fn next_pool(&self, running: &RunningSandboxes) -> Option<AddressPool> {
-        let own = self.network.networks();
-        let swarm = self.endpoints();
-        let mut taken = self.network.machine_subnets();
-        let networks = own.values().chain(swarm.networks.values());
+    /// The subnet that the default bridge gets with its first container, if it is still free then.
+    fn next_default_bridge_pool(&self, running: &RunningSandboxes) -> Option<AddressPool> {
+        let own = self.handle.networks();
+        let endpoint_table = self.endpoints();
+        let mut taken = self.handle.machine_subnets();
+        let networks = own.values().chain(endpoint_table.networks.values());
         for network in networks.filter(|network| !network.spec.config_only) {
             taken.extend(network.spec.pools.iter().map(|pool| pool.subnet));
             taken.extend(network.subnets.iter().map(|subnet| subnet.subnet));
@@ -148,12 +139,14 @@ impl Networks {
 
     /// The gateways on the network of an interface, also if the default route uses another one.
     pub fn gateways(&self, interface: &Interface) -> Vec<IpAddr> {
-        let own = self.network.networks();
+        let own = self.handle.networks();
         let network = interface.network.and_then(|id| own.get(&id));
-        let has_external_access = network
-            .map_or(interface.network == Some(DEFAULT_BRIDGE), |network| !network.spec.internal);
-        if !has_external_access {
-            return interface.gateways.clone();
+        let is_routed_by_node = match network {
+            Some(network) => !network.spec.internal,
+            None => interface.network == Some(DEFAULT_BRIDGE),
+        };
+        if !is_routed_by_node {
+            return interface.gateways.clone(); // Internal and swarm networks have no others.
         }
         let gateway = |address: &IpNet| {
             let mut pools = network.iter().flat_map(|network| &network.spec.pools);
@@ -165,7 +158,7 @@ impl Networks {
 
     /// The running containers of this node on a network of the swarm.
     pub fn endpoints_on(&self, network: &Network) -> Vec<LocalEndpoint> {
-        let running = self.network.watch_sandboxes().borrow().clone();
+        let running = self.handle.watch_sandboxes().borrow().clone();
         self.running_on(network, &running)
     }
 
@@ -176,7 +169,7 @@ impl Networks {
         let endpoint = |sandbox: &Sandbox| {
             let mut interfaces = sandbox.interfaces.iter();
             let interface = interfaces.find(|interface| interface.network == Some(network.id))?;
-            // The container's name is preferred: a sandbox loses its own when the daemon restarts.
+            // A sandbox loses its own name when the daemon restarts, so that is only the fallback.
             let container = self.container(sandbox.task);
             let name = container.map(|container| container.name().to_owned());
             Some(LocalEndpoint {
@@ -195,38 +188,37 @@ impl Networks {
         if predefined_driver(key).is_some() {
             return Err(LocalNetworkError::Predefined(key.to_owned()));
         }
-        let network = find_local(&self.network.networks(), key)?;
+        let network = find_local(&self.handle.networks(), key)?;
         let uses_config =
             |other: &&Arc<Network>| other.spec.config_from.as_ref() == Some(&network.spec.name);
-        let dependent = self.network.networks().values().find(uses_config).cloned();
+        let dependent = self.handle.networks().values().find(uses_config).cloned();
         if let Some(dependent) = dependent {
             return Err(LocalNetworkError::Refused(format!(
                 "configuration network {:?} is in use: remove network {} first",
                 network.spec.name, dependent.spec.name
             )));
         }
-        let removed = self.network.remove_network(network.id).await;
+        let removed = self.handle.remove_network(network.id).await;
         removed.map_err(|error| self.with_container_names(error))?;
         self.report_event("destroy", &network);
         Ok(network.spec.name.clone())
     }
 
-    /// Removes all networks that no running container uses and that match the filters. Returns
-    /// their names.
+    /// Removes matching networks that no running container uses, and returns their names.
     pub async fn prune_networks(&self, filters: &[Filter]) -> Result<Vec<String>> {
         let selection = Filters::new(filters, prune::KEYS)
             .map_err(selection::Error::from)
             .and_then(|filters| prune::Selection::new(filters, Timestamp::now()))
             .map_err(|error| LocalNetworkError::Invalid(error.to_string()))?;
         let mut removed = Vec::new();
-        for network in self.network.networks().values() {
+        for network in self.handle.networks().values() {
             // As in Docker, `--config-only` networks remain, although no container ever uses them.
             if network.spec.config_only
                 || !selection.matches(&network.spec.labels, network.meta.created_at)
             {
                 continue;
             }
-            match self.network.remove_network(network.id).await {
+            match self.handle.remove_network(network.id).await {
                 Ok(()) => {
                     self.report_event("destroy", network);
                     removed.push(network.spec.name.clone());
@@ -236,6 +228,7 @@ impl Networks {
             }
         }
         removed.sort_unstable();
+        // As in Docker, this event has no network ID, and reports no reclaimed bytes.
         let event = Event::local(Timestamp::now(), EventKind::Network, "prune", "");
         self.events.report(event.with("reclaimed", 0));
         Ok(removed)
@@ -246,7 +239,7 @@ impl Networks {
         if DEFAULT_BRIDGE_NAMES.contains(&key) {
             return Ok(DEFAULT_BRIDGE);
         }
-        match find_local(&self.network.networks(), key) {
+        match find_local(&self.handle.networks(), key) {
             Err(missing @ LocalNetworkError::NotFound(_)) => self.swarm_network(key).ok_or(missing),
             found => found.map(|network| network.id),
         }
@@ -270,7 +263,6 @@ pub(super) fn select<'a>(
     syntax::key::select(networks.values(), key, |network| (network.id.as_str(), &network.spec.name))
 }
 
-/// The driver of the predefined network with this name.
 fn predefined_driver(name: &str) -> Option<NetworkDriver> {
     PREDEFINED_DRIVERS.into_iter().find(|driver| driver.to_string() == name)
 }
@@ -283,42 +275,35 @@ fn predefined_network(
     next_pool: impl FnOnce() -> Option<AddressPool>,
     created_at: Timestamp,
 ) -> Arc<Network> {
-    let mut pools: Vec<AddressPool> = Vec::new();
-    let interfaces = running.values().flat_map(|sandbox| &sandbox.interfaces);
-    let on_bridge = interfaces.filter(|interface| interface.network == Some(DEFAULT_BRIDGE));
+    let mut spec = NetworkSpec { name: driver.to_string(), driver, ..NetworkSpec::default() };
     if driver == NetworkDriver::Bridge {
-        for address in on_bridge.flat_map(|interface| &interface.addresses) {
-            let subnet = address.trunc();
-            if pools.iter().all(|pool| pool.subnet != subnet) {
-                pools.push(AddressPool {
-                    subnet,
-                    range: None,
-                    gateway: Some(network::first_host(subnet)),
-                    aux: [].into(),
-                });
-            }
-        }
-        if pools.is_empty() {
-            pools.extend(next_pool());
+        spec.options = options::default_bridge_options();
+        spec.pools = default_bridge_pools(running);
+        if spec.pools.is_empty() {
+            spec.pools.extend(next_pool());
         }
     }
     Arc::new(Network {
         // All predefined networks have this ID, so only name and driver distinguish them.
         id: DEFAULT_BRIDGE,
         meta: Meta { created_at, updated_at: created_at, ..Meta::default() },
-        spec: NetworkSpec {
-            name: driver.to_string(),
-            driver,
-            options: if driver == NetworkDriver::Bridge {
-                options::of_default_bridge()
-            } else {
-                Labels::new()
-            },
-            pools,
-            ..NetworkSpec::default()
-        },
+        spec,
         subnets: Vec::new(),
     })
+}
+
+/// The subnets in which running containers have addresses on the default bridge.
+fn default_bridge_pools(running: &RunningSandboxes) -> Vec<AddressPool> {
+    let mut pools: Vec<AddressPool> = Vec::new();
+    let interfaces = running.values().flat_map(|sandbox| &sandbox.interfaces);
+    let on_bridge = interfaces.filter(|interface| interface.network == Some(DEFAULT_BRIDGE));
+    for subnet in on_bridge.flat_map(|interface| &interface.addresses).map(IpNet::trunc) {
+        if pools.iter().all(|pool| pool.subnet != subnet) {
+            let gateway = Some(network::first_host(subnet));
+            pools.push(AddressPool { subnet, range: None, gateway, aux: [].into() });
+        }
+    }
+    pools
 }
 
 /// Copies the settings of the network that `config_from` names. Such a *configuration*, created
@@ -354,8 +339,8 @@ fn with_copied_config(mut spec: NetworkSpec, networks: &NodeOnlyNetworks) -> Res
 fn check(spec: &NetworkSpec) -> Result<()> {
     let invalid = |problem: String| Err(LocalNetworkError::Invalid(problem));
     let name = &spec.name;
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);
-    let has_valid_start = name.starts_with(|c: char| c.is_ascii_alphanumeric());
+    let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "_.-".contains(letter);
+    let has_valid_start = name.starts_with(|letter: char| letter.is_ascii_alphanumeric());
     if !has_valid_start || !name.chars().all(is_allowed) || name.len() > NAME_BYTES_MAX {
         return invalid(format!(
             "invalid network name {name:?}: use up to {NAME_BYTES_MAX} letters, digits, '_', '.' and \
@@ -410,9 +395,9 @@ fn check_pool(pool: &AddressPool) -> Result<()> {
         IpNet::V4(_) => PREFIXES_V4,
         IpNet::V6(_) => PREFIXES_V6,
     };
-    if subnet != subnet.trunc() {
-        let network = subnet.trunc();
-        return invalid(format!("{subnet} is a host address: did you mean {network}?"));
+    let truncated = subnet.trunc();
+    if subnet != truncated {
+        return invalid(format!("{subnet} is a host address: did you mean {truncated}?"));
     }
     if !prefixes.contains(&subnet.prefix_len()) {
         let (min, max) = prefixes.into_inner();

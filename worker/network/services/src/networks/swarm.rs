@@ -1,6 +1,7 @@
 //! Containers without a service on attachable networks of the swarm.
 
 use executor::Error;
+use ipnet::IpNet;
 use network::{NetworkRequest, Sandbox};
 use types::local::{ConnectedContainer, LocalSpec, NetworkEndpoint, NetworkMode};
 use types::network::NetworkAttachment;
@@ -15,21 +16,19 @@ use crate::container_networks::{CheckedEndpoint, ContainerNetworks, DEFAULT_BRID
 impl Networks {
     /// Whether the managers must look up this name or ID: the node is in a swarm, and no local
     /// network matches. The network does not have to exist.
-    pub(crate) fn is_swarm_network(&self, network: &str) -> bool {
-        let found = find_local(&self.network.networks(), network);
+    pub(crate) fn is_swarm_network(&self, key: &str) -> bool {
+        let found = find_local(&self.handle.networks(), key);
         // The endpoint table only has settings while the node is in a swarm.
         matches!(found, Err(LocalNetworkError::NotFound(_)))
-            && !DEFAULT_BRIDGE_NAMES.contains(&network)
+            && !DEFAULT_BRIDGE_NAMES.contains(&key)
             && self.endpoints().settings.is_some()
     }
 
-    /// The spec of a container without the networks of the swarm; `None` if it has none.
-    /// Fails if the rest of the spec is invalid.
+    /// The spec that remains of a container when the node leaves the swarm; `None` if it uses no
+    /// network of the swarm. Fails if the rest of the spec is invalid.
     pub fn without_swarm(&self, spec: &LocalSpec) -> Result<Option<LocalSpec>, LocalNetworkError> {
-        let Ok(mut listed) = with_listed_networks(spec) else {
-            // The container has no networks of its own.
-            return Ok(None);
-        };
+        // This fails for a container that has no networks of its own.
+        let Ok(mut listed) = with_listed_networks(spec) else { return Ok(None) };
         let count_before = listed.networks.len();
         listed.networks.retain(|endpoint| !self.is_swarm_network(&endpoint.network));
         if listed.networks.len() == count_before {
@@ -42,7 +41,7 @@ impl Networks {
     }
 
     /// Has the managers attach a container to its networks of the swarm. Returns the attachments in
-    /// the order of those networks in `container`.
+    /// the order of those networks in `container`. Fails if one of them has a MAC address.
     pub(super) async fn attach_to_swarm(
         &self,
         id: TaskId,
@@ -56,18 +55,18 @@ impl Networks {
             )));
         }
         if endpoints.is_empty() {
-            self.swarm.detach(id);
+            self.swarm.detach(id); // It may just have been disconnected from the last one.
             return Ok(vec![]);
         }
         let running = self.sandbox(id);
-        let container = self.connected_container(id, container, &endpoints, running.as_ref());
-        self.swarm.attach(container).await
+        let connected = self.connected_container(id, container, &endpoints, running.as_ref());
+        self.swarm.attach(connected).await
     }
 
     /// The settings of a container for each of its networks that belongs to the swarm.
     fn swarm_endpoints<'a>(&self, container: &'a ContainerNetworks) -> Vec<&'a CheckedEndpoint> {
-        let all = container.endpoints.iter();
-        all.filter(|endpoint| self.is_swarm_network(&endpoint.network)).collect()
+        let is_of_swarm = |endpoint: &&CheckedEndpoint| self.is_swarm_network(&endpoint.network);
+        container.endpoints.iter().filter(is_of_swarm).collect()
     }
 
     /// Describes a container for the managers. If it runs, it keeps the addresses of `running`.
@@ -79,20 +78,17 @@ impl Networks {
         running: Option<&Sandbox>,
     ) -> ConnectedContainer {
         let describe = |endpoint: &&CheckedEndpoint| {
-            let interfaces = running.into_iter().flat_map(|sandbox| &sandbox.interfaces);
-            let network_id = self.swarm_network(&endpoint.network);
-            let mut interfaces = interfaces.filter(|interface| interface.network.is_some());
-            let interface = interfaces.find(|interface| interface.network == network_id);
-            let names = container.names.iter().chain(&endpoint.aliases);
+            let interface = self.swarm_network(&endpoint.network).and_then(|network| {
+                running?.interfaces.iter().find(|interface| interface.network == Some(network))
+            });
+            let ips = match interface {
+                Some(interface) => interface.addresses.iter().map(IpNet::addr).collect(),
+                None => endpoint.ips.clone(),
+            };
             NetworkEndpoint {
                 network: endpoint.network.clone(),
-                aliases: names.cloned().collect(),
-                ips: match interface {
-                    Some(interface) => {
-                        interface.addresses.iter().map(|address| address.addr()).collect()
-                    }
-                    None => endpoint.ips.clone(),
-                },
+                aliases: container.names.iter().chain(&endpoint.aliases).cloned().collect(),
+                ips,
                 ..NetworkEndpoint::default()
             }
         };
@@ -103,9 +99,9 @@ impl Networks {
         }
     }
 
-    /// Has the managers keep the attachments of containers that have continued without the daemon.
-    pub(super) fn resume_on_swarm(&self, running: &[(Sandbox, u32)]) {
-        let running = running.iter().filter_map(|(sandbox, _pid)| {
+    /// After a restart of the daemon, has the managers keep the attachments of running containers.
+    pub(super) fn resume_swarm_attachments(&self, running: &[(Sandbox, u32)]) {
+        let connected = running.iter().filter_map(|(sandbox, _pid)| {
             let container = self.container(sandbox.task)?;
             let endpoints = self.swarm_endpoints(&container);
             if endpoints.is_empty() {
@@ -113,7 +109,7 @@ impl Networks {
             }
             Some(self.connected_container(sandbox.task, &container, &endpoints, Some(sandbox)))
         });
-        self.swarm.resume(running);
+        self.swarm.resume(connected);
     }
 
     /// The only network of the swarm that this node uses and that matches `key`, if there is one.
@@ -126,16 +122,16 @@ impl Networks {
 
     /// Reserves interfaces and ports. A reservation of an earlier daemon is replaced if the
     /// managers have allocated other addresses since.
-    pub(super) async fn reserve_current(
+    pub(super) async fn reserve_or_replace(
         &self,
         id: TaskId,
         request: NetworkRequest,
     ) -> Result<Sandbox, network::Error> {
         let reserved = self.reserve_sandbox(id, request.clone()).await?;
         let is_current = |attachment: &NetworkAttachment| {
-            let mut interfaces = reserved.interfaces.iter();
+            // Without addresses from the managers, the node selects them, so any are current.
             attachment.addresses.is_empty()
-                || interfaces.any(|interface| {
+                || reserved.interfaces.iter().any(|interface| {
                     interface.network == Some(attachment.network)
                         && interface.addresses == attachment.addresses
                 })
@@ -143,7 +139,7 @@ impl Networks {
         if request.attachments.iter().all(is_current) {
             return Ok(reserved);
         }
-        self.network.release(id).await?;
+        self.handle.release(id).await?;
         self.reserve_sandbox(id, request).await
     }
 }

@@ -5,7 +5,7 @@ use types::network::NetworkAttachmentSpec;
 use super::*;
 
 #[test]
-fn bridge_network_is_attached_only_by_name() {
+fn default_bridge_is_attached_only_if_the_spec_lists_it() {
     let mut task = types::testing::task(1);
     assert!(attachments(&task).is_empty());
     let spec = Arc::make_mut(&mut task.spec);
@@ -15,5 +15,6 @@ fn bridge_network_is_attached_only_by_name() {
         ..NetworkAttachmentSpec::default()
     });
     let [bridge] = &attachments(&task)[..] else { panic!("one network") };
-    assert_eq!((bridge.network, &bridge.aliases[..]), (DEFAULT_BRIDGE, &["me".to_owned()][..]));
+    assert_eq!(bridge.network, DEFAULT_BRIDGE);
+    assert_eq!(bridge.aliases, ["me"]);
 }

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use boringtun::noise::{Packet, Tunn, TunnResult};
 use types::network::node_mac;
 
-use super::{Counters, HANDSHAKE_BYTES, READ_BYTES, READS_PER_TURN, Shared, count, wait};
+use super::{Counters, HANDSHAKE_BYTES, READ_BYTES, READS_PER_TURN, Shared, increment, wait};
 use crate::coalesce::Coalescer;
 use crate::frame::macs;
 use crate::peers::Link;
@@ -19,36 +19,34 @@ use crate::{tunnel_address, vxlan};
 
 /// Receives packets until the tunnel ends.
 pub(super) fn run(shared: &Shared) {
-    let mut worker = RxWorker {
+    let mut receiver = Receiver {
         shared,
         plaintext: vec![0; READ_BYTES],
         coalescer: Coalescer::new(),
         pending_segment: None,
     };
     let mut buffer = vec![0; READ_BYTES];
+    let sockets: Vec<&Socket> = std::iter::once(&shared.v4).chain(shared.v6.as_ref()).collect();
+    let fds: Vec<&dyn AsFd> = sockets.iter().map(|socket| *socket as &dyn AsFd).collect();
+    let no_timeout = None;
     while !shared.is_stopping.load(Ordering::Acquire) {
-        let sockets: Vec<&Socket> = std::iter::once(&shared.v4).chain(&shared.v6).collect();
-        let fds: Vec<&dyn AsFd> = sockets.iter().map(|socket| *socket as &dyn AsFd).collect();
-        let ready = wait(&shared.wake_receive, &fds, None);
+        let readiness = wait(&shared.wake_receive, &fds, no_timeout);
         let table = shared.table.load_full();
-        for (socket, _) in sockets.iter().zip(ready).filter(|(_, ready)| *ready) {
+        for (socket, _) in sockets.iter().zip(readiness).filter(|(_, is_ready)| *is_ready) {
             for _ in 0..READS_PER_TURN {
-                match socket.receive(&mut buffer) {
-                    Ok((len, datagram_size, from)) => {
-                        for datagram in buffer[..len].chunks(datagram_size.max(1)) {
-                            worker.handle_datagram(&table, datagram, from);
-                        }
-                    }
-                    // The socket is empty, or reports an ICMP error for an earlier packet.
-                    Err(_) => break,
+                // It fails if the socket is empty, or reports an ICMP error for an earlier packet.
+                let Ok((len, datagram_size, from)) = socket.receive(&mut buffer) else { break };
+                // One read joins datagrams of equal size. That of an empty one is 0.
+                for datagram in buffer[..len].chunks(datagram_size.max(1)) {
+                    receiver.handle_datagram(&table, datagram, from);
                 }
             }
-            worker.flush();
+            receiver.flush();
         }
     }
 }
 
-struct RxWorker<'a> {
+struct Receiver<'a> {
     shared: &'a Shared,
     plaintext: Vec<u8>,
     coalescer: Coalescer,
@@ -56,17 +54,16 @@ struct RxWorker<'a> {
     pending_segment: Option<Arc<Segment>>,
 }
 
-impl RxWorker<'_> {
+impl Receiver<'_> {
     fn handle_datagram(&mut self, table: &Table, datagram: &[u8], from: SocketAddr) {
         let Some(link) = self.link_of(table, datagram, from) else {
-            return count(&self.shared.counters.failed);
+            return increment(&self.shared.counters.failed);
         };
+        // Taken out and restored below, because `deliver` borrows all of `self`.
         let mut plaintext = std::mem::take(&mut self.plaintext);
         let mut input = datagram;
         loop {
-            let mut sessions = link.lock();
-            let result = sessions.decapsulate(Some(from.ip()), input, &mut plaintext);
-            drop(sessions);
+            let result = link.lock().decapsulate(Some(from.ip()), input, &mut plaintext);
             match result {
                 TunnResult::WriteToNetwork(packet) => {
                     self.shared.send(packet, packet.len(), **link.endpoint.load());
@@ -77,7 +74,7 @@ impl RxWorker<'_> {
                 TunnResult::WriteToTunnelV4(packet, _) => self.deliver(table, &link, packet),
                 TunnResult::Done => {}
                 TunnResult::WriteToTunnelV6(..) | TunnResult::Err(_) => {
-                    count(&self.shared.counters.failed);
+                    increment(&self.shared.counters.failed);
                 }
             }
             break;
@@ -109,15 +106,15 @@ impl RxWorker<'_> {
         for key in &table.keys {
             match key.limiter.verify_packet(Some(from.ip()), datagram, &mut cookie) {
                 Ok(Packet::HandshakeInit(packet)) => {
-                    let theirs = key.initiator(&packet)?;
-                    return table.link_between(key.public, theirs).cloned();
+                    let peer_key = key.initiator(&packet)?;
+                    return table.link_between(key.public, peer_key).cloned();
                 }
                 // Under load, the sender must first prove its address with this cookie.
                 Err(TunnResult::WriteToNetwork(reply)) => {
                     self.shared.send(reply, reply.len(), from);
                     return None;
                 }
-                Ok(_) | Err(_) => {}
+                Ok(_) | Err(_) => {} // It may be for the next key.
             }
         }
         None
@@ -126,20 +123,25 @@ impl RxWorker<'_> {
     /// Writes the frame of a decrypted packet to its device, if the peer owns its source addresses.
     fn deliver(&mut self, table: &Table, link: &Link, packet: &[u8]) {
         let counters = &self.shared.counters;
-        let outer = vxlan::read(packet).filter(|outer| {
-            outer.from == tunnel_address(link.peer) && outer.to == tunnel_address(table.index)
-        });
-        let Some(outer) = outer else { return count(&counters.spoofed) };
-        let Some(segment) = table.segments.get(&outer.vni) else { return count(&counters.unknown) };
-        let frame = &packet[outer.offset..];
-        let Some((destination, source)) = macs(frame) else { return count(&counters.failed) };
+        let is_from_peer = |header: &vxlan::VxlanPacket| {
+            header.from == tunnel_address(link.peer_index)
+                && header.to == tunnel_address(table.own_index)
+        };
+        let Some(header) = vxlan::read(packet).filter(is_from_peer) else {
+            return increment(&counters.spoofed);
+        };
+        let Some(segment) = table.segments.get(&header.vni) else {
+            return increment(&counters.unknown);
+        };
+        let frame = &packet[header.frame_start..];
+        let Some((destination, source)) = macs(frame) else { return increment(&counters.failed) };
         // The source must be a container on the peer, or the peer's bridge of the ingress network.
-        if segment.peer_of(source) != Some(link.peer) && source != node_mac(link.peer) {
-            return count(&counters.spoofed);
+        if segment.peer_of(source) != Some(link.peer_index) && source != node_mac(link.peer_index) {
+            return increment(&counters.spoofed);
         }
         // The lowest bit marks broadcast and multicast frames, which never cross the tunnel.
         if destination[0] & 1 != 0 {
-            return count(&counters.unknown);
+            return increment(&counters.unknown);
         }
         if self.pending_segment.as_ref().is_none_or(|pending| !Arc::ptr_eq(pending, segment)) {
             self.flush();
@@ -157,10 +159,10 @@ impl RxWorker<'_> {
 
 fn write_to_device(segment: &Segment, bytes: &[u8], counters: &Counters) {
     match segment.device.write(bytes) {
-        Ok(()) => count(&counters.opened),
+        Ok(()) => increment(&counters.opened),
         Err(error) => {
             tracing::debug!(%error, vni = segment.vni, "failed to write to a network device");
-            count(&counters.failed);
+            increment(&counters.failed);
         }
     }
 }

@@ -1,5 +1,5 @@
 //! Encrypts the frames of the devices and sends them to other nodes. A [`Segment`] is an encrypted
-//! network with its TAP device, and a [`Link`] has the WireGuard sessions for one pair of keys.
+//! network with its TAP device (not a TCP segment), and a [`Link`] has the sessions for two keys.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use boringtun::noise::TunnResult;
 use types::network::{Mac, node_mac};
 
-use super::{HANDSHAKE_BYTES, READ_BYTES, READS_PER_TURN, Shared, count, wait};
+use super::{HANDSHAKE_BYTES, READ_BYTES, READS_PER_TURN, Shared, increment, wait};
 use crate::frame::{flow_hash, macs};
 use crate::peers::Link;
 use crate::segment::{VNET_HEADER_LEN, VnetHeader, for_each_packet};
@@ -20,18 +20,19 @@ const BATCH_BYTES: usize = 128 * 1024;
 
 /// Reads frames from the devices until the tunnel ends.
 pub(super) fn run(shared: &Shared) {
-    let mut worker = TxWorker::new(shared);
+    let mut transmitter = Transmitter::new(shared);
     let mut buffer = vec![0; READ_BYTES];
     while !shared.is_stopping.load(Ordering::Acquire) {
         let table = shared.table.load_full();
         let segments: Vec<_> = table.segments.values().cloned().collect();
         let fds: Vec<&dyn AsFd> =
             segments.iter().map(|segment| &*segment.device as &dyn AsFd).collect();
-        let ready = wait(&shared.wake_transmit, &fds, None);
-        for (segment, _) in segments.iter().zip(ready).filter(|(_, ready)| *ready) {
+        let no_timeout = None;
+        let readiness = wait(&shared.wake_transmit, &fds, no_timeout);
+        for (segment, _) in segments.iter().zip(readiness).filter(|(_, is_ready)| *is_ready) {
             for _ in 0..READS_PER_TURN {
                 match segment.device.read(&mut buffer) {
-                    Ok(len) => worker.handle_frame(&table, segment, &mut buffer[..len]),
+                    Ok(len) => transmitter.handle_frame(&table, segment, &mut buffer[..len]),
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                     Err(error) => {
                         tracing::debug!(%error, vni = segment.vni, "failed to read from a network device");
@@ -43,27 +44,29 @@ pub(super) fn run(shared: &Shared) {
     }
 }
 
-struct TxWorker<'a> {
+struct Transmitter<'a> {
     shared: &'a Shared,
-    /// Buffers for one packet of a frame, and for that packet with its VXLAN header.
-    scratch: Vec<u8>,
+    packet_buffer: Vec<u8>,
+    /// That packet with its VXLAN header.
     plaintext: Vec<u8>,
     batch: Batch,
 }
 
-/// Encrypted packets of one size; the last one may be shorter.
+/// Encrypted packets for one call with UDP segmentation offload, which requires one size; the last
+/// may be shorter. The methods pass a finished batch and its packet size to `send`.
 struct Batch {
+    /// Has room for one more packet beyond [`BATCH_BYTES`].
     bytes: Vec<u8>,
     /// Number of bytes in use.
     len: usize,
     packet_size: usize,
 }
 
-impl<'a> TxWorker<'a> {
+impl<'a> Transmitter<'a> {
     fn new(shared: &'a Shared) -> Self {
         Self {
             shared,
-            scratch: Vec::with_capacity(READ_BYTES),
+            packet_buffer: Vec::with_capacity(READ_BYTES),
             plaintext: Vec::with_capacity(READ_BYTES),
             batch: Batch { bytes: vec![0; BATCH_BYTES + READ_BYTES], len: 0, packet_size: 0 },
         }
@@ -72,20 +75,20 @@ impl<'a> TxWorker<'a> {
     fn handle_frame(&mut self, table: &Table, segment: &Segment, bytes: &mut [u8]) {
         let counters = &self.shared.counters;
         let Some((header, frame)) = bytes.split_first_chunk_mut::<VNET_HEADER_LEN>() else {
-            return count(&counters.failed);
+            return increment(&counters.failed);
         };
-        let header = VnetHeader::read(*header);
-        let Some((to, _)) = macs(frame) else { return count(&counters.failed) };
+        let header = VnetHeader::from_bytes(*header);
+        let Some((destination, _)) = macs(frame) else { return increment(&counters.failed) };
         // The lowest bit marks broadcast and multicast addresses.
-        if to[0] & 1 != 0 {
+        if destination[0] & 1 != 0 {
             return self.answer_neighbor_request(segment, frame);
         }
-        let peer = segment.peer_of(to).or_else(|| peer_with_bridge_mac(table, to));
-        let link =
-            peer.and_then(|peer| table.peers.get(&peer)).and_then(|peer| peer.sending_link());
+        let index =
+            segment.peer_of(destination).or_else(|| peer_with_bridge_mac(table, destination));
+        let link = index.and_then(|index| table.peers.get(&index)?.sending_link());
         match link {
             Some(link) => self.send(table, segment.vni, link, header, frame),
-            None => count(&counters.unknown),
+            None => increment(&counters.unknown),
         }
     }
 
@@ -94,52 +97,51 @@ impl<'a> TxWorker<'a> {
         let counters = &self.shared.counters;
         let found = neighbor::requested_address(frame)
             .and_then(|address| Some((address, segment.resolve(address)?)));
-        let Some((address, mac)) = found else { return count(&counters.unknown) };
+        let Some((address, mac)) = found else { return increment(&counters.unknown) };
         let mut bytes = vec![0; VNET_HEADER_LEN];
         bytes.extend(neighbor::answer(frame, address, mac));
         match segment.device.write(&bytes) {
-            Ok(()) => count(&counters.answered),
-            Err(_) => count(&counters.failed),
+            Ok(()) => increment(&counters.answered),
+            Err(_) => increment(&counters.failed),
         }
     }
 
     /// Splits a frame into packets, wraps each in VXLAN, and encrypts and sends them.
     fn send(&mut self, table: &Table, vni: u32, link: &Link, header: VnetHeader, frame: &mut [u8]) {
-        let Self { shared, scratch, plaintext, batch } = self;
+        let Self { shared, packet_buffer, plaintext, batch } = self;
         let endpoint = **link.endpoint.load();
-        let source_port = flow_hash(frame);
-        let from = tunnel_address(table.index);
-        let to = tunnel_address(link.peer);
+        let vxlan_source_port = flow_hash(frame);
+        let send = |bytes: &[u8], packet_size: usize| shared.send(bytes, packet_size, endpoint);
+        let from = tunnel_address(table.own_index);
+        let to = tunnel_address(link.peer_index);
         let mut sessions = link.lock();
-        let split = for_each_packet(header, frame, scratch, |packet| {
+        let result = for_each_packet(header, frame, packet_buffer, |packet| {
             plaintext.clear();
             plaintext.resize(vxlan::HEADER_LEN, 0);
             plaintext.extend_from_slice(packet);
             if plaintext.len() > usize::from(u16::MAX) {
-                return count(&shared.counters.failed);
+                return increment(&shared.counters.failed); // It exceeds the length field of IPv4.
             }
-            vxlan::write(plaintext, from, to, vni, source_port);
-            batch.make_room(plaintext.len() + WIREGUARD_OVERHEAD_BYTES, |bytes, packet_size| {
-                shared.send(bytes, packet_size, endpoint)
-            });
-            match sessions.encapsulate(plaintext, batch.room()) {
+            vxlan::write(plaintext, from, to, vni, vxlan_source_port);
+            batch.make_room(plaintext.len() + WIREGUARD_OVERHEAD_BYTES, send);
+            match sessions.encapsulate(plaintext, batch.free_space()) {
                 TunnResult::WriteToNetwork(sealed) => {
                     let len = sealed.len();
-                    batch.add(len, |bytes, packet_size| shared.send(bytes, packet_size, endpoint));
-                    count(&shared.counters.sealed);
+                    batch.add(len, send);
+                    increment(&shared.counters.sealed);
                 }
                 // The session keeps the packet until its handshake completes.
                 TunnResult::Done => {}
                 TunnResult::Err(_)
                 | TunnResult::WriteToTunnelV4(..)
-                | TunnResult::WriteToTunnelV6(..) => count(&shared.counters.failed),
+                | TunnResult::WriteToTunnelV6(..) => increment(&shared.counters.failed),
             }
         });
         drop(sessions);
-        if split.is_err() {
-            count(&shared.counters.failed);
+        if result.is_err() {
+            increment(&shared.counters.failed);
         }
-        batch.flush(|bytes, packet_size| shared.send(bytes, packet_size, endpoint));
+        batch.flush(send);
     }
 }
 
@@ -150,8 +152,7 @@ fn peer_with_bridge_mac(table: &Table, mac: Mac) -> Option<u32> {
 }
 
 impl Batch {
-    /// Buffer for the next packet.
-    fn room(&mut self) -> &mut [u8] {
+    fn free_space(&mut self) -> &mut [u8] {
         &mut self.bytes[self.len..]
     }
 
@@ -162,7 +163,7 @@ impl Batch {
         }
     }
 
-    /// Adds the packet of `len` bytes that was written to [`Self::room`].
+    /// Adds the packet of `len` bytes that was written to [`Self::free_space`].
     fn add(&mut self, len: usize, mut send: impl FnMut(&[u8], usize)) {
         if self.len == 0 {
             self.packet_size = len;
@@ -175,7 +176,7 @@ impl Batch {
         }
         self.len += len;
         if len < self.packet_size || self.len >= BATCH_BYTES {
-            self.flush(send);
+            self.flush(send); // Only the last packet may be shorter.
         }
     }
 

@@ -1,4 +1,4 @@
-//! Validates the driver options of networks that belong to this node only.
+//! Driver options of local networks: their validation, and their defaults for bridges.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -12,7 +12,7 @@ use types::{Labels, NetworkSpec};
 
 /// Option of a bridge network: the address at which its containers publish ports by default.
 pub(crate) const HOST_ADDRESS_OPTION: &str = "com.docker.network.bridge.host_binding_ipv4";
-// Options of which only Docker's default is supported.
+// These three support only Docker's defaults: `false`, `nat` and `nat`.
 const DEFAULT_BRIDGE_OPTION: &str = "com.docker.network.bridge.default_bridge";
 const GATEWAY_V4_OPTION: &str = "com.docker.network.bridge.gateway_mode_ipv4";
 const GATEWAY_V6_OPTION: &str = "com.docker.network.bridge.gateway_mode_ipv6";
@@ -32,7 +32,7 @@ const BRIDGE_OPTIONS: &[&str] = &[
 /// The settings of the daemon for the bridges of this node.
 #[derive(Clone, Debug, Default)]
 pub struct BridgeDefaults {
-    /// The address at which containers on the default bridge publish ports that have none.
+    /// On the default bridge, the address of published ports for which the user names none.
     pub address: Option<IpAddr>,
     /// Options of new networks.
     pub options: Labels,
@@ -55,18 +55,19 @@ impl BridgeDefaults {
     /// Adds the default options that a new bridge network does not set itself.
     pub(super) fn apply(&self, spec: &mut NetworkSpec) {
         if spec.driver == NetworkDriver::Bridge && !spec.config_only {
-            let network_options = std::mem::replace(&mut spec.options, self.options.clone());
-            spec.options.extend(network_options);
+            for (key, value) in &self.options {
+                spec.options.entry(key.clone()).or_insert_with(|| value.clone());
+            }
         }
     }
 }
 
-/// The settings of the default bridge, by which clients also recognize it.
-pub(super) fn of_default_bridge() -> Labels {
+/// The options of the default bridge. Clients recognize it by [`DEFAULT_BRIDGE_OPTION`].
+pub(super) fn default_bridge_options() -> Labels {
     let name = LinkName::bridge(DEFAULT_BRIDGE).to_string();
     let options = [
         (DEFAULT_BRIDGE_OPTION, "true"),
-        (ISOLATION_OPTION, "true"),
+        (ISOLATION_OPTION, "true"), // Docker's `enable_icc`: containers reach each other.
         (MASQUERADE_OPTION, "true"),
         (HOST_ADDRESS_OPTION, "0.0.0.0"),
         (BRIDGE_NAME_OPTION, name.as_str()),
@@ -74,13 +75,13 @@ pub(super) fn of_default_bridge() -> Labels {
     options.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
 }
 
-/// Rejects unknown options, because a mistyped restriction would have no effect, and invalid
-/// values.
+/// Rejects invalid values, and unknown options: a mistyped restriction would have no effect.
 pub(super) fn check(spec: &NetworkSpec) -> Result<(), String> {
     let driver = spec.driver;
     let driver_options = match driver {
         NetworkDriver::Macvlan => &["parent", "macvlan_mode"][..],
         NetworkDriver::Ipvlan => &["parent", "ipvlan_mode"],
+        // The caller has rejected all of these except bridges.
         NetworkDriver::Bridge
         | NetworkDriver::Overlay
         | NetworkDriver::Host
@@ -89,23 +90,23 @@ pub(super) fn check(spec: &NetworkSpec) -> Result<(), String> {
     let known = [driver_options, COMMON_OPTIONS].concat();
     for (key, value) in &spec.options {
         if !known.contains(&key.as_str()) {
-            let known = known.join(", ");
             return Err(format!(
-                "driver {driver} does not support option {key:?}: valid options are {known}"
+                "driver {driver} does not support option {key:?}: valid options are {}",
+                known.join(", ")
             ));
         }
-        if let Some(allowed) = violated_rule(key, value) {
+        if let Some(allowed) = allowed_values_if_invalid(key, value) {
             return Err(format!("{value:?} is not a valid value of option {key}: use {allowed}"));
         }
     }
-    if known.contains(&"parent") && !spec.options.contains_key("parent") {
+    let needs_parent = matches!(driver, NetworkDriver::Macvlan | NetworkDriver::Ipvlan);
+    if needs_parent && !spec.options.contains_key("parent") {
         return Err(format!("driver {driver} requires a parent interface: use --opt parent=NAME"));
     }
     Ok(())
 }
 
-/// Describes the values that an option allows if `value` is invalid; otherwise `None`.
-fn violated_rule(key: &str, value: &str) -> Option<&'static str> {
+fn allowed_values_if_invalid(key: &str, value: &str) -> Option<&'static str> {
     let (is_valid, allowed) = match key {
         ISOLATION_OPTION | MASQUERADE_OPTION => {
             (["true", "false"].contains(&value), "true or false")
@@ -125,7 +126,7 @@ fn violated_rule(key: &str, value: &str) -> Option<&'static str> {
         ),
         DEFAULT_BRIDGE_OPTION => (value == "false", "false"),
         GATEWAY_V4_OPTION | GATEWAY_V6_OPTION => (value == "nat", "nat"),
-        _ => return None,
+        _ => return None, // The values of `parent` and of the modes are not checked here.
     };
     (!is_valid).then_some(allowed)
 }

@@ -1,10 +1,10 @@
-//! Validation of networks, and their selection by users.
+//! Validation of networks, their selection by users, and the copying of configurations.
 
 use network::{BRIDGE_NAME_OPTION, ISOLATION_OPTION, MASQUERADE_OPTION};
 
 use super::*;
 
-fn spec(change: impl FnOnce(&mut NetworkSpec)) -> NetworkSpec {
+fn bridge_spec(change: impl FnOnce(&mut NetworkSpec)) -> NetworkSpec {
     let mut spec = NetworkSpec {
         name: "front".to_owned(),
         driver: NetworkDriver::Bridge,
@@ -18,7 +18,7 @@ fn with_pool(subnet: &str, change: impl FnOnce(&mut AddressPool)) -> NetworkSpec
     let mut pool =
         AddressPool { subnet: subnet.parse().unwrap(), range: None, gateway: None, aux: [].into() };
     change(&mut pool);
-    spec(|spec| {
+    bridge_spec(|spec| {
         spec.ipv6 = subnet.contains(':');
         spec.pools = vec![pool];
     })
@@ -29,7 +29,7 @@ fn with_subnet(subnet: &str) -> NetworkSpec {
 }
 
 fn with_option(driver: NetworkDriver, key: &str, value: &str) -> NetworkSpec {
-    spec(|spec| {
+    bridge_spec(|spec| {
         spec.driver = driver;
         spec.options = [(key.to_owned(), value.to_owned())].into();
     })
@@ -39,8 +39,8 @@ fn with_option(driver: NetworkDriver, key: &str, value: &str) -> NetworkSpec {
 fn valid_networks_are_accepted() {
     use NetworkDriver::{Bridge, Macvlan};
     let valid = [
-        spec(|_| {}),
-        spec(|spec| spec.name = "my_net-1.2".to_owned()),
+        bridge_spec(|_| {}),
+        bridge_spec(|spec| spec.name = "my_net-1.2".to_owned()),
         with_subnet("10.1.0.0/24"),
         with_subnet("fd00:1::/64"),
         with_option(Bridge, ISOLATION_OPTION, "false"),
@@ -58,14 +58,14 @@ fn valid_networks_are_accepted() {
 fn unusable_networks_are_rejected() {
     use NetworkDriver::{Bridge, Host, Macvlan, Overlay};
     for (spec, expected) in [
-        (spec(|spec| spec.name.clear()), "invalid network name \"\""),
-        (spec(|spec| spec.name = "-a".to_owned()), "invalid network name"),
-        (spec(|spec| spec.name = "a b".to_owned()), "invalid network name"),
-        (spec(|spec| spec.driver = Overlay), "network front requires a swarm"),
-        (spec(|spec| spec.encrypted = true), "network front requires a swarm"),
-        (spec(|spec| spec.driver = Host), "only one network of driver host"),
-        (spec(|spec| spec.driver = Macvlan), "requires a parent interface"),
-        (spec(|spec| spec.ipv4 = false), "IPv4 cannot be disabled"),
+        (bridge_spec(|spec| spec.name.clear()), "invalid network name \"\""),
+        (bridge_spec(|spec| spec.name = "-a".to_owned()), "invalid network name"),
+        (bridge_spec(|spec| spec.name = "a b".to_owned()), "invalid network name"),
+        (bridge_spec(|spec| spec.driver = Overlay), "network front requires a swarm"),
+        (bridge_spec(|spec| spec.encrypted = true), "network front requires a swarm"),
+        (bridge_spec(|spec| spec.driver = Host), "only one network of driver host"),
+        (bridge_spec(|spec| spec.driver = Macvlan), "requires a parent interface"),
+        (bridge_spec(|spec| spec.ipv4 = false), "IPv4 cannot be disabled"),
         (with_option(Bridge, "parent", "eth0"), "does not support option \"parent\""),
         (with_option(Bridge, "mtu", "9"), "\"9\" is not a valid value of option mtu"),
         (with_subnet("10.1.0.1/24"), "did you mean 10.1.0.0/24?"),
@@ -73,15 +73,15 @@ fn unusable_networks_are_rejected() {
         (with_subnet("127.1.0.0/24"), "has a special purpose"),
         (with_subnet("240.1.0.0/24"), "has a special purpose"),
         (
-            with_pool("10.1.0.0/24", |pool| pool.gateway = "10.2.0.1".parse().ok()),
+            with_pool("10.1.0.0/24", |pool| pool.gateway = Some([10, 2, 0, 1].into())),
             "10.2.0.1 is not a host address of 10.1.0.0/24",
         ),
         (
-            with_pool("10.1.0.0/24", |pool| pool.range = "10.2.0.0/25".parse().ok()),
+            with_pool("10.1.0.0/24", |pool| pool.range = Some("10.2.0.0/25".parse().unwrap())),
             "range 10.2.0.0/25 is not inside",
         ),
         (
-            spec(|spec| {
+            bridge_spec(|spec| {
                 spec.pools = with_subnet("10.1.0.0/24").pools;
                 spec.pools.extend(with_subnet("10.1.0.128/25").pools);
             }),
@@ -102,7 +102,7 @@ fn networks_are_found_by_name_and_id() {
             let network = Network {
                 id,
                 meta: Meta::default(),
-                spec: spec(|spec| spec.name = name.to_owned()),
+                spec: bridge_spec(|spec| spec.name = name.to_owned()),
                 subnets: vec![],
             };
             (id, Arc::new(network))
@@ -127,8 +127,8 @@ fn networks_are_found_by_name_and_id() {
 }
 
 #[test]
-fn bridge_cannot_have_the_name_of_other_links_of_the_daemon() {
-    // Names of the daemon's interfaces, followed by names that the kernel rejects.
+fn reserved_and_invalid_bridge_names_are_rejected() {
+    // The first two belong to the daemon's interfaces, and the kernel rejects the others.
     for name in ["sw-out", "swarm-wg", "", "all", "a/b", "a-name-of-16-bytes"] {
         let spec = with_option(NetworkDriver::Bridge, BRIDGE_NAME_OPTION, name);
         let error = check(&spec).unwrap_err().to_string();
@@ -138,15 +138,16 @@ fn bridge_cannot_have_the_name_of_other_links_of_the_daemon() {
 
 #[test]
 fn network_copies_its_configuration() {
-    let mut source = with_option(NetworkDriver::Bridge, "parent", "eth0");
-    source.name = "wire".to_owned();
-    source.config_only = true;
-    let source = with_copied_config(source, &NodeOnlyNetworks::new()).unwrap();
+    let mut requested = with_option(NetworkDriver::Bridge, "parent", "eth0");
+    requested.name = "wire".to_owned();
+    requested.config_only = true;
+    // As at its creation, this removes the driver of the configuration.
+    let source = with_copied_config(requested, &NodeOnlyNetworks::new()).unwrap();
     check(&source).unwrap();
     let id = NetworkId::from_number(1);
     let network = Network { id, meta: Meta::default(), spec: source, subnets: vec![] };
     let networks: NodeOnlyNetworks = [(id, Arc::new(network))].into();
-    let mut dependent = spec(|spec| spec.config_from = Some("wire".to_owned()));
+    let mut dependent = bridge_spec(|spec| spec.config_from = Some("wire".to_owned()));
     dependent.driver = NetworkDriver::Macvlan;
     let copy = with_copied_config(dependent.clone(), &networks).unwrap();
     check(&copy).unwrap();

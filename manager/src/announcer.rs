@@ -15,10 +15,11 @@ use store::State;
 use tokio::time::Instant;
 use types::NodeId;
 
+use crate::NodeDialer;
 use crate::loop_context::LoopContext;
 
-/// Interval for selecting nodes. After an election, it gives nodes time to find the leader on their
-/// own. It is short, because a node that has long had no leader rarely retries by itself.
+/// Interval for selecting nodes. The first one lets nodes find a newly elected leader on their own.
+/// A longer one would delay nodes whose own retries have become rare after a long outage.
 const PERIOD: Duration = Duration::from_millis(500);
 /// Bounds of the delay before a node is contacted again, which doubles with each attempt.
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -28,8 +29,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const CALLS_MAX: usize = 128;
 
 pub(crate) async fn run(context: LoopContext) {
-    let shutdown = context.shutdown.clone();
-    shutdown.run_until_cancelled(announce(&context)).await;
+    context.term_ended.run_until_cancelled(announce(&context)).await;
 }
 
 async fn announce(context: &LoopContext) {
@@ -39,30 +39,27 @@ async fn announce(context: &LoopContext) {
         tokio::time::sleep(PERIOD).await;
         let state = leader.store.state();
         let lacks_session = |node: NodeId| !leader.dispatcher.has_session(node);
-        let due = schedule.select(&state, lacks_session, Instant::now());
-        context.monitor.record_run(leader.system.now(), state.version(), due.len());
-        let request = announcement(&state);
-        let calls = due.into_iter().map(|(node, addr)| {
-            let dialer = leader.nodes.clone();
-            let request = request.clone();
-            async move {
-                let call = async {
-                    let channel = dialer.dial_node(node, addr).await?;
-                    NodeClient::new(channel).announce_managers(request).await?;
-                    Ok::<_, raft::BoxError>(())
-                };
-                match tokio::time::timeout(CALL_TIMEOUT, call).await {
-                    Ok(Ok(())) => tracing::info!(%node, %addr, "announced the managers to a node"),
-                    Ok(Err(error)) => {
-                        let error = failure::chain(&*error);
-                        tracing::debug!(%node, %addr, error, "failed to contact node");
-                    }
-                    Err(_) => tracing::debug!(%node, %addr, "node does not respond"),
-                }
-            }
-        });
-        let calls = futures::stream::iter(calls).buffer_unordered(CALLS_MAX);
-        calls.collect::<()>().await;
+        let due = schedule.take_due(&state, lacks_session, Instant::now());
+        let queue_length = due.len();
+        context.monitor.record_run(leader.system.now(), state.version(), queue_length);
+        let contact_node = |(node, addr)| contact(&*leader.node_dialer, node, addr, &state);
+        futures::stream::iter(due).for_each_concurrent(CALLS_MAX, contact_node).await;
+    }
+}
+
+async fn contact(dialer: &dyn NodeDialer, node: NodeId, addr: IpAddr, state: &State) {
+    let call = async {
+        let channel = dialer.dial_node(node, addr).await?;
+        NodeClient::new(channel).announce_managers(announcement(state)).await?;
+        Ok::<_, raft::BoxError>(())
+    };
+    match tokio::time::timeout(CALL_TIMEOUT, call).await {
+        Ok(Ok(())) => tracing::info!(%node, %addr, "announced the managers to a node"),
+        Ok(Err(error)) => {
+            let error = failure::chain(&*error);
+            tracing::debug!(%node, %addr, error, "failed to contact node");
+        }
+        Err(_) => tracing::debug!(%node, %addr, "node does not respond"),
     }
 }
 
@@ -85,20 +82,21 @@ struct Schedule {
 }
 
 impl Schedule {
-    fn select(
+    /// Returns the nodes whose attempt is due, and schedules their next one.
+    fn take_due(
         &mut self,
         state: &State,
         lacks_session: impl Fn(NodeId) -> bool,
         now: Instant,
     ) -> Vec<(NodeId, IpAddr)> {
-        let lost: BTreeMap<NodeId, IpAddr> = state
+        let unconnected: BTreeMap<NodeId, IpAddr> = state
             .nodes()
             .filter(|node| lacks_session(node.id))
             .filter_map(|node| Some((node.id, node.status.addr?)))
             .collect();
-        self.attempts.retain(|node, _| lost.contains_key(node));
+        self.attempts.retain(|node, _| unconnected.contains_key(node));
         let mut due = vec![];
-        for (node, addr) in lost {
+        for (node, addr) in unconnected {
             let (next_at, pause) = self.attempts.entry(node).or_insert((now, RETRY_PAUSE_MIN));
             if *next_at <= now {
                 due.push((node, addr));
@@ -119,7 +117,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn lost_nodes_are_contacted_less_and_less_often() {
+    async fn nodes_without_a_session_are_contacted_less_and_less_often() {
         let store = Store::new();
         let proposer = LocalProposer::new(store.clone());
         for number in 1..=3 {
@@ -130,21 +128,21 @@ mod tests {
             proposer.propose(vec![action]).await.unwrap();
         }
         let state = store.state();
-        let lost_node = NodeId::from_number(1);
+        let unconnected_node = NodeId::from_number(1);
         let mut schedule = Schedule::default();
         let start = Instant::now();
         let mut contacted = vec![];
         for second in 0..60 {
             let now = start + Duration::from_secs(second);
             // The second node has a session.
-            let due = schedule.select(&state, |node| node != NodeId::from_number(2), now);
+            let due = schedule.take_due(&state, |node| node != NodeId::from_number(2), now);
             contacted.extend(due.iter().map(|(node, _)| (second, *node)));
         }
-        let expected = [0, 1, 3, 7, 15, 31, 47].map(|second| (second, lost_node));
+        let expected = [0, 1, 3, 7, 15, 31, 47].map(|second| (second, unconnected_node));
         assert_eq!(contacted, expected);
         // A session resets the delay: after it has ended, the node is contacted immediately.
         let now = start + Duration::from_secs(60);
-        assert!(schedule.select(&state, |_| false, now).is_empty());
-        assert_eq!(schedule.select(&state, |node| node == lost_node, now).len(), 1);
+        assert!(schedule.take_due(&state, |_| false, now).is_empty());
+        assert_eq!(schedule.take_due(&state, |node| node == unconnected_node, now).len(), 1);
     }
 }

@@ -8,6 +8,7 @@ use store::{Change, Plan, PlanContext, Planner, State};
 use crate::leader_loop;
 use crate::loop_context::LoopContext;
 
+/// The name of the loop, which covers both planners.
 pub(crate) const NAME: &str = "autoscaler";
 
 pub(crate) async fn run(context: LoopContext) {
@@ -38,15 +39,18 @@ impl Planner for ReportPlanners {
     }
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
-        self.autoscaler.record(context.state, self.dispatcher.take_loads());
-        for (node, report) in self.dispatcher.take_requests() {
-            self.autoscaler.record_requests(context.state, node, &report, context.now);
-            self.error_rates.record(&report);
+        let loads = self.dispatcher.take_loads();
+        self.autoscaler.record(context.state, loads);
+        for (node, requests) in self.dispatcher.take_requests() {
+            self.autoscaler.record_requests(context.state, node, &requests, context.now);
+            self.error_rates.record(&requests);
         }
         let mut plan = self.autoscaler.plan(context);
         let error_rate_plan = self.error_rates.plan(context);
         plan.transactions.extend(error_rate_plan.transactions);
-        plan.wake_at = plan.wake_at.into_iter().chain(error_rate_plan.wake_at).min();
+        if let Some(time) = error_rate_plan.wake_at {
+            plan.wake_at_latest(time);
+        }
         plan
     }
 }

@@ -11,7 +11,7 @@ use store::{Action, Propose};
 use types::cluster::{ClusterLock, REPLACE_AFTER_DEFAULT, RootCaState};
 use types::feature_level::{INITIAL_LEVEL, cluster_level};
 use types::network::{PROXY_ADDRESS_DEFAULT, PROXY_ADDRESS_OPTION};
-use types::node::{Availability, ManagerStatus, NodeCertificate, NodeStatus};
+use types::node::{Availability, ManagerStatus};
 use types::{
     Cluster, ClusterId, ClusterSpec, Meta, Network, NetworkId, NetworkSpec, Node, NodeId, NodeRole,
     NodeSpec, System, Timestamp,
@@ -39,28 +39,27 @@ impl Bootstrap {
         parts: &Parts,
     ) -> Result<(Self, Option<DecodedSnapshot>), Error> {
         let Self::Restore(restored) = self else { return Ok((self, None)) };
-        let options = parts.raft.clone();
-        let addr = &parts.advertise_addr;
-        let snapshot = restored.write(options, addr).await?;
+        let snapshot = restored.create_group(parts.raft.clone(), &parts.advertise_addr).await?;
         Ok((Self::Join(vec![]), Some(snapshot)))
     }
 }
 
+/// The first objects of a new cluster, and the identity of its first manager.
 pub struct InitialState {
-    /// Identity of the first manager.
     pub identity: Identity,
     pub cluster: Cluster,
     pub node: Node,
 }
 
 impl InitialState {
-    /// Creates a cluster with a new root CA, and a manager certificate.
+    /// Creates a cluster with a new root CA, and a manager certificate for at least `validity_min`.
     pub fn generate(
         mut spec: ClusterSpec,
         availability: Availability,
-        cert_expiry_min: Duration,
+        validity_min: Duration,
         system: &System,
     ) -> Result<Self, identity::Error> {
+        // `None` turns early replacement off, so a new cluster must store the default.
         spec.replace_after.get_or_insert(REPLACE_AFTER_DEFAULT);
         let now = system.now();
         let root = RootCa::generate(now)?;
@@ -81,9 +80,10 @@ impl InitialState {
             },
             lock,
             revoked: [].into(),
+            // The leader generates the gossip keys, and the first secret creates the content key.
             gossip_keys: vec![],
-            content_key: types::SecretBytes::default(),
             gossip_keys_at: Timestamp::default(),
+            content_key: types::SecretBytes::default(),
             // 0 means that the Raft timeouts were never extended for a slow network.
             timeout_factor: 0,
             lost_volumes: vec![],
@@ -94,26 +94,21 @@ impl InitialState {
         };
         let role = NodeRole::Manager;
         let mut node = Node {
-            id: NodeId::generate(&mut system.random()),
-            meta: Meta::default(),
             spec: NodeSpec { role, availability, ..NodeSpec::default() },
             role,
-            description: None,
-            status: NodeStatus::default(),
-            manager_status: None,
-            network_index: 0,
-            certificate: NodeCertificate::default(),
+            ..Node::new(NodeId::generate(&mut system.random()))
         };
         let key = PrivateKey::generate()?;
         let subject = Subject { cluster_id: cluster.id, role, node_id: node.id };
-        let validity = effective_validity(cluster.spec.node_cert_expiry, cert_expiry_min);
+        let validity = effective_validity(cluster.spec.node_cert_expiry, validity_min);
         let chain = root.issue(&key.csr_pem()?, &subject, validity, now)?;
+        // With the digest of its key on record, the node can replace an expired certificate.
         node.certificate.keys = vec![chain_key_digest(&chain)?];
         Ok(Self { identity: Identity::new(key, &chain, bundle)?, cluster, node })
     }
 }
 
-/// Creates the unlock key with which autolock protects the keys on the managers' disks.
+/// Creates the unlock key for autolock. The counters start at 1, because 0 means no lock.
 fn initial_lock() -> Result<ClusterLock, identity::Error> {
     Ok(ClusterLock {
         unlock_key: UnlockKey::generate()?.reveal().to_string(),
@@ -127,7 +122,8 @@ pub(crate) async fn create_cluster(
     raft: &Raft,
     proposer: &dyn Propose,
     addr: &str,
-    (cluster, mut node): (Cluster, Node),
+    cluster: Cluster,
+    mut node: Node,
     system: &System,
 ) -> Result<(), Error> {
     raft.bootstrap(addr).await?;
@@ -149,6 +145,7 @@ fn ingress_network(encrypted: bool, system: &System) -> Network {
             encrypted,
             // Without this, IPv6 clients could not reach ports through the routing mesh.
             ipv6: true,
+            // Applications only trust the forwarding headers of proxies with a private address.
             options: [(PROXY_ADDRESS_OPTION.to_owned(), PROXY_ADDRESS_DEFAULT.to_owned())].into(),
             ..NetworkSpec::default()
         },

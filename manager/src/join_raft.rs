@@ -18,11 +18,11 @@ const VOTER_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Joining {
     pub(crate) node_id: NodeId,
+    /// The advertised address of this manager.
     pub(crate) addr: String,
     pub(crate) raft: Raft,
     pub(crate) declarations: Declarations,
-    /// Addresses of other managers.
-    pub(crate) remotes: Vec<String>,
+    pub(crate) other_managers: Vec<String>,
     pub(crate) system: System,
 }
 
@@ -39,21 +39,21 @@ impl Joining {
     }
 
     async fn join(&self) -> Result<(), String> {
-        if !self.is_voter(&self.raft.current_status()) {
+        if !self.is_voter_at_own_address(&self.raft.current_status()) {
             self.request_membership().await?;
-            let mut status = self.raft.status();
-            let added = status.wait_for(|status| self.is_voter(status));
-            let added = tokio::time::timeout(VOTER_TIMEOUT, added).await;
-            added
-                .map_err(|_| "the leader has not added this member yet")?
-                .map_err(|_| "the Raft member has stopped")?;
+            let mut receiver = self.raft.status();
+            let becomes_voter = receiver.wait_for(|status| self.is_voter_at_own_address(status));
+            tokio::time::timeout(VOTER_TIMEOUT, becomes_voter)
+                .await
+                .map_err(|_elapsed| "the leader has not added this member yet")?
+                .map_err(|_closed| "the Raft member has stopped")?;
         }
-        let member = ManagerStatus { raft_id: self.raft.member_id(), addr: self.addr.clone() };
-        let declared = self.declarations.declare(self.node_id, member).await;
+        let declaration = ManagerStatus { raft_id: self.raft.member_id(), addr: self.addr.clone() };
+        let declared = self.declarations.declare(self.node_id, declaration).await;
         declared.map_err(|error| chain(&error))
     }
 
-    fn is_voter(&self, status: &Status) -> bool {
+    fn is_voter_at_own_address(&self, status: &Status) -> bool {
         own_member(status).is_some_and(|member| member.voter && member.addr == self.addr)
     }
 
@@ -62,7 +62,7 @@ impl Joining {
         let status = self.raft.current_status();
         let others = status.members.iter().filter(|member| member.id != status.member_id);
         let mut managers: Vec<String> = others.map(|member| member.addr.clone()).collect();
-        managers.extend(self.remotes.iter().filter(|remote| **remote != self.addr).cloned());
+        managers.extend(self.other_managers.iter().filter(|addr| **addr != self.addr).cloned());
         let mut problem = "no manager is known".to_owned();
         for manager in managers {
             match self.raft.join(&manager, &self.addr).await {

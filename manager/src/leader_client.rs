@@ -1,4 +1,4 @@
-//! Requests that only the leader can answer: by this manager if it leads, otherwise forwarded.
+//! Requests that this manager answers itself if it leads, and otherwise forwards to the leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,33 +40,28 @@ impl LeaderClient {
     where
         F: Future<Output = Result<T, Status>> + Send,
     {
-        let leader = {
-            let status = self.raft.status();
-            let status = status.borrow();
-            // A new leader gets here until its services have started, and must not call itself.
-            if status.is_leader { None } else { status.leader_addr().map(str::to_owned) }
+        let raft_status = self.raft.status().borrow().clone();
+        // A new leader gets here until its services have started, and must not call itself.
+        let Some(leader_addr) = raft_status.leader_addr().filter(|_| !raft_status.is_leader) else {
+            return Err(Status::unavailable("the swarm has no leader at the moment, try again"));
         };
-        let no_leader = || Status::unavailable("the swarm has no leader at the moment, try again");
-        let channel = self
-            .dialer
-            .dial(&leader.ok_or_else(no_leader)?)
-            .await
-            .map_err(|error| Status::unavailable(chain(&*error)))?;
+        let dialing = self.dialer.dial(leader_addr);
+        let channel = dialing.await.map_err(|error| Status::unavailable(chain(&*error)))?;
         send(channel).await
     }
 
-    /// Returns the ID of the permission. The own dispatcher answers `None` unless it leads.
-    async fn permit(&self, node: NodeId, request: &ContainerRequest) -> Result<String, Status> {
+    /// Requests a permission once, and returns its ID.
+    async fn try_permit(&self, node: NodeId, request: &ContainerRequest) -> Result<String, Status> {
+        // The own dispatcher answers `None` unless this manager leads.
         if let Some(permitted) = self.dispatcher.permit(self.node_id, node, request) {
             return permitted;
         }
         let message =
             PermitContainerRequest { node_id: node.to_string(), request: Some(request.into()) };
-        let permitted = self.forward(|leader| async move {
-            let leader = DispatcherClient::new(leader);
-            leader.permit_container(message).await
-        });
-        Ok(permitted.await?.permission_id)
+        let send = |channel: Channel| async move {
+            DispatcherClient::new(channel).permit_container(message).await
+        };
+        Ok(self.forward(send).await?.permission_id)
     }
 }
 
@@ -74,7 +69,7 @@ impl LeaderClient {
 impl LeaderRequests for LeaderClient {
     async fn logs(&self, selector: LogSelector, options: LogOptions) -> Result<LogStream, Error> {
         match self.log_broker.subscribe(selector.clone(), options) {
-            Ok(subscription) => return Ok(batches(subscription)),
+            Ok(subscription) => return Ok(stream_of(subscription)),
             Err(log_broker::Error::NotLeading) => {}
             Err(error @ log_broker::Error::TooMany) => return Err(Error::Logs(error.to_string())),
         }
@@ -84,31 +79,27 @@ impl LeaderRequests for LeaderClient {
             keys: services.chain(tasks).collect(),
             options: Some(options.into()),
         };
-        let forwarded = self.forward(|leader| async move {
-            let leader = ControlClient::new(leader);
-            leader.service_logs(request).await
-        });
-        let logs_error = |status| Error::Logs(message(status));
-        let batches = forwarded.await.map_err(logs_error)?;
+        let send = |channel: Channel| async move {
+            ControlClient::new(channel).service_logs(request).await
+        };
+        let logs_error = |status| Error::Logs(message_of(status));
+        let batches = self.forward(send).await.map_err(logs_error)?;
         Ok(batches.map(move |batch| batch.map(LogBatch::from).map_err(logs_error)).boxed())
     }
 
+    /// Checks the networks of all nodes, and with `with_hosts` also their machines.
     async fn check_networks(&self, with_hosts: bool) -> Result<Vec<NodeCheck>, Error> {
         if let Some(checks) = self.dispatcher.check_networks(with_hosts).await {
             return Ok(checks);
         }
         let request = VerifyNetworksRequest { with_hosts, ..VerifyNetworksRequest::default() };
-        let forwarded = self
-            .forward(|leader| async move {
-                let leader = ControlClient::new(leader);
-                leader.verify_networks(request).await
-            })
-            .await
-            .map_err(|status| Error::Checks(message(status)));
-        let nodes = forwarded?.nodes.into_iter();
-        nodes
-            .map(|node| NodeCheck::try_from(node).map_err(|error| Error::Checks(error.to_string())))
-            .collect()
+        let send = |channel: Channel| async move {
+            ControlClient::new(channel).verify_networks(request).await
+        };
+        let response =
+            self.forward(send).await.map_err(|status| Error::Checks(message_of(status)))?;
+        let checks = response.nodes.into_iter().map(NodeCheck::try_from);
+        checks.collect::<Result<_, _>>().map_err(|error| Error::Checks(error.to_string()))
     }
 
     async fn permit_container(
@@ -118,22 +109,22 @@ impl LeaderRequests for LeaderClient {
     ) -> Result<String, Error> {
         let deadline = Instant::now() + PERMIT_TIMEOUT;
         loop {
-            let refused = match self.permit(node, &request).await {
+            let status = match self.try_permit(node, &request).await {
                 Ok(permission) => return Ok(permission),
-                Err(refused) => refused,
+                Err(status) => status,
             };
             // These codes occur during an election, and until the node has a session.
             let is_temporary =
-                matches!(refused.code(), Code::Unavailable | Code::FailedPrecondition);
+                matches!(status.code(), Code::Unavailable | Code::FailedPrecondition);
             if !is_temporary || Instant::now() >= deadline {
-                return Err(Error::Container(message(refused)));
+                return Err(Error::Container(message_of(status)));
             }
             tokio::time::sleep(PERMIT_RETRY_PAUSE).await;
         }
     }
 }
 
-fn batches(subscription: Subscription) -> LogStream {
+fn stream_of(subscription: Subscription) -> LogStream {
     futures::stream::unfold(subscription, |mut subscription| async {
         let batch = subscription.next().await?;
         Some((Ok(batch), subscription))
@@ -141,6 +132,6 @@ fn batches(subscription: Subscription) -> LogStream {
     .boxed()
 }
 
-fn message(status: Status) -> String {
+fn message_of(status: Status) -> String {
     status.message().to_owned()
 }

@@ -1,15 +1,15 @@
 //! A complete manager, which runs without sockets and directories of its own.
 //!
-//! [`Manager::start`] assembles it from its [`Parts`]. The caller serves its services and provides
-//! connections to other managers.
+//! [`Manager::start`] assembles it from its [`Parts`]. The caller serves the manager's gRPC
+//! services and provides connections to other managers.
 //!
-//! | spawned task | module | ends |
+//! | background work | where | ends |
 //! |---|---|---|
 //! | leadership: starts and stops the leader loops | `leader` | [`Manager::stop`] |
 //! | joining the Raft group | `join_raft` | after joining |
-//! | counting ended tasks | `task_ends` | [`Manager::stop`] |
+//! | counting the swarm's tasks that have ended | `task_ends` | [`Manager::stop`] |
 //! | writing events to disk | `event_log` | [`Manager::stop`] |
-//! | tasks of front ends, such as a listener | [`Manager::tasks`] | [`Manager::stop`] |
+//! | work of front ends, such as a listener | [`Manager::tasks`] | [`Manager::stop`] |
 //!
 //! If one of them fails, [`Manager::ended`] returns, and the caller starts the manager again.
 

@@ -13,14 +13,14 @@ use crate::NodeDialer;
 
 /// Everything that the leader loops use. Clones share all state.
 #[derive(Clone)]
-pub(crate) struct Leader {
+pub(crate) struct LeaderParts {
     pub(crate) store: Store,
     pub(crate) raft: Raft,
     pub(crate) dispatcher: Dispatcher,
     pub(crate) log_broker: LogBroker,
+    /// Provides the time and random numbers.
     pub(crate) system: System,
-    /// Connects to other nodes.
-    pub(crate) nodes: Arc<dyn NodeDialer>,
+    pub(crate) node_dialer: Arc<dyn NodeDialer>,
     /// Reaches ACME authorities, and resolves the hosts of routes.
     pub(crate) internet: Arc<dyn acme::Internet>,
     /// The progress of each loop, in the order of [`LOOPS`](crate::loops::LOOPS).
@@ -30,10 +30,10 @@ pub(crate) struct Leader {
 /// Inputs of one loop during one term as leader.
 #[derive(Clone)]
 pub(crate) struct LoopContext {
-    pub(crate) leader: Leader,
-    /// Fails after this manager has lost leadership.
+    pub(crate) leader: LeaderParts,
+    /// Proposes transactions, which fail after this manager has lost leadership.
     pub(crate) proposer: Arc<dyn Propose>,
     pub(crate) monitor: LoopMonitor,
     /// Canceled when this manager loses leadership.
-    pub(crate) shutdown: CancellationToken,
+    pub(crate) term_ended: CancellationToken,
 }

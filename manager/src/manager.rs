@@ -20,10 +20,10 @@ use crate::bootstrap::{self, Bootstrap};
 use crate::join_raft::Joining;
 use crate::leader;
 use crate::leader_client::LeaderClient;
-use crate::loop_context::Leader;
+use crate::loop_context::LeaderParts;
 use crate::loops::LOOPS;
 use crate::members::declaration::Declarations;
-use crate::task_ends::TaskEnds;
+use crate::task_ends::EndedTaskCounter;
 use crate::{
     Error, LocalMembership, ManagerMonitor, ManagerStatus, NodeDialer, Parts, RaftProposer,
     StoreStateMachine,
@@ -34,10 +34,11 @@ use crate::{
 const CA_REQUEST_BYTES_MAX: usize = 64 << 10;
 /// Time limit for transferring leadership and closing the log.
 const MEMBER_STOP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time limit for open requests when the gRPC services stop. Streams of other nodes would otherwise
-/// keep them running.
-const SERVICES_STOP_TIMEOUT: Duration = Duration::from_millis(300);
+/// Time limit for the background tasks to stop. The gRPC servers are among them, which the streams
+/// of other nodes would otherwise keep running.
+const TASKS_STOP_TIMEOUT: Duration = Duration::from_millis(300);
 
+/// A running manager. It must be ended with [`Self::stop`].
 pub struct Manager {
     store: Store,
     raft: Raft,
@@ -48,11 +49,10 @@ pub struct Manager {
     log_broker: LogBroker,
     /// The progress of each leader loop, in the order of [`LOOPS`].
     monitors: Arc<[LoopMonitor]>,
-    /// Counts the tasks of services that have ended.
-    task_ends: TaskEnds,
+    ended_task_counter: EndedTaskCounter,
     joined: watch::Receiver<bool>,
     events: EventLog,
-    /// The background tasks of this process.
+    /// The tokio tasks that run in the background.
     tasks: TaskGroup,
     system: System,
 }
@@ -64,18 +64,19 @@ impl Manager {
     /// The caller must serve [`Self::routes`] at the advertised address.
     #[boxed::future]
     pub async fn start(parts: Parts, bootstrap: Bootstrap) -> Result<Self, Error> {
-        let (bootstrap, snapshot) = bootstrap.prepare(&parts).await?;
+        let (bootstrap, restored) = bootstrap.prepare(&parts).await?;
         let store = Store::new();
         let tasks = TaskGroup::default();
         let system = parts.system;
         let events = open_events(parts.events, &tasks).await;
-        let machine = StoreStateMachine::with_snapshot(store.clone(), snapshot, events.clone());
-        let raft = Raft::start(parts.raft, Arc::new(machine), parts.dialer.clone());
-        let raft = stop_tasks_on_error(raft, &tasks).await?;
+        let machine = StoreStateMachine::with_snapshot(store.clone(), restored, events.clone());
+        let starting = Raft::start(parts.raft, Arc::new(machine), parts.dialer.clone());
+        let raft = stop_tasks_on_error(starting, &tasks).await?;
         let proposer: Arc<dyn Propose> = Arc::new(RaftProposer::new(raft.clone(), system.clone()));
         let membership = LocalMembership::new(parts.node_id, raft.clone());
         let dispatcher = Dispatcher::new(dispatcher::Options {
             store: store.clone(),
+            // The dispatcher's decisions must not be committed after a change of the leader.
             proposer: Arc::new(RaftProposer::leading(raft.clone(), system.clone())),
             leader_addr: leader_addr(&raft),
             answers: parts.answers,
@@ -92,8 +93,8 @@ impl Manager {
             log_broker: log_broker.clone(),
             dispatcher: dispatcher.clone(),
         });
-        let group = Arc::new(membership.clone());
-        let api = ControlApi::new(store.clone(), proposer.clone(), group, leader_client)
+        let raft_group = Arc::new(membership.clone());
+        let api = ControlApi::new(store.clone(), proposer.clone(), raft_group, leader_client)
             .with_registry(parts.registry)
             .with_internet(parts.internet.clone())
             .with_own_images(parts.own_images)
@@ -107,7 +108,7 @@ impl Manager {
             validity_min: parts.cert_expiry_min,
             system: system.clone(),
         });
-        let (joined_tx, joined) = watch::channel(false);
+        let (joined_sender, joined) = watch::channel(false);
         let manager = Self {
             store,
             raft,
@@ -117,46 +118,48 @@ impl Manager {
             dispatcher,
             log_broker,
             monitors: LOOPS.iter().map(|_| LoopMonitor::default()).collect(),
-            task_ends: TaskEnds::default(),
+            ended_task_counter: EndedTaskCounter::default(),
             joined,
             events,
             tasks,
             system,
         };
         manager.spawn_leadership(parts.nodes, parts.internet);
-        let task_counter = manager.task_ends.clone().count(manager.store.clone());
-        manager.tasks.spawn_endless("task counters", task_counter);
-        let remotes = manager.bootstrap(bootstrap, &parts.advertise_addr).await;
-        if remotes.is_err() {
+        let counting = manager.ended_task_counter.clone().run(manager.store.clone());
+        manager.tasks.spawn_endless("task counters", counting);
+        let bootstrapped = manager.bootstrap(bootstrap, &parts.advertise_addr).await;
+        if bootstrapped.is_err() {
             manager.stop().await;
         }
-        manager.spawn_joining(joined_tx, parts.node_id, parts.advertise_addr, remotes?);
+        let other_managers = bootstrapped?;
+        manager.spawn_joining(joined_sender, parts.node_id, parts.advertise_addr, other_managers);
         Ok(manager)
     }
 
     /// Creates the cluster if it is new. Returns the managers whose Raft group to join.
     async fn bootstrap(&self, bootstrap: Bootstrap, addr: &str) -> Result<Vec<String>, Error> {
         match bootstrap {
-            Bootstrap::Join(remotes) => Ok(remotes),
+            Bootstrap::Join(other_managers) => Ok(other_managers),
             // Does not occur, because `Bootstrap::prepare` has turned it into `Join`.
             Bootstrap::Restore(_) => Ok(vec![]),
             Bootstrap::Create(objects) => {
+                let (cluster, node) = *objects;
                 let proposer = self.proposer();
-                bootstrap::create_cluster(&self.raft, &proposer, addr, *objects, &self.system)
+                bootstrap::create_cluster(&self.raft, &proposer, addr, cluster, node, &self.system)
                     .await?;
                 Ok(vec![])
             }
         }
     }
 
-    fn spawn_leadership(&self, nodes: Arc<dyn NodeDialer>, internet: Arc<dyn acme::Internet>) {
-        let leader = Leader {
+    fn spawn_leadership(&self, dialer: Arc<dyn NodeDialer>, internet: Arc<dyn acme::Internet>) {
+        let leader = LeaderParts {
             store: self.store.clone(),
             raft: self.raft.clone(),
             dispatcher: self.dispatcher.clone(),
             log_broker: self.log_broker.clone(),
             system: self.system.clone(),
-            nodes,
+            node_dialer: dialer,
             internet,
             monitors: self.monitors.clone(),
         };
@@ -172,14 +175,14 @@ impl Manager {
         joined: watch::Sender<bool>,
         node_id: NodeId,
         addr: String,
-        remotes: Vec<String>,
+        other_managers: Vec<String>,
     ) {
         let joining = Joining {
             node_id,
             addr,
             raft: self.raft.clone(),
             declarations: self.declarations(),
-            remotes,
+            other_managers,
             system: self.system.clone(),
         };
         let stopping = self.tasks.stopping();
@@ -190,6 +193,7 @@ impl Manager {
         });
     }
 
+    /// Records the Raft ID and address of a joining manager in its node object.
     fn declarations(&self) -> Declarations {
         Declarations {
             store: self.store.clone(),
@@ -216,7 +220,7 @@ impl Manager {
             raft: self.raft.clone(),
             dispatcher: self.dispatcher.clone(),
             loops: self.monitors.clone(),
-            task_ends: self.task_ends.clone(),
+            ended_task_counter: self.ended_task_counter.clone(),
         }
     }
 
@@ -261,31 +265,33 @@ impl Manager {
         &self.tasks
     }
 
-    /// Waits until the manager no longer works, and returns the reason. The caller must stop it.
+    /// Waits until the manager no longer works, and returns the reason. A failed background task is
+    /// reported like a failed Raft member. The caller must stop the manager.
     pub async fn ended(&self) -> MemberState {
-        let mut status = self.raft.status();
+        let mut receiver = self.raft.status();
         tokio::select! {
-            ended = status.wait_for(|status| status.condition != MemberState::Running) => {
-                ended.map_or(MemberState::Stopped, |status| status.condition.clone())
+            ended = receiver.wait_for(|status| status.condition != MemberState::Running) => {
+                ended.map_or_else(|_closed| MemberState::Stopped, |status| status.condition.clone())
             }
             reason = self.tasks.failed() => MemberState::Failed { reason },
         }
     }
 
-    /// Transfers leadership, then stops everything.
+    /// Ends the readers of events, who can continue on another manager, transfers leadership, and
+    /// then stops everything.
     #[boxed::future]
     pub async fn stop(&self) {
         self.events.end();
         if tokio::time::timeout(MEMBER_STOP_TIMEOUT, self.stop_member()).await.is_err() {
             tracing::warn!("Raft member did not stop in time");
         }
-        self.tasks.stop(SERVICES_STOP_TIMEOUT).await;
+        self.tasks.stop(TASKS_STOP_TIMEOUT).await;
     }
 
     async fn stop_member(&self) {
         let status = self.raft.current_status();
         let voters = status.members.iter().filter(|member| member.voter).count();
-        // Without another manager there is no one to take over.
+        // `None` lets any other voter take over, so there must be one.
         if status.is_leader
             && voters > 1
             && let Err(error) = self.raft.transfer_leadership(None).await
@@ -298,14 +304,14 @@ impl Manager {
 
 /// Waits for the start of the Raft member. If that fails, stops the tasks that are already running.
 async fn stop_tasks_on_error(
-    raft: impl Future<Output = Result<Raft, raft::Error>>,
+    starting: impl Future<Output = Result<Raft, raft::Error>>,
     tasks: &TaskGroup,
 ) -> Result<Raft, raft::Error> {
-    let raft = raft.await;
-    if raft.is_err() {
-        tasks.stop(SERVICES_STOP_TIMEOUT).await;
+    let result = starting.await;
+    if result.is_err() {
+        tasks.stop(TASKS_STOP_TIMEOUT).await;
     }
-    raft
+    result
 }
 
 fn leader_addr(raft: &Raft) -> LeaderAddr {

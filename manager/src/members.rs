@@ -10,7 +10,9 @@
 //!             member 7 has left the group                     plan: Release(node)
 //! ```
 //!
-//! `Release` clears the declaration, and so completes the demotion.
+//! `Release` clears the declaration, and so completes the demotion. `Complete` finishes a change of
+//! the voters that a previous leader began. A member that no node declares is removed after a
+//! delay. The loop also stores Raft's timeout factor, see [`timeouts`].
 
 pub(crate) mod declaration;
 mod plan;
@@ -24,7 +26,7 @@ use tokio::time::Instant;
 use types::{Cluster, Node, NodeId, NodeRole};
 
 use self::plan::{Step, Undeclared, plan};
-use crate::loop_context::{Leader, LoopContext};
+use crate::loop_context::{LeaderParts, LoopContext};
 
 /// Delay before each plan. Changes often come together, and the Raft status shows a change of the
 /// members only shortly after it has happened.
@@ -35,51 +37,38 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const ADD_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) async fn run(context: LoopContext) {
-    let shutdown = context.shutdown.clone();
     let loops = futures::future::join(reconcile(&context), timeouts::store_factor(&context));
-    shutdown.run_until_cancelled(loops).await;
+    context.term_ended.run_until_cancelled(loops).await;
 }
 
 async fn reconcile(context: &LoopContext) {
-    let LoopContext { leader: Leader { store, raft, system, .. }, monitor, .. } = context;
+    let LeaderParts { store, raft, system, .. } = &context.leader;
+    let monitor = &context.monitor;
     let mut watch = store.watch();
     let mut undeclared = Undeclared::default();
     loop {
         tokio::time::sleep(PLAN_PAUSE).await;
-        let group = raft.current_status();
+        let raft_status = raft.current_status();
         let state = store.state();
+        let is_removed = |id| raft.is_removed(id);
         let steps = plan(
-            &group,
-            |id| raft.is_removed(id),
+            &raft_status,
+            is_removed,
             state.nodes().map(|node| &**node),
             &mut undeclared,
             Instant::now(),
         );
         monitor.record_run(system.now(), state.version(), steps.len());
-        // The first step that succeeds changes the group, so the others must be planned again.
-        let mut has_changed = false;
-        for step in &steps {
-            match execute(context, step).await {
-                Ok(()) => {
-                    tracing::info!(?step, "Raft membership changed");
-                    has_changed = true;
-                    break;
-                }
-                Err(problem) => {
-                    tracing::warn!(?step, error = problem, "failed to change the Raft membership");
-                    monitor.record_error(system.now(), problem);
-                }
-            }
-        }
-        if has_changed {
+        if execute_first_possible(context, &steps).await {
+            // The group has changed, so the other steps must be planned again.
             continue;
         }
         // Any steps that were planned have all failed.
         let retry_at = (!steps.is_empty()).then(|| Instant::now() + RETRY_PAUSE);
-        let wake_at = retry_at.into_iter().chain(undeclared.next_removal()).min();
+        let wake_at = [retry_at, undeclared.next_removal()].into_iter().flatten().min();
         tokio::select! {
-            () = alarm(wake_at) => {}
-            () = group_changed(raft, &group) => {}
+            () = sleep_until_some(wake_at) => {}
+            () = group_changed(raft, &raft_status) => {}
             () = nodes_changed(&mut watch, |version| {
                 monitor.record_run(system.now(), version, steps.len());
             }) => {}
@@ -87,17 +76,30 @@ async fn reconcile(context: &LoopContext) {
     }
 }
 
-async fn alarm(at: Option<Instant>) {
+/// Tries the steps in order until one succeeds, and returns whether one did.
+async fn execute_first_possible(context: &LoopContext, steps: &[Step]) -> bool {
+    for step in steps {
+        let Err(problem) = execute(context, step).await else {
+            tracing::info!(?step, "Raft membership changed");
+            return true;
+        };
+        tracing::warn!(?step, error = problem, "failed to change the Raft membership");
+        context.monitor.record_error(context.leader.system.now(), problem);
+    }
+    false
+}
+
+async fn sleep_until_some(at: Option<Instant>) {
     match at {
         Some(at) => tokio::time::sleep_until(at).await,
         None => std::future::pending().await,
     }
 }
 
-/// Waits until the members or their reachability differ from those of the last plan.
+/// Waits until the members, their reachability or `is_changing` differ from the last plan.
 async fn group_changed(raft: &Raft, planned: &raft::Status) {
-    let mut status = raft.status();
-    let changed = status.wait_for(|status| {
+    let mut receiver = raft.status();
+    let changed = receiver.wait_for(|status| {
         status.members != planned.members || status.is_changing != planned.is_changing
     });
     if changed.await.is_err() {
@@ -111,8 +113,8 @@ async fn group_changed(raft: &Raft, planned: &raft::Status) {
 async fn nodes_changed(watch: &mut Watch, on_unrelated_commit: impl Fn(types::Version)) {
     let is_manager = |node: &Node| node.role == NodeRole::Manager || node.manager_status.is_some();
     let concerns_manager = |change: &Change| {
-        let sides = change.old.iter().chain(&change.new);
-        sides.filter_map(Object::as_node).any(is_manager)
+        let old_and_new = change.old.iter().chain(&change.new);
+        old_and_new.filter_map(Object::as_node).any(is_manager)
     };
     loop {
         match watch.next().await {
@@ -130,6 +132,7 @@ async fn execute(context: &LoopContext, step: &Step) -> Result<(), String> {
         Step::Complete => raft.complete_change().await,
         Step::Release(node) => return release(context, *node).await,
         Step::Remove(id) => match raft.remove_member(*id).await {
+            // The member is already gone.
             Err(raft::Error::UnknownMember { .. } | raft::Error::MemberRemoved { .. }) => Ok(()),
             removed => removed,
         },
@@ -141,12 +144,12 @@ async fn execute(context: &LoopContext, step: &Step) -> Result<(), String> {
     changed.map_err(|error| failure::chain(&error))
 }
 
-/// Records that a node has no Raft member. From here on, its manager certificate only has the
-/// permissions of a worker, so the node can be removed even if it never responds again.
-async fn release(context: &LoopContext, node: NodeId) -> Result<(), String> {
+/// Records that a node has no Raft member, and the time of its demotion. Earlier certificates then
+/// only have a worker's permissions, so the node can be removed even if it never responds again.
+async fn release(context: &LoopContext, id: NodeId) -> Result<(), String> {
     let leader = &context.leader;
     let state = leader.store.state();
-    let Some(mut node) = state.node(node).map(|node| Node::clone(node)) else { return Ok(()) };
+    let Some(mut node) = state.node(id).map(|stored| Node::clone(stored)) else { return Ok(()) };
     node.manager_status = None;
     // If the node is promoted again, its certificate must be newer than this demotion.
     node.certificate.renew_now = true;
@@ -156,10 +159,10 @@ async fn release(context: &LoopContext, node: NodeId) -> Result<(), String> {
         cluster.access.demoted.insert(node.id, leader.system.now());
         actions.push(Action::Update(cluster.into()));
     }
+    // The node stays a manager if it has been promoted again in the meantime.
     if node.spec.role == NodeRole::Worker {
         node.role = NodeRole::Worker;
     }
     actions.push(Action::Update(node.into()));
-    let proposed = context.proposer.propose(actions).await;
-    proposed.map(drop).map_err(|error| error.to_string())
+    context.proposer.propose(actions).await.map(drop).map_err(|error| error.to_string())
 }

@@ -18,8 +18,8 @@ impl LocalMembership {
         Self { self_id, raft }
     }
 
-    /// Addresses of the managers, the leader first. This manager is listed with `own_addr`, and
-    /// last unless it leads, because it may have been removed from the group without knowing it.
+    /// Addresses of the voters, the leader first. This manager has `own_addr`, which can be newer,
+    /// and is last unless it leads, because it may have been removed without knowing it.
     pub fn addrs(&self, own_addr: &str) -> Vec<String> {
         addrs(&self.raft.status().borrow(), own_addr)
     }
@@ -28,6 +28,7 @@ impl LocalMembership {
 fn addrs(status: &Status, own_addr: &str) -> Vec<String> {
     let is_own = |member: &Member| member.id == status.member_id;
     let mut members: Vec<&Member> = status.members.iter().filter(|member| member.voter).collect();
+    // `false` sorts first.
     members.sort_by_key(|member| (Some(member.id) != status.leader, is_own(member)));
     let addr =
         |member: &Member| if is_own(member) { own_addr.to_owned() } else { member.addr.clone() };
@@ -49,21 +50,19 @@ impl MembershipStatus for LocalMembership {
     }
 
     fn reachable(&self, raft_id: u64) -> bool {
-        let status = self.raft.status();
-        let status = status.borrow();
-        status.members.iter().any(|member| member.id == raft_id && member.reachable)
+        let receiver = self.raft.status();
+        receiver.borrow().members.iter().any(|member| member.id == raft_id && member.reachable)
     }
 
     fn managers(&self) -> Vec<RaftMember> {
-        let status = self.raft.status();
-        let status = status.borrow();
+        let receiver = self.raft.status();
+        let status = receiver.borrow();
         let voters = status.members.iter().filter(|member| member.voter);
         voters.map(|voter| RaftMember { raft_id: voter.id, addr: voter.addr.clone() }).collect()
     }
 
     async fn remove_member(&self, raft_id: u64) -> Result<(), String> {
-        let removed = self.raft.remove_member(raft_id).await;
-        removed.map_err(|error| failure::chain(&error))
+        self.raft.remove_member(raft_id).await.map_err(|error| failure::chain(&error))
     }
 }
 

@@ -9,11 +9,10 @@ use tonic::transport::Channel;
 use transport::Tls;
 use types::{NodeId, System};
 
-/// The parts of a manager. None of them requires a socket or a directory.
+/// The parts of a manager. Simulations can provide each of them without sockets and directories.
 pub struct Parts {
     pub node_id: NodeId,
-    /// Address at which other nodes reach the services of
-    /// [`Manager::routes`](crate::Manager::routes).
+    /// Address at which other nodes reach [`Manager::routes`](crate::Manager::routes).
     pub advertise_addr: String,
     /// Storage, keys and timing of the Raft member.
     pub raft: raft::Options,
@@ -24,7 +23,7 @@ pub struct Parts {
     /// Returns whether the machine of a node still answers the gossip between nodes. Another
     /// process runs the gossip, so this distinguishes a stopped daemon from a lost machine.
     pub answers: Answers,
-    /// The certificate of this node, with which it authenticates to external CAs.
+    /// The certificate of this node, for example to authenticate to external CAs.
     pub tls: Tls,
     /// Minimum validity of node certificates: [`identity::NODE_VALIDITY_MIN`] except in tests.
     pub cert_expiry_min: Duration,

@@ -9,8 +9,8 @@ use store::{
 };
 use types::{System, Version};
 
-/// Time limit for a read barrier. It is below the 5 s that nodes wait for a response, so that a
-/// partitioned manager can still answer with the reason.
+/// Time limit for a read barrier, which waits until this manager has applied all committed entries.
+/// Nodes wait longer for a response, so a partitioned manager can still answer with the reason.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Leader that may commit a proposal.
@@ -22,6 +22,7 @@ enum ProposeScope {
     OwnLeadership,
 }
 
+/// Writes to the store through Raft. `ProposeError::Timeout` stands for any unknown result.
 #[derive(Clone)]
 pub struct RaftProposer {
     raft: Raft,
@@ -46,8 +47,7 @@ impl RaftProposer {
 #[boxed::future]
 impl Propose for RaftProposer {
     async fn propose(&self, actions: Vec<Action>) -> Result<Version, ProposeError> {
-        let record = EventRecord::default();
-        self.propose_recorded(actions, record).await
+        self.propose_recorded(actions, EventRecord::default()).await
     }
 
     async fn propose_recorded(
@@ -66,10 +66,9 @@ impl Propose for RaftProposer {
         };
         let Committed { index, response } = proposed.map_err(to_propose_error)?;
         match codec::decode_outcome(&response) {
-            Ok(outcome) => Ok(outcome?),
+            Ok(version_or_refusal) => version_or_refusal.map_err(ProposeError::from),
             Err(error) => {
                 tracing::error!(index, %error, "failed to decode proposal result");
-                // `Timeout` is the error for a proposal whose result is unknown.
                 Err(ProposeError::Timeout)
             }
         }
@@ -78,10 +77,10 @@ impl Propose for RaftProposer {
     async fn read_barrier(&self) -> Result<(), ProposeError> {
         // On a slow network, Raft extends all timeouts by this factor.
         let timeout = READ_TIMEOUT * self.raft.status().borrow().timeout_factor;
-        let confirmed = tokio::time::timeout(timeout, self.raft.read_barrier())
+        let barrier_result = tokio::time::timeout(timeout, self.raft.read_barrier())
             .await
             .map_err(|_| ProposeError::NoLeader)?;
-        confirmed.map_err(|error| match to_propose_error(error) {
+        barrier_result.map_err(|error| match to_propose_error(error) {
             // A read that was not confirmed has no effect that could appear later.
             ProposeError::Timeout => ProposeError::NoLeader,
             other => other,
@@ -97,7 +96,8 @@ fn to_propose_error(error: Error) -> ProposeError {
             ProposeError::TooLarge { bytes: size_bytes, max: max_bytes }
         }
         // The leader runs an older swarmd that rejects the entry, so nothing was written. No
-        // single action is at fault, so the refusal names the first one.
+        // single action is at fault, so the refusal names the first one. For `Conflict`, `object`
+        // holds the whole message.
         Error::Refused { reason } => ProposeError::Refused(Refusal {
             action: 0,
             reason: RefusalReason::Conflict,

@@ -1,4 +1,4 @@
-//! The state of a backup as the start of a cluster, with a new machine as its only manager.
+//! Starts a cluster with a single manager: from a backup, or after the other managers were lost.
 
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use crate::state_machine::DecodedSnapshot;
 /// the jump makes the restored state newer still, so they accept it even if it lacks their tasks.
 const ENTRIES_SKIPPED: u64 = 1_000_000_000;
 
+/// Reasons why a machine cannot restore a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// The state cannot be decoded or used.
@@ -36,13 +37,14 @@ impl From<identity::Error> for RestoreError {
 pub struct RestoredState {
     pub identity: Identity,
     pub cluster_id: ClusterId,
-    /// The state of the backup, as bytes and decoded.
-    encoded: Vec<u8>,
+    /// The state of the backup.
     state: State,
+    /// The same state as a snapshot for Raft.
+    encoded: Vec<u8>,
     /// The log index at which the new Raft group starts.
     index: u64,
     /// The Raft members in the backup, which must never join the new group.
-    removed: Vec<u64>,
+    removed_members: Vec<u64>,
     /// Creates or updates the node of this machine.
     node_action: Action,
     node_id: NodeId,
@@ -50,63 +52,57 @@ pub struct RestoredState {
 }
 
 impl RestoredState {
-    /// Decodes the state of a backup and issues a certificate to this machine. If a manager in the
-    /// backup has the same hostname, this machine takes over its node, with labels and
-    /// availability. It does not if `volumes` lacks a volume of that node's tasks, which would
-    /// start without data.
+    /// Decodes the state of a backup and issues a certificate for at least `validity_min`. This
+    /// machine continues as the manager with its hostname, with labels and availability, provided
+    /// that its `volumes` include all that the tasks of that node need. Otherwise it is a new node.
     pub fn new(
         encoded: Vec<u8>,
         hostname: &str,
         volumes: &[NodeVolume],
-        cert_expiry_min: Duration,
+        validity_min: Duration,
         system: System,
     ) -> Result<Self, RestoreError> {
-        let invalid = |reason: &dyn std::fmt::Display| RestoreError::State(reason.to_string());
         let state = codec::decode_snapshot(&encoded).map_err(|error| match error {
             store::RestoreError::Newer(reason) => RestoreError::Newer(reason),
             store::RestoreError::Invalid(reason) => RestoreError::State(reason),
         })?;
-        let cluster = state.cluster().ok_or_else(|| invalid(&"the cluster object is missing"))?;
+        let missing = || RestoreError::State("the cluster object is missing".to_owned());
+        let cluster = state.cluster().ok_or_else(missing)?;
         let key = PrivateKey::generate()?;
         let csr_pem = key.csr_pem()?;
-        let (node, is_known) = match predecessor(&state, hostname, volumes) {
-            Some(node) => (Node::clone(node), true),
-            None => (Node::new(NodeId::generate(&mut system.random())), false),
-        };
+        let previous = predecessor(&state, hostname, volumes);
+        let mut node =
+            previous.cloned().unwrap_or_else(|| Node::new(NodeId::generate(&mut system.random())));
         let subject = Subject { cluster_id: cluster.id, role: NodeRole::Manager, node_id: node.id };
         let now = system.now();
-        let chain = signer::issue_restored(cluster, &subject, &csr_pem, cert_expiry_min, now)
+        let chain = signer::issue_restored(cluster, &subject, &csr_pem, validity_min, now)
             .map_err(|error| RestoreError::Certificate(error.to_string()))?;
         let roots = RootBundle::from_pem(cluster.root_ca.bundle_pem())?;
-        let node = Node {
-            status: NodeStatus::default(),
-            certificate: NodeCertificate {
-                keys: vec![csr_key_digest(&csr_pem)?],
-                renew_now: false,
-            },
-            ..node
-        };
+        node.status = NodeStatus::default();
+        node.certificate =
+            NodeCertificate { keys: vec![csr_key_digest(&csr_pem)?], renew_now: false };
         let members = state.nodes().filter_map(|node| node.manager_status.as_ref());
-        let action = if is_known { Action::Update } else { Action::Create };
-        let this = Self {
+        let restored = Self {
             identity: Identity::new(key, &chain, roots)?,
             cluster_id: cluster.id,
             index: state.version().index + ENTRIES_SKIPPED,
-            removed: members.map(|member| member.raft_id).collect(),
+            removed_members: members.map(|member| member.raft_id).collect(),
             node_id: node.id,
-            node_action: action(node.into()),
-            state: state.clone(),
+            node_action: match previous {
+                Some(_) => Action::Update(node.into()),
+                None => Action::Create(node.into()),
+            },
+            state,
             encoded,
             system,
         };
-        // Applies the first transaction to a copy, so that an unusable backup fails before anything
-        // is written.
-        let mut state_copy = state;
-        let version = Version { index: this.index + 1 };
-        let first_transaction = this.transaction(ManagerStatus::default());
-        let applied = state_copy.apply(version, &first_transaction);
-        applied.map_err(|error| invalid(&error))?;
-        Ok(this)
+        // A trial on a copy lets an unusable backup fail before anything is written.
+        let placeholder_member = ManagerStatus::default();
+        let version = Version { index: restored.index + 1 };
+        let trial =
+            restored.state.clone().apply(version, &restored.transaction(placeholder_member));
+        trial.map_err(|error| RestoreError::State(error.to_string()))?;
+        Ok(restored)
     }
 
     /// The first transaction of the restored cluster.
@@ -115,19 +111,19 @@ impl RestoredState {
         Transaction { now: self.system.now(), actions: vec![self.node_action.clone(), recover] }
     }
 
-    /// Creates the Raft group, reachable at `addr`. The manager finds it when it starts. Returns
-    /// the snapshot with which the group starts.
-    pub(crate) async fn write(
+    /// Creates the Raft group on disk, reachable at `addr`. Returns its initial snapshot.
+    pub(crate) async fn create_group(
         mut self,
         options: raft::Options,
         addr: &str,
     ) -> Result<DecodedSnapshot, Error> {
+        // The fields are taken, not moved, because the closure below still needs `self`.
         let snapshot =
             DecodedSnapshot { index: self.index, state: std::mem::take(&mut self.state) };
         let seed = raft::Seed {
             index: self.index,
             state: std::mem::take(&mut self.encoded),
-            removed: std::mem::take(&mut self.removed),
+            removed: std::mem::take(&mut self.removed_members),
         };
         let own_addr = addr.to_owned();
         let first_transaction = move |raft_id| {
@@ -150,7 +146,7 @@ fn predecessor<'a>(state: &'a State, hostname: &str, volumes: &[NodeVolume]) -> 
     (managers.next().is_none() && has_data).then_some(found)
 }
 
-/// The first transaction of a cluster whose other managers were lost: `node` is the only manager.
+/// The encoded first transaction after the other managers were lost: `node` is the only manager.
 #[must_use]
 pub fn recovery(node: NodeId, member: ManagerStatus, system: &System) -> Vec<u8> {
     codec::encode_transaction(&Transaction {
@@ -177,7 +173,7 @@ mod tests {
         let mut spec = ServiceSpec::default();
         std::sync::Arc::make_mut(&mut spec.task).container.mounts =
             vec![Mount { kind: MountKind::Volume, source: "db".to_owned(), ..Mount::default() }];
-        let service = Service::new(ServiceId::MAX, spec);
+        let service = Service::new(ServiceId::from_number(1), spec);
         let transaction = Transaction {
             now: Timestamp::default(),
             actions: vec![Action::Create(node.into()), Action::Create(service.into())],
@@ -193,9 +189,7 @@ mod tests {
     fn backup_of_a_newer_version_is_not_restored() {
         let system = System::host();
         let validity = identity::NODE_VALIDITY_MIN;
-        for (level, expected) in
-            [(FEATURE_LEVEL, None), (FEATURE_LEVEL + 1, Some("install a newer version"))]
-        {
+        let restore_error = |level| {
             let spec = ClusterSpec::default();
             let initial = InitialState::generate(spec, Availability::Active, validity, &system);
             let mut cluster = initial.unwrap().cluster;
@@ -206,11 +200,9 @@ mod tests {
             state.apply(Version { index: 1 }, &transaction).unwrap();
             let encoded = codec::encode_snapshot(&state);
             let restored = RestoredState::new(encoded, "m1", &[], validity, System::host());
-            let error = restored.err().map(|error| error.to_string());
-            match expected {
-                None => assert_eq!(error, None),
-                Some(words) => assert!(error.unwrap().contains(words)),
-            }
-        }
+            restored.err().map(|error| error.to_string())
+        };
+        assert_eq!(restore_error(FEATURE_LEVEL), None);
+        assert!(restore_error(FEATURE_LEVEL + 1).unwrap().contains("install a newer version"));
     }
 }

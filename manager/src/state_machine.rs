@@ -10,14 +10,14 @@ use types::{Timestamp, Version};
 /// Applies committed transactions to a store, and records their events.
 pub struct StoreStateMachine {
     store: Store,
-    decoded: Mutex<Option<DecodedSnapshot>>,
+    decoded_snapshot: Mutex<Option<DecodedSnapshot>>,
     events: EventLog,
     /// A watch of `store`, which provides the changes of the transaction just applied.
     commits: Mutex<Watch>,
 }
 
-/// The state of a snapshot that this manager has just written. Decoding a large one again takes
-/// seconds.
+/// The state of a backup that this manager has restored before Raft starts. Raft passes it back as
+/// a snapshot, and decoding a large one again would take seconds.
 #[derive(Debug)]
 pub(crate) struct DecodedSnapshot {
     /// Index of its last log entry.
@@ -26,27 +26,28 @@ pub(crate) struct DecodedSnapshot {
 }
 
 impl StoreStateMachine {
-    /// Creates the state machine. It must be the only writer of `store`.
+    /// Creates the state machine, which must be the only writer of `store`. Events stay in memory.
     #[must_use]
     pub fn new(store: Store) -> Self {
         Self::with_snapshot(store, None, EventLog::default())
     }
 
-    /// Like [`Self::new`], with the snapshot from which the Raft log continues.
+    /// Like [`Self::new`], with the snapshot from which the Raft log continues, and an event log.
     pub(crate) fn with_snapshot(
         store: Store,
         decoded: Option<DecodedSnapshot>,
         events: EventLog,
     ) -> Self {
-        Self { commits: Mutex::new(store.watch()), store, decoded: Mutex::new(decoded), events }
+        let commits = Mutex::new(store.watch());
+        Self { store, decoded_snapshot: Mutex::new(decoded), events, commits }
     }
 
-    /// Records the events of the transaction just applied. `record` came with it in the log entry.
+    /// Records the events of the transaction just applied. `record` has its author and node events.
     fn record_events(&self, version: Version, now: Timestamp, record: EventRecord) {
         let mut commits = self.commits.lock();
         let commit = match commits.try_next() {
             Some(Event::Commit(commit)) => Some(commit),
-            // The transaction changed nothing.
+            // The transaction changed nothing. `restore` has already consumed any `Resync`.
             Some(Event::Resync) | None => None,
         };
         self.events.record(Entry {
@@ -93,11 +94,12 @@ impl StateMachine for StoreStateMachine {
         if !all_support_factor {
             return None;
         }
+        // A stored 0 means that the factor was never set.
         state.cluster().map(|cluster| cluster.timeout_factor.max(1))
     }
 
     fn restore(&self, index: u64, data: &[u8]) -> Result<(), BoxError> {
-        let decoded = self.decoded.lock().take();
+        let decoded = self.decoded_snapshot.lock().take();
         let state = match decoded.filter(|decoded| decoded.index == index) {
             Some(decoded) => decoded.state,
             None => codec::decode_snapshot(data)?,
@@ -105,7 +107,7 @@ impl StateMachine for StoreStateMachine {
         // A snapshot contains no events, so those of the replaced entries are missed. Nothing is
         // replaced when a manager starts or joins, because its store is empty.
         if self.store.state().cluster().is_some() {
-            self.events.skip();
+            self.events.record_gap();
         }
         self.store.replace(state);
         // Discards the `Resync` of the replacement, so that the next event is a commit.
@@ -114,16 +116,15 @@ impl StateMachine for StoreStateMachine {
     }
 }
 
-/// Decodes a transaction unless a newer daemon has written it. Skipping such a transaction would
-/// make the state differ from that of the other managers, so it is an error.
+/// Decodes a transaction. One that this daemon cannot decode or support is from a newer daemon.
+/// Skipping it would make the state differ from that of the other managers, so it is an error.
 fn decode_supported(data: &[u8]) -> Result<(Transaction, EventRecord), BoxError> {
     let (transaction, record) = codec::decode_entry(data).map_err(|error| {
         format!("a newer version of swarmd wrote this change ({error}): install it on this manager")
     })?;
     for action in &transaction.actions {
-        if let Action::Create(Object::Cluster(cluster)) | Action::Update(Object::Cluster(cluster)) =
-            action
-        {
+        let (Action::Create(object) | Action::Update(object)) = action else { continue };
+        if let Object::Cluster(cluster) = object {
             check_support(cluster.feature_level)?;
         }
     }
@@ -160,23 +161,23 @@ mod tests {
             now: Timestamp::from_secs(1),
             actions: vec![Action::Create(cluster.into())],
         };
-        let newer = create(cluster(FEATURE_LEVEL + 1));
+        let newer_transaction = create(cluster(FEATURE_LEVEL + 1));
         let mut state = State::default();
-        state.apply(Version { index: 1 }, &newer).unwrap();
+        state.apply(Version { index: 1 }, &newer_transaction).unwrap();
         let snapshot = codec::encode_snapshot(&state);
-        let newer = codec::encode_transaction(&newer);
+        let newer_entry = codec::encode_transaction(&newer_transaction);
         let current = codec::encode_transaction(&create(cluster(FEATURE_LEVEL)));
         // Protobuf bytes that append an action (field 2) to the transaction: an empty one, whose
         // kind is unknown, and the removal of an object of the unknown kind 99.
-        let unknown: [&[u8]; 2] = [&[0x12, 0], &[0x12, 4, 0x1a, 2, 8, 99]];
-        let unknown = unknown.map(|action| [&current[..], action].concat());
+        let empty_action = [current.clone(), vec![0x12, 0]].concat();
+        let unknown_removal = [current.clone(), vec![0x12, 4, 0x1a, 2, 8, 99]].concat();
 
         let store = Store::new();
         let machine = StoreStateMachine::new(store.clone());
         for (data, expected) in [
-            (&newer, "install a newer version"),
-            (&unknown[0], "newer version"),
-            (&unknown[1], "newer version"),
+            (&newer_entry, "install a newer version"),
+            (&empty_action, "newer version"),
+            (&unknown_removal, "newer version"),
         ] {
             for result in [machine.apply(1, data).map(drop), machine.check(data)] {
                 let error = result.unwrap_err().to_string();
@@ -192,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn decoded_state_replaces_only_its_own_snapshot() {
+    fn decoded_state_is_used_once_and_only_for_its_index() {
         let state_at = |version: u64| {
             let mut state = State::default();
             let transaction = Transaction { now: Timestamp::from_secs(1), actions: vec![] };

@@ -9,7 +9,7 @@ use types::{Activity, Timestamp};
 
 use crate::EndedTasks;
 use crate::loops::{LOOPS, Loop, OnPanic};
-use crate::task_ends::TaskEnds;
+use crate::task_ends::EndedTaskCounter;
 
 #[derive(Clone, Debug)]
 pub struct ManagerStatus {
@@ -30,8 +30,9 @@ pub struct LoopStatus {
     pub name: &'static str,
     pub purpose: &'static str,
     pub last_run: Option<Timestamp>,
+    /// The time and the message of the last error.
     pub last_error: Option<(Timestamp, String)>,
-    /// Number of errors, including those that `failures` counts.
+    /// Number of all errors, including panics and unexpected ends.
     pub errors: u64,
     /// Number of times that the loop panicked or ended unexpectedly, after which it started again.
     pub failures: u64,
@@ -50,7 +51,7 @@ pub struct ManagerMonitor {
     pub(crate) dispatcher: Dispatcher,
     /// The progress of each loop, in the order of [`LOOPS`].
     pub(crate) loops: Arc<[LoopMonitor]>,
-    pub(crate) task_ends: TaskEnds,
+    pub(crate) ended_task_counter: EndedTaskCounter,
 }
 
 impl ManagerMonitor {
@@ -61,7 +62,7 @@ impl ManagerMonitor {
             state: self.store.state(),
             loops: self.loop_statuses(),
             sessions: self.dispatcher.sessions(),
-            ended_tasks: self.task_ends.counted(),
+            ended_tasks: self.ended_task_counter.counts(),
         }
     }
 
@@ -69,8 +70,8 @@ impl ManagerMonitor {
         self.raft.status().borrow().clone()
     }
 
-    /// The name and progress of each loop without which services would not run, so that a watchdog
-    /// can detect if one hangs.
+    /// The name and progress of each essential loop, so that a watchdog can detect if one hangs.
+    /// Services would not run without such a loop, so its failure makes the leader step down.
     pub fn activities(&self) -> impl Iterator<Item = (&'static str, Activity)> {
         let loops = LOOPS.iter().zip(&*self.loops);
         let essential = loops.filter(|(definition, _)| definition.on_panic == OnPanic::StepDown);

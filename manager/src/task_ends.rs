@@ -13,17 +13,17 @@ pub type EndedTasks = BTreeMap<(ServiceId, TaskState), u64>;
 
 /// Counts ended tasks. Clones share the counters.
 #[derive(Clone, Default)]
-pub(crate) struct TaskEnds {
+pub(crate) struct EndedTaskCounter {
     counts: Arc<Mutex<EndedTasks>>,
 }
 
-impl TaskEnds {
-    pub(crate) fn counted(&self) -> EndedTasks {
+impl EndedTaskCounter {
+    pub(crate) fn counts(&self) -> EndedTasks {
         self.counts.lock().clone()
     }
 
     /// Watches the store and updates the counters, until the future is dropped.
-    pub(crate) async fn count(self, store: Store) {
+    pub(crate) async fn run(self, store: Store) {
         let mut watch = store.watch();
         loop {
             match watch.next().await {
@@ -31,7 +31,7 @@ impl TaskEnds {
                     let mut ended = self.counts.lock();
                     commit.changes.iter().for_each(|change| record(&mut ended, change));
                 }
-                // Commits were missed. Their ends stay uncounted, but removed services are dropped.
+                // Tasks in the missed commits stay uncounted, but removed services are dropped.
                 Event::Resync => {
                     let state = store.state();
                     self.counts.lock().retain(|(service, _), _| state.service(*service).is_some());
@@ -66,14 +66,13 @@ mod tests {
         let service = Service::new(ServiceId::from_number(1), ServiceSpec::default());
         let mut ended = EndedTasks::new();
         let mut report = |desired: TaskState, new_state: TaskState| {
-            let mut old = Task::new(TaskId::from_number(1), &service, 1);
+            let slot = 1;
+            let mut old = Task::new(TaskId::from_number(1), &service, slot);
             old.status.state = TaskState::Running;
             old.desired_state = desired;
             let mut new = old.clone();
             new.status.state = new_state;
-            let change =
-                Change { old: Some(Object::Task(old.into())), new: Some(Object::Task(new.into())) };
-            record(&mut ended, &change);
+            record(&mut ended, &Change { old: Some(old.into()), new: Some(new.into()) });
         };
         report(TaskState::Running, TaskState::Failed);
         report(TaskState::Running, TaskState::Failed);

@@ -4,7 +4,8 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 
-use crate::build::cargo;
+use crate::build;
+use crate::circles::text_before;
 
 /// Crates that add no code to a program, so that each crate may use them.
 const ALLOWED_EVERYWHERE: [&str; 2] = ["swarm-features", "swarm-boxed"];
@@ -341,22 +342,21 @@ const BANS: &[Ban] = &[
 ];
 
 /// Adds every banned expression in the product code of this file to `problems`.
-pub(crate) fn check_source(name: &str, text: &str, problems: &mut Vec<String>) {
-    let is_test = ["tests/", "examples/", "benches/", "xtask/"]
-        .iter()
-        .any(|directory| name.starts_with(directory) || name.contains(&format!("/{directory}")))
-        || ["tests.rs", "testing.rs", "fixture.rs"].iter().any(|file| name.ends_with(file));
-    if is_test {
+pub(crate) fn check_source(path: &str, text: &str, problems: &mut Vec<String>) {
+    let is_in = |directory: &&str| format!("/{path}").contains(&format!("/{directory}/"));
+    let is_test_file =
+        ["tests.rs", "testing.rs", "fixture.rs"].iter().any(|file| path.ends_with(file));
+    if is_test_file || ["tests", "examples", "benches", "xtask"].iter().any(is_in) {
         return;
     }
-    let code = text.split("#[cfg(test)]\nmod ").next().unwrap_or(text);
+    let code = text_before(text, "#[cfg(test)]\nmod ");
     for ban in BANS {
-        let is_below = |paths: &[&str]| paths.iter().any(|path| name.starts_with(path));
+        let is_below = |prefixes: &[&str]| prefixes.iter().any(|prefix| path.starts_with(prefix));
         if !is_below(ban.within) || is_below(ban.except) {
             continue;
         }
         for expression in ban.expressions.iter().filter(|banned| code.contains(**banned)) {
-            problems.push(format!("{name} contains {expression}: {}", ban.reason));
+            problems.push(format!("{path} contains {expression}: {}", ban.reason));
         }
     }
 }
@@ -383,36 +383,30 @@ pub(crate) fn check_dependencies(packages: &[Package], problems: &mut Vec<String
             ) {
                 problems.push(format!("{name} uses {used}: managers and workers are separate"));
             }
-            let is_allowed = directory == MACHINE_API
-                || (&*package.directory, &**directory) == STREAMS_DEPENDENCY;
+            let dependency = (package.directory.as_str(), directory.as_str());
+            let is_allowed = directory == MACHINE_API || dependency == STREAMS_DEPENDENCY;
             if matches!(top_dirs, [Some("api" | "ctl"), Some("worker")]) && !is_allowed {
                 problems.push(format!("{name} uses {used}: front ends only call {MACHINE_API}"));
             }
         }
         let internal: Vec<&String> = package.internal.iter().map(|(_, name)| name).collect();
         let external: Vec<&String> = package.external.iter().collect();
-        for (rules, used) in [(ALLOWED_INTERNAL, internal), (ALLOWED_EXTERNAL, external)] {
+        for (rules, used_names) in [(ALLOWED_INTERNAL, internal), (ALLOWED_EXTERNAL, external)] {
             let Some((_, allowed)) = rules.iter().find(|(limited, _)| limited == name) else {
                 continue;
             };
-            for used in used.iter().filter(|used| !allowed.contains(&used.as_str())) {
+            for used in used_names.iter().filter(|used| !allowed.contains(&used.as_str())) {
                 problems.push(format!("{name} uses {used}: allowed are {allowed:?}"));
             }
         }
     }
 }
 
+/// The packages of the workspace, according to cargo.
 pub(crate) fn packages(root: &Path) -> Result<Vec<Package>> {
-    let output = cargo("metadata")
-        .args(["--format-version", "1", "--no-deps", "--offline"])
-        .output()
-        .context("failed to run cargo metadata")?;
-    let metadata: serde_json::Value = serde_json::from_slice(&output.stdout)?;
+    let metadata = build::metadata(&["--no-deps", "--offline"])?;
     let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
-    let relative = |path: &Path| {
-        let path = path.strip_prefix(root).unwrap_or(path);
-        path.display().to_string()
-    };
+    let relative = |path: &Path| path.strip_prefix(root).unwrap_or(path).display().to_string();
     let mut packages = Vec::new();
     for package in metadata["packages"].as_array().context("packages")? {
         let manifest = text(&package["manifest_path"]);

@@ -1,8 +1,8 @@
 //! The compiler for 64-bit ARM on machines of another architecture.
 //!
-//! It is the usual compiler if rustup has installed the target. Otherwise it is Debian's `rustc-web`,
-//! because Debian's standard library for ARM fits no other compiler. Those packages are unpacked in
-//! the target directory: installing them would remove Debian's `rustup` and add an architecture to dpkg.
+//! It is the default compiler if rustup has installed the target. Otherwise it is Debian's
+//! `rustc-web`, because Debian's standard library for ARM fits no other compiler. It is unpacked in
+//! the target directory: an installation would remove Debian's `rustup` and reconfigure dpkg.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -15,6 +15,8 @@ pub(crate) const TARGET: &str = "aarch64-unknown-linux-gnu";
 
 /// The directory of Debian's compiler, in the target directory.
 const DIRECTORY: &str = "arm-compiler";
+/// The name of the file with [`WRAPPER`], in that directory.
+const WRAPPER_FILE: &str = "rustc";
 
 /// Runs the unpacked compiler with its own libraries. It uses bash, because Debian's `sh` drops
 /// variables with a hyphen in their name, such as `CARGO_BIN_EXE_swarm-shim`.
@@ -25,7 +27,6 @@ LD_LIBRARY_PATH=$usr/lib/$(uname -m)-linux-gnu exec "$usr/bin/rustc" --sysroot "
 
 /// A Rust compiler that has the standard library for ARM.
 pub(crate) enum Compiler {
-    /// The compiler that cargo uses anyway.
     Default,
     /// The path of Debian's compiler.
     Debian(PathBuf),
@@ -38,7 +39,7 @@ impl Compiler {
         if dist::output(&mut rustc).is_ok_and(|library| Path::new(library.trim()).exists()) {
             return Ok(Some(Self::Default));
         }
-        let debian = dist::target_directory()?.join(DIRECTORY).join("rustc");
+        let debian = dist::target_directory()?.join(DIRECTORY).join(WRAPPER_FILE);
         Ok(debian.exists().then_some(Self::Debian(debian)))
     }
 
@@ -52,7 +53,7 @@ impl Compiler {
         unpack(&directory).with_context(|| {
             format!("failed to get Debian's compiler for ARM: run `rustup target add {TARGET}`")
         })?;
-        Ok(Self::Debian(directory.join("rustc")))
+        Ok(Self::Debian(directory.join(WRAPPER_FILE)))
     }
 
     /// Makes a cargo command use this compiler and the linker for ARM.
@@ -68,24 +69,23 @@ impl Compiler {
 
 /// Downloads the newest `rustc-web` from the package sources of this machine, and unpacks it.
 fn unpack(directory: &Path) -> Result<()> {
-    if directory.exists() {
-        std::fs::remove_dir_all(directory)?;
-    }
+    dist::remove_dir_if_exists(directory)?;
     // With its own lists and downloads, apt-get changes nothing on this machine and needs no root.
     let state = directory.join("apt");
     let downloads = state.join("archives");
     std::fs::create_dir_all(state.join("lists/partial"))?;
     std::fs::create_dir_all(downloads.join("partial"))?;
     let apt = |arguments: &str| {
-        let mut apt = packages::apt_get();
-        apt.arg(format!("-oDir::State::Lists={}/lists", state.display()));
-        apt.arg(format!("-oDir::Cache={}", state.display()));
-        apt.args(["-oAPT::Architectures::=arm64", "-oDebug::NoLocking=1"]);
-        apt.args(["-oAPT::Sandbox::User=root", "-qq"]);
-        dist::output(apt.args(arguments.split(' ')).current_dir(&downloads))
+        let mut command = packages::apt_get();
+        command.arg(format!("-oDir::State::Lists={}/lists", state.display()));
+        command.arg(format!("-oDir::Cache={}", state.display()));
+        // A lock would need root. If root runs this, apt's sandbox user could not write here.
+        command.args(["-oDebug::NoLocking=1", "-oAPT::Sandbox::User=root"]);
+        command.args(["-oAPT::Architectures::=arm64", "-qq"]);
+        dist::output(command.args(arguments.split(' ')).current_dir(&downloads))
     };
     apt("update")?;
-    // This adds the libraries that the compiler needs and this machine lacks.
+    // `install` fetches the libraries that this machine lacks, `download` also installed packages.
     apt("install --download-only --no-install-recommends rustc-web")?;
     apt("download rustc-web libstd-rust-web-dev libstd-rust-web-dev:arm64")?;
     for entry in std::fs::read_dir(&downloads)? {
@@ -96,5 +96,5 @@ fn unpack(directory: &Path) -> Result<()> {
     }
     std::fs::remove_dir_all(state)?;
     // The wrapper comes last, because it marks the directory as complete.
-    dist::tree::create(&directory.join("rustc"), WRAPPER.as_bytes(), 0o755)
+    dist::tree::create(&directory.join(WRAPPER_FILE), WRAPPER.as_bytes(), 0o755)
 }

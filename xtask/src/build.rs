@@ -21,21 +21,22 @@ const PROGRAM_PACKAGES: [&str; 7] = [
     "swarm-harness",
 ];
 
-/// Environment variables that cargo sets for the programs it runs, such as xtask. Build scripts
+/// Prefixes of the variables that cargo sets for the programs it runs, such as xtask. Build scripts
 /// depend on some of them: if another cargo inherited them, it would rebuild `ring` and everything
 /// that uses it, and so would the next `cargo build` from a shell.
-const CARGO_VARS: [&str; 4] = ["CARGO_PKG_", "CARGO_MANIFEST_", "CARGO_CRATE_", "CARGO_BIN_"];
+const CARGO_VAR_PREFIXES: [&str; 4] =
+    ["CARGO_PKG_", "CARGO_MANIFEST_", "CARGO_CRATE_", "CARGO_BIN_"];
 
 /// The directory of the programs, for the tests and the benchmarks. `swarm-harness` reads it.
 pub(crate) const BIN_DIR_VAR: &str = "SWARM_BIN_DIR";
 
-/// Cargo runs this program as the compiler for the crates of the workspace.
+/// Names a program that cargo runs as the compiler for the crates of the workspace.
 pub(crate) const WRAPPER_VAR: &str = "RUSTC_WORKSPACE_WRAPPER";
 
 const CLIPPY: &str = "clippy-driver";
 
-/// The package of the benchmarks. It has no tests, and contains the whole daemon.
-const BENCHMARKS: &str = "swarm-bench";
+/// It has no tests, and is slow to build because it contains the daemon, so most builds exclude it.
+const BENCHMARKS_PACKAGE: &str = "swarm-bench";
 
 /// Erases cargo's progress bar from the current line of the terminal.
 const CLEAR_LINE: &str = "\r\x1b[K";
@@ -43,10 +44,10 @@ const CLEAR_LINE: &str = "\r\x1b[K";
 /// Time between two progress lines if the output is not a terminal.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Processor time of the first build of the programs, in seconds.
-const PROGRAMS_SECONDS: usize = 1100;
-/// Processor time of the first build of the programs and all tests, in seconds.
-const TESTS_SECONDS: usize = 2200;
+/// The duration of the first build of the programs.
+const PROGRAMS_CPU_SECONDS: usize = 1100;
+/// The duration of the first build of the programs and all tests.
+const TESTS_CPU_SECONDS: usize = 2200;
 
 /// Whether a build of the tests also checks the code of the benchmarks.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -69,25 +70,26 @@ pub(crate) struct Executable {
 
 /// Builds the programs with the dev profile, which the tests use too, and returns their directory.
 pub(crate) fn programs() -> Result<PathBuf> {
-    announce("the programs", PROGRAMS_SECONDS);
-    let mut build = debug_build("build");
-    build.arg("--bins").args(program_packages());
-    directory(&executables(&mut build)?)
+    build_programs(&[])
 }
 
 /// Like [`programs`], but also builds the programs of `package`, such as the chaos test.
 pub(crate) fn programs_with(package: &str) -> Result<PathBuf> {
-    announce("the programs", PROGRAMS_SECONDS);
-    let mut build = debug_build("build");
-    build.args(["--bins", "-p", package]);
-    directory(&executables(build.args(program_packages()))?)
+    build_programs(&["-p", package])
 }
 
-/// Builds the programs, and the tests of the container runtime, which run on virtual machines.
-pub(crate) fn vm_tests() -> Result<Vec<Executable>> {
-    announce("the programs", PROGRAMS_SECONDS);
+fn build_programs(cargo_args: &[&str]) -> Result<PathBuf> {
+    announce("Building the programs", PROGRAMS_CPU_SECONDS);
     let mut build = debug_build("build");
-    build.args(["--workspace", "--bins", "--test", "runtime", "--exclude", BENCHMARKS]);
+    build.arg("--bins").args(cargo_args).args(program_packages());
+    programs_directory(&executables(&mut build)?)
+}
+
+/// Builds the programs, and the test `runtime`, which tests the container runtime on VMs.
+pub(crate) fn vm_tests() -> Result<Vec<Executable>> {
+    announce("Building the programs", PROGRAMS_CPU_SECONDS);
+    let mut build = debug_build("build");
+    build.args(["--workspace", "--bins", "--test", "runtime", "--exclude", BENCHMARKS_PACKAGE]);
     executables(&mut build)
 }
 
@@ -95,30 +97,30 @@ pub(crate) fn vm_tests() -> Result<Vec<Executable>> {
 pub(crate) fn benchmarks() -> Result<PathBuf> {
     eprintln!("Building the programs and the benchmarks with the release profile");
     let mut build = cargo_with_progress("build");
-    build.args(["--bins", "--release", "-p", BENCHMARKS]);
-    directory(&executables(build.args(program_packages()))?)
+    build.args(["--bins", "--release", "-p", BENCHMARKS_PACKAGE]);
+    programs_directory(&executables(build.args(program_packages()))?)
 }
 
 /// Builds the programs and the tests, and fails if clippy has any warning.
 pub(crate) fn checked_tests(benchmarks: Benchmarks) -> Result<Vec<Executable>> {
     ensure!(has_clippy(), "the tests need clippy: install it with `rustup component add clippy`");
-    announce("and checking the programs and the tests", TESTS_SECONDS);
+    announce("Building and checking the programs and the tests", TESTS_CPU_SECONDS);
     let mut build = debug_build("build");
     // `--all-targets` would compile each crate without tests a second time.
     build.args(["--workspace", "--lib", "--bins", "--tests", "--examples"]);
     if benchmarks == Benchmarks::Omitted {
-        build.args(["--exclude", BENCHMARKS]);
+        build.args(["--exclude", BENCHMARKS_PACKAGE]);
     }
-    let (executables, warnings) = build_with_messages(&mut build)?;
-    if warnings > 0 {
-        bail!("the code has {warnings} warnings: `cargo xtask fix` can repair many of them");
+    let (executables, warning_count) = build_with_messages(&mut build)?;
+    if warning_count > 0 {
+        bail!("the code has {warning_count} warnings: `cargo xtask fix` can repair many of them");
     }
     Ok(executables)
 }
 
-/// A cargo command that builds with the dev profile. Clippy is the compiler of the workspace's crates,
-/// so that linting them needs no second build. Cargo keeps separate files for each compiler: all debug
-/// builds must choose the same one to share their work.
+/// A cargo command that builds with the dev profile. Clippy is the compiler of the workspace's
+/// crates, so that linting them needs no second build. Cargo keeps separate files for each
+/// compiler: all debug builds must choose the same one to share their work.
 pub(crate) fn debug_build(subcommand: &str) -> Command {
     let mut command = cargo_with_progress(subcommand);
     if has_clippy() {
@@ -128,14 +130,14 @@ pub(crate) fn debug_build(subcommand: &str) -> Command {
 }
 
 fn has_clippy() -> bool {
-    Command::new(CLIPPY).arg("--version").output().is_ok_and(|output| output.status.success())
+    succeeds_quietly(Command::new(CLIPPY).arg("--version"))
 }
 
 /// Prints what is built. Before the first build, it adds an estimate of the duration.
-fn announce(what: &str, processor_seconds: usize) {
-    eprint!("Building {what}");
-    let has_swarmd = |xtask: PathBuf| xtask.with_file_name("swarmd").exists();
-    if !std::env::current_exe().is_ok_and(has_swarmd) {
+fn announce(message: &str, processor_seconds: usize) {
+    eprint!("{message}");
+    let was_built = std::env::current_exe().is_ok_and(|exe| exe.with_file_name("swarmd").exists());
+    if !was_built {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let minutes = (processor_seconds / cores).div_ceil(60);
         eprint!(": about {minutes} min on {cores} cores the first time, seconds after a change");
@@ -148,10 +150,9 @@ fn program_packages() -> impl Iterator<Item = &'static str> {
 }
 
 /// The directory in which cargo has put the programs.
-pub(crate) fn directory(executables: &[Executable]) -> Result<PathBuf> {
-    let program = executables.iter().find(|built| !built.is_test);
-    let directory = program.and_then(|program| program.path.parent());
-    Ok(directory.context("cargo built no programs")?.to_owned())
+pub(crate) fn programs_directory(executables: &[Executable]) -> Result<PathBuf> {
+    let program = executables.iter().find(|executable| !executable.is_test);
+    Ok(program.and_then(|found| found.path.parent()).context("cargo built no programs")?.to_owned())
 }
 
 /// A cargo command in the workspace. It has the environment of the user's shell.
@@ -167,9 +168,15 @@ pub(crate) fn cargo(subcommand: &str) -> Command {
     command
 }
 
+/// The output of `cargo metadata` with these further arguments.
+pub(crate) fn metadata(args: &[&str]) -> Result<Value> {
+    let output = cargo("metadata").args(["--format-version", "1"]).args(args).output();
+    Ok(serde_json::from_slice(&output.context("failed to run cargo metadata")?.stdout)?)
+}
+
 fn is_cargo_var(name: &OsStr) -> bool {
     let name = name.as_encoded_bytes();
-    CARGO_VARS.iter().any(|prefix| name.starts_with(prefix.as_bytes()))
+    CARGO_VAR_PREFIXES.iter().any(|prefix| name.starts_with(prefix.as_bytes()))
 }
 
 /// A cargo command that [`executables`] can run.
@@ -183,15 +190,15 @@ pub(crate) fn cargo_with_progress(subcommand: &str) -> Command {
     command
 }
 
-/// Runs a build, shows its progress, and returns the executables.
+/// Runs a build or a check, shows its progress, and returns the executables, if there are any.
 pub(crate) fn executables(build: &mut Command) -> Result<Vec<Executable>> {
     build_with_messages(build).map(|(executables, _)| executables)
 }
 
-/// Runs a build, shows its progress and its messages, and returns the executables and the number of
-/// warnings.
+/// Like [`executables`], but also returns the number of warnings.
 fn build_with_messages(build: &mut Command) -> Result<(Vec<Executable>, usize)> {
     if !std::io::stderr().is_terminal() {
+        // `show_progress` reads the progress bar, which cargo by default only draws on a terminal.
         build.stderr(Stdio::piped());
         build.env("CARGO_TERM_PROGRESS_WHEN", "always");
         build.env("CARGO_TERM_PROGRESS_WIDTH", "80");
@@ -199,18 +206,18 @@ fn build_with_messages(build: &mut Command) -> Result<(Vec<Executable>, usize)> 
     let mut child =
         build.stdout(Stdio::piped()).spawn().with_context(|| format!("failed to run {build:?}"))?;
     let progress = child.stderr.take().map(|stderr| std::thread::spawn(|| show_progress(stderr)));
-    let mut found = Vec::new();
+    let mut executables = Vec::new();
     // A library and its unit tests give the same warnings, so the set removes the duplicates.
-    let mut warnings = HashSet::new();
+    let mut diagnostics = HashSet::new();
     for line in BufReader::new(child.stdout.take().expect("stdout is piped")).lines() {
         let message: Value = serde_json::from_str(&line?)?;
         if let Some(text) = message["message"]["rendered"].as_str()
-            && warnings.insert(text.to_owned())
+            && diagnostics.insert(text.to_owned())
         {
             let clear = if std::io::stderr().is_terminal() { CLEAR_LINE } else { "" };
             eprintln!("{clear}{text}");
         }
-        found.extend(executable(&message));
+        executables.extend(executable(&message));
     }
     let status = child.wait()?;
     if let Some(progress) = progress {
@@ -219,7 +226,7 @@ fn build_with_messages(build: &mut Command) -> Result<(Vec<Executable>, usize)> 
     if !status.success() {
         bail!("the build failed: {status}");
     }
-    Ok((found, warnings.len()))
+    Ok((executables, diagnostics.len()))
 }
 
 /// The executable in one of cargo's messages.
@@ -233,10 +240,10 @@ fn executable(message: &Value) -> Option<Executable> {
     }
     let directory = Path::new(message["manifest_path"].as_str()?).parent()?;
     // Either `path+file:///dir#name@0.1.0` or, if the directory has the same name, `…/name#0.1.0`.
-    let (source, id) = message["package_id"].as_str()?.rsplit_once('#')?;
-    let package = match id.split_once('@') {
+    let (location, fragment) = message["package_id"].as_str()?.rsplit_once('#')?;
+    let package = match fragment.split_once('@') {
         Some((package, _)) => package,
-        None => source.rsplit('/').next()?,
+        None => location.rsplit('/').next()?,
     };
     Some(Executable {
         path: message["executable"].as_str()?.into(),
@@ -250,7 +257,8 @@ fn executable(message: &Value) -> Option<Executable> {
     })
 }
 
-/// Prints cargo's progress bar as a plain line from time to time, and its messages unchanged.
+/// Prints cargo's progress bar as a plain line from time to time, and its other messages except
+/// "Compiling", until reading ends or fails.
 fn show_progress(stderr: impl Read) {
     let start = Instant::now();
     let mut last_shown = start;
@@ -293,15 +301,17 @@ pub(crate) fn run(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
+/// Whether a command succeeds. Its output is discarded.
+pub(crate) fn succeeds_quietly(command: &mut Command) -> bool {
+    run(command.stdout(Stdio::null()).stderr(Stdio::null())).is_ok()
+}
+
 /// The root directory of the workspace. The path that cargo passes at run time has priority: in a
 /// copy of the workspace, cargo does not rebuild xtask, so the compiled path names the original.
 pub(crate) fn root() -> PathBuf {
-    let xtask = std::env::var_os("CARGO_MANIFEST_DIR");
-    xtask
-        .map_or_else(|| env!("CARGO_MANIFEST_DIR").into(), PathBuf::from)
-        .parent()
-        .expect("xtask is a directory of the workspace")
-        .to_owned()
+    let manifest_dir = std::env::var_os("CARGO_MANIFEST_DIR");
+    let xtask_dir = manifest_dir.map_or_else(|| env!("CARGO_MANIFEST_DIR").into(), PathBuf::from);
+    xtask_dir.parent().expect("xtask is a directory of the workspace").to_owned()
 }
 
 #[cfg(test)]
@@ -332,17 +342,14 @@ mod tests {
         write("build.rs", &(script + "}\n"));
 
         let build = |command: &mut Command| {
-            let output = command
-                .args(["--verbose", "--offline"])
-                .current_dir(&dir)
-                .env("CARGO_TARGET_DIR", dir.join("target"))
-                .output()
-                .unwrap();
+            command.args(["--verbose", "--offline"]).current_dir(&dir);
+            let output = command.env("CARGO_TARGET_DIR", dir.join("target")).output().unwrap();
             let log = String::from_utf8(output.stderr).unwrap();
             assert!(output.status.success(), "{log}");
             log
         };
         let mut shell = Command::new("cargo");
+        // A shell only has those variables of cargo that the user has set.
         let environment = std::env::vars_os().filter(|(name, _)| {
             let name = name.to_string_lossy();
             ["CARGO_HOME", "CARGO_INCREMENTAL"].contains(&&*name) || !name.starts_with("CARGO_")

@@ -1,10 +1,11 @@
-//! `check` runs all static checks and writes nothing. `fix` repairs what tools can repair.
+//! Static checks: `rules` runs those that need no build, and `check` all of them. `fix` repairs
+//! what tools can repair. This module also installs cargo-deny.
 
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use anyhow::Result;
 
-use crate::build::{self, cargo, root, run};
+use crate::build::{self, cargo, root, run, succeeds_quietly};
 use crate::{arm, packages, tidy};
 
 /// The version of cargo-deny that `deny.toml` is written for.
@@ -23,7 +24,6 @@ pub(crate) fn check() -> Result<()> {
     eprintln!("Checking the code with clippy");
     let mut clippy = build::cargo_with_progress("clippy");
     clippy.args(["--workspace", "--all-targets", "--", "-D", "warnings"]);
-    // This runs the command and shows its progress. A check produces no executables.
     build::executables(&mut clippy)?;
     check_arm()
 }
@@ -31,6 +31,7 @@ pub(crate) fn check() -> Result<()> {
 /// Type-checks for ARM, where `c_char` is unsigned and some system calls do not exist.
 fn check_arm() -> Result<()> {
     if std::env::consts::ARCH == "aarch64" {
+        // Clippy has already checked this architecture.
         return Ok(());
     }
     let skip = |missing: &str| {
@@ -41,37 +42,34 @@ fn check_arm() -> Result<()> {
     };
     let Some(compiler) = arm::Compiler::find()? else { return skip("a Rust compiler for it") };
     // Even a type check runs the build scripts, and some of them compile C for the target.
-    if let Some(package) = packages::first_missing(packages::AARCH64_C) {
+    if let Some(package) = packages::first_missing(packages::ARM_C_COMPILER) {
         return skip(package);
     }
     eprintln!("Checking the code for ARM");
-    let mut check = build::cargo_with_progress("check");
-    check.args(["--workspace", "--all-targets", "--target", arm::TARGET]);
-    compiler.select(&mut check);
-    build::executables(&mut check).map(drop)
+    let mut command = build::cargo_with_progress("check");
+    command.args(["--workspace", "--all-targets", "--target", arm::TARGET]);
+    compiler.select(&mut command);
+    build::executables(&mut command).map(drop)
 }
 
+/// Regenerates the protobuf code, applies clippy's suggestions, and formats the code.
 pub(crate) fn fix() -> Result<()> {
     run(cargo("run").args(["-p", "swarm-proto-codegen"]))?;
-    run(cargo("clippy").args([
-        "--workspace",
-        "--all-targets",
-        "--fix",
-        "--allow-dirty",
-        "--allow-staged",
-    ]))?;
+    let fix_options = ["--fix", "--allow-dirty", "--allow-staged"];
+    run(cargo("clippy").args(["--workspace", "--all-targets"]).args(fix_options))?;
     run(cargo("fmt").arg("--all"))
 }
 
 /// Installs cargo-deny unless it exists. Its build takes several minutes, so only `test --all` does
 /// this. If the installation fails, the checks of cargo-deny are reported as skipped.
 pub(crate) fn install_deny() {
-    if deny_succeeds(&["--version"]) {
+    if has_deny() {
         return;
     }
     eprintln!("Installing cargo-deny");
     let mut install = cargo("install");
-    // Cargo runs in `/`, because the workspace's configuration would link the tool statically.
+    // Cargo runs in `/`, because the workspace's configuration would link the tool statically. A
+    // debug build is much quicker to compile.
     install.current_dir("/").args(["--locked", "--debug", "cargo-deny", "--version", DENY_VERSION]);
     if let Err(error) = run(&mut install) {
         eprintln!("warning: {error:#}");
@@ -80,25 +78,25 @@ pub(crate) fn install_deny() {
 
 /// Checks the licenses, sources and security advisories of the dependencies.
 fn check_with_deny() -> Result<()> {
-    if !deny_succeeds(&["--version"]) {
+    if !has_deny() {
         eprintln!("skipped: cargo-deny is not installed (`cargo xtask test --all` installs it)");
         return Ok(());
     }
-    let mut deny = Command::new("cargo-deny");
-    deny.current_dir(root())
-        .args(["--log-level", "error", "check"])
-        .args(["bans", "licenses", "sources"]);
-    if deny_succeeds(&["fetch", "db"]) {
-        deny.arg("advisories");
+    let mut checks = vec!["bans", "licenses", "sources"];
+    if succeeds_quietly(deny().args(["fetch", "db"])) {
+        checks.push("advisories");
     } else {
         eprintln!("skipped: cargo-deny cannot download the database of security advisories");
     }
-    run(&mut deny)
+    run(deny().args(["--log-level", "error", "check"]).args(checks))
 }
 
-fn deny_succeeds(arguments: &[&str]) -> bool {
-    let mut deny = Command::new("cargo-deny");
-    let quiet = deny.stdout(Stdio::null()).stderr(Stdio::null());
-    let status = quiet.current_dir(root()).args(arguments).status();
-    status.is_ok_and(|status| status.success())
+fn has_deny() -> bool {
+    succeeds_quietly(deny().arg("--version"))
+}
+
+fn deny() -> Command {
+    let mut command = Command::new("cargo-deny");
+    command.current_dir(root());
+    command
 }

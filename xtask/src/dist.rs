@@ -1,8 +1,8 @@
 //! `dist`: builds the programs of a node for a release and packs them.
 //!
 //! Creates an archive for `deploy/install.sh`, a Debian and an RPM package, and an archive with
-//! debug information. Equal programs give equal files: all times come from `SOURCE_DATE_EPOCH` or the
-//! last commit, and entries are sorted. Programs do not depend on the directory of the sources.
+//! debug information. Equal programs give equal files: all times come from `SOURCE_DATE_EPOCH` or
+//! the last commit, and entries are sorted. Programs do not depend on the directory of the sources.
 
 mod deb;
 mod help;
@@ -35,8 +35,9 @@ const ARCHITECTURES: [&str; 2] = ["x86_64", "aarch64"];
 const NAME: &str = "swarmd";
 
 /// The name of the directory with the results, next to the build directories.
-const OUTPUT: &str = "dist";
+const OUTPUT_DIR: &str = "dist";
 
+/// The settings of a build for one architecture.
 struct Release {
     version: &'static str,
     /// Architecture as in `uname -m`.
@@ -88,7 +89,7 @@ impl Release {
     }
 
     /// Whether the programs are for ARM, and this machine is not.
-    fn is_cross_build(&self) -> bool {
+    fn is_arm_cross_build(&self) -> bool {
         self.is_foreign() && self.architecture == "aarch64"
     }
 
@@ -104,17 +105,30 @@ impl Release {
 
     /// The version that package managers compare, for programs whose `--version` prints `reported`.
     ///
-    /// A build that reports `0.3.0+1a2b3c4d` becomes `0.3.0~20261230224100.1a2b3c4d`. For dpkg and rpm,
-    /// that is newer than the builds of earlier commits, and older than the release 0.3.0.
+    /// A build that reports `0.3.0+1a2b3c4d` becomes `0.3.0~20261230224100.1a2b3c4d`. For dpkg and
+    /// rpm, that is newer than the builds of earlier commits, and older than the release 0.3.0.
     fn package_version(&self, reported: &str) -> Result<String> {
         let version = reported.split_whitespace().nth(1);
         let Some((_, commit)) = version.and_then(|version| version.split_once('+')) else {
             return Ok(self.version.to_owned());
         };
-        let mut date = Command::new("date");
-        date.args(["-u", "+%Y%m%d%H%M%S", "-d", &format!("@{}", self.time)]);
-        let time = output(&mut date)?;
-        Ok(format!("{}~{}.{commit}", self.version, time.trim()))
+        Ok(format!("{}~{}.{commit}", self.version, self.format_time("+%Y%m%d%H%M%S")?))
+    }
+
+    /// The time of the release in UTC. `format` is an argument of `date`.
+    fn format_time(&self, format: &str) -> Result<String> {
+        let text =
+            output(Command::new("date").args(["-u", format, "-d", &format!("@{}", self.time)]))?;
+        Ok(text.trim().to_owned())
+    }
+
+    /// Installs the tools that building and packing need.
+    fn install_tools(&self) {
+        let tools = if self.is_archive_only { packages::DIST_ARCHIVE } else { packages::DIST };
+        packages::install(tools);
+        if self.is_arm_cross_build() {
+            packages::install(packages::ARM_DIST);
+        }
     }
 
     /// The name of a build tool, such as `objcopy`, for programs of this architecture.
@@ -137,15 +151,20 @@ pub(crate) fn run(options: &[&str]) -> Result<()> {
             _ => bail!("unknown option {option:?}: valid are x86_64, aarch64 and --archive"),
         }
     }
-    let files = create(&release, &target_directory()?.join(OUTPUT))?;
+    let files = create(&release, &target_directory()?.join(OUTPUT_DIR))?;
     print_sizes(&files)
 }
 
+/// Cargo's directory `target`, three levels above the program `TRIPLE/PROFILE/xtask`.
 pub(crate) fn target_directory() -> Result<PathBuf> {
-    let xtask = std::env::current_exe()?;
-    // target/<triple>/<profile>/xtask
-    let target = xtask.ancestors().nth(3).context("xtask is in target")?;
-    Ok(target.to_owned())
+    Ok(std::env::current_exe()?.ancestors().nth(3).context("xtask is in target")?.to_owned())
+}
+
+pub(crate) fn remove_dir_if_exists(directory: &Path) -> Result<()> {
+    if directory.exists() {
+        std::fs::remove_dir_all(directory).with_context(|| directory.display().to_string())?;
+    }
+    Ok(())
 }
 
 fn print_sizes(files: &[PathBuf]) -> Result<()> {
@@ -159,10 +178,7 @@ fn print_sizes(files: &[PathBuf]) -> Result<()> {
 /// Builds, packs and checks the programs for one architecture. Returns the created files. If
 /// [`BIN_DIR_VAR`] is set, it packs the programs in that directory instead of building them.
 fn create(release: &Release, directory: &Path) -> Result<Vec<PathBuf>> {
-    packages::install(if release.is_archive_only { packages::ARCHIVE } else { packages::DIST });
-    if release.is_cross_build() {
-        packages::install(packages::AARCH64);
-    }
+    release.install_tools();
     let programs = match std::env::var_os(BIN_DIR_VAR) {
         Some(dir) => PathBuf::from(dir),
         None => compile(release)?,
@@ -178,30 +194,25 @@ fn create(release: &Release, directory: &Path) -> Result<Vec<PathBuf>> {
 /// next to it.
 pub(crate) fn arm_archive() -> Result<PathBuf> {
     let release = Release { is_archive_only: true, ..Release::new("aarch64")? };
-    packages::install(packages::ARCHIVE);
-    if release.is_cross_build() {
-        packages::install(packages::AARCH64);
-    }
+    release.install_tools();
     let directory = target_directory()?.join("vm/arm-archive");
     let files = pack(&compile(&release)?, &directory, &release)?;
     files.into_iter().next().context("there is an archive")
 }
 
-/// Builds a Debian package from the programs of the tests. Packs it without compression, which an
-/// emulated machine would spend minutes on.
+/// Builds a Debian package from the programs of the tests. It is not compressed, because
+/// decompressing takes an emulated machine minutes.
 pub(crate) fn test_package(programs: &Path, directory: &Path) -> Result<PathBuf> {
     let release = Release { compression: 0, ..Release::new(std::env::consts::ARCH)? };
-    let files = directory.join("files");
-    if files.exists() {
-        std::fs::remove_dir_all(&files)?;
-    }
-    let stripped = files.join("programs");
-    split_debug_information(programs, &stripped, &files.join("debug"), &release)?;
-    let root = files.join("root");
+    let work_dir = directory.join("files");
+    remove_dir_if_exists(&work_dir)?;
+    let stripped = work_dir.join("programs");
+    split_debug_information(programs, &stripped, &work_dir.join("debug"), &release)?;
+    let root = work_dir.join("root");
     tree::write(&root, &stripped, &Layout::DEBIAN, &release)?;
     let version = read_package_version(&stripped, &release)?;
-    let package = deb::build(&root, directory, &version, &release)?;
-    std::fs::remove_dir_all(&files)?;
+    let package = deb::pack(&root, directory, &version, &release)?;
+    std::fs::remove_dir_all(&work_dir)?;
     Ok(package)
 }
 
@@ -226,37 +237,36 @@ fn check_package(files: &[PathBuf]) -> Result<()> {
 fn compile(release: &Release) -> Result<PathBuf> {
     eprintln!("Building {} with the release profile", PROGRAMS.join(", "));
     let target = release.target();
-    let mut build = build::cargo_with_progress("build");
-    build.args(["--target", &target]);
+    let mut cargo = build::cargo_with_progress("build");
+    cargo.args(["--target", &target]);
     // The result must not depend on the directories of this machine.
-    let home = std::env::var_os("CARGO_HOME")
+    let cargo_home = std::env::var_os("CARGO_HOME")
         .map(PathBuf::from)
         .or_else(|| Some(std::env::home_dir()?.join(".cargo")))
         .context("cargo has a home directory")?;
-    let remapped_paths = [(build::root(), "swarm"), (home, "cargo")];
-    let flags = remapped_paths.map(|(path, name)| {
+    let remappings = [(build::root(), "swarm"), (cargo_home, "cargo")].map(|(path, name)| {
         let flag = format!("--remap-path-prefix={}=/usr/src/{name}", path.display());
         // A JSON string is also a valid string of TOML, which `--config` expects.
         serde_json::Value::from(flag).to_string()
     });
-    let flags = format!("target.{target}.rustflags=[{}]", flags.join(","));
-    build.args(["--config", &flags]);
-    if release.is_cross_build() {
-        arm::Compiler::install()?.select(&mut build);
+    cargo.args(["--config", &format!("target.{target}.rustflags=[{}]", remappings.join(","))]);
+    if release.is_arm_cross_build() {
+        arm::Compiler::install()?.select(&mut cargo);
     } else if release.is_foreign() {
         let linker = format!("target.{target}.linker={:?}", release.tool("gcc"));
-        build.args(["--config", &linker]);
+        cargo.args(["--config", &linker]);
     }
     if release.is_official {
-        build.env("SWARM_RELEASE", "1");
+        // With this, the programs report their version without the commit.
+        cargo.env("SWARM_RELEASE", "1");
     }
     if !release.is_archive_only {
         // Neither setting affects optimization. `pack` splits off the debug information later.
-        build.args(["--config", "profile.release.debug='line-tables-only'"]);
-        build.args(["--config", "profile.release.strip=false"]);
+        cargo.args(["--config", "profile.release.debug='line-tables-only'"]);
+        cargo.args(["--config", "profile.release.strip=false"]);
     }
-    build.args(["--bins", "--release"]).args(package_options());
-    build::directory(&build::executables(&mut build)?)
+    cargo.args(["--bins", "--release"]).args(package_options());
+    build::programs_directory(&build::executables(&mut cargo)?)
 }
 
 /// The `-p` options with which cargo selects all programs of the archive.
@@ -267,63 +277,58 @@ fn package_options() -> impl Iterator<Item = &'static str> {
 
 /// The time given by `SOURCE_DATE_EPOCH`, or the time of the last commit.
 fn release_time() -> Result<u64> {
-    let text = match std::env::var("SOURCE_DATE_EPOCH") {
-        Ok(text) => text,
-        Err(_) => output(Command::new("git").current_dir(build::root()).args([
-            "log",
-            "-1",
-            "--format=%ct",
-        ]))?,
-    };
+    let mut git = Command::new("git");
+    git.current_dir(build::root()).args(["log", "-1", "--format=%ct"]);
+    let text = std::env::var("SOURCE_DATE_EPOCH").or_else(|_| output(&mut git))?;
     let seconds = text.trim().parse();
     seconds.with_context(|| format!("SOURCE_DATE_EPOCH={text:?} is not a number of seconds"))
 }
 
-/// Packs the directory `programs` into `output`. Returns the created files, the archive first.
-fn pack(programs: &Path, output: &Path, release: &Release) -> Result<Vec<PathBuf>> {
-    remove_previous(output, release)?;
+/// Packs the directory `programs` into `output_dir`. Returns the created files, the archive first.
+fn pack(programs: &Path, output_dir: &Path, release: &Release) -> Result<Vec<PathBuf>> {
+    remove_previous(output_dir, release)?;
     let Release { version, architecture, .. } = release;
     let name = format!("{NAME}-{version}-{architecture}");
-    let temporary = output.join(format!("{name}-temporary"));
+    let temporary = output_dir.join(format!("{name}-temporary"));
     let stripped = temporary.join("programs");
-    let debug = output.join(format!("{name}-debug"));
+    let debug = output_dir.join(format!("{name}-debug"));
     split_debug_information(programs, &stripped, &debug, release)?;
 
-    let archive = output.join(&name);
-    tree::write(&archive.join("root"), &stripped, &Layout::LOCAL, release)?;
+    let archive_dir = output_dir.join(&name);
+    tree::write(&archive_dir.join("root"), &stripped, &Layout::LOCAL, release)?;
+    // The packages are for distributions with systemd, so only the archive supports OpenRC.
     for (from, to, mode) in [
         ("deploy/openrc/swarmd", "root/etc/init.d/swarmd", 0o755),
         ("deploy/openrc/swarmd.logrotate", "root/etc/logrotate.d/swarmd", 0o644),
     ] {
-        tree::copy(from, &archive.join(to), mode)?;
+        tree::copy(from, &archive_dir.join(to), mode)?;
     }
-    let installer = release.installer.as_bytes();
-    tree::create(&archive.join("install.sh"), installer, 0o755)?;
-    add_demo(programs, &archive, release)?;
+    tree::create(&archive_dir.join("install.sh"), release.installer.as_bytes(), 0o755)?;
+    add_demo(programs, &archive_dir, release)?;
 
-    let mut files = vec![compress(&archive, release)?];
+    let mut files = vec![compress(&archive_dir, release)?];
     if !release.is_archive_only {
-        let version = read_package_version(&stripped, release)?;
+        let package_version = read_package_version(&stripped, release)?;
         let deb_root = temporary.join("deb");
         tree::write(&deb_root, &stripped, &Layout::DEBIAN, release)?;
-        files.push(deb::build(&deb_root, output, &version, release)?);
+        files.push(deb::pack(&deb_root, output_dir, &package_version, release)?);
         let rpm_root = temporary.join("rpm");
         tree::write(&rpm_root, &stripped, &Layout::RPM, release)?;
-        files.push(rpm::build(&rpm_root, output, &version, release)?);
+        files.push(rpm::pack(&rpm_root, output_dir, &package_version, release)?);
         files.push(compress(&debug, release)?);
     }
     for file in &files {
         write_checksum(file)?;
     }
-    for directory in [&temporary, &archive, &debug] {
+    for directory in [&temporary, &archive_dir, &debug] {
         std::fs::remove_dir_all(directory)?;
     }
     Ok(files)
 }
 
 /// Adds the command `demo` to the archive. The demo looks for all programs next to its own file.
-fn add_demo(programs: &Path, archive: &Path, release: &Release) -> Result<()> {
-    let directory = archive.join("demo-programs");
+fn add_demo(programs: &Path, archive_dir: &Path, release: &Release) -> Result<()> {
+    let directory = archive_dir.join("demo-programs");
     std::fs::create_dir_all(&directory)?;
     for name in DEMO_PROGRAMS {
         let mut strip = Command::new(release.tool("objcopy"));
@@ -331,24 +336,27 @@ fn add_demo(programs: &Path, archive: &Path, release: &Release) -> Result<()> {
         build::run(strip.arg(directory.join(name)))?;
     }
     for name in PROGRAMS {
-        let program = format!("../root/usr/local/bin/{name}");
-        symlink(program, directory.join(name))?;
+        symlink(format!("../root/usr/local/bin/{name}"), directory.join(name))?;
     }
-    Ok(symlink("demo-programs/demo", archive.join("demo"))?)
+    Ok(symlink("demo-programs/demo", archive_dir.join("demo"))?)
 }
 
 /// Removes earlier results for the same architecture.
-fn remove_previous(output: &Path, release: &Release) -> Result<()> {
-    std::fs::create_dir_all(output).with_context(|| output.display().to_string())?;
+fn remove_previous(output_dir: &Path, release: &Release) -> Result<()> {
+    std::fs::create_dir_all(output_dir).with_context(|| output_dir.display().to_string())?;
     let architectures = [release.architecture.as_str(), release.debian_architecture()?];
-    for entry in std::fs::read_dir(output)? {
+    for entry in std::fs::read_dir(output_dir)? {
         let path = entry?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        if !architectures.iter().any(|part| name.contains(part)) {
+        if !architectures.iter().any(|architecture| name.contains(architecture)) {
             continue;
         }
-        if path.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) }
-            .with_context(|| path.display().to_string())?;
+        let removed = if path.is_dir() {
+            std::fs::remove_dir_all(&path)
+        } else {
+            std::fs::remove_file(&path)
+        };
+        removed.with_context(|| path.display().to_string())?;
     }
     Ok(())
 }
@@ -362,17 +370,14 @@ fn split_debug_information(
 ) -> Result<()> {
     std::fs::create_dir_all(stripped)?;
     std::fs::create_dir_all(debug)?;
+    let objcopy = || Command::new(release.tool("objcopy"));
     for name in PROGRAMS {
-        let objcopy = |arguments: &[&str], from: &Path, to: &Path| {
-            let mut command = Command::new(release.tool("objcopy"));
-            build::run(command.args(arguments).arg(from).arg(to))
-        };
+        let program = programs.join(name);
         let symbols = debug.join(format!("{name}.debug"));
-        objcopy(&["--only-keep-debug"], &programs.join(name), &symbols)?;
+        build::run(objcopy().arg("--only-keep-debug").args([&program, &symbols]))?;
         // Debuggers find the file by this link or by the build ID.
         let link = format!("--add-gnu-debuglink={}", symbols.display());
-        let from = programs.join(name);
-        objcopy(&["--strip-all", &link], &from, &stripped.join(name))?;
+        build::run(objcopy().args(["--strip-all", &link]).args([program, stripped.join(name)]))?;
     }
     Ok(())
 }
@@ -382,17 +387,13 @@ fn compress(directory: &Path, release: &Release) -> Result<PathBuf> {
     let name = directory.file_name().context("a directory has a name")?;
     let archive = directory.with_file_name(format!("{}.tar", name.display()));
     let mut tar = Command::new("tar");
-    tar.args(["--sort=name", "--owner=0", "--group=0", "--numeric-owner"])
-        .args(["--format=gnu", &format!("--mtime=@{}", release.time)])
-        .arg("-C")
-        .arg(directory.parent().context("a directory has a parent")?)
-        .arg("-cf")
-        .arg(&archive)
-        .arg(name);
-    build::run(&mut tar)?;
-    // gzip has no level 0.
+    tar.args(["--sort=name", "--owner=0", "--group=0", "--numeric-owner"]);
+    tar.args(["--format=gnu", &format!("--mtime=@{}", release.time)]);
+    tar.arg("-C").arg(directory.parent().context("a directory has a parent")?);
+    build::run(tar.arg("-cf").arg(&archive).arg(name))?;
+    // gzip has no level 0. `-n` omits the name and the time, and `-f` replaces an old file.
     let level = format!("-{}", release.compression.max(1));
-    build::run(Command::new("gzip").args(["-nf", &level]).arg(&archive))?;
+    build::run(Command::new("gzip").args(["-n", "-f", &level]).arg(&archive))?;
     Ok(archive.with_extension("tar.gz"))
 }
 
@@ -407,12 +408,12 @@ fn write_checksum(file: &Path) -> Result<()> {
 
 /// Runs a command and returns its standard output.
 pub(crate) fn output(command: &mut Command) -> Result<String> {
-    let output = command.output().with_context(|| format!("failed to run {command:?}"))?;
-    if !output.status.success() {
-        let error = String::from_utf8_lossy(&output.stderr);
+    let result = command.output().with_context(|| format!("failed to run {command:?}"))?;
+    if !result.status.success() {
+        let error = String::from_utf8_lossy(&result.stderr);
         bail!("{command:?} failed: {}", error.trim());
     }
-    Ok(String::from_utf8(output.stdout)?)
+    Ok(String::from_utf8(result.stdout)?)
 }
 
 #[expect(clippy::cast_precision_loss, reason = "programs are far below 2^52 bytes")]

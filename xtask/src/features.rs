@@ -1,14 +1,14 @@
 //! Checks that every selection of packages compiles its dependencies with the same features.
 //! Otherwise, `cargo test -p PACKAGE` would compile again what `cargo build` has compiled.
 //!
-//! Follows [version 2 of cargo's feature resolver](https://doc.rust-lang.org/cargo/reference/resolver.html).
+//! Follows [cargo's resolver 2](https://doc.rust-lang.org/cargo/reference/resolver.html).
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-use crate::build::cargo;
+use crate::build;
 
 /// This example for users is not checked, because it must not depend on `base/build/features`.
 const EXEMPT_PACKAGE: &str = "web-example";
@@ -38,24 +38,26 @@ enum Kind {
     Build,
 }
 
-/// One compilation of a package: its index, and `for_host`, which is true if it is compiled for
-/// build scripts and procedural macros. Cargo selects the features of each unit separately.
-type Unit = (usize, bool);
+/// One compilation of a package. Cargo selects the features of each unit separately.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct Unit {
+    package: usize,
+    /// Whether it is compiled for build scripts and procedural macros.
+    for_host: bool,
+}
 
 /// Adds every package whose features depend on the selection to `problems`.
 pub(crate) fn check(problems: &mut Vec<String>) -> Result<()> {
     let platform = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
-    let mut metadata = cargo("metadata");
-    metadata.args(["--format-version", "1", "--filter-platform", &platform]);
-    let output = metadata.output().context("failed to run cargo metadata")?;
-    let metadata: Value = serde_json::from_slice(&output.stdout)?;
+    let metadata = build::metadata(&["--filter-platform", &platform])?;
     compare(&packages(&metadata).context("cargo metadata")?, problems);
     Ok(())
 }
 
+/// Compares the features of each member's own build with those of the whole workspace.
 fn compare(packages: &[Package<'_>], problems: &mut Vec<String>) {
-    let is_member = |index: &usize| packages[*index].is_member;
-    let members: Vec<usize> = (0..packages.len()).filter(is_member).collect();
+    let members: Vec<usize> =
+        (0..packages.len()).filter(|index| packages[*index].is_member).collect();
     let with_tests = true;
     let workspace = Selection::new(packages, &members, with_tests);
     let mut reported = HashSet::new();
@@ -73,7 +75,7 @@ fn compare(packages: &[Package<'_>], problems: &mut Vec<String>) {
                     problems.push(format!(
                         "`cargo build -p {}` compiles {} again, without the features {missing:?}: add \
                          them to base/build/features/Cargo.toml, or features.workspace = true to the package",
-                        packages[member].name, packages[unit.0].name
+                        packages[member].name, packages[unit.package].name
                     ));
                 }
             }
@@ -90,7 +92,7 @@ struct Selection<'a, 'p> {
     /// Optional dependencies that are active.
     active: HashSet<(Unit, &'a str)>,
     /// Unit, dependency and feature of each `dependency?/feature` whose dependency is not active.
-    waiting: Vec<(Unit, &'a str, &'a str)>,
+    weak_features: Vec<(Unit, &'a str, &'a str)>,
 }
 
 impl<'a, 'p> Selection<'a, 'p> {
@@ -101,13 +103,12 @@ impl<'a, 'p> Selection<'a, 'p> {
             with_tests,
             features: HashMap::new(),
             active: HashSet::new(),
-            waiting: Vec::new(),
+            weak_features: Vec::new(),
         };
         for package in selected {
             let has_default = packages[*package].features.contains_key("default");
             let default: &[&str] = if has_default { &["default"] } else { &[] };
-            let for_host = false;
-            selection.add((*package, for_host), default);
+            selection.add(Unit { package: *package, for_host: false }, default);
         }
         selection
     }
@@ -119,22 +120,24 @@ impl<'a, 'p> Selection<'a, 'p> {
             self.add_feature(unit, feature);
         }
         if is_new {
-            for (dependency, used) in self.dependencies(unit) {
+            for (dependency, dependency_unit) in self.dependencies(unit) {
                 if !dependency.is_optional {
-                    self.add(used, &dependency.features);
+                    self.add(dependency_unit, &dependency.features);
                 }
             }
         }
     }
 
-    fn dependencies(&self, (package, for_host): Unit) -> Vec<(&'p Dependency<'a>, Unit)> {
-        let has_tests = self.with_tests && !for_host && self.selected.contains(&package);
-        let dependencies = self.packages[package].dependencies.iter();
-        let used = dependencies.filter(|dependency| dependency.kind != Kind::Dev || has_tests);
-        let is_for_host = |dependency: &Dependency<'_>| {
-            for_host || dependency.kind == Kind::Build || self.packages[dependency.package].is_macro
+    /// The dependencies of a unit, each with the unit as which it is compiled.
+    fn dependencies(&self, unit: Unit) -> Vec<(&'p Dependency<'a>, Unit)> {
+        let has_tests = self.with_tests && !unit.for_host && self.selected.contains(&unit.package);
+        let unit_of = |&Dependency { package, kind, .. }: &Dependency<'_>| {
+            let for_host = unit.for_host || kind == Kind::Build || self.packages[package].is_macro;
+            Unit { package, for_host }
         };
-        used.map(|dependency| (dependency, (dependency.package, is_for_host(dependency)))).collect()
+        let all = self.packages[unit.package].dependencies.iter();
+        let compiled = all.filter(|dependency| dependency.kind != Kind::Dev || has_tests);
+        compiled.map(|dependency| (dependency, unit_of(dependency))).collect()
     }
 
     fn add_feature(&mut self, unit: Unit, feature: &'a str) {
@@ -143,13 +146,13 @@ impl<'a, 'p> Selection<'a, 'p> {
             return;
         }
         let packages = self.packages;
-        let values = packages[unit.0].features.get(feature);
-        for value in values.into_iter().flatten().copied() {
-            match value.split_once('/') {
-                Some((name, feature)) => self.add_dependency_feature(unit, name, feature),
-                None => match value.strip_prefix("dep:") {
+        let entries = packages[unit.package].features.get(feature);
+        for entry in entries.into_iter().flatten().copied() {
+            match entry.split_once('/') {
+                Some((name, its_feature)) => self.add_dependency_feature(unit, name, its_feature),
+                None => match entry.strip_prefix("dep:") {
                     Some(name) => self.activate(unit, name),
-                    None => self.add_feature(unit, value),
+                    None => self.add_feature(unit, entry),
                 },
             }
         }
@@ -159,20 +162,21 @@ impl<'a, 'p> Selection<'a, 'p> {
     fn add_dependency_feature(&mut self, unit: Unit, name: &'a str, feature: &'a str) {
         let is_strong = !name.ends_with('?');
         let name = name.trim_end_matches('?');
-        for (dependency, used) in self.dependencies(unit) {
+        for (dependency, dependency_unit) in self.dependencies(unit) {
             if dependency.name != name {
                 continue;
             }
             if dependency.is_optional && is_strong {
                 self.activate(unit, name);
-                if self.packages[unit.0].features.contains_key(name) {
+                // Cargo then also enables the feature with the name of the dependency.
+                if self.packages[unit.package].features.contains_key(name) {
                     self.add_feature(unit, name);
                 }
             }
             if dependency.is_optional && !self.active.contains(&(unit, name)) {
-                self.waiting.push((unit, name, feature));
+                self.weak_features.push((unit, name, feature));
             } else {
-                self.add_feature(used, feature);
+                self.add_feature(dependency_unit, feature);
             }
         }
     }
@@ -183,14 +187,15 @@ impl<'a, 'p> Selection<'a, 'p> {
         }
         let mut dependencies = self.dependencies(unit);
         dependencies.retain(|(dependency, _)| dependency.is_optional && dependency.name == name);
-        for (dependency, used) in &dependencies {
-            self.add(*used, &dependency.features);
+        for (dependency, dependency_unit) in &dependencies {
+            self.add(*dependency_unit, &dependency.features);
         }
-        let waiting = &mut self.waiting;
-        let ready = waiting.extract_if(.., |(owner, used, _)| (*owner, *used) == (unit, name));
+        let ready = self
+            .weak_features
+            .extract_if(.., |(owner, target, _)| *owner == unit && *target == name);
         for (_, _, feature) in ready.collect::<Vec<_>>() {
-            for (_, used) in &dependencies {
-                self.add_feature(*used, feature);
+            for (_, dependency_unit) in &dependencies {
+                self.add_feature(*dependency_unit, feature);
             }
         }
     }
@@ -201,18 +206,16 @@ fn packages<'a>(metadata: &'a Value) -> Option<Vec<Package<'a>>> {
     let all = metadata["packages"].as_array()?;
     let members = metadata["workspace_members"].as_array()?;
     let nodes = metadata["resolve"]["nodes"].as_array()?;
-    let indexes: HashMap<Option<&str>, usize> =
+    let index_by_id: HashMap<Option<&str>, usize> =
         all.iter().enumerate().map(|(index, package)| (package["id"].as_str(), index)).collect();
-    let nodes: HashMap<Option<&str>, &Value> =
-        nodes.iter().map(|node| (node["id"].as_str(), node)).collect();
     let read = |package: &'a Value| -> Option<Package<'a>> {
-        let node = nodes.get(&package["id"].as_str())?;
+        let node = nodes.iter().find(|node| node["id"] == package["id"])?;
         let is_macro = |target: &Value| target["kind"][0] == "proc-macro";
         let mut dependencies = vec![];
-        for used in node["deps"].as_array()? {
-            let index = *indexes.get(&used["pkg"].as_str())?;
+        for resolved in node["deps"].as_array()? {
+            let index = *index_by_id.get(&resolved["pkg"].as_str())?;
             for declared in package["dependencies"].as_array()? {
-                if resolves_to(declared, used, &all[index]) {
+                if resolves_to(declared, resolved, &all[index]) {
                     dependencies.push(dependency(declared, index, &all[index])?);
                 }
             }
@@ -235,22 +238,21 @@ fn strings(value: &Value) -> Option<Vec<&str>> {
     value.as_array()?.iter().map(Value::as_str).collect()
 }
 
-/// Whether `declared`, a dependency in a manifest, is the resolved dependency `used` on `package`.
-fn resolves_to(declared: &Value, used: &Value, package: &Value) -> bool {
+/// Whether `declared`, a dependency in a manifest, is the one that cargo `resolved` to `package`.
+fn resolves_to(declared: &Value, resolved: &Value, package: &Value) -> bool {
     let is_named = |name: &Value| {
         let name = name.as_str().map(|name| name.replace('-', "_"));
-        name.as_deref() == used["name"].as_str()
+        name.as_deref() == resolved["name"].as_str()
     };
-    let targets = package["targets"].as_array().into_iter().flatten();
-    let kinds = used["dep_kinds"].as_array().into_iter().flatten();
-    declared["name"] == package["name"]
-        && match &declared["rename"] {
-            Value::Null => targets.map(|target| &target["name"]).any(is_named),
-            name => is_named(name),
-        }
-        && kinds
-            .map(|kind| (&kind["kind"], &kind["target"]))
-            .any(|kind| kind == (&declared["kind"], &declared["target"]))
+    let mut targets = package["targets"].as_array().into_iter().flatten();
+    let mut kinds = resolved["dep_kinds"].as_array().into_iter().flatten();
+    let has_same_name = match &declared["rename"] {
+        Value::Null => targets.any(|target| is_named(&target["name"])),
+        rename => is_named(rename),
+    };
+    let has_same_kind = kinds
+        .any(|entry| entry["kind"] == declared["kind"] && entry["target"] == declared["target"]);
+    declared["name"] == package["name"] && has_same_name && has_same_kind
 }
 
 fn dependency<'a>(declared: &'a Value, index: usize, package: &'a Value) -> Option<Dependency<'a>> {
@@ -296,12 +298,13 @@ mod tests {
     }
 
     #[test]
-    fn features_of_some_selections_are_reported() {
+    fn only_features_that_depend_on_the_selection_are_reported() {
         let problems = |packages: &[Package<'_>]| {
             let mut problems = vec![];
             compare(packages, &mut problems);
             problems
         };
+        // In each list of packages, the dependencies start at index 2, after padding if necessary.
         let other = || package("other", &[]);
         let one = package("swarm-one", &[(2, Normal, &["a"])]);
         let two = package("swarm-two", &[(2, Normal, &["b"])]);

@@ -86,8 +86,8 @@ Usage: cargo xtask COMMAND
                     --seconds N    Time per target [default: 60]";
 
 fn main() -> ExitCode {
-    let args: Vec<String> = std::env::args().skip(1).collect();
-    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    let owned_args: Vec<String> = std::env::args().skip(1).collect();
+    let args: Vec<&str> = owned_args.iter().map(String::as_str).collect();
     match run(&args) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -106,12 +106,12 @@ fn run(args: &[&str]) -> Result<()> {
         ["check"] => check::check(),
         ["rules"] => check::rules(),
         ["fix"] => check::fix(),
-        ["test", arguments @ ..] => test::run(arguments),
+        ["test", options @ ..] => test::run(options),
         ["chaos", options @ ..] => chaos::run(options),
         ["demo", options @ ..] => demo::run(options),
         ["record", options @ ..] => record::run(options),
         ["recording"] => recording::run(),
-        ["fuzz", arguments @ ..] => fuzz::fuzz(arguments),
+        ["fuzz", options @ ..] => fuzz::run(options),
         ["bench", options @ ..] => bench::run(options),
         ["vm", options @ ..] => vm::run(options),
         ["dist", options @ ..] => dist::run(options),

@@ -1,58 +1,57 @@
-//! Debian packages that the commands need beyond cargo, installed on demand.
+//! The requirements of the commands: privileges, and Debian packages that are installed on demand.
 
 use std::os::unix::fs::MetadataExt;
 use std::process::{Command, Stdio};
 
 use anyhow::{Result, bail};
 
-/// A program, the package that contains it, and its purpose.
+use crate::build;
+
 pub(crate) struct Tool {
-    /// A name to look up in `PATH`, or the absolute path of any file of the package.
-    program: &'static str,
+    /// A program to look up in `PATH`, or the absolute path of any file of the package.
+    file: &'static str,
     package: &'static str,
+    /// Completes a sentence that starts with the file.
     purpose: &'static str,
 }
 
-const IP: Tool = Tool {
-    program: "ip",
-    package: "iproute2",
-    purpose: "creates the network namespaces of the nodes",
-};
+const fn tool(file: &'static str, package: &'static str, purpose: &'static str) -> Tool {
+    Tool { file, package, purpose }
+}
+
+const IP: Tool = tool("ip", "iproute2", "creates the network namespaces of the nodes");
+const BUSYBOX: Tool = tool("busybox", "busybox-static", "runs in the containers of the tests");
+const CRUN: Tool = tool("crun", "crun", "is compared with the container runtime");
+/// Debian has these keys by default, but Ubuntu does not.
+const DEBIAN_KEYS: Tool = tool(
+    "/usr/share/keyrings/debian-archive-keyring.gpg",
+    "debian-archive-keyring",
+    "verifies Docker's programs from Debian unstable",
+);
+const OPENSSL: Tool = tool("openssl", "openssl", "creates and verifies certificates");
+const CURL: Tool = tool("curl", "curl", "requests pages and metrics");
+const PEBBLE: Tool = tool("pebble", "pebble", "issues the certificates of routes");
+const CHROMIUM: Tool = tool("chromedriver", "chromium-driver", "opens pages in a browser");
+const NFT: Tool = tool("nft", "nftables", "lists and changes firewall rules in tests");
+const IPTABLES: Tool = tool("iptables", "iptables", "is the firewall of nodes in tests");
+const MKFS: Tool = tool("mkfs.ext4", "e2fsprogs", "creates disks that tests fill");
+const MMDEBSTRAP: Tool =
+    tool("mmdebstrap", "mmdebstrap", "creates the Debian systems on which tests install swarm");
+const OBJCOPY: Tool = tool("objcopy", "binutils", "separates debug information from programs");
+const DPKG: Tool = tool("dpkg-deb", "dpkg", "builds the Debian package");
+const RPM: Tool = tool("rpmbuild", "rpm", "builds the RPM package");
+const AARCH64_GCC: Tool =
+    tool("aarch64-linux-gnu-gcc", "gcc-aarch64-linux-gnu", "links programs for ARM");
+const AARCH64_LIBC: Tool = tool(
+    "/usr/aarch64-linux-gnu/lib/libc.a",
+    "libc6-dev-arm64-cross",
+    "is the C library of these programs",
+);
 
 /// The tools of `cargo xtask demo`.
 pub(crate) const DEMO: &[Tool] = &[IP];
 
-const BUSYBOX: Tool = Tool {
-    program: "busybox",
-    package: "busybox-static",
-    purpose: "runs in the containers of the tests",
-};
-
-const CRUN: Tool =
-    Tool { program: "crun", package: "crun", purpose: "is compared with the container runtime" };
-
-/// Debian has these keys by default, but Ubuntu does not.
-const DEBIAN_KEYS: Tool = Tool {
-    program: "/usr/share/keyrings/debian-archive-keyring.gpg",
-    package: "debian-archive-keyring",
-    purpose: "verifies Docker's programs from Debian unstable",
-};
-
-const OPENSSL: Tool =
-    Tool { program: "openssl", package: "openssl", purpose: "creates and verifies certificates" };
-
-const CURL: Tool = Tool { program: "curl", package: "curl", purpose: "requests pages and metrics" };
-
-const PEBBLE: Tool =
-    Tool { program: "pebble", package: "pebble", purpose: "issues the certificates of routes" };
-
-const CHROMIUM: Tool = Tool {
-    program: "chromedriver",
-    package: "chromium-driver",
-    purpose: "opens pages in a browser",
-};
-
-/// The tools of `cargo xtask recording`.
+/// The tools of `cargo xtask recording`, which renders the demo for the README.
 pub(crate) const RECORDING: &[Tool] = &[IP, CURL, CHROMIUM];
 
 /// The tools of `cargo xtask bench`.
@@ -64,44 +63,15 @@ pub(crate) const BENCH: &[Tool] = &[
     CURL,
     CHROMIUM,
     OPENSSL,
-    Tool { program: "wrk", package: "wrk", purpose: "loads proxies with HTTP/1.1" },
-    Tool { program: "h2load", package: "nghttp2-client", purpose: "loads proxies with HTTP/2" },
+    tool("wrk", "wrk", "loads proxies with HTTP/1.1"),
+    tool("h2load", "nghttp2-client", "loads proxies with HTTP/2"),
 ];
 
-/// The tools of `cargo xtask record`.
+/// The tools of `cargo xtask record`, which records the behavior of Docker.
 pub(crate) const RECORD: &[Tool] = &[IP, BUSYBOX, DEBIAN_KEYS];
-
-const NFT: Tool = Tool {
-    program: "nft",
-    package: "nftables",
-    purpose: "lists and changes firewall rules in tests",
-};
-
-const IPTABLES: Tool =
-    Tool { program: "iptables", package: "iptables", purpose: "is the firewall of nodes in tests" };
-
-const MKFS: Tool =
-    Tool { program: "mkfs.ext4", package: "e2fsprogs", purpose: "creates disks that tests fill" };
 
 /// The tools of `cargo xtask chaos`.
 pub(crate) const CHAOS: &[Tool] = &[IP, NFT, IPTABLES, MKFS, OPENSSL, CURL, PEBBLE];
-
-const MMDEBSTRAP: Tool = Tool {
-    program: "mmdebstrap",
-    package: "mmdebstrap",
-    purpose: "creates the Debian systems on which tests install swarm",
-};
-
-const OBJCOPY: Tool = Tool {
-    program: "objcopy",
-    package: "binutils",
-    purpose: "separates debug information from programs",
-};
-
-const DPKG: Tool =
-    Tool { program: "dpkg-deb", package: "dpkg", purpose: "builds the Debian package" };
-
-const RPM: Tool = Tool { program: "rpmbuild", package: "rpm", purpose: "builds the RPM package" };
 
 /// The tools of `cargo xtask vm`.
 pub(crate) const VM: &[Tool] = &[IP, BUSYBOX, MMDEBSTRAP, OBJCOPY, DPKG, OPENSSL, CURL];
@@ -114,26 +84,18 @@ pub(crate) const TEST: &[Tool] = &[
     NFT,
     IPTABLES,
     CRUN,
-    Tool { program: "runc", package: "runc", purpose: "is compared with the container runtime" },
+    tool("runc", "runc", "is compared with the container runtime"),
     OPENSSL,
     PEBBLE,
     CHROMIUM,
-    Tool {
-        program: "certutil",
-        package: "libnss3-tools",
-        purpose: "makes the browser trust pebble",
-    },
-    Tool { program: "dig", package: "bind9-dnsutils", purpose: "queries the DNS server" },
-    Tool { program: "tshark", package: "tshark", purpose: "decodes captured packets" },
-    Tool { program: "skopeo", package: "skopeo", purpose: "exchanges images with the swarm" },
-    Tool { program: "shellcheck", package: "shellcheck", purpose: "checks shell scripts" },
-    Tool {
-        program: "sshd",
-        package: "openssh-server",
-        purpose: "connects swarmctl to another machine",
-    },
+    tool("certutil", "libnss3-tools", "makes the browser trust pebble"),
+    tool("dig", "bind9-dnsutils", "queries the DNS server"),
+    tool("tshark", "tshark", "decodes captured packets"),
+    tool("skopeo", "skopeo", "exchanges images with the swarm"),
+    tool("shellcheck", "shellcheck", "checks shell scripts"),
+    tool("sshd", "openssh-server", "connects swarmctl to another machine"),
     CURL,
-    Tool { program: "script", package: "bsdutils", purpose: "runs commands in a terminal" },
+    tool("script", "bsdutils", "runs commands in a terminal"),
     MKFS,
 ];
 
@@ -142,97 +104,84 @@ pub(crate) const SLOW_TEST: &[Tool] = &[
     MMDEBSTRAP,
     OBJCOPY,
     RPM,
-    Tool { program: "vagrant", package: "vagrant-libvirt", purpose: "validates the Vagrantfile" },
-    Tool { program: "cloud-init", package: "cloud-init", purpose: "validates user data" },
+    tool("vagrant", "vagrant-libvirt", "validates the Vagrantfile"),
+    tool("cloud-init", "cloud-init", "validates user data"),
 ];
 
 /// The tools of `cargo xtask dist --archive`.
-pub(crate) const ARCHIVE: &[Tool] = &[OBJCOPY];
+pub(crate) const DIST_ARCHIVE: &[Tool] = &[OBJCOPY];
 
 /// The additional tools of `cargo xtask release`.
 pub(crate) const RELEASE: &[Tool] = &[OPENSSL];
 
 /// The tools of `cargo xtask dist`.
-pub(crate) const DIST: &[Tool] = &[
-    OBJCOPY,
-    DPKG,
-    RPM,
-    Tool { program: "lintian", package: "lintian", purpose: "checks the Debian package" },
-];
-
-const AARCH64_GCC: Tool = Tool {
-    program: "aarch64-linux-gnu-gcc",
-    package: "gcc-aarch64-linux-gnu",
-    purpose: "links programs for ARM",
-};
-
-const AARCH64_LIBC: Tool = Tool {
-    program: "/usr/aarch64-linux-gnu/lib/libc.a",
-    package: "libc6-dev-arm64-cross",
-    purpose: "is the C library of these programs",
-};
+pub(crate) const DIST: &[Tool] =
+    &[OBJCOPY, DPKG, RPM, tool("lintian", "lintian", "checks the Debian package")];
 
 /// The tools that compile C for ARM on machines of another architecture.
-pub(crate) const AARCH64_C: &[Tool] = &[AARCH64_GCC, AARCH64_LIBC];
+pub(crate) const ARM_C_COMPILER: &[Tool] = &[AARCH64_GCC, AARCH64_LIBC];
 
 /// The tools of `cargo xtask dist aarch64` on machines of another architecture.
-pub(crate) const AARCH64: &[Tool] = &[
+pub(crate) const ARM_DIST: &[Tool] = &[
     AARCH64_GCC,
     AARCH64_LIBC,
-    Tool {
-        program: "qemu-aarch64-static",
-        package: "qemu-user-static",
-        purpose: "runs these programs to create their man pages",
-    },
+    tool(
+        "qemu-aarch64-static",
+        "qemu-user-static",
+        "runs these programs to create their man pages",
+    ),
 ];
 
 /// Installs the missing tools if possible. Tests that need a missing tool are skipped.
 pub(crate) fn install(tools: &[Tool]) {
-    let missing: Vec<&Tool> = tools.iter().filter(|tool| !is_installed(tool.program)).collect();
+    let missing: Vec<&Tool> = tools.iter().filter(|needed| !is_installed(needed.file)).collect();
     if missing.is_empty() {
         return;
     }
-    let packages: Vec<&str> = missing.iter().map(|tool| tool.package).collect();
+    let packages: Vec<&str> = missing.iter().map(|needed| needed.package).collect();
     eprintln!("Installing Debian packages:");
-    for tool in &missing {
-        eprintln!("    {}: {} {}", tool.package, tool.program, tool.purpose);
+    for Tool { file, package, purpose } in &missing {
+        eprintln!("    {package}: {file} {purpose}");
     }
     if !is_root() || !is_installed("apt-get") {
         eprintln!("skipped: installing packages needs root and apt-get");
         return;
     }
-    let apt = |args: &[&str]| {
-        apt_get().args(args).stdout(Stdio::null()).status().is_ok_and(|status| status.success())
-    };
-    let install = |packages: &[&str]| {
-        apt(&[&["install", "-y", "--no-install-recommends"], packages].concat())
-    };
-    if install(&packages) || (apt(&["update"]) && install(&packages)) {
+    let apt = |args: &[&str]| build::run(apt_get().args(args).stdout(Stdio::null())).is_ok();
+    let try_install =
+        |names: &[&str]| apt(&[&["install", "-y", "--no-install-recommends"], names].concat());
+    if try_install(&packages) {
+        return;
+    }
+    // The package lists of this machine may be outdated.
+    if apt(&["update"]) && try_install(&packages) {
         return;
     }
     // Tries each package alone, so that one failure does not keep the others from being installed.
     // Ubuntu's Chromium, for example, fails without snapd.
-    for package in packages.into_iter().filter(|package| !install(&[package])) {
-        eprintln!("apt-get failed to install {package}");
+    for package in packages {
+        if !try_install(&[package]) {
+            eprintln!("apt-get failed to install {package}");
+        }
     }
 }
 
 /// An `apt-get` that asks no questions, and waits for the locks of apt and dpkg.
 pub(crate) fn apt_get() -> Command {
     let mut command = Command::new("sh");
-    command.arg(crate::build::root().join("deploy/apt-get.sh"));
+    command.arg(build::root().join("deploy/apt-get.sh"));
     command
 }
 
 /// The package of the first tool that is not installed.
 pub(crate) fn first_missing(tools: &[Tool]) -> Option<&'static str> {
-    let missing = tools.iter().find(|tool| !is_installed(tool.program))?;
+    let missing = tools.iter().find(|needed| !is_installed(needed.file))?;
     Some(missing.package)
 }
 
-/// Fails unless the user is root, because only root can create network namespaces.
+/// Fails unless the user is root and can create mount and network namespaces.
 pub(crate) fn require_root(command: &str) -> Result<()> {
-    require_mounts()?;
+    require_mount_namespaces()?;
     if !is_root() {
         bail!("cargo xtask {command} must run as root: it creates network namespaces");
     }
@@ -240,11 +189,11 @@ pub(crate) fn require_root(command: &str) -> Result<()> {
 }
 
 /// Fails in a chroot in which no mount namespaces can be created.
-pub(crate) fn require_mounts() -> Result<()> {
+pub(crate) fn require_mount_namespaces() -> Result<()> {
     let Ok(mounts) = std::fs::read_to_string("/proc/self/mountinfo") else {
         bail!("/proc is not mounted: run `mount -t proc proc /proc` first");
     };
-    if !has_mount(&mounts, "/") {
+    if !is_root_mounted(&mounts) {
         bail!(
             "/ is not a mount point, so no mount namespaces can be created: before `chroot DIR`, run \
              `mount --rbind DIR DIR`"
@@ -253,11 +202,10 @@ pub(crate) fn require_mounts() -> Result<()> {
     Ok(())
 }
 
-/// Whether a file system is mounted at `dir`, according to `/proc/self/mountinfo`.
-fn has_mount(mounts: &str, dir: &str) -> bool {
+/// Whether `/` is a mount point, according to the content of `/proc/self/mountinfo`.
+fn is_root_mounted(mounts: &str) -> bool {
     const MOUNT_POINT_FIELD: usize = 4;
-    let mut dirs = mounts.lines().filter_map(|line| line.split(' ').nth(MOUNT_POINT_FIELD));
-    dirs.any(|mounted| mounted == dir)
+    mounts.lines().any(|line| line.split(' ').nth(MOUNT_POINT_FIELD) == Some("/"))
 }
 
 pub(crate) fn is_root() -> bool {
@@ -265,11 +213,11 @@ pub(crate) fn is_root() -> bool {
     std::fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0)
 }
 
-fn is_installed(program: &str) -> bool {
+fn is_installed(file: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    // Root's PATH may lack the system directories when started from a bare environment.
-    let dirs = std::env::split_paths(&path).chain(["/usr/sbin".into(), "/sbin".into()]);
-    dirs.into_iter().any(|dir| dir.join(program).is_file())
+    // Root's PATH may lack the system directories. `join` leaves an absolute `file` unchanged.
+    let mut dirs = std::env::split_paths(&path).chain(["/usr/sbin".into(), "/sbin".into()]);
+    dirs.any(|dir| dir.join(file).is_file())
 }
 
 #[cfg(test)]
@@ -280,7 +228,7 @@ mod tests {
     fn chroot_without_mount_is_detected() {
         let root = "21 1 254:0 / / rw,relatime shared:1 - ext4 /dev/vda rw\n";
         let proc = "22 21 0:5 / /proc rw,nosuid - proc proc rw\n";
-        assert!(has_mount(&format!("{root}{proc}"), "/"));
-        assert!(!has_mount(proc, "/"));
+        assert!(is_root_mounted(&format!("{root}{proc}")));
+        assert!(!is_root_mounted(proc));
     }
 }

@@ -1,67 +1,68 @@
-//! Checks the compatibility with earlier releases: their protobuf messages, the columns of
-//! swarmctl's lists and their stored formats must remain. A *version* is that of a stored format.
+//! Checks that the protobuf messages and swarmctl's list columns of earlier releases remain, as
+//! recorded in `tests/released`, and that each old version of a stored format has a test archive.
 
 use std::path::Path;
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, bail};
 
+use crate::circles::text_before;
+
+// The tests of other packages include this file too.
 #[path = "../../tests/released/compare.rs"]
 mod compare;
 
 /// The page with the table of stored formats and their versions.
-const FORMATS: &str = "docs/design/store.md";
+const FORMATS_PAGE: &str = "docs/design/store.md";
 /// The archives with the state that earlier releases have stored.
-const ARCHIVES: &str = "tests/e2e/stored";
+const ARCHIVES_DIR: &str = "tests/e2e/stored";
 
-/// Checks that messages, fields and stored formats of earlier releases remain.
+/// Adds each incompatibility to `errors`. Only fails if a file cannot be read.
 pub(crate) fn check(root: &Path, errors: &mut Vec<String>) -> Result<()> {
-    let mut messages = vec![];
+    let mut declarations = vec![];
     for (_path, text) in read_files(&root.join("proto/proto"), "proto")? {
-        messages.extend(elements(&text));
+        declarations.extend(proto_declarations(&text));
     }
-    let mut fields = vec![];
+    let mut list_columns = vec![];
     for (path, text) in read_files(&root.join("ctl/src"), "rs")? {
-        // The column `NAME` in the file `FOLDER/a/b.rs` is recorded as `a b NAME`.
+        // The column `NAME` in `FOLDER/a/b.rs` is recorded as `a b NAME`, whatever the folder.
         let (_folder, module) = path.split_once('/').unwrap_or_default();
         let list = module.trim_end_matches(".rs").replace('/', " ");
-        fields.extend(columns(&text).map(|name| format!("{list} {name}")));
+        list_columns.extend(columns(&text).map(|name| format!("{list} {name}")));
     }
     // Each of these files lists the released items, which must all still exist.
-    errors.extend(compare::check("messages.txt", messages).err());
-    errors.extend(compare::check("fields.txt", fields).err());
-    let table = std::fs::read_to_string(root.join(FORMATS))?;
-    let archives = paths_below(&root.join(ARCHIVES))?;
-    let archives = archives.iter().filter_map(|path| path.file_name()?.to_str());
-    let commits: Vec<&str> = archives.filter_map(commit).collect();
-    for format in formats(&table) {
+    errors.extend(compare::check("messages.txt", declarations).err());
+    errors.extend(compare::check("fields.txt", list_columns).err());
+    let page = std::fs::read_to_string(root.join(FORMATS_PAGE))?;
+    let archives = paths_below(&root.join(ARCHIVES_DIR))?;
+    let commits: Vec<&str> =
+        archives.iter().filter_map(|path| commit(path.file_name()?.to_str()?)).collect();
+    for format in formats(&page) {
         let source = std::fs::read_to_string(root.join(format.path))
-            .with_context(|| format!("{FORMATS}: {}", format.path))?;
+            .with_context(|| format!("{FORMATS_PAGE}: {}", format.path))?;
         errors.extend(format.check(&source, &commits).err().map(|error| error.to_string()));
     }
     Ok(())
 }
 
 /// The fields, enum values and RPCs of a `.proto` file, each prefixed with its package and type.
-fn elements(text: &str) -> Vec<String> {
-    let code = text
-        .lines()
-        .map(|line| line.split("//").next().unwrap_or_default())
-        .collect::<Vec<_>>()
-        .join(" ");
-    let mut path: Vec<Option<String>> = vec![];
+fn proto_declarations(text: &str) -> Vec<String> {
+    let code = text.lines().map(|line| text_before(line, "//")).collect::<Vec<_>>().join(" ");
+    let mut scopes: Vec<Option<String>> = vec![];
     let mut found = vec![];
     for statement in code.split_inclusive([';', '{', '}']) {
-        let (words, end) = statement.split_at(statement.len() - 1);
-        let words = words.split_whitespace().collect::<Vec<_>>().join(" ");
-        match (words.split_once(' '), end) {
-            (Some(("package", name)), ";") => path.push(Some(name.to_owned())),
+        let (content, delimiter) = statement.split_at(statement.len() - 1);
+        let words = content.split_whitespace().collect::<Vec<_>>().join(" ");
+        // The first word decides: `message M {` opens a scope, and `string x = 2;` is a field.
+        match (words.split_once(' '), delimiter) {
+            (Some(("package", name)), ";") => scopes.push(Some(name.to_owned())),
             (Some(("syntax" | "import" | "option", _)), ";") => {}
             // Moving a field into a `oneof` does not change the message, so it adds no name.
-            (Some(("oneof", _)), "{") => path.push(None),
-            (Some((_, name)), "{") => path.push(Some(name.to_owned())),
-            (_, "}") => drop(path.pop()),
+            (Some(("oneof", _)), "{") => scopes.push(None),
+            (Some((_, name)), "{") => scopes.push(Some(name.to_owned())),
+            (_, "}") => drop(scopes.pop()),
             (Some(_), ";") => {
-                let names = path.iter().filter_map(Option::as_deref).collect::<Vec<_>>().join(".");
+                let names =
+                    scopes.iter().filter_map(Option::as_deref).collect::<Vec<_>>().join(".");
                 found.push(format!("{names}: {words}"));
             }
             _ => {}
@@ -73,11 +74,11 @@ fn elements(text: &str) -> Vec<String> {
 /// The columns of swarmctl's lists that templates and JSON can name. Its source declares them with
 /// `shown("NAME", …)` or `hidden("NAME", …)`.
 fn columns(source: &str) -> impl Iterator<Item = &str> {
-    let calls = source.split(['\n', ' ', '[']).filter_map(|word| {
-        let call = word.strip_prefix("shown(\"").or(word.strip_prefix("hidden(\""))?;
-        call.split('"').next()
+    let names = source.split(['\n', ' ', '[']).filter_map(|word| {
+        let rest = word.strip_prefix("shown(\"").or(word.strip_prefix("hidden(\""))?;
+        Some(text_before(rest, "\""))
     });
-    calls.filter(|name| !name.is_empty())
+    names.filter(|name| !name.is_empty())
 }
 
 /// A row of the table: `| data | CONSTANT in path | 1: commit, 2: commit, 3 |`.
@@ -91,9 +92,9 @@ struct StoredFormat<'a> {
 fn formats(table: &str) -> impl Iterator<Item = StoredFormat<'_>> {
     table.lines().filter_map(|line| {
         let cells: Vec<&str> = line.strip_prefix('|')?.split('|').map(str::trim).collect();
-        let [_, constant, versions, _] = cells[..] else { return None };
-        let (constant, path) = constant.split_once("` in `")?;
-        let versions = versions.split(", ").map(|version| match version.split_once(": ") {
+        let [_data, location, version_list, _after_last_bar] = cells[..] else { return None };
+        let (constant, path) = location.split_once("` in `")?;
+        let versions = version_list.split(", ").map(|version| match version.split_once(": ") {
             Some((version, commit)) => (version, Some(commit)),
             None => (version, None),
         });
@@ -110,38 +111,40 @@ impl StoredFormat<'_> {
     /// each earlier version has an archive. `commits` are those of the existing archives.
     fn check(&self, source: &str, commits: &[&str]) -> Result<()> {
         let Self { constant, path, .. } = self;
-        let value = source
-            .lines()
-            .find_map(|line| {
-                let (_, declared) = line.split_once(&format!("const {constant}: "))?;
-                let (_, value) = declared.split_once(" = ")?;
-                // The version is the last number in the value, as in `2` or `b"a2"`.
-                let value = value.trim_matches(|char: char| !char.is_ascii_digit());
-                value.rsplit(|char: char| !char.is_ascii_digit()).next()
-            })
-            .ok_or_else(|| anyhow!("{FORMATS}: {path} has no constant {constant}"))?;
-        let current = self.versions.last().map(|(version, _)| *version);
-        if current != Some(value) {
-            return Err(anyhow!(
-                "{FORMATS}: {constant} in {path} is {value}: add this version to the table, and an archive \
-                 with the previous one to {ARCHIVES}"
-            ));
+        let Some(value) = version_in_source(source, constant) else {
+            bail!("{FORMATS_PAGE}: {path} has no constant {constant}");
+        };
+        if self.versions.last().map(|(version, _)| *version) != Some(value) {
+            bail!(
+                "{FORMATS_PAGE}: {constant} in {path} is {value}: add this version to the table, \
+                 and an archive with the previous one to {ARCHIVES_DIR}"
+            );
         }
-        let earlier = self.versions.iter().rev().skip(1);
-        for (version, commit) in earlier {
+        for (version, commit) in self.versions.iter().rev().skip(1) {
             if !commit.is_some_and(|commit| commits.contains(&commit)) {
-                return Err(anyhow!(
-                    "{FORMATS}: no archive in {ARCHIVES} contains version {version} of {constant} in {path}"
-                ));
+                bail!(
+                    "{FORMATS_PAGE}: no archive in {ARCHIVES_DIR} contains version {version} of \
+                     {constant} in {path}"
+                );
             }
         }
         Ok(())
     }
 }
 
-/// The commit in the name of an archive, `LEVEL-COMMIT.tar.xz`.
+/// The last number in the value of a constant, as in `2` or `b"a2"`.
+fn version_in_source<'a>(source: &'a str, constant: &str) -> Option<&'a str> {
+    let is_other = |symbol: char| !symbol.is_ascii_digit();
+    source.lines().find_map(|line| {
+        let (_, declaration) = line.split_once(&format!("const {constant}: "))?;
+        let (_, value) = declaration.split_once(" = ")?;
+        value.trim_matches(is_other).rsplit(is_other).next()
+    })
+}
+
+/// The commit in the name of an archive, `FEATURE_LEVEL-COMMIT.tar.xz`.
 fn commit(name: &str) -> Option<&str> {
-    Some(name.strip_suffix(".tar.xz")?.split_once('-')?.1)
+    name.strip_suffix(".tar.xz")?.split_once('-').map(|(_level, commit)| commit)
 }
 
 /// Relative paths and contents of all files with this extension.
@@ -190,7 +193,7 @@ mod tests {
             "a.v1.M: N first = 1",
             "a.v1.M: repeated string x = 2",
         ];
-        assert_eq!(elements(text), expected);
+        assert_eq!(proto_declarations(text), expected);
     }
 
     #[test]

@@ -1,30 +1,30 @@
 //! Selects tests by their name or package. Reads their names from the source, because building all
-//! tests takes minutes.
+//! tests takes minutes. *The programs* are `swarmd`, `swarmctl` and their helpers.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use serde_json::Value;
 
-use crate::build::{self, Executable, cargo};
+use crate::build::{self, Executable};
 
-/// The package with which tests run "the programs": `swarmd`, `swarmctl` and their helpers.
-const HARNESS: &str = "swarm-harness";
+/// The package with which tests run the programs.
+const HARNESS_PACKAGE: &str = "swarm-harness";
 
 /// Source text that shows that a test runs the programs. It is split so that this file lacks it.
-const READS_PROGRAMS: &str = concat!("var_os(", "BIN_DIR_VAR)");
+const PROGRAMS_MARKER: &str = concat!("var_os(", "BIN_DIR_VAR)");
 
 /// A test executable that contains selected tests.
 struct Target {
     package: String,
-    /// Selects it on the command line of cargo.
-    selector: Vec<String>,
+    cargo_args: Vec<String>,
     uses_programs: bool,
 }
 
+/// The tests that the command line selects.
 pub(crate) struct Selection<'a> {
     /// Parts of test names. Empty selects all tests of the targets.
     pub(crate) names: Vec<&'a str>,
+    /// Grouped by package.
     targets: Vec<Target>,
 }
 
@@ -52,14 +52,15 @@ impl<'a> Selection<'a> {
 
     pub(crate) fn build(&self) -> Result<Vec<Executable>> {
         let mut built = vec![];
-        for targets in self.targets.chunk_by(|a, b| a.package == b.package) {
+        for targets in self.targets.chunk_by(|first, second| first.package == second.package) {
             let package = &targets[0].package;
             eprintln!("Building the tests of {package}");
-            let mut build = build::debug_build("test");
-            build.args(["--no-run", "-p", package]);
-            build.args(targets.iter().flat_map(|target| &target.selector));
-            built.extend(build::executables(&mut build)?);
+            let mut command = build::debug_build("test");
+            command.args(["--no-run", "-p", package]);
+            command.args(targets.iter().flat_map(|target| &target.cargo_args));
+            built.extend(build::executables(&mut command)?);
         }
+        // Cargo also builds the programs of a package for its integration tests.
         built.retain(|executable| executable.is_test);
         Ok(built)
     }
@@ -70,40 +71,38 @@ impl<'a> Selection<'a> {
     }
 }
 
+/// The test executables of these packages, or of all, that may have a test with one of the names.
 fn targets(packages: &[&str], names: &[&str]) -> Result<Vec<Target>> {
-    let mut metadata = cargo("metadata");
-    metadata.args(["--format-version", "1", "--no-deps", "--offline"]);
-    let output = metadata.output().context("failed to run cargo metadata")?;
-    let metadata: Value = serde_json::from_slice(&output.stdout)?;
-    let all = metadata["packages"].as_array().context("packages")?;
+    let metadata = build::metadata(&["--no-deps", "--offline"])?;
+    let all_packages = metadata["packages"].as_array().context("packages")?;
     let mut found = vec![];
-    for package in all {
+    for package in all_packages {
         let name = package["name"].as_str().context("name")?;
         if !packages.is_empty() && !packages.contains(&name) {
             continue;
         }
         let dependencies = package["dependencies"].as_array().context("dependencies")?;
-        let has_harness =
-            name == HARNESS || dependencies.iter().any(|dependency| dependency["name"] == HARNESS);
+        let has_harness = name == HARNESS_PACKAGE
+            || dependencies.iter().any(|dependency| dependency["name"] == HARNESS_PACKAGE);
         for target in package["targets"].as_array().context("targets")? {
             if target["test"] != true {
                 continue;
             }
             let source = Path::new(target["src_path"].as_str().context("src_path")?);
-            let files = files_with_tests(source, names)?;
-            if files.is_empty() {
+            let sources = sources_with_tests(source, names)?;
+            if sources.is_empty() {
                 continue;
             }
             let kind = target["kind"][0].as_str().context("kind")?;
-            let target = target["name"].as_str().context("name")?;
+            let target_name = target["name"].as_str().context("name")?;
             found.push(Target {
                 package: name.to_owned(),
-                selector: match kind {
+                cargo_args: match kind {
                     "lib" | "proc-macro" => vec!["--lib".to_owned()],
-                    kind => vec![format!("--{kind}"), target.to_owned()],
+                    kind => vec![format!("--{kind}"), target_name.to_owned()],
                 },
                 uses_programs: has_harness
-                    || files.iter().any(|text| text.contains(READS_PROGRAMS)),
+                    || sources.iter().any(|text| text.contains(PROGRAMS_MARKER)),
             });
         }
     }
@@ -111,17 +110,18 @@ fn targets(packages: &[&str], names: &[&str]) -> Result<Vec<Target>> {
 }
 
 /// The contents of a test executable's source files that have a test with one of these names.
-fn files_with_tests(source: &Path, names: &[&str]) -> Result<Vec<String>> {
+fn sources_with_tests(source: &Path, names: &[&str]) -> Result<Vec<String>> {
     let directory = source.parent().context("a source file has a directory")?;
-    let is_crate_root = source.ends_with("main.rs") || source.ends_with("lib.rs");
-    let files = if is_crate_root { source_files(directory)? } else { vec![source.to_owned()] };
+    // Any other file, such as `tests/a.rs`, shares its directory with other executables.
+    let has_own_directory = source.ends_with("main.rs") || source.ends_with("lib.rs");
+    let files = if has_own_directory { source_files(directory)? } else { vec![source.to_owned()] };
     let mut found = vec![];
     for file in files {
         let text = std::fs::read_to_string(&file).with_context(|| file.display().to_string())?;
-        let module = file.strip_prefix(directory)?.with_extension("");
-        let module = module.display().to_string();
-        let is_selected =
-            |test: &str| names.is_empty() || names.iter().any(|name| matches(name, &module, test));
+        let module = file.strip_prefix(directory)?.with_extension("").display().to_string();
+        let is_selected = |test: &str| {
+            names.is_empty() || names.iter().any(|name| may_match(name, &module, test))
+        };
         if test_names(&text).any(is_selected) {
             found.push(text);
         }
@@ -142,6 +142,7 @@ fn source_files(directory: &Path) -> Result<Vec<PathBuf>> {
     Ok(files)
 }
 
+/// The name of the first function after each test attribute.
 fn test_names(text: &str) -> impl Iterator<Item = &str> {
     let attributes = ["#[test]", "#[tokio::test"];
     let starts = attributes.into_iter().flat_map(move |attribute| text.match_indices(attribute));
@@ -153,7 +154,7 @@ fn test_names(text: &str) -> impl Iterator<Item = &str> {
 
 /// Whether the full name of a test, `MODULE::FUNCTION`, may contain `name`. `module` is only the
 /// path of the file, which lacks the inline module `tests`, so that part of `name` is ignored.
-fn matches(name: &str, module: &str, function: &str) -> bool {
+fn may_match(name: &str, module: &str, function: &str) -> bool {
     let mut parts = name.split("::").filter(|part| *part != "tests");
     parts.all(|part| module.contains(part) || function.contains(part))
 }
@@ -174,7 +175,7 @@ mod tests {
             ("plan::", true),
             ("other::first", false),
         ] {
-            assert_eq!(matches(name, "members/plan", "first"), expected, "{name}");
+            assert_eq!(may_match(name, "members/plan", "first"), expected, "{name}");
         }
     }
 
@@ -182,9 +183,12 @@ mod tests {
     fn only_necessary_programs_are_built() {
         let selection = |arguments: &[&'static str]| Selection::parse(arguments).unwrap();
         let unit_test = selection(&["tests_are_found_in_the_source"]);
-        assert!(unit_test.targets.len() == 1 && !unit_test.uses_programs());
+        assert_eq!(unit_test.targets.len(), 1);
+        assert!(!unit_test.uses_programs());
+        // This is a test in `tests/e2e`.
         let end_to_end = selection(&["five_daemons_survive"]);
-        assert!(end_to_end.targets.len() == 1 && end_to_end.uses_programs());
+        assert_eq!(end_to_end.targets.len(), 1);
+        assert!(end_to_end.uses_programs());
         let package = selection(&["-p", "swarm-store"]);
         assert!(package.targets.iter().all(|target| target.package == "swarm-store"));
         assert!(Selection::parse(&["-p", "swarm-store", "five_daemons_survive"]).is_err());

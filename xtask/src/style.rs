@@ -21,14 +21,17 @@ const CHAIN_METHODS: &[&str] = &[
     "unwrap_or_else",
 ];
 
+/// Starts of expressions that cannot begin a chain, and so need a name of their own.
+const UNCHAINABLE_STARTS: [&str; 4] = ["if ", "match ", "&", "tokio::select!"];
+
 /// How the parameter `it` appears in the head of a closure.
 const UNNAMED_PARAMETERS: [&str; 7] = ["|it|", "|&it|", "|it,", "|it:", ", it|", "|(it,", ", it)|"];
 
 /// Checks a Rust file that rustfmt has formatted.
-pub(crate) fn check(name: &str, text: &str, errors: &mut Vec<String>) {
+pub(crate) fn check(path: &str, text: &str, errors: &mut Vec<String>) {
     let lines: Vec<&str> = text.lines().collect();
     for (index, line) in lines.iter().enumerate() {
-        let mut reject = |advice: &str| errors.push(format!("{name}:{}: {advice}", index + 1));
+        let mut reject = |advice: &str| errors.push(format!("{path}:{}: {advice}", index + 1));
         if binds_tuple_of_values(&lines[index..]) {
             reject("bind each of these names with its own `let`");
         }
@@ -41,7 +44,7 @@ pub(crate) fn check(name: &str, text: &str, errors: &mut Vec<String>) {
     }
 }
 
-/// Whether the first line begins a statement `let (a, b) = (x, y);`.
+/// Whether the statement that begins in the first line is like `let (a, b) = (x, y);`.
 fn binds_tuple_of_values(lines: &[&str]) -> bool {
     if !lines[0].trim_start().starts_with("let (") {
         return false;
@@ -51,6 +54,7 @@ fn binds_tuple_of_values(lines: &[&str]) -> bool {
     let value = after_parentheses(&statement["let ".len()..])
         .and_then(|rest| rest.strip_prefix(" ="))
         .map(str::trim_start);
+    // The value is a single pair of parentheses if only the semicolon follows them.
     value.and_then(after_parentheses) == Some(";")
 }
 
@@ -58,11 +62,15 @@ fn binds_tuple_of_values(lines: &[&str]) -> bool {
 fn after_parentheses(text: &str) -> Option<&str> {
     let mut depth = 1;
     let inside = text.strip_prefix('(')?;
-    let end = inside.find(|character| {
-        depth += i32::from(character == '(') - i32::from(character == ')');
-        depth == 0
-    })?;
-    Some(&inside[end + 1..])
+    for (index, character) in inside.char_indices() {
+        match character {
+            '(' => depth += 1,
+            ')' if depth == 1 => return Some(&inside[index + 1..]),
+            ')' => depth -= 1,
+            _ => {}
+        }
+    }
+    None
 }
 
 /// Whether `line` is like `let x = x.map(…)`, and the statement directly above it binds `x` too.
@@ -74,16 +82,14 @@ fn continues_chain(line: &str, above: &[&str]) -> bool {
         return false;
     }
     // The further lines of a statement are indented, or close one of its brackets.
-    let is_further_line = |other: &&&str| {
+    let is_further_line = |other: &str| {
         indentation(other) > indentation(line)
             || other.trim_start().starts_with(['}', ')', ']', '.'])
     };
-    let previous = above.iter().rev().find(|other| !is_further_line(other));
-    previous.and_then(|previous| binding(previous)).is_some_and(|(bound, value)| {
-        // These expressions cannot be the start of a chain.
-        let needs_name = ["if ", "match ", "&", "tokio::select!"];
-        bound == name && !needs_name.iter().any(|start| value.starts_with(start))
-    })
+    let previous = above.iter().copied().rfind(|other| !is_further_line(other));
+    let Some((previous_name, previous_value)) = previous.and_then(binding) else { return false };
+    previous_name == name
+        && !UNCHAINABLE_STARTS.iter().any(|start| previous_value.starts_with(start))
 }
 
 /// The name and the start of the value in a line `let NAME = VALUE`.

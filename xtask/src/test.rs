@@ -12,47 +12,51 @@ use std::time::Instant;
 use anyhow::Result;
 
 use self::jobs::{Size, Tests};
-use self::results::{Obstacle, Results};
+use self::results::{Environment, Obstacle, Results};
 use crate::build::{self, Benchmarks, Executable};
 use crate::selection::Selection;
 use crate::{check, packages, vm};
 
 /// Runs the checks and the tests that `[--all] [-p PACKAGE] [NAME...]` selects.
 pub(crate) fn run(arguments: &[&str]) -> Result<()> {
-    packages::require_mounts()?;
-    let (size, arguments) = split_size(arguments);
-    let selection = if arguments.is_empty() { None } else { Some(Selection::parse(&arguments)?) };
+    packages::require_mount_namespaces()?;
+    let (size, filters) = split_size(arguments);
+    let is_whole_workspace = filters.is_empty();
+    let selection = if is_whole_workspace { None } else { Some(Selection::parse(&filters)?) };
     let tests = build_and_install(selection.as_ref(), size)?;
-    let uses_vms = size == Size::Long && selection.is_none();
-    let names = selection.map_or(vec![], |selection| selection.names);
+    let uses_vms = size == Size::Long && is_whole_workspace;
+    // Without names, all tests of the executables run.
+    let names = selection.map(|selected| selected.names).unwrap_or_default();
 
     let start = Instant::now();
     let plan = jobs::plan(&tests, &names, size)?;
-    // The user has named only slow tests, so they run without `--all` and need their tools.
+    // If the user has named only slow tests, they run without `--all` and need their tools.
     if size == Size::Short && plan.has_slow_tests() {
         packages::install(packages::SLOW_TEST);
     }
-    let (mut total, vm_tests) = std::thread::scope(|scope| {
+    let (mut results, vm_tests) = std::thread::scope(|scope| {
         let preparation = uses_vms.then(|| scope.spawn(|| prepare_vms(&tests.executables)));
-        let total = plan.run()?;
-        let vm_tests = preparation.map(|thread| thread.join().expect("it does not panic"));
-        anyhow::Ok((total, vm_tests.transpose()?))
+        let job_results = plan.run()?;
+        let prepared =
+            preparation.map(|thread| thread.join().expect("preparing only returns errors"));
+        anyhow::Ok((job_results, prepared.transpose()?))
     })?;
     if let Some(vm_tests) = vm_tests {
-        total.add(run_on_vms(vm_tests)?);
+        results.add(run_on_vms(vm_tests)?);
     }
-    print!("{}", total.report());
+    print!("{}", results.report());
     if size == Size::Short && !plan.has_slow_tests() {
-        println!("{}", describe_omitted(plan.omitted, arguments.is_empty()));
+        println!("{}", describe_omitted(plan.omitted, is_whole_workspace));
     }
-    println!("{} in {} s", total.summary(), start.elapsed().as_secs());
-    total.check(std::env::var("CI").is_ok_and(|value| value == "true"))
+    println!("{} in {} s", results.summary(), start.elapsed().as_secs());
+    let is_ci = std::env::var("CI").is_ok_and(|value| value == "true");
+    results.check(if is_ci { Environment::Ci } else { Environment::Local })
 }
 
 /// Separates `--all` from the arguments that select tests.
 fn split_size<'a>(arguments: &[&'a str]) -> (Size, Vec<&'a str>) {
-    let (all, others): (Vec<&str>, _) = arguments.iter().partition(|word| **word == "--all");
-    let size = if all.is_empty() { Size::Short } else { Size::Long };
+    let (all_flags, others): (Vec<&str>, _) = arguments.iter().partition(|word| **word == "--all");
+    let size = if all_flags.is_empty() { Size::Short } else { Size::Long };
     (size, others)
 }
 
@@ -80,11 +84,9 @@ fn build_all(size: Size) -> Result<Tests> {
         check::install_deny();
     }
     check::rules()?;
-    let built = build::checked_tests(match size {
-        Size::Short => Benchmarks::Omitted,
-        Size::Long => Benchmarks::Checked,
-    })?;
-    Ok(Tests { bin_dir: Some(build::directory(&built)?), executables: built })
+    let benchmarks = if size == Size::Long { Benchmarks::Checked } else { Benchmarks::Omitted };
+    let executables = build::checked_tests(benchmarks)?;
+    Ok(Tests { bin_dir: Some(build::programs_directory(&executables)?), executables })
 }
 
 fn build_selected(selection: &Selection<'_>) -> Result<Tests> {
@@ -93,35 +95,36 @@ fn build_selected(selection: &Selection<'_>) -> Result<Tests> {
 }
 
 /// The tests on virtual machines, or the reason why they cannot run here.
-type VmTests = Result<vm::Tests, (Obstacle, String)>;
+enum VmTests {
+    Ready(vm::TestFiles),
+    Skipped(Obstacle, String),
+}
 
 /// Creates the disk of the machines while other tests run, because that is mostly waiting for
 /// downloads.
 fn prepare_vms(built: &[Executable]) -> Result<VmTests> {
     if !packages::is_root() {
-        return Ok(Err((Obstacle::Machine, "needs root".to_owned())));
+        return Ok(VmTests::Skipped(Obstacle::Machine, "needs root".to_owned()));
     }
     if let Some(package) = packages::first_missing(packages::VM) {
         let reason = format!("needs the package {package}");
-        return Ok(Err((Obstacle::Installation, reason)));
+        return Ok(VmTests::Skipped(Obstacle::Installation, reason));
     }
-    let tests = vm::Tests::pack(built)?;
+    let files = vm::TestFiles::pack(built)?;
     // If this fails, the tests try to create the disk again and report the reason.
-    let _ = tests.create_disk();
-    Ok(Ok(tests))
+    let _ = files.create_disk();
+    Ok(VmTests::Ready(files))
 }
 
-/// Runs the basic tests on virtual machines. No other test runs at the same time, because the
-/// emulated processors use all cores.
+/// Runs the subset `--basic` of the tests on virtual machines. No other test runs at the same time,
+/// because the emulated processors use all cores.
 fn run_on_vms(vm_tests: VmTests) -> Result<Results> {
     let name = "cargo xtask vm";
     match vm_tests {
-        Ok(tests) => {
-            let mut command = tests.command();
-            let output_file_stem = "vm";
-            jobs::run_command(name, command.arg("--basic"), output_file_stem, jobs::LONG_TIME_MAX)
+        VmTests::Ready(files) => {
+            jobs::run_command(name, files.command().arg("--basic"), "vm", jobs::LONG_TIME_MAX)
         }
-        Err((obstacle, reason)) => Ok(Results::skipped(name, obstacle, &reason)),
+        VmTests::Skipped(obstacle, reason) => Ok(Results::skipped(name, obstacle, &reason)),
     }
 }
 

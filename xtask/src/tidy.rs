@@ -1,5 +1,5 @@
-//! Project rules that no other tool checks: file headers and sizes, paths and links in documents,
-//! features of dependencies.
+//! Project rules that no other tool checks: headers, sizes, style and wording of files, paths and
+//! tests in documents, architecture, module cycles, features, and compatibility with releases.
 
 use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -33,15 +33,13 @@ const WORDING_FILES: &[&str] = &[
 
 pub(crate) fn check(root: &Path) -> Result<()> {
     let mut errors = Vec::new();
-    let name = |file: &Path| {
-        let file = file.strip_prefix(root).unwrap_or(file);
-        file.display().to_string()
-    };
+    let relative_name = |file: &Path| file.strip_prefix(root).unwrap_or(file).display().to_string();
     let mut functions = HashSet::new();
+    // The modules of each crate, in which `circles` searches for dependency cycles.
     let mut crates = BTreeMap::new();
     for file in files(root, &["*.rs", ":!proto/src/generated"])? {
         let text = std::fs::read_to_string(&file)?;
-        let name = name(&file);
+        let name = relative_name(&file);
         check_source(&name, &text, &mut errors);
         if let Some((package, _)) = name.split_once("/src/") {
             let manifest = std::fs::read_to_string(root.join(package).join("Cargo.toml"))?;
@@ -51,7 +49,7 @@ pub(crate) fn check(root: &Path) -> Result<()> {
             style::check(&name, &text, &mut errors);
         }
         architecture::check_source(&name, &text, &mut errors);
-        circles::add(&mut crates, &name, &text);
+        circles::add_file(&mut crates, &name, &text);
         functions.extend(function_names(&text).map(str::to_owned));
     }
     for (directory, krate) in &crates {
@@ -60,19 +58,19 @@ pub(crate) fn check(root: &Path) -> Result<()> {
     architecture::check_dependencies(&architecture::packages(root)?, &mut errors);
     for file in files(root, &["*.md"])? {
         let text = std::fs::read_to_string(&file)?;
-        check_doc(root, Path::new(&name(&file)), &text, &mut errors);
+        check_doc(root, Path::new(&relative_name(&file)), &text, &mut errors);
         let is_test = |test: &str| {
             let scenario = root.join("tests/scenarios").join(test);
             functions.contains(test) || scenario.with_extension("txt").exists()
         };
-        check_guarantees(&name(&file), &text, is_test, &mut errors);
+        check_guarantees(&relative_name(&file), &text, is_test, &mut errors);
     }
     for file in files(root, WORDING_FILES)? {
         let text = std::fs::read_to_string(&file)?;
-        wording::check(&name(&file), &text, &mut errors);
+        wording::check(&relative_name(&file), &text, &mut errors);
     }
     for file in files(root, &[])? {
-        check_size(&name(&file), file.metadata()?.len(), &mut errors);
+        check_size(&relative_name(&file), file.metadata()?.len(), &mut errors);
     }
     released::check(root, &mut errors)?;
     features::check(&mut errors)?;
@@ -107,20 +105,20 @@ fn check_source(name: &str, text: &str, errors: &mut Vec<String>) {
         let comment = line.strip_prefix("//!").or(line.strip_prefix("///"))?;
         comment.trim_start().strip_prefix("```")
     });
-    // Every second fence closes an example, and names no language.
-    if fences.step_by(2).any(|language| language != "text") {
+    let mut opening_fences = fences.step_by(2);
+    if opening_fences.any(|language| language != "text") {
         errors.push(format!(
             "{name}: examples in comments are not tested: write a test, or mark them ```text"
         ));
     }
-    if let Some(index) = text.lines().position(is_borrowing_field) {
+    if let Some(index) = text.lines().position(is_field_borrowed_from_watch) {
         errors.push(format!(
             "{name}:{}: the borrow lasts until the whole struct is built, and a second one \
              deadlocks if a writer waits: copy the value with `let` first",
             index + 1
         ));
     }
-    // The text is split so that this file does not violate the rule.
+    // `expect` with a reason is the accepted form. `concat!` keeps this file from matching.
     if text.contains(concat!("allow(unsafe", "_code)")) {
         errors.push(format!("{name}: allows unsafe code without a reason"));
     }
@@ -138,7 +136,7 @@ fn check_tests_run(name: &str, text: &str, manifest: &str, errors: &mut Vec<Stri
 }
 
 /// Whether a line is a field of a struct expression that borrows from a tokio `watch` channel.
-fn is_borrowing_field(line: &str) -> bool {
+fn is_field_borrowed_from_watch(line: &str) -> bool {
     let field = line.trim().strip_suffix(',');
     field.and_then(|field| field.split_once(": ")).is_some_and(|(name, value)| {
         let is_name = name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
@@ -150,7 +148,7 @@ fn is_borrowing_field(line: &str) -> bool {
 fn check_doc(root: &Path, doc: &Path, text: &str, errors: &mut Vec<String>) {
     let directory = root.join(doc.parent().unwrap_or(Path::new("")));
     let mut in_block = false;
-    for (number, line) in text.lines().enumerate() {
+    for (index, line) in text.lines().enumerate() {
         if line.starts_with("```") {
             in_block = !in_block;
         }
@@ -158,12 +156,12 @@ fn check_doc(root: &Path, doc: &Path, text: &str, errors: &mut Vec<String>) {
             continue;
         }
         let mut report_missing = |path: &str| {
-            errors.push(format!("{}:{}: {path} does not exist", doc.display(), number + 1));
+            errors.push(format!("{}:{}: {path} does not exist", doc.display(), index + 1));
         };
-        for word in line.split('`').skip(1).step_by(2) {
+        for word in in_backticks(line) {
             let path = word.split_once("::").map_or(word, |(path, _)| path);
-            let first = path.split('/').next().unwrap_or("");
-            let is_path = path.contains('/') && !first.is_empty() && root.join(first).exists();
+            let top_dir = path.split('/').next().unwrap_or("");
+            let is_path = path.contains('/') && !top_dir.is_empty() && root.join(top_dir).exists();
             let is_pattern = path.contains([' ', '*', '{', '<']);
             if is_path && !is_pattern && !root.join(path).exists() {
                 report_missing(path);
@@ -186,15 +184,20 @@ fn check_guarantees(
     errors: &mut Vec<String>,
 ) {
     let mut in_table = false;
-    for (number, line) in text.lines().enumerate() {
+    for (index, line) in text.lines().enumerate() {
         in_table = line.starts_with('|') && (in_table || line.ends_with("| test |"));
-        let Some((_, tests)) = line.trim_end_matches(" |").rsplit_once('|') else { continue };
+        let last_column = line.trim_end_matches(" |").rsplit_once('|').filter(|_| in_table);
+        let Some((_, tests)) = last_column else { continue };
         // Words in backticks that start with `swarm` are packages, not tests.
-        let names = tests.split('`').skip(1).step_by(2).filter(|name| !name.starts_with("swarm"));
-        for test in names.filter(|name| in_table && !is_test(name)) {
-            errors.push(format!("{name}:{}: test {test} does not exist", number + 1));
+        for test in in_backticks(tests).filter(|word| !word.starts_with("swarm") && !is_test(word))
+        {
+            errors.push(format!("{name}:{}: test {test} does not exist", index + 1));
         }
     }
+}
+
+fn in_backticks(line: &str) -> impl Iterator<Item = &str> {
+    line.split('`').skip(1).step_by(2)
 }
 
 fn function_names(text: &str) -> impl Iterator<Item = &str> {
@@ -202,14 +205,11 @@ fn function_names(text: &str) -> impl Iterator<Item = &str> {
     functions.filter_map(|function| function.split(['(', '<']).next())
 }
 
-/// The files that git tracks, or would track, and that match one of these patterns.
+/// The files that git tracks or would track: those that match a pattern, or all without patterns.
 fn files(root: &Path, patterns: &[&str]) -> Result<Vec<PathBuf>> {
-    let output = Command::new("git")
-        .current_dir(root)
-        .args(["ls-files", "--cached", "--others", "--exclude-standard"])
-        .args(patterns)
-        .output()
-        .context("failed to run git ls-files")?;
+    let mut git = Command::new("git");
+    git.current_dir(root).args(["ls-files", "--cached", "--others", "--exclude-standard"]);
+    let output = git.args(patterns).output().context("failed to run git ls-files")?;
     let list = String::from_utf8(output.stdout)?;
     let files = list.lines().map(|line| root.join(line));
     Ok(files.filter(|path| path.is_file()).collect())
@@ -237,17 +237,13 @@ mod tests {
     fn violations_are_reported() {
         let mut errors = Vec::new();
         check_source("a/utils.rs", "fn main() {}\n", &mut errors);
-        check_source(
-            "a/long.rs",
-            &format!("//! Long.\n{}", "\n".repeat(FILE_LINES_MAX)),
-            &mut errors,
-        );
-        let text = "see `xtask/src/nowhere.rs`, [this](nowhere.md) and [that](../README.md)";
-        let doc = Path::new("docs/x.md");
-        check_doc(&crate::build::root(), doc, text, &mut errors);
+        let too_long = format!("//! Long.\n{}", "\n".repeat(FILE_LINES_MAX));
+        check_source("a/long.rs", &too_long, &mut errors);
+        let dead_links = "see `xtask/src/nowhere.rs`, [this](nowhere.md) and [that](../README.md)";
+        check_doc(&crate::build::root(), Path::new("docs/x.md"), dead_links, &mut errors);
         check_source("a/x.rs", "//! Example.\n//!\n//! ```\n//! f();\n//! ```\n", &mut errors);
-        let text = "//! Lock.\nScrape {\n    node: view.borrow().clone(),\n}";
-        check_source("a/lock.rs", text, &mut errors);
+        let borrowing = "//! Lock.\nScrape {\n    node: view.borrow().clone(),\n}";
+        check_source("a/lock.rs", borrowing, &mut errors);
         // Header, file name, length, path, link, example and borrow are reported once each.
         assert_eq!(errors.len(), 7, "{errors:#?}");
     }

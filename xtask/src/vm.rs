@@ -1,5 +1,5 @@
-//! `vm`: builds the programs, packs them as a Debian package, and runs `tests/vm` on virtual machines
-//! with several releases of Debian, and on *hosts*: kinds of servers, such as one with a firewall.
+//! `vm`: packs the programs as a Debian package, and runs `tests/vm` on virtual machines with
+//! several releases of Debian, and on *hosts*: kinds of servers, such as one with a firewall.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -21,33 +21,37 @@ const HOST_PREFIX: &str = "host";
 /// The host that needs the archive for Arm.
 const ARM_HOST: &str = "host_arm";
 
+const PROGRAM: &str = "swarm-vm";
+
 /// Names an existing archive for Arm, so that it need not be built.
 const ARM_ARCHIVE_VAR: &str = "SWARM_ARM_ARCHIVE";
 
 pub(crate) fn run(options: &[&str]) -> Result<()> {
     packages::require_root("vm")?;
     packages::install(packages::VM);
-    let tests = Tests::pack(&build::vm_tests()?)?;
+    let files = TestFiles::pack(&build::vm_tests()?)?;
     if options.iter().any(|option| option.starts_with(HOST_PREFIX)) {
-        return tests.run_on_hosts(options);
+        return files.run_on_hosts(options);
     }
+    // `--keep`, which leaves the machines running, and the subset `--basic` use one release.
     let selects_one_release =
         |option: &&str| ["--keep", "--basic"].contains(option) || option.starts_with("--release=");
     if options.iter().any(selects_one_release) {
-        return build::run(tests.command().args(options));
+        return build::run(files.command().args(options));
     }
     let mut failed = vec![];
     for release in RELEASES {
         println!("\nDebian {release}");
-        let mut command = tests.command();
+        let mut command = files.command();
         command.arg(format!("--release={release}")).args(options);
+        // The tests have already printed their failures.
         if build::run(&mut command).is_err() {
             failed.push(format!("Debian {release}"));
         }
     }
     if options.is_empty() {
         println!("\nHosts");
-        if let Err(error) = tests.run_on_hosts(&[]) {
+        if let Err(error) = files.run_on_hosts(&[]) {
             failed.push(format!("the hosts: {error:#}"));
         }
     }
@@ -56,7 +60,7 @@ pub(crate) fn run(options: &[&str]) -> Result<()> {
 }
 
 /// The files that `swarm-vm`, the program of `tests/vm`, needs to run its tests.
-pub(crate) struct Tests {
+pub(crate) struct TestFiles {
     /// Directory of the programs.
     programs: PathBuf,
     debian_package: PathBuf,
@@ -66,48 +70,48 @@ pub(crate) struct Tests {
     runtime_tests: PathBuf,
 }
 
-impl Tests {
+impl TestFiles {
     pub(crate) fn pack(built: &[Executable]) -> Result<Self> {
-        let programs = build::directory(built)?;
-        let is_runtime = |built: &&Executable| {
-            built.is_test && built.package == "swarm-shim" && built.selector == "--test runtime"
+        let programs = build::programs_directory(built)?;
+        let is_runtime = |executable: &&Executable| {
+            let Executable { is_test, package, selector, .. } = executable;
+            *is_test && package == "swarm-shim" && selector == "--test runtime"
         };
-        let runtime = built.iter().find(is_runtime);
-        // target/<triple>/<profile>
-        let target = programs.ancestors().nth(2);
-        let directory = target.context("programs are in target")?.join("vm");
+        let runtime_tests = built.iter().find(is_runtime);
+        // The programs are in `target/TRIPLE/PROFILE`.
+        let directory = programs.ancestors().nth(2).context("programs are in target")?.join("vm");
         Ok(Self {
             debian_package: dist::test_package(&programs, &directory)?,
             site: dist::site::for_tests(&programs, &directory, SITE_URL)?,
-            runtime_tests: runtime.context("the runtime has tests")?.path.clone(),
+            runtime_tests: runtime_tests.context("the runtime has tests")?.path.clone(),
             programs,
         })
     }
 
-    /// Creates the disk of the machines, with a lower priority than other tests.
+    /// Creates the disk of the machines beside other tests: quietly, and without slowing them down.
     pub(crate) fn create_disk(&self) -> Result<()> {
-        let tests = self.command();
+        let test_command = self.command();
         let mut create = Command::new("nice");
-        create.args(["-n", "5"]).arg(tests.get_program());
-        create.args(tests.get_args()).arg("--create-disk");
+        create.args(["-n", "5"]).arg(test_command.get_program());
+        create.args(test_command.get_args()).arg("--create-disk");
         create.env(build::BIN_DIR_VAR, &self.programs);
         build::run(create.stdout(Stdio::null()).stderr(Stdio::null()))
     }
 
     /// Sets up the example cluster of the README on the hosts that the options name, or on all.
     fn run_on_hosts(&self, options: &[&str]) -> Result<()> {
-        let mut command = Command::new(self.programs.join("swarm-vm"));
+        let mut command = Command::new(self.programs.join(PROGRAM));
         // Options select hosts by a part of their name, so `host` includes the Arm host.
         let needs_arm = options.is_empty() || options.iter().any(|name| ARM_HOST.contains(name));
         if needs_arm && std::env::var_os(ARM_ARCHIVE_VAR).is_none() {
             command.env(ARM_ARCHIVE_VAR, dist::arm_archive()?);
         }
-        let directory = self.site.parent().context("the release has a directory")?;
-        build::run(command.arg("hosts").args([directory, &self.site]).args(options))
+        let work_dir = self.site.parent().context("the release has a directory")?;
+        build::run(command.arg("hosts").args([work_dir, &self.site]).args(options))
     }
 
     pub(crate) fn command(&self) -> Command {
-        let mut command = Command::new(self.programs.join("swarm-vm"));
+        let mut command = Command::new(self.programs.join(PROGRAM));
         command.args([&self.debian_package, &self.runtime_tests, &self.site]);
         command.env(build::BIN_DIR_VAR, &self.programs);
         command

@@ -3,8 +3,8 @@
 use rustls::pki_types::CertificateDer;
 use tls_client::PemFile;
 use types::Timestamp;
+use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
-use x509_parser::time::ASN1Time;
 
 use crate::Error;
 
@@ -27,29 +27,23 @@ impl Chain {
                 "chain and key can have at most {BYTES_MAX} bytes"
             )));
         }
-        // Chain and key are in one file. The first argument names that file in error messages.
+        // One file provides both the chain and the key. Its name completes messages such as "it
+        // does not belong to the key in the same file".
         let file = PemFile::new("the same file", pem);
-        let certified = tls_client::certified_key(&file, &file);
-        let leaf = certified.map_err(|error| Error::Invalid(error.reason))?.cert.swap_remove(0);
+        let mut certified = tls_client::certified_key(&file, &file)
+            .map_err(|error| Error::Invalid(error.reason))?;
+        // A checked chain is never empty, and starts with the leaf.
+        let leaf = certified.cert.swap_remove(0);
         let (_, parsed) = x509_parser::parse_x509_certificate(&leaf).map_err(Error::invalid)?;
-        let extension = parsed.subject_alternative_name().map_err(Error::invalid)?;
-        let names: Vec<String> = extension
-            .iter()
-            .flat_map(|extension| &extension.value.general_names)
-            .filter_map(|name| match name {
-                GeneralName::DNSName(name) => Some(name.to_ascii_lowercase()),
-                _ => None,
-            })
-            .collect();
+        let names = dns_names(&parsed)?;
         let wildcard = host.split_once('.').map(|(_, parent)| format!("*.{parent}"));
         if !names.iter().any(|name| name == host || Some(name) == wildcard.as_ref()) {
             return Err(Error::Invalid(format!(
                 "the certificate is not for {host}: its subject alternative names are {names:?}"
             )));
         }
-        let time = |at: ASN1Time| from_unix(at.timestamp());
-        let not_before = time(parsed.validity().not_before);
-        let not_after = time(parsed.validity().not_after);
+        let not_before = from_unix(parsed.validity().not_before.timestamp());
+        let not_after = from_unix(parsed.validity().not_after.timestamp());
         Ok(Self { not_before, not_after, leaf })
     }
 
@@ -60,7 +54,18 @@ impl Chain {
     }
 }
 
+/// The DNS names among the subject alternative names, in lower case.
+fn dns_names(certificate: &X509Certificate<'_>) -> Result<Vec<String>, Error> {
+    let extension = certificate.subject_alternative_name().map_err(Error::invalid)?;
+    let all_names = extension.iter().flat_map(|present| &present.value.general_names);
+    let names = all_names.filter_map(|general_name| match general_name {
+        GeneralName::DNSName(name) => Some(name.to_ascii_lowercase()),
+        _ => None,
+    });
+    Ok(names.collect())
+}
+
 /// Converts Unix seconds, clamped to the range of a [`Timestamp`].
 pub(crate) fn from_unix(secs: i64) -> Timestamp {
-    Timestamp(u64::try_from(secs).unwrap_or(0).saturating_mul(1_000_000_000))
+    Timestamp::from_secs(u64::try_from(secs).unwrap_or(0))
 }

@@ -2,7 +2,7 @@
 
 use instant_acme::Problem;
 
-/// Maximum length of a text from the authority, which is stored.
+/// Maximum length of an error text from the ACME server, which is kept in the replicated store.
 const DETAIL_CHARS_MAX: usize = 500;
 
 #[derive(Debug, thiserror::Error)]
@@ -16,6 +16,7 @@ pub enum Error {
     /// A setting, certificate or key cannot be used.
     #[error("{0}")]
     Invalid(String),
+    /// Generating a private key or a certificate signing request has failed.
     #[error("failed to create a key or a request")]
     Key(#[from] rcgen::Error),
     #[error(transparent)]
@@ -46,7 +47,7 @@ impl From<instant_acme::Error> for Error {
             instant_acme::Error::Json(_) => {
                 Self::Unavailable("the response is not that of an ACME authority".to_owned())
             }
-            other => Self::Unavailable(other.to_string().chars().take(DETAIL_CHARS_MAX).collect()),
+            other => Self::Unavailable(shortened(&other.to_string())),
         }
     }
 }
@@ -54,8 +55,9 @@ impl From<instant_acme::Error> for Error {
 /// The text of an ACME problem document, shortened for the store.
 pub(crate) fn detail(problem: &Problem) -> String {
     let text = problem.detail.as_ref().or(problem.r#type.as_ref());
-    text.map_or("the authority gives no reason", String::as_str)
-        .chars()
-        .take(DETAIL_CHARS_MAX)
-        .collect()
+    shortened(text.map_or("the authority gives no reason", String::as_str))
+}
+
+fn shortened(text: &str) -> String {
+    text.chars().take(DETAIL_CHARS_MAX).collect()
 }

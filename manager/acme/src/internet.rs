@@ -19,11 +19,14 @@ use tokio_rustls::TlsConnector;
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 256 << 10;
 
+pub(crate) type HttpResult = io::Result<Response<Bytes>>;
+
+/// The access of a manager to HTTP servers and to DNS.
 #[boxed::future]
 pub trait Internet: Send + Sync + 'static {
-    /// Sends a request to its URL, without a time limit. Trusts the PEM certificates in `root`, or
-    /// those of the system if it is empty.
-    async fn request(&self, request: Request<Bytes>, root: String) -> io::Result<Response<Bytes>>;
+    /// Sends a request to its URL, without a time limit. Trusts the certificates in `root_pem`, or
+    /// else those of the system.
+    async fn request(&self, request: Request<Bytes>, root_pem: Option<String>) -> HttpResult;
 
     /// The addresses of a host; none if DNS fails.
     async fn resolve(&self, host: String) -> BTreeSet<IpAddr>;
@@ -34,11 +37,7 @@ pub struct Offline;
 
 #[boxed::future]
 impl Internet for Offline {
-    async fn request(
-        &self,
-        _request: Request<Bytes>,
-        _root: String,
-    ) -> io::Result<Response<Bytes>> {
+    async fn request(&self, _request: Request<Bytes>, _root_pem: Option<String>) -> HttpResult {
         Err(io::ErrorKind::NetworkUnreachable.into())
     }
 
@@ -52,22 +51,25 @@ pub struct HostInternet;
 
 #[boxed::future]
 impl Internet for HostInternet {
-    async fn request(&self, request: Request<Bytes>, root: String) -> io::Result<Response<Bytes>> {
+    async fn request(&self, request: Request<Bytes>, root_pem: Option<String>) -> HttpResult {
         let url = request.uri().clone();
+        // An IPv6 address has brackets in a URL. Without a host, dialing fails.
         let host = url.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
-        let is_plain = url.scheme_str() == Some("http");
-        let port = url.port_u16().unwrap_or(if is_plain { 80 } else { 443 });
+        let is_http = url.scheme_str() == Some("http");
+        let port = url.port_u16().unwrap_or(if is_http { 80 } else { 443 });
         let stream = background::dial_host(&host, port).await?;
-        if is_plain {
+        if is_http {
             return exchange(Box::new(stream), request).await;
         }
-        let trusted =
-            background::blocking(move || trust_anchors(&root)).await.map_err(io::Error::other)?;
+        // Loading the certificates of the system reads files.
+        let load_trusted = background::blocking(move || trust_anchors(root_pem.as_deref()));
+        let trusted = Arc::new(load_trusted.await.map_err(io::Error::other)?);
+        let client_certificate = None;
         let skip_verify = false;
-        let config =
-            tls_client::config(Arc::new(trusted), None, skip_verify).map_err(io::Error::other)?;
-        let name = host.try_into().map_err(io::Error::other)?;
-        let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
+        let config = tls_client::config(trusted, client_certificate, skip_verify)
+            .map_err(io::Error::other)?;
+        let server_name = host.try_into().map_err(io::Error::other)?;
+        let stream = TlsConnector::from(Arc::new(config)).connect(server_name, stream).await?;
         exchange(Box::new(stream), request).await
     }
 
@@ -79,13 +81,11 @@ impl Internet for HostInternet {
     }
 }
 
-/// The PEM certificates in `root`, or those of the system if it is empty.
-pub(crate) fn trust_anchors(root: &str) -> Result<TrustedCertificates, PemFileError> {
-    if root.is_empty() {
-        return Ok(tls_client::system_certificates());
-    }
+/// The certificates in `root_pem`, or else those of the system. Errors call the text "root".
+pub(crate) fn trust_anchors(root_pem: Option<&str>) -> Result<TrustedCertificates, PemFileError> {
+    let Some(pem) = root_pem else { return Ok(tls_client::system_certificates()) };
     let mut trusted = TrustedCertificates::default();
-    PemFile::new("root", root.as_bytes()).add_to(&mut trusted)?;
+    PemFile::new("root", pem.as_bytes()).add_to(&mut trusted)?;
     Ok(trusted)
 }
 
@@ -94,28 +94,22 @@ trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 /// Sends one HTTP/1 request over the stream. Host and port of its URL move to the `Host` header.
-async fn exchange(
-    stream: Box<dyn Stream>,
-    mut request: Request<Bytes>,
-) -> io::Result<Response<Bytes>> {
+async fn exchange(stream: Box<dyn Stream>, mut request: Request<Bytes>) -> HttpResult {
     let url = std::mem::take(request.uri_mut());
     *request.uri_mut() = url.path_and_query().cloned().map(Into::into).unwrap_or_default();
-    let host = url
-        .authority()
-        .map_or("", |authority| authority.as_str())
-        .try_into()
-        .map_err(io::Error::other)?;
-    request.headers_mut().entry(HOST).or_insert(host);
+    let host_and_port = url.authority().map_or("", |authority| authority.as_str());
+    let host_header = host_and_port.try_into().map_err(io::Error::other)?;
+    request.headers_mut().entry(HOST).or_insert(host_header);
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
     let (mut sender, connection) = handshake.await.map_err(io::Error::other)?;
-    let response = async move {
-        let sent = sender.send_request(request.map(Full::new)).await;
-        let (head, body) = sent.map_err(io::Error::other)?.into_parts();
+    let receive_response = async move {
+        let sending = sender.send_request(request.map(Full::new));
+        let (head, body) = sending.await.map_err(io::Error::other)?.into_parts();
         let body =
             Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(io::Error::other)?;
         Ok(Response::from_parts(head, body.to_bytes()))
     };
     // The connection ends when the sender is dropped. Its errors also appear in the response.
-    let (result, _) = tokio::join!(response, connection);
+    let (result, _) = tokio::join!(receive_response, connection);
     result
 }

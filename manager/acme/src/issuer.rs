@@ -1,5 +1,5 @@
-//! The leader's loop: orders, renews and removes certificates. Each host name that is due gets a
-//! *job*, which is one attempt to do this work.
+//! The leader's loop for certificates. For each host name that is due, it spawns a tokio task, here
+//! called a *job*, which removes an unused certificate or makes one [`Attempt`] to get a new one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use types::route::Tls;
 use types::{Certificate, System, Timestamp, Version};
 
-use crate::job::Job;
+use crate::job::Attempt;
 use crate::{Error, Internet, schedule};
 
 /// Maximum number of jobs that run at the same time.
@@ -21,6 +21,8 @@ const COOLDOWN: Duration = Duration::from_mins(1);
 const SLEEP_MAX: Duration = Duration::from_mins(10);
 /// Time in which changes are collected, because each plan reads all routes.
 const DEBOUNCE: Duration = Duration::from_millis(50);
+/// Minimum time for which a certificate without a route is kept after its last change.
+const UNUSED_KEPT_MIN: Duration = Duration::from_hours(7 * 24);
 
 /// Orders, renews and removes the certificates of routes.
 #[derive(Clone)]
@@ -31,8 +33,12 @@ pub struct Issuer {
     pub system: System,
 }
 
-/// The store versions of the cluster object and of a host's certificate, if they exist.
-type Versions = [Option<Version>; 2];
+/// The end of the last job of a host. The next job waits for [`COOLDOWN`], unless one of the
+/// [`versions`] changes or the clock is set back.
+struct LastJob {
+    ended_at: Timestamp,
+    versions: [Option<Version>; 2],
+}
 
 impl Issuer {
     /// Runs until it is dropped.
@@ -41,58 +47,57 @@ impl Issuer {
         let mut watch = self.store.watch();
         let mut jobs = JoinSet::new();
         let mut busy_hosts = BTreeSet::new();
-        // The end of the last job of each host, and the versions at that time. The next job waits
-        // for `COOLDOWN`, unless a version changes or the clock is set back.
-        let mut last_jobs: BTreeMap<String, (Timestamp, Versions)> = BTreeMap::new();
+        let mut last_jobs: BTreeMap<String, LastJob> = BTreeMap::new();
         loop {
             let state = self.store.state();
             let now = self.system.now();
             let mut due = due_times(&state);
-            last_jobs.retain(|host, (at, seen)| {
-                due.contains_key(host) && *at <= now && *seen == versions(&state, host)
+            last_jobs.retain(|host, last| {
+                due.contains_key(host)
+                    && last.ended_at <= now
+                    && last.versions == versions(&state, host)
             });
             due.retain(|host, _| !busy_hosts.contains(host));
-            let with_start_time = |(host, at): (String, Timestamp)| {
-                (last_jobs.get(&host).map_or(at, |(end, _)| end.plus(COOLDOWN).max(at)), host)
-            };
-            let mut queue: BTreeSet<_> = due.into_iter().map(with_start_time).collect();
             let mut delay = None;
-            while jobs.len() < JOBS_MAX
-                && delay.is_none()
-                && let Some((at, host)) = queue.pop_first()
+            for (start_at, host) in
+                by_start_time(due, &last_jobs).into_iter().take(JOBS_MAX - jobs.len())
             {
-                if at > now {
-                    delay = Some(at.since(now).min(SLEEP_MAX));
-                } else {
-                    busy_hosts.insert(host.clone());
-                    let this = self.clone();
-                    jobs.spawn(async move { (this.process_host(&host).await, host) });
+                if start_at > now {
+                    delay = Some(start_at.since(now).min(SLEEP_MAX));
+                    break;
                 }
+                busy_hosts.insert(host.clone());
+                let this = self.clone();
+                jobs.spawn(async move { (this.process_host(&host).await, host) });
             }
             monitor.record_run(now, state.version(), jobs.len());
+            // Holding the state during the wait would keep outdated objects in memory.
             drop(state);
             tokio::select! {
                 () = self.wait_for_change(&mut watch, &monitor, jobs.len()) => {}
                 () = tokio::time::sleep(delay.unwrap_or_default()), if delay.is_some() => {}
                 Some(done) = jobs.join_next() => {
+                    // A job is only canceled when the runtime shuts down.
                     let Some((result, host)) = background::joined(done) else { return };
                     if let Err(error) = result {
                         tracing::warn!(host, error = failure::chain(&error), "failed to update a certificate");
                         monitor.record_error(self.system.now(), error);
                     }
                     busy_hosts.remove(&host);
-                    let seen = versions(&self.store.state(), &host);
-                    last_jobs.insert(host, (self.system.now(), seen));
+                    let versions = versions(&self.store.state(), &host);
+                    last_jobs.insert(host, LastJob { ended_at: self.system.now(), versions });
                 }
             }
         }
     }
 
-    /// Waits for a change that can affect certificates.
-    async fn wait_for_change(&self, watch: &mut Watch, monitor: &LoopMonitor, jobs: usize) {
+    /// Waits for a change that can affect certificates, or until the watch has missed changes.
+    async fn wait_for_change(&self, watch: &mut Watch, monitor: &LoopMonitor, job_count: usize) {
         while let Event::Commit(commit) = watch.next().await {
-            monitor.record_run(self.system.now(), commit.version, jobs);
+            // Other commits count as processed, so that the loop does not appear to lag.
+            monitor.record_run(self.system.now(), commit.version, job_count);
             let mut kinds = commit.changes.iter().map(|change| change.object().id().kind());
+            // Nothing can be ordered without an account.
             let has_account =
                 commit.state.cluster().is_some_and(|cluster| cluster.acme_account.is_some());
             if has_account
@@ -107,13 +112,13 @@ impl Issuer {
         while watch.try_next().is_some() {}
     }
 
-    /// Runs the job for a host, or removes its certificate if it is unused and past [`kept_until`].
+    /// Works on the certificate of a host, or removes it if it is unused and past [`kept_until`].
     async fn process_host(&self, host: &str) -> Result<(), Error> {
         let state = self.store.state();
         if is_needed(&state, host) {
-            let job = Job::new(self, &state, host)?;
+            let attempt = Attempt::new(self, &state, host)?;
             drop(state);
-            return Box::pin(job.run()).await;
+            return Box::pin(attempt.run()).await;
         }
         if let Some(old) = state
             .certificate(host)
@@ -135,13 +140,14 @@ pub(crate) fn is_needed(state: &State, host: &str) -> bool {
 }
 
 /// Time until which a certificate without a route is kept. A route that returns finds its
-/// certificate, its open order and its failures, and so costs no quota.
+/// certificate, its open order and its failures, which spares the authority's rate limits.
 fn kept_until(certificate: &Certificate) -> Timestamp {
-    let expiry = certificate.issued.as_ref().map(|issued| issued.not_after).unwrap_or_default();
-    expiry.max(certificate.meta.updated_at.plus(Duration::from_hours(7 * 24)))
+    let earliest = certificate.meta.updated_at.plus(UNUSED_KEPT_MIN);
+    certificate.issued.as_ref().map_or(earliest, |issued| issued.not_after.max(earliest))
 }
 
-/// The time from which each host needs a job. It is zero, so at once, without a certificate.
+/// The time from which each host needs a job. A host without a certificate gets the time zero, and
+/// so is due at once. While ACME is off, only removals are due.
 fn due_times(state: &State) -> BTreeMap<String, Timestamp> {
     let unused = state.certificates().filter(|certificate| !is_needed(state, &certificate.host));
     let mut times: BTreeMap<_, _> =
@@ -157,7 +163,20 @@ fn due_times(state: &State) -> BTreeMap<String, Timestamp> {
     times
 }
 
-fn versions(state: &State, host: &str) -> Versions {
+/// Delays each due time until the cooldown of its host has ended, and sorts the hosts by that time.
+fn by_start_time(
+    due: BTreeMap<String, Timestamp>,
+    last_jobs: &BTreeMap<String, LastJob>,
+) -> BTreeSet<(Timestamp, String)> {
+    let starts = due.into_iter().map(|(host, due_at)| match last_jobs.get(&host) {
+        Some(last) => (due_at.max(last.ended_at.plus(COOLDOWN)), host),
+        None => (due_at, host),
+    });
+    starts.collect()
+}
+
+/// The store versions of the cluster object and of a host's certificate, if they exist.
+fn versions(state: &State, host: &str) -> [Option<Version>; 2] {
     [
         state.cluster().map(|cluster| cluster.meta.version),
         state.certificate(host).map(|certificate| certificate.meta.version),

@@ -1,9 +1,9 @@
-//! The work for one host: asks when to renew, watches its addresses, and orders its certificate.
+//! Obtains and renews the certificate of one host from an ACME certificate authority.
 //!
 //! An order is stored with its key as soon as it exists, so that another attempt or another leader
 //! continues it. The proxies answer the authority's HTTP-01 challenge on their own, from the
-//! thumbprint of the account; the leader only checks that they are ready. [`Job::await_chain`]
-//! follows the status that the authority reports:
+//! hash of the cluster's account key; the leader only checks that they are ready.
+//! [`Attempt::await_chain`] follows the status that the authority reports:
 //!
 //! ```text
 //! no order     create a key and an order, and store both
@@ -15,6 +15,7 @@
 //! ```
 
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -39,49 +40,49 @@ use crate::{Chain, Error, Issuer, schedule};
 
 /// Time limit for an attempt. The next one continues its order.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_mins(3);
-/// Delay between two polls of an order. It doubles from `POLL_MIN` up to `POLL_MAX`.
+/// Delay between two polls of the proxies or an order. For an order, it doubles up to `POLL_MAX`.
 const POLL_MIN: Duration = Duration::from_millis(100);
 const POLL_MAX: Duration = Duration::from_secs(3);
 /// Time that proxies have to learn of a new route.
-const PROXIES_TIMEOUT: Duration = Duration::from_secs(10);
+const ROUTE_PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for the response of one proxy.
-const PROXY_TIMEOUT: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of proxies that are checked before a challenge.
 const PROXIES_MAX: usize = 16;
 /// After so many failures, an order is given up even if the authority has not refused it.
 const FAILURES_PER_ORDER: u32 = 8;
 /// Maximum number of addresses of a host that are stored.
 const ADDRESSES_MAX: usize = 16;
+/// The stored error of a host without addresses. The stored format has no other mark for this case.
 const NO_ADDRESS: &str = "the host has no address in DNS, or the manager's resolver fails";
 
 /// One attempt to order the certificate of a host, or to update the time of its renewal.
-pub(crate) struct Job<'a> {
+pub(crate) struct Attempt<'a> {
     issuer: &'a Issuer,
     authority: Authority,
     store_key: StoreKey,
     /// The hash of the account's key, with which every answer to a challenge ends.
     thumbprint: String,
     http_port: u16,
-    /// The certificate object with the changes of this job.
+    /// The certificate object with the changes of this attempt.
     certificate: Certificate,
     /// The object as it was last read or stored.
     saved: Option<Certificate>,
 }
 
-impl<'a> Job<'a> {
+impl<'a> Attempt<'a> {
     pub(crate) fn new(issuer: &'a Issuer, state: &State, host: &str) -> Result<Self, Error> {
-        let parts = state
-            .cluster()
-            .and_then(|cluster| Some((cluster, cluster.acme()?, cluster.acme_account.as_ref()?)));
-        let (cluster, settings, account) =
-            parts.ok_or_else(|| Error::invalid("the swarm has no authority"))?;
+        let no_authority = || Error::invalid("the swarm has no authority");
+        let cluster = state.cluster().ok_or_else(no_authority)?;
+        let settings = cluster.acme().ok_or_else(no_authority)?;
+        let account = cluster.acme_account.as_ref().ok_or_else(no_authority)?;
         let store_key = StoreKey::try_from(cluster.content_key.bytes())?;
         let certificate = match state.certificate(host) {
             Some(stored) if stored.directory == settings.acme_directory => {
                 Certificate::clone(stored)
             }
-            // With another authority, the order and the failures start again. The issued
-            // certificate serves until it is replaced.
+            // A new host, or one whose authority has changed, starts without an order and failures.
+            // A certificate of the previous authority serves until it is replaced.
             stored => Certificate {
                 id: stored.map_or_else(
                     || CertificateId::generate(&mut issuer.system.random()),
@@ -113,15 +114,21 @@ impl<'a> Job<'a> {
         })
     }
 
+    /// Orders the certificate if that is due, or else updates its renewal time. Stores the result.
     pub(crate) async fn run(mut self) -> Result<(), Error> {
         if self.issued().is_some_and(|issued| issued.renew_at > self.now()) {
             self.request_window().await;
-        } else if self.resolve().await && self.certificate.failures.next_at <= self.now() {
-            let ordered = timeout(ATTEMPT_TIMEOUT, Box::pin(self.order())).await;
-            match ordered.unwrap_or_else(|_| {
-                Err(Error::Unavailable("the authority did not finish the order in time".to_owned()))
-            }) {
+            return self.save().await;
+        }
+        let has_address = self.refresh_addresses().await;
+        if has_address && self.certificate.failures.next_at <= self.now() {
+            let too_slow = "the authority did not finish the order in time";
+            let result = timeout(ATTEMPT_TIMEOUT, Box::pin(self.order()))
+                .await
+                .unwrap_or_else(|_| Err(Error::Unavailable(too_slow.to_owned())));
+            match result {
                 Ok(()) => tracing::info!(host = self.certificate.host, "received a certificate"),
+                // Recording this failure would need the store, too.
                 Err(error @ Error::Store(_)) => return Err(error),
                 Err(error) => self.record_failure(&error),
             }
@@ -141,47 +148,44 @@ impl<'a> Job<'a> {
             .filter(|issued| issued.directory == self.certificate.directory)
     }
 
-    /// The identifier of the issued certificate, for requests about its renewal (RFC 9773).
+    /// The identifier of the issued certificate, for requests about its renewal (RFC 9773). Those
+    /// are optional, so an unreadable certificate only gives `None`.
     fn identifier(&self) -> Option<CertificateIdentifier<'static>> {
-        let chain =
-            Chain::check(&self.unseal(&self.issued()?.pem).ok()?, &self.certificate.host).ok()?;
+        let pem = self.unseal(&self.issued()?.pem).ok()?;
+        let chain = Chain::check(&pem, &self.certificate.host).ok()?;
         CertificateIdentifier::try_from(&chain.leaf).ok()
     }
 
     /// Requests the window in which the authority suggests a renewal. Without an answer, the time
     /// of the renewal stays.
     async fn request_window(&mut self) {
-        let request = async {
-            let client = self.authority.anonymous().await.ok()?;
-            let (info, _) = client.renewal_info(&self.identifier()?).await.ok()?;
-            let window = info.suggested_window;
-            Some(from_unix(window.start.unix_timestamp())..from_unix(window.end.unix_timestamp()))
-        };
-        let window = request.await;
+        let window = self.fetch_window().await;
         let now = self.now();
         if let Some(issued) = &mut self.certificate.issued {
-            schedule::record_window(
-                issued,
-                window,
-                self.authority.retry_after(),
-                self.issuer.system.random_u32(),
-                now,
-            );
+            let random = self.issuer.system.random_u32();
+            schedule::record_window(issued, window, self.authority.retry_after(), random, now);
         }
+    }
+
+    async fn fetch_window(&self) -> Option<Range<Timestamp>> {
+        let client = self.authority.anonymous_account().await.ok()?;
+        let (info, _) = client.renewal_info(&self.identifier()?).await.ok()?;
+        let window = info.suggested_window;
+        Some(from_unix(window.start.unix_timestamp())..from_unix(window.end.unix_timestamp()))
     }
 
     /// Looks up the host in DNS, and returns whether it has an address. New addresses bring the
     /// next attempt forward, because they may have solved the problem.
-    async fn resolve(&mut self) -> bool {
+    async fn refresh_addresses(&mut self) -> bool {
         let Certificate { host, addresses, failures, .. } = &mut self.certificate;
         let found = self.issuer.internet.resolve(host.clone()).await;
         if found.is_empty() {
             NO_ADDRESS.clone_into(&mut failures.error);
             return false;
         }
-        let found = found.into_iter().take(ADDRESSES_MAX).collect();
-        if found != *addresses || failures.error == NO_ADDRESS {
-            *addresses = found;
+        let new_addresses = found.into_iter().take(ADDRESSES_MAX).collect();
+        if new_addresses != *addresses || failures.error == NO_ADDRESS {
+            *addresses = new_addresses;
             schedule::record_new_addresses(failures);
         }
         true
@@ -192,10 +196,10 @@ impl<'a> Job<'a> {
         let now = self.now();
         tracing::warn!(host = self.certificate.host, error = ?text, "failed to order a certificate");
         schedule::record_failure(&mut self.certificate, text, self.authority.retry_after(), now);
-        let failures = &self.certificate.failures;
-        if !matches!(error, Error::Unavailable(_))
-            || failures.count.is_multiple_of(FAILURES_PER_ORDER)
-        {
+        let is_temporary = matches!(error, Error::Unavailable(_));
+        let has_failed_too_often =
+            self.certificate.failures.count.is_multiple_of(FAILURES_PER_ORDER);
+        if !is_temporary || has_failed_too_often {
             self.certificate.order = None;
         }
     }
@@ -203,26 +207,26 @@ impl<'a> Job<'a> {
     /// Continues the open order, or starts one.
     async fn order(&mut self) -> Result<(), Error> {
         let account = self.authority.account().await?;
-        let (mut order, key) = match &self.certificate.order {
+        let (mut order, private_key) = match &self.certificate.order {
             Some(open) => (account.order(open.url.clone()).await?, self.unseal(&open.key)?),
             None => {
-                let key = Plain::new(KeyPair::generate()?.serialize_pem().into_bytes());
+                let private_key = Plain::new(KeyPair::generate()?.serialize_pem().into_bytes());
                 let order = self.new_order(&account).await?;
-                self.certificate.order =
-                    Some(OpenOrder { url: order.url().to_owned(), key: self.seal(key.clone())? });
+                let key = self.seal(private_key.clone())?;
+                self.certificate.order = Some(OpenOrder { url: order.url().to_owned(), key });
                 self.save().await?;
-                (order, key)
+                (order, private_key)
             }
         };
-        let chain = self.await_chain(&mut order, &key).await?;
-        let pem = Plain::new([chain.as_bytes(), b"\n", &key].concat());
+        let chain_pem = self.await_chain(&mut order, &private_key).await?;
+        let pem = Plain::new([chain_pem.as_bytes(), b"\n", &private_key].concat());
         let Chain { not_before, not_after, .. } = Chain::check(&pem, &self.certificate.host)?;
         self.certificate.issued = Some(Issued {
             pem: self.seal(pem)?,
             not_before,
             not_after,
             renew_at: schedule::default_renewal(not_before..not_after, self.now()),
-            ask_at: self.now().plus(Duration::from_hours(1)),
+            ask_at: self.now().plus(schedule::WINDOW_INTERVAL_MIN),
             directory: self.certificate.directory.clone(),
         });
         self.certificate.order = None;
@@ -236,20 +240,22 @@ impl<'a> Job<'a> {
             match account.new_order(&NewOrder::new(&names).replaces(old)).await {
                 // Falls back to an order that replaces nothing: the authority lacks renewal
                 // information, or knows of another replacement, as after the restore of a backup.
-                Err(_) if !self.authority.retry_after().is_set() => {}
+                // After `Retry-After`, however, it wants no further request yet.
+                Err(_) if self.authority.retry_after().is_none() => {}
                 result => return Ok(result?),
             }
         }
         Ok(account.new_order(&NewOrder::new(&names)).await?)
     }
 
-    /// Advances an order from any status until it is valid, and returns its certificate chain.
+    /// Advances an order until it is valid, and acts on each status only once. Returns the
+    /// certificate chain, which the caller must check: it can even be empty.
     async fn await_chain(&self, order: &mut Order, key: &[u8]) -> Result<String, Error> {
         let mut acted_on = None;
         let mut pause = POLL_MIN;
         loop {
             let status = order.state().status;
-            let step = match status {
+            let step_result = match status {
                 OrderStatus::Valid => return Ok(order.certificate().await?.unwrap_or_default()),
                 OrderStatus::Invalid => return Err(Error::Refused(failure_reason(order).await)),
                 OrderStatus::Pending if acted_on != Some(status) => {
@@ -258,16 +264,17 @@ impl<'a> Job<'a> {
                 OrderStatus::Ready if acted_on != Some(status) => self.finalize(order, key).await,
                 _ => Ok(()),
             };
-            if let Err(error @ Error::Unavailable(_)) = step {
+            if let Err(error @ Error::Unavailable(_)) = step_result {
                 return Err(error);
             }
-            sleep(self.authority.retry_after().since(self.now()).max(pause)).await;
+            let requested_pause = self.authority.retry_after().map(|time| time.since(self.now()));
+            sleep(requested_pause.unwrap_or_default().max(pause)).await;
             acted_on = Some(status);
             pause = POLL_MAX.min(2 * pause);
             // The error of a step only counts if the status stays: the authority also refuses a
             // step that the previous leader has just taken.
             if order.refresh().await?.status == status {
-                step?;
+                step_result?;
             }
         }
     }
@@ -275,7 +282,7 @@ impl<'a> Job<'a> {
     async fn accept_challenges(&self, order: &mut Order) -> Result<(), Error> {
         // The order continues after the timeout: the authority only contacts the proxies that DNS
         // names, and a proxy that has not answered may not be among them.
-        drop(timeout(PROXIES_TIMEOUT, self.until_proxies_answer()).await);
+        drop(timeout(ROUTE_PROPAGATION_TIMEOUT, self.until_proxies_answer()).await);
         if !is_needed(&self.issuer.store.state(), &self.certificate.host) {
             return Err(Error::Unavailable("the route was removed during the order".to_owned()));
         }
@@ -301,8 +308,9 @@ impl<'a> Job<'a> {
             let addrs =
                 ready.filter_map(|node| Some(SocketAddr::new(node.status.addr?, self.http_port)));
             let probes: Vec<_> =
-                addrs.take(PROXIES_MAX).map(|addr| self.probe_proxy(addr)).collect();
-            if !probes.is_empty() && !futures::future::join_all(probes).await.contains(&false) {
+                addrs.take(PROXIES_MAX).map(|addr| self.does_proxy_answer(addr)).collect();
+            let answers = futures::future::join_all(probes).await;
+            if !answers.is_empty() && answers.iter().all(|has_answered| *has_answered) {
                 return;
             }
             sleep(POLL_MIN).await;
@@ -311,16 +319,15 @@ impl<'a> Job<'a> {
 
     /// Whether a proxy answers challenges for the host. A timeout also counts, because a firewall
     /// between the nodes can hide the answer.
-    async fn probe_proxy(&self, proxy: SocketAddr) -> bool {
+    async fn does_proxy_answer(&self, proxy: SocketAddr) -> bool {
         let url = format!("http://{proxy}/.well-known/acme-challenge/check-of-the-swarm-leader");
         let builder = http::Request::get(url).header(HOST, &self.certificate.host);
         let Ok(request) = builder.body(Bytes::new()) else {
             // Waiting would not make the request valid.
             return true;
         };
-        let response =
-            timeout(PROXY_TIMEOUT, self.issuer.internet.request(request, String::new())).await;
-        match response {
+        let root_pem = None;
+        match timeout(PROBE_TIMEOUT, self.issuer.internet.request(request, root_pem)).await {
             Ok(Ok(response)) => response.body().trim_ascii().ends_with(self.thumbprint.as_bytes()),
             Ok(Err(_)) => false,
             Err(_timed_out) => true,
@@ -330,6 +337,7 @@ impl<'a> Job<'a> {
     async fn finalize(&self, order: &mut Order, key: &[u8]) -> Result<(), Error> {
         let key = KeyPair::from_pem(str::from_utf8(key).map_err(Error::invalid)?)?;
         let mut request = CertificateParams::new([self.certificate.host.clone()])?;
+        // By default, `rcgen` adds a common name that is not the host.
         request.distinguished_name = DistinguishedName::new();
         Ok(order.finalize_csr(request.serialize_request(&key)?.der()).await?)
     }
@@ -342,13 +350,13 @@ impl<'a> Job<'a> {
         Ok(self.store_key.open(&key_context(&self.certificate.host), sealed.bytes())?)
     }
 
-    /// Stores the certificate object if this job has changed it. This can overwrite a concurrent
-    /// change, which can only be a request for a retry.
+    /// Stores the certificate object if this attempt has changed it. That can only overwrite a
+    /// concurrent `swarmctl route retry`, which requests an attempt like this one.
     async fn save(&mut self) -> Result<(), Error> {
-        let stored = self.issuer.store.state().certificate(&self.certificate.host).cloned();
         if self.saved.as_ref() == Some(&self.certificate) {
             return Ok(());
         }
+        let stored = self.issuer.store.state().certificate(&self.certificate.host).cloned();
         let new = self.certificate.clone();
         let action = match stored {
             Some(stored) => Action::Update(Certificate { meta: stored.meta, ..new }.into()),
@@ -360,7 +368,7 @@ impl<'a> Job<'a> {
     }
 }
 
-/// Why an order is invalid.
+/// Why an order is invalid. It is for one host, and so has only one authorization.
 async fn failure_reason(order: &mut Order) -> String {
     let order_error = order.state().error.as_ref().map(detail);
     let challenge_error = order.authorizations().next().await.and_then(|authorization| {

@@ -1,6 +1,8 @@
-//! When certificates are ordered. The limits are below those of Let's Encrypt: five failures of a
-//! name in an hour, and 1,152 in a row, of which one is forgiven each day. An authority is
-//! identified by the URL of its `directory`, and the time zero means "at once".
+//! When certificates are ordered and renewed. A returned time of zero means "at once".
+//!
+//! A failed order is repeated after 1, 5, 15 and 60 minutes, then every 6 hours, and after a week
+//! daily. This respects the rate limits of Let's Encrypt: five failures of a name in an hour, and
+//! 1,152 in a row, of which one is forgiven each day.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -10,12 +12,17 @@ use types::{Certificate, Timestamp};
 
 const HOUR: Duration = Duration::from_hours(1);
 const DAY: Duration = Duration::from_hours(24);
-const FAILURES_PER_HOUR: usize = 4;
+const FAILURES_PER_HOUR_MAX: usize = 4;
 /// Number of failures after which new DNS addresses no longer bring the next attempt forward,
 /// because the addresses of a CDN change all the time.
 const EARLY_RETRIES_FAILURES_MAX: u32 = 50;
+/// Limits of the time between two requests for a renewal window, whatever the authority wants.
+pub(crate) const WINDOW_INTERVAL_MIN: Duration = HOUR;
+const WINDOW_INTERVAL_MAX: Duration = DAY;
+const WINDOW_INTERVAL_DEFAULT: Duration = Duration::from_hours(6);
 
-/// The time of the next order at this authority.
+/// The time of the next order at the authority with this directory URL: the later of the renewal
+/// and the retry after a failure.
 #[must_use]
 pub fn order_at(certificate: &Certificate, directory: &str) -> Timestamp {
     let issued = certificate.issued.as_ref().filter(|issued| issued.directory == directory);
@@ -23,8 +30,9 @@ pub fn order_at(certificate: &Certificate, directory: &str) -> Timestamp {
     issued.map(|issued| issued.renew_at).max(retry_at).unwrap_or_default()
 }
 
-/// The time from which the host needs work. Without a certificate from this authority it always
-/// does, so that its DNS addresses are watched between failed orders.
+/// The time from which the host needs an order or a new renewal window. That is always so until
+/// both the certificate and the last attempt are from this authority, so that the host's DNS
+/// addresses are watched between failed orders.
 pub(crate) fn due_at(certificate: &Certificate, directory: &str) -> Timestamp {
     let issued = certificate
         .issued
@@ -37,21 +45,17 @@ pub(crate) fn due_at(certificate: &Certificate, directory: &str) -> Timestamp {
 pub(crate) fn record_failure(
     certificate: &mut Certificate,
     error: String,
-    retry_after: Timestamp,
+    retry_after: Option<Timestamp>,
     now: Timestamp,
 ) {
-    // The delay is 1/48 of the lifetime, within limits, because a private authority can issue
-    // certificates for a day, which must not expire between two attempts.
-    let lifetime =
-        certificate.issued.as_ref().map(|issued| issued.not_after.since(issued.not_before));
-    let long_delay = lifetime.map_or(6 * HOUR, |time| (time / 48).clamp(HOUR / 4, 6 * HOUR));
+    let long_delay = long_delay(certificate.issued.as_ref());
     let failures = &mut certificate.failures;
     if failures.count == 0 {
         failures.first_at = now;
     }
     failures.count += 1;
     failures.recent.push(now);
-    failures.recent.drain(..failures.recent.len().saturating_sub(FAILURES_PER_HOUR));
+    failures.recent.drain(..failures.recent.len().saturating_sub(FAILURES_PER_HOUR_MAX));
     let delay = match failures.count {
         1 => Duration::from_mins(1),
         2 => Duration::from_mins(5),
@@ -61,15 +65,24 @@ pub(crate) fn record_failure(
         _ => DAY,
     };
     failures.error = error;
-    failures.retry_after = retry_after;
+    failures.retry_after = retry_after.unwrap_or_default();
     failures.next_at = now.plus(delay).max(earliest(failures));
+}
+
+/// The delay after many failures: 1/48 of the lifetime, within limits, because a private authority
+/// can issue certificates for a day, which must not expire between two attempts.
+fn long_delay(issued: Option<&Issued>) -> Duration {
+    const MIN: Duration = Duration::from_mins(15);
+    const MAX: Duration = Duration::from_hours(6);
+    issued.map_or(MAX, |issued| (issued.not_after.since(issued.not_before) / 48).clamp(MIN, MAX))
 }
 
 /// The earliest time for the next attempt that respects the hourly limit and `Retry-After`.
 #[must_use]
 pub fn earliest(failures: &Failures) -> Timestamp {
-    let oldest = failures.recent.iter().rev().nth(FAILURES_PER_HOUR - 1);
-    oldest.map(|at| at.plus(HOUR)).unwrap_or_default().max(failures.retry_after)
+    // At the limit, the next attempt waits until the oldest of these failures is an hour old.
+    let oldest = failures.recent.iter().rev().nth(FAILURES_PER_HOUR_MAX - 1);
+    oldest.map_or(failures.retry_after, |time| time.plus(HOUR).max(failures.retry_after))
 }
 
 /// Brings the next attempt forward, because new DNS addresses may have solved the problem.
@@ -83,15 +96,17 @@ pub(crate) fn record_new_addresses(failures: &mut Failures) {
 /// never immediate, so that a wrong clock does not cause one order after the other.
 pub(crate) fn default_renewal(validity: Range<Timestamp>, now: Timestamp) -> Timestamp {
     let third = validity.end.since(validity.start) / 3;
-    validity.start.plus(2 * third).max(now.plus(third.min(2 * DAY)))
+    let after_two_thirds = validity.start.plus(2 * third);
+    let pause_min = third.min(2 * DAY);
+    after_two_thirds.max(now.plus(pause_min))
 }
 
-/// Sets the renewal to a time in the window that the authority suggests (RFC 9773), if there is
-/// one. `ask_at` is the time at which the authority wants the next request for a window.
+/// Sets the renewal to a time in the window that the authority suggests (RFC 9773), unless the
+/// certificate could expire before it. The authority wants the next request at `retry_after`.
 pub(crate) fn record_window(
     issued: &mut Issued,
     window: Option<Range<Timestamp>>,
-    ask_at: Timestamp,
+    retry_after: Option<Timestamp>,
     random: u32,
     now: Timestamp,
 ) {
@@ -99,20 +114,17 @@ pub(crate) fn record_window(
         window.filter(|window| !window.is_empty() && window.end <= issued.not_after)
     {
         // A random time in the window spreads the renewals of all clients.
-        issued.renew_at =
-            window.start.plus(window.end.since(window.start) / 1000 * (random % 1000));
+        let permille = random % 1000;
+        issued.renew_at = window.start.plus(window.end.since(window.start) / 1000 * permille);
     }
-    issued.ask_at = if ask_at.is_set() {
-        ask_at.clamp(now.plus(HOUR), now.plus(DAY))
-    } else {
-        now.plus(6 * HOUR)
+    issued.ask_at = match retry_after {
+        Some(time) => time.clamp(now.plus(WINDOW_INTERVAL_MIN), now.plus(WINDOW_INTERVAL_MAX)),
+        None => now.plus(WINDOW_INTERVAL_DEFAULT),
     };
 }
 
 #[cfg(test)]
 mod tests {
-    use types::certificate::Issued;
-
     use super::*;
 
     #[test]
@@ -136,8 +148,9 @@ mod tests {
             failures: Failures::default(),
         };
         let mut now = start;
+        // The delays are 1, 5 and 15 minutes, and then 30, which is 1/48 of the day.
         for _ in 0..10 {
-            record_failure(&mut certificate, String::new(), Timestamp::default(), now);
+            record_failure(&mut certificate, String::new(), None, now);
             now = certificate.failures.next_at;
         }
         assert!(now.since(start) < 5 * HOUR, "{now}");

@@ -1,4 +1,4 @@
-//! The issuer with an authority of the test, in simulated time.
+//! Tests the issuer against a fake ACME authority in simulated time, and the check of certificates.
 
 mod authority;
 
@@ -24,7 +24,9 @@ const MINUTE: Duration = Duration::from_mins(1);
 const HOUR: Duration = Duration::from_hours(1);
 const DAY: Duration = Duration::from_hours(24);
 const HOST: &str = "shop.example.com";
+const STORE_KEY: [u8; 32] = [7; 32];
 
+/// The issuer of a cluster and its authority, with the time at which the test began.
 struct World {
     issuer: Issuer,
     authority: Arc<TestAuthority>,
@@ -32,7 +34,7 @@ struct World {
 }
 
 impl World {
-    /// A cluster with an account and a route.
+    /// A cluster with a new account, and a route for [`HOST`], which has an address in DNS.
     async fn new() -> Self {
         let start = Timestamp::now();
         let instant = Instant::now();
@@ -44,13 +46,13 @@ impl World {
             acme_directory: format!("{URL}/directory"),
             ..RouteSettings::default()
         };
-        let key = StoreKey::try_from(&[7; 32][..]).unwrap();
+        let key = StoreKey::try_from(&STORE_KEY[..]).unwrap();
         let (account, terms) =
             register(authority.clone(), system.clone(), &settings, None, &key).await.unwrap();
         assert_eq!(terms, "terms");
-        authority.records().requests.clear();
+        authority.records().request_times.clear();
         let mut cluster = Cluster {
-            content_key: SecretBytes::new(vec![7; 32]),
+            content_key: SecretBytes::new(STORE_KEY.to_vec()),
             acme_account: Some(account),
             feature_level: FEATURE_LEVEL,
             ..testing::cluster()
@@ -87,7 +89,7 @@ impl World {
         self.apply(Action::Remove { id, version: None }).await;
     }
 
-    /// Runs a new leader for this time.
+    /// Runs a new leader until the timeout stops it.
     async fn run_leader(&self, time: Duration) {
         timeout(time, self.issuer.run(LoopMonitor::default())).await.unwrap_err();
     }
@@ -108,14 +110,14 @@ impl World {
 async fn leader_lost_at_any_request_leaves_one_certificate() {
     let undisturbed = World::new().await;
     undisturbed.run_leader(MINUTE).await;
-    let requests = undisturbed.authority.records().requests.clone();
-    assert!(requests.len() >= 10);
+    let request_times = undisturbed.authority.records().request_times.clone();
+    assert!(request_times.len() >= 10, "an order takes many requests");
     // For each request of that run, a leader stops while it awaits the response. Its successor must
     // get the certificate, and only one order may get past "pending".
-    for at in requests {
+    for request_time in request_times {
         let world = World::new().await;
-        let until = world.start.plus(at.since(undisturbed.start) + LATENCY / 2);
-        world.run_leader(until.since(world.issuer.system.now())).await;
+        let stop_at = world.start.plus(request_time.since(undisturbed.start) + LATENCY / 2);
+        world.run_leader(stop_at.since(world.issuer.system.now())).await;
         let state = world.issuer.store.state();
         assert!(state.certificates().all(|certificate| certificate.issued.is_none()));
         world.run_leader(MINUTE / 2).await;
@@ -125,6 +127,7 @@ async fn leader_lost_at_any_request_leaves_one_certificate() {
     }
 }
 
+/// The retries respect the rate limits of Let's Encrypt, and finally succeed without a user.
 #[tokio::test(start_paused = true)]
 async fn month_of_failures_stays_within_the_limits_and_ends_alone() {
     let world = World::new().await;
@@ -136,25 +139,27 @@ async fn month_of_failures_stays_within_the_limits_and_ends_alone() {
     let times = world.order_times(MINUTE);
     let minutes_between: Vec<u64> = times.windows(2).map(|pair| pair[1] - pair[0]).collect();
     // After four short delays, attempts come every 6 hours for a week, and then daily.
-    let expected = [1, 5, 15, 60].into_iter().chain([360; 28]).chain([1440; 22]);
-    assert_eq!(minutes_between.len(), 54, "{minutes_between:?}");
-    assert!(
-        expected.zip(&minutes_between).all(|(least, pause)| (least..least + 3).contains(pause)),
-        "{minutes_between:?}"
-    );
+    let expected: Vec<u64> =
+        [1, 5, 15, 60].into_iter().chain([6 * 60; 4 * 7]).chain([24 * 60; 22]).collect();
+    assert_eq!(minutes_between.len(), expected.len(), "{minutes_between:?}");
+    let tolerance = 3;
+    for (least, pause) in expected.into_iter().zip(&minutes_between) {
+        assert!((least..least + tolerance).contains(pause), "{minutes_between:?}");
+    }
     assert_eq!(world.certificate().failures.error, "port 80 timed out");
     world.authority.records().fails_validation = false;
     world.run_leader(DAY).await;
-    assert!(world.certificate().issued.is_some() && world.certificate().failures.count == 0);
+    assert!(world.certificate().issued.is_some());
+    assert_eq!(world.certificate().failures.count, 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn changed_addresses_advance_four_attempts_in_an_hour() {
+async fn changed_dns_answers_cause_at_most_four_early_retries_in_an_hour() {
     let world = World::new().await;
     // In the first hour, the host has no address in DNS, so nothing is ordered.
     world.authority.records().addresses.clear();
     world.run_leader(HOUR).await;
-    assert_eq!(world.authority.records().requests, []);
+    assert_eq!(world.authority.records().request_times, []);
     world.authority.records().fails_validation = true;
     for last_octet in 0..60 {
         world.authority.records().addresses = [[192, 0, 2, last_octet].into()].into();
@@ -170,11 +175,12 @@ async fn outage_keeps_the_expired_certificate_and_respects_retry_after() {
     let issued = world.certificate().issued.clone();
     sleep(100 * DAY).await;
     // The second value is `u64::MAX`, which is capped at a week.
-    for (header, pause) in [("7200", 2 * HOUR), ("18446744073709551615", 7 * DAY)] {
-        world.authority.records().outage = Some(header);
-        world.authority.records().requests.clear();
+    for (retry_after, pause) in [("7200", 2 * HOUR), ("18446744073709551615", 7 * DAY)] {
+        world.authority.records().outage = Some(retry_after);
+        world.authority.records().request_times.clear();
+        // The leader stops just before its second request is due.
         world.run_leader(pause - MINUTE).await;
-        assert_eq!(world.authority.records().requests.len(), 1);
+        assert_eq!(world.authority.records().request_times.len(), 1);
         assert_eq!(world.certificate().issued, issued);
     }
     world.authority.records().outage = None;
@@ -182,17 +188,20 @@ async fn outage_keeps_the_expired_certificate_and_respects_retry_after() {
     assert_eq!(world.order_times(DAY), [0, 107], "100 days of sleep, and a week of outage");
 }
 
+/// An authority with renewal information (RFC 9773) suggests a window for the renewal, and the new
+/// order then names the certificate that it `replaces`.
 #[tokio::test(start_paused = true)]
 async fn renewal_is_in_the_window_of_the_authority_or_after_two_thirds() {
     let world = World::new().await;
+    // Certificates last 90 days, so without a window the first one is renewed on day 60.
     world.run_leader(61 * DAY).await;
     world.authority.records().window =
         Some(world.start.plus(63 * DAY)..world.start.plus(63 * DAY + HOUR / 2));
+    // The leader runs until shortly after the end of the window.
     world.run_leader(2 * DAY + 50 * MINUTE).await;
-    // Certificates last 90 days: day 60 is the default renewal, and day 63 is in the window.
     assert_eq!(world.order_times(DAY), [0, 60, 63]);
     let replaces: Vec<_> =
-        world.authority.records().orders.iter().map(|order| order.replaces.is_string()).collect();
+        world.authority.records().orders.iter().map(|order| !order.replaces.is_null()).collect();
     assert_eq!(replaces, [false, false, true], "`replaces` needs renewal information");
 }
 
@@ -205,24 +214,25 @@ async fn certificate_outlives_its_route_until_it_expires() {
     world.deploy(HOST).await;
     world.run_leader(MINUTE).await;
     world.remove_service().await;
+    // Together with the 30 days above, this exceeds the lifetime of 90 days.
     world.run_leader(61 * DAY).await;
     assert_eq!(world.order_times(DAY), [0]);
     assert_eq!(world.issuer.store.state().certificates().count(), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn four_orders_are_open_and_another_authority_replaces_all() {
+async fn hosts_are_ordered_four_at_a_time_and_again_from_a_new_authority() {
     let world = World::new().await;
     world.remove_service().await;
     world.deploy("a.test a.test/path b.test c.test d.test e.test f.test,tls=off").await;
     world.run_leader(Duration::from_secs(5)).await;
-    assert_eq!(world.order_times(DAY).len(), 4, "at most four hosts are served at a time");
+    assert_eq!(world.authority.records().orders.len(), 4, "at most four orders at a time");
     world.run_leader(MINUTE).await;
     let mut cluster = Cluster::clone(world.issuer.store.state().cluster().unwrap());
     cluster.spec.routes.as_mut().unwrap().acme_directory += "/other";
     world.apply(Action::Update(cluster.into())).await;
     world.run_leader(MINUTE).await;
-    assert_eq!(world.order_times(DAY).len(), 10, "five hosts with TLS, two authorities");
+    assert_eq!(world.authority.records().orders.len(), 10, "five TLS hosts, two authorities");
 }
 
 #[test]
@@ -230,24 +240,24 @@ fn own_certificate_needs_its_key_and_the_host() {
     let generate = || rcgen::generate_simple_self_signed(["*.Example.com".to_owned()]).unwrap();
     let own = generate();
     let other_key = generate().signing_key.serialize_pem();
-    let chain = own.cert.pem();
+    let leaf = own.cert.pem();
     let key = own.signing_key.serialize_pem();
-    let saved_on_windows = format!("\u{feff}{}{chain}", key.trim()).replace('\n', "\r\n");
+    let saved_on_windows = format!("\u{feff}{}{leaf}", key.trim()).replace('\n', "\r\n");
+    let indented = (leaf.clone() + &key).replace('\n', "\n  \t");
+    let unrelated_first = generate().cert.pem() + &leaf + &key;
+    let truncated_key = &key[..100];
+    let encrypted_key = key.replacen('\n', "\nProc-Type: 4,ENCRYPTED\n", 1);
     for (pem, host, problem) in [
         (saved_on_windows, HOST, None),
-        ((chain.clone() + &key).replace('\n', "\n  \t"), HOST, None),
-        (generate().cert.pem() + &chain + &key, HOST, None),
-        (chain.clone() + &key[..100], HOST, Some("-----END is missing")),
-        (
-            chain.clone() + &key.replacen('\n', "\nProc-Type: 4,ENCRYPTED\n", 1),
-            HOST,
-            Some("remove the passphrase"),
-        ),
-        (chain.clone() + &key, "*.example.com", None),
-        (chain.clone() + &key, "example.com", Some("not for example.com")),
-        (chain.clone() + &key, "a.b.example.com", Some("not for a.b.example.com")),
-        (chain.clone() + &other_key, HOST, Some("does not belong to the key")),
-        (chain, HOST, Some("no unencrypted key")),
+        (indented, HOST, None),
+        (unrelated_first, HOST, None),
+        (leaf.clone() + truncated_key, HOST, Some("-----END is missing")),
+        (leaf.clone() + &encrypted_key, HOST, Some("remove the passphrase")),
+        (leaf.clone() + &key, "*.example.com", None),
+        (leaf.clone() + &key, "example.com", Some("not for example.com")),
+        (leaf.clone() + &key, "a.b.example.com", Some("not for a.b.example.com")),
+        (leaf.clone() + &other_key, HOST, Some("does not belong to the key")),
+        (leaf, HOST, Some("no unencrypted key")),
         (key, HOST, Some("no certificate")),
     ] {
         match (Chain::check(pem.as_bytes(), host), problem) {

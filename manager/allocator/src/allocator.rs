@@ -2,25 +2,28 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ipnet::IpNet;
 use store::subnets::SubnetAllocator;
 use store::{
-    Action, Allocations, Change, Object, Plan, PlanContext, Planner, State, without_delaying_raft,
+    Action, AddressOwner, Allocations, Change, Object, Plan, PlanContext, Planner, State,
+    without_delaying_raft,
 };
-use types::network::{NetworkTarget, PublishMode, Subnet};
+use types::network::{NetworkTarget, PublishMode, PublishedPort, Subnet};
 use types::{Network, NetworkId, Service, ServiceId, Task, TaskId, TaskState, Timestamp};
 
+use crate::ingress_move::IngressMove;
 use crate::{service, task};
 
 /// Allocates subnets, virtual IPs, ports and task addresses, and moves NEW tasks to PENDING.
 #[derive(Debug, Default)]
 pub struct Allocator {
-    /// Networks without subnets.
-    networks: BTreeSet<NetworkId>,
+    /// Networks that may need subnets. The plan drops those for which [`lacks_subnets`] is false.
+    dirty_networks: BTreeSet<NetworkId>,
     /// Services whose endpoint may be outdated.
-    services: BTreeSet<ServiceId>,
+    dirty_services: BTreeSet<ServiceId>,
     /// NEW tasks.
-    tasks: BTreeSet<TaskId>,
-    /// Whether the ingress subnet must be checked for conflicts with the networks of the machines.
+    dirty_tasks: BTreeSet<TaskId>,
+    /// Whether the ingress subnet must be compared with the subnets that nodes report as their own.
     is_ingress_dirty: bool,
 }
 
@@ -28,23 +31,20 @@ impl Planner for Allocator {
     fn observe(&mut self, change: &Change) {
         match &change.new {
             Some(Object::Task(task)) if is_new(task) => {
-                self.tasks.insert(task.id);
+                self.dirty_tasks.insert(task.id);
             }
             Some(Object::Service(service)) => {
-                self.services.insert(service.id);
+                self.dirty_services.insert(service.id);
             }
             Some(Object::Network(network)) if network.subnets.is_empty() => {
-                self.networks.insert(network.id);
+                self.dirty_networks.insert(network.id);
             }
             Some(Object::Network(network)) => self.is_ingress_dirty |= network.spec.ingress,
             Some(Object::Node(node)) => {
-                let old = match &change.old {
-                    Some(Object::Node(old)) => old.description.as_ref(),
-                    _ => None,
-                };
-                let new = node.description.as_ref();
-                self.is_ingress_dirty |= old.map(|description| &description.network)
-                    != new.map(|description| &description.network);
+                let old = change.old.as_ref().and_then(Object::as_node);
+                let before = old.and_then(|old_node| old_node.description.as_ref());
+                self.is_ingress_dirty |= before.map(|description| &description.network)
+                    != node.description.as_ref().map(|description| &description.network);
             }
             Some(
                 Object::Task(_)
@@ -60,26 +60,24 @@ impl Planner for Allocator {
 
     fn resync(&mut self, state: &State) {
         let tasks = state.tasks().filter(|task| is_new(task));
-        self.tasks = tasks.map(|task| task.id).collect();
-        self.services = state.services().map(|service| service.id).collect();
-        self.networks = state.networks().map(|network| network.id).collect();
+        self.dirty_tasks = tasks.map(|task| task.id).collect();
+        self.dirty_services = state.services().map(|service| service.id).collect();
+        self.dirty_networks = state.networks().map(|network| network.id).collect();
         self.is_ingress_dirty = true;
     }
 
-    /// Objects stay marked until the state shows that their plan was applied. Therefore a failed
+    /// Objects stay dirty until the state shows that their plan was applied. Therefore a failed
     /// allocation is retried after each commit, which may have released resources.
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
         let mut pass = AllocationPass::new(context.state, context.now);
         let mut plan = Plan::default();
-        pass.allocate_networks(&mut self.networks, &mut plan);
-        let services = pass.allocate_services(&mut self.services);
-        let tasks =
-            without_delaying_raft(self.tasks.len(), || pass.allocate_tasks(&mut self.tasks));
-        plan.add_independent(services);
-        plan.add_independent(tasks);
+        pass.allocate_networks(&mut self.dirty_networks, &mut plan);
+        plan.add_independent(pass.allocate_services(&mut self.dirty_services));
+        // Many tasks take long to allocate, which must not block a thread that Raft needs.
+        let tasks = &mut self.dirty_tasks;
+        plan.add_independent(without_delaying_raft(tasks.len(), || pass.allocate_tasks(tasks)));
         if self.is_ingress_dirty {
-            let is_settled = pass.move_ingress(&mut plan);
-            self.is_ingress_dirty = !is_settled;
+            self.is_ingress_dirty = pass.move_ingress(&mut plan) == IngressMove::InProgress;
         }
         plan
     }
@@ -89,14 +87,14 @@ fn is_new(task: &Task) -> bool {
     task.status.state == TaskState::New
 }
 
-/// A single planning pass: the committed state, and the allocations of this pass.
+/// A planning pass: the committed state, and a copy of its allocations that the pass extends.
 pub(crate) struct AllocationPass<'a> {
     pub(crate) state: &'a State,
     now: Timestamp,
     pub(crate) allocations: Allocations,
     pub(crate) ingress: Option<&'a Network>,
-    /// Networks and services for which the allocation failed, with the reason.
-    exhausted_networks: BTreeMap<NetworkId, String>,
+    /// Why a network has no subnet or no free address.
+    failed_networks: BTreeMap<NetworkId, String>,
     failed_services: BTreeMap<ServiceId, AllocationError>,
 }
 
@@ -116,7 +114,7 @@ impl<'a> AllocationPass<'a> {
             now,
             allocations: state.allocations().clone(),
             ingress: state.ingress().map(|network| &**network),
-            exhausted_networks: BTreeMap::new(),
+            failed_networks: BTreeMap::new(),
             failed_services: BTreeMap::new(),
         }
     }
@@ -138,23 +136,23 @@ impl<'a> AllocationPass<'a> {
                 }
                 Err(error) => {
                     let name = &network.spec.name;
-                    self.exhausted_networks
+                    self.failed_networks
                         .insert(network.id, format!("network {name} has no subnet: {error}"));
                 }
             }
         }
     }
 
-    /// Allocates endpoints for services whose settings have changed.
+    /// Allocates endpoints for services whose settings have changed. A service stays in `dirty`
+    /// until it is removed or its stored endpoint is up to date.
     fn allocate_services(&mut self, dirty: &mut BTreeSet<ServiceId>) -> Vec<Action> {
         let mut actions = vec![];
         dirty.retain(|id| {
             let Some(service) = self.state.service(*id) else { return false };
-            if service::has_endpoint(service, self.ingress) {
+            if service::is_endpoint_known_current(service, self.ingress) {
                 return false;
             }
-            match service::endpoint(self, service) {
-                // `has_endpoint` also expects virtual IPs on node-local networks, which get none.
+            match service::allocate_endpoint(self, service) {
                 Ok(endpoint) if endpoint == service.endpoint => return false,
                 Ok(endpoint) => actions.push(Action::ServiceEndpoint { service: *id, endpoint }),
                 Err(error) => {
@@ -174,25 +172,24 @@ impl<'a> AllocationPass<'a> {
         tasks.filter_map(|task| self.allocate_task(task)).collect()
     }
 
+    /// The next action for a task; `None` if it awaits a commit, or already shows why it waits.
     fn allocate_task(&mut self, task: &Task) -> Option<Action> {
         let service = match self.state.service(task.service_id) {
             Some(service) if task.is_runnable() => service,
             // A task that will not run needs no resources, and only has to reach a final state.
-            _ => return Some(task::allocated(task, vec![], vec![], self.now)),
+            _ => return Some(task::pending_action(task, vec![], vec![], self.now)),
         };
-        let error = match self.failed_services.get(&service.id).cloned() {
-            Some(error) => error,
-            None => match task::attachments(self, task, service) {
-                Ok(attachments) => {
-                    let ports = host_ports(service);
-                    return Some(task::allocated(task, attachments, ports, self.now));
-                }
-                Err(error) => error,
-            },
+        let allocated = match self.failed_services.get(&service.id).cloned() {
+            Some(error) => Err(error),
+            None => task::allocate_attachments(self, task, service),
         };
-        match error {
-            AllocationError::NotYet => None,
-            AllocationError::Unavailable(reason) => task::waiting(task, reason, self.now),
+        let now = self.now;
+        match allocated {
+            Ok(attachments) => {
+                Some(task::pending_action(task, attachments, host_ports(service), now))
+            }
+            Err(AllocationError::NotYet) => None,
+            Err(AllocationError::Unavailable(reason)) => task::waiting_action(task, reason, now),
         }
     }
 
@@ -201,39 +198,40 @@ impl<'a> AllocationPass<'a> {
         &self,
         service: &Service,
     ) -> Result<Option<&'a Network>, AllocationError> {
-        match self.ingress {
-            _ if !service.spec.needs_ingress() => Ok(None),
-            Some(network) => Ok(Some(network)),
-            None => Err(AllocationError::Unavailable("no ingress network exists".to_owned())),
+        if !service.spec.needs_ingress() {
+            return Ok(None);
         }
+        let missing = || AllocationError::Unavailable("no ingress network exists".to_owned());
+        self.ingress.ok_or_else(missing).map(Some)
     }
 
     /// Allocates addresses of a network, one per address family. All of them are from the same
     /// segment, which consists of the subnets with the same VXLAN ID (VNI).
-    pub(crate) fn allocate(
+    pub(crate) fn allocate_addresses(
         &mut self,
         network: &Network,
-        owner: store::AddressOwner,
-    ) -> Result<Vec<ipnet::IpNet>, AllocationError> {
-        if let Some(reason) = self.exhausted_networks.get(&network.id) {
+        owner: AddressOwner,
+    ) -> Result<Vec<IpNet>, AllocationError> {
+        if let Some(reason) = self.failed_networks.get(&network.id) {
             return Err(AllocationError::Unavailable(reason.clone()));
         }
         if network.subnets.is_empty() {
             return Err(AllocationError::NotYet);
         }
-        let mut tried = BTreeSet::new();
-        let vnis = network.subnets.iter().map(|subnet| subnet.vni);
-        for vni in vnis.filter(|vni| tried.insert(*vni)) {
+        let mut tried_vnis = BTreeSet::new();
+        for vni in network.subnets.iter().map(|subnet| subnet.vni) {
+            if !tried_vnis.insert(vni) {
+                continue;
+            }
             let segment = network.subnets.iter().filter(|subnet| subnet.vni == vni);
             if let Some(addresses) = self.take_in_segment(network, segment, owner) {
                 return Ok(addresses);
             }
         }
-        let reason = self
-            .allocations
-            .exhaustion(network)
-            .unwrap_or_else(|| format!("network {} has no free address", network.spec.name));
-        self.exhausted_networks.insert(network.id, reason.clone());
+        let message = self.allocations.exhaustion(network);
+        let reason =
+            message.unwrap_or_else(|| format!("network {} has no free address", network.spec.name));
+        self.failed_networks.insert(network.id, reason.clone());
         Err(AllocationError::Unavailable(reason))
     }
 
@@ -242,9 +240,9 @@ impl<'a> AllocationPass<'a> {
         &mut self,
         network: &Network,
         segment: impl Iterator<Item = &'s Subnet>,
-        owner: store::AddressOwner,
-    ) -> Option<Vec<ipnet::IpNet>> {
-        let mut addresses: Vec<ipnet::IpNet> = vec![];
+        owner: AddressOwner,
+    ) -> Option<Vec<IpNet>> {
+        let mut addresses: Vec<IpNet> = vec![];
         for subnet in segment {
             let Some(address) = self.allocations.take(network, subnet, owner) else {
                 for taken in addresses {
@@ -252,15 +250,15 @@ impl<'a> AllocationPass<'a> {
                 }
                 return None;
             };
-            let net = ipnet::IpNet::new(address, subnet.subnet.prefix_len());
-            addresses.push(net.expect("the prefix is of an address of the same family"));
+            let with_prefix = IpNet::new(address, subnet.subnet.prefix_len());
+            addresses.push(with_prefix.expect("an address has the family of its subnet"));
         }
         Some(addresses)
     }
 
     /// Finds the network of a service spec. Returns `None` for predefined networks, which are not
     /// stored.
-    pub(crate) fn network(
+    pub(crate) fn resolve_network(
         &self,
         target: &NetworkTarget,
     ) -> Result<Option<&'a Network>, AllocationError> {
@@ -269,18 +267,17 @@ impl<'a> AllocationPass<'a> {
             NetworkTarget::Id(id) => self.state.network(*id),
             NetworkTarget::Unresolved(_) => None,
         };
-        match network {
-            Some(network) => Ok(Some(network)),
-            None => Err(AllocationError::Unavailable(format!("network {target} does not exist"))),
-        }
+        let missing = || AllocationError::Unavailable(format!("network {target} does not exist"));
+        network.ok_or_else(missing).map(Some)
     }
 }
 
+/// Node-local networks, and those that only hold the configuration for others, need no subnets.
 fn lacks_subnets(network: &Network) -> bool {
     network.subnets.is_empty() && network.spec.driver.is_global() && !network.spec.config_only
 }
 
-fn host_ports(service: &Service) -> Vec<types::network::PublishedPort> {
+fn host_ports(service: &Service) -> Vec<PublishedPort> {
     let ports = service.spec.endpoint.ports.iter();
     ports.filter(|port| port.mode == PublishMode::Host).cloned().collect()
 }

@@ -6,13 +6,13 @@ use store::{Action, Change, Object, Plan, PlanContext, Planner, State};
 use types::id::RandomSource;
 use types::{Cluster, SecretBytes};
 
-/// Rotation period, as in Swarm.
+/// Rotation period, as in Docker's swarm mode.
 const PERIOD: Duration = Duration::from_secs(12 * 3600);
 /// Number of keys that every node has: the current one, the previous one and the next one. Nodes
 /// therefore do not have to switch at the same time.
 const KEY_COUNT: usize = 3;
 
-/// Generates and rotates the gossip keys.
+/// Generates and rotates the gossip keys. It tracks no changes: each plan reads the cluster object.
 #[derive(Debug, Default)]
 pub struct GossipKeys;
 
@@ -24,7 +24,8 @@ impl Planner for GossipKeys {
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
         let mut plan = Plan::default();
         let Some(cluster) = context.state.cluster() else { return plan };
-        let due = cluster.gossip_keys_at.plus(PERIOD);
+        let rotated_at = cluster.gossip_keys_at;
+        let due = rotated_at.plus(PERIOD);
         if cluster.gossip_keys.len() == KEY_COUNT && context.now < due {
             plan.wake_at_latest(due);
             return plan;
@@ -39,16 +40,13 @@ impl Planner for GossipKeys {
 }
 
 /// Makes the next key the current one, keeps the current one for decryption, removes the previous
-/// one, and generates another next key.
+/// one, and generates another next key. A new cluster has no keys, and gets a full set.
 fn rotated(keys: &[SecretBytes], random: &mut dyn RandomSource) -> Vec<SecretBytes> {
-    let mut fresh = || {
-        let mut key = random.bytes().to_vec();
-        key.extend(random.bytes());
-        SecretBytes::new(key)
-    };
+    // A key has 32 bytes, and each draw gives 16.
+    let mut new_key = || SecretBytes::new([random.bytes(), random.bytes()].concat());
     match keys {
-        [current, _previous, next] => vec![next.clone(), current.clone(), fresh()],
-        _ => (0..KEY_COUNT).map(|_| fresh()).collect(),
+        [current, _previous, next] => vec![next.clone(), current.clone(), new_key()],
+        _ => (0..KEY_COUNT).map(|_| new_key()).collect(),
     }
 }
 
@@ -71,18 +69,17 @@ mod tests {
         assert_eq!(plan(&state, now), Plan::default(), "there are no keys without a cluster");
         let apply = |state: &mut State, now, actions| {
             let version = Version { index: state.version().index + 1 };
-            let transaction = store::Transaction { now, actions };
-            state.apply(version, &transaction).unwrap();
+            state.apply(version, &store::Transaction { now, actions }).unwrap();
         };
         apply(&mut state, now, vec![Action::Create(fixture::cluster().into())]);
         let mut old_keys: Vec<SecretBytes> = vec![];
         for round in 0..4 {
-            let due = plan(&state, now);
-            assert_eq!(due.wake_at, Some(now.plus(PERIOD)));
-            let [transaction] = due.transactions.as_slice() else {
-                panic!("round {round}: {due:?}");
+            let due_plan = plan(&state, now);
+            assert_eq!(due_plan.wake_at, Some(now.plus(PERIOD)));
+            let [actions] = due_plan.transactions.as_slice() else {
+                panic!("round {round}: {due_plan:?}");
             };
-            apply(&mut state, now, transaction.clone());
+            apply(&mut state, now, actions.clone());
             let keys = state.cluster().unwrap().gossip_keys.clone();
             assert_eq!(keys.len(), KEY_COUNT);
             assert!(keys.iter().all(|key| key.len() == 32));
@@ -93,7 +90,7 @@ mod tests {
             old_keys = keys;
             let early_plan = plan(&state, now.plus(PERIOD / 2));
             assert!(early_plan.transactions.is_empty(), "round {round}: {early_plan:?}");
-            assert_eq!(early_plan.wake_at, due.wake_at);
+            assert_eq!(early_plan.wake_at, due_plan.wake_at);
             now = now.plus(PERIOD);
         }
     }

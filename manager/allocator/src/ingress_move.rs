@@ -1,4 +1,4 @@
-//! Moves the ingress network to another subnet if machines use its addresses.
+//! Moves the ingress network to another subnet if it overlaps the own network of a node.
 //!
 //! The network first gets a further subnet. Then services and running tasks get addresses there,
 //! which their nodes apply without a restart of the container. The old subnet is removed when
@@ -11,48 +11,56 @@
 //! ```
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use store::subnets::SubnetAllocator;
 use store::{Action, AddressOwner, Object, Plan};
 use types::docker_names::VXLAN_IDS_OPTION;
 use types::feature_level::{ADDRESS_CHANGE_LEVEL, supports};
 use types::network::{Subnet, VirtualIp};
-use types::{Network, Node, ServiceId, Task, TaskId, address_conflict};
+use types::{Network, ServiceId, Task, TaskId, address_conflict};
 
 use crate::allocator::AllocationPass;
 
+#[derive(PartialEq, Eq)]
+pub(crate) enum IngressMove {
+    /// No step is needed or possible until a node or the network changes.
+    Idle,
+    InProgress,
+}
+
 impl AllocationPass<'_> {
-    /// Plans the next step of the move. Returns true if no step is needed or possible, so that the
-    /// check can rest until a node or the network changes.
-    pub(crate) fn move_ingress(&mut self, plan: &mut Plan) -> bool {
-        let Some(ingress) = self.ingress else { return true };
-        let conflicts = |subnet: &&Subnet| {
-            let nodes = self.state.nodes().map(|node| -> &Node { node });
-            // A subnet in 240.0.0.0/4, where a move leads, stays: otherwise a malicious node could
-            // keep it moving by reporting conflicts.
+    pub(crate) fn move_ingress(&mut self, plan: &mut Plan) -> IngressMove {
+        let Some(ingress) = self.ingress else { return IngressMove::Idle };
+        let has_conflict = |subnet: &&Subnet| {
+            let nodes = self.state.nodes().map(Arc::as_ref);
+            // Moves take their new subnets from 240.0.0.0/4. Such a subnet stays: otherwise a
+            // malicious node could keep the network moving by reporting conflicts.
             !address_conflict::is_class_e(&subnet.subnet)
                 && address_conflict::conflict(&[subnet.subnet], nodes).is_some()
         };
         // The subnets with one VXLAN ID (VNI) form a segment. They move together, because each task
         // has one address in each of them.
         let conflicting_vnis: BTreeSet<u32> =
-            ingress.subnets.iter().filter(conflicts).map(|subnet| subnet.vni).collect();
+            ingress.subnets.iter().filter(has_conflict).map(|subnet| subnet.vni).collect();
         if conflicting_vnis.is_empty() {
-            return true;
+            return IngressMove::Idle;
         }
+        // New addresses come from the first subnet, so the replacement goes in front.
         if ingress.subnets.first().is_some_and(|first| conflicting_vnis.contains(&first.vni)) {
-            let Some(mut subnets) = self.replacement_subnets(ingress) else { return true };
+            let Some(mut subnets) = self.replacement_subnets(ingress) else {
+                return IngressMove::Idle;
+            };
             subnets.extend(&ingress.subnets);
             plan.transactions.push(vec![with_subnets(ingress, subnets)]);
-            return false;
+            return IngressMove::InProgress;
         }
-        let is_old = |subnet: &Subnet| conflicting_vnis.contains(&subnet.vni);
-        let owners = self.owners(ingress, is_old);
+        let owners = self.owners(ingress, &conflicting_vnis);
         if owners.is_empty() {
             let mut subnets = ingress.subnets.clone();
-            subnets.retain(|subnet| !is_old(subnet));
+            subnets.retain(|subnet| !conflicting_vnis.contains(&subnet.vni));
             plan.transactions.push(vec![with_subnets(ingress, subnets)]);
-            return false;
+            return IngressMove::InProgress;
         }
         for owner in owners {
             let action = match owner {
@@ -63,26 +71,27 @@ impl AllocationPass<'_> {
             // status has changed in the meantime.
             plan.transactions.extend(action.map(|action| vec![action]));
         }
-        false
+        IngressMove::InProgress
     }
 
-    /// Allocates subnets for the network as if it had none, regardless of those that the user
-    /// chose.
+    /// Chooses subnets for the network, ignoring those of its spec. `None` if no subnet is free.
     fn replacement_subnets(&self, ingress: &Network) -> Option<Vec<Subnet>> {
-        let mut automatic = ingress.clone();
-        automatic.subnets.clear();
-        automatic.spec.pools.clear();
-        automatic.spec.options.remove(VXLAN_IDS_OPTION);
-        SubnetAllocator::of(self.state).choose(&automatic).ok()
+        let mut unconfigured = ingress.clone();
+        unconfigured.subnets.clear();
+        unconfigured.spec.pools.clear();
+        unconfigured.spec.options.remove(VXLAN_IDS_OPTION);
+        SubnetAllocator::of(self.state).choose(&unconfigured).ok()
     }
 
-    /// Services and tasks with an address in one of these subnets.
-    fn owners(&self, network: &Network, is_in: impl Fn(&Subnet) -> bool) -> BTreeSet<AddressOwner> {
-        let subnets: Vec<_> = network.subnets.iter().filter(|subnet| is_in(subnet)).collect();
-        let addresses = self.allocations.addresses(network.id);
-        let inside = addresses
-            .filter(|(address, _)| subnets.iter().any(|subnet| subnet.subnet.contains(address)));
-        inside.map(|(_, owner)| owner).collect()
+    /// Services and tasks with an address in a subnet with one of these VNIs.
+    fn owners(&self, network: &Network, vnis: &BTreeSet<u32>) -> BTreeSet<AddressOwner> {
+        let selected = network.subnets.iter().filter(|subnet| vnis.contains(&subnet.vni));
+        let ranges: Vec<_> = selected.map(|entry| entry.subnet).collect();
+        self.allocations
+            .addresses(network.id)
+            .filter(|(address, _)| ranges.iter().any(|range| range.contains(address)))
+            .map(|(_, owner)| owner)
+            .collect()
     }
 
     /// Allocates addresses in the first segment; `None` if it is full.
@@ -110,7 +119,7 @@ impl AllocationPass<'_> {
     fn move_task(&mut self, ingress: &Network, id: TaskId) -> Option<Action> {
         let task = self.state.task(id)?;
         // A node below this feature level cannot change the address of a running task.
-        let node = task.node_id.and_then(|id| self.state.node(id));
+        let node = task.node_id.and_then(|node_id| self.state.node(node_id));
         if node.is_some_and(|node| !supports(node, ADDRESS_CHANGE_LEVEL)) {
             return None;
         }
@@ -133,10 +142,10 @@ fn with_subnets(network: &Network, subnets: Vec<Subnet>) -> Action {
 mod tests {
     use types::network::PublishMode;
     use types::task_state::TaskState;
-    use types::{NodeId, TaskStatus};
+    use types::{Node, NodeId, TaskStatus};
 
     use super::*;
-    use crate::fixture::{World, ingress, port, service};
+    use crate::fixture::{World, ingress, port, service_on};
 
     fn node(number: u128, feature_level: u32, machine_subnet: &str) -> Node {
         let mut node = types::testing::node(number);
@@ -159,23 +168,23 @@ mod tests {
         // Network 9 is the ingress network. Tasks 1 and 2 of service 1 run on nodes 1 and 2.
         let mut world = World::new();
         world.create(ingress(9));
-        world.create(service(1, &[], &[port(80, 80, PublishMode::Ingress)]));
+        world.create(service_on(1, &[], &[port(80, 80, PublishMode::Ingress)]));
         world.create(node(1, ADDRESS_CHANGE_LEVEL, "192.0.2.0/24"));
         world.create(node(2, ADDRESS_CHANGE_LEVEL - 1, "192.0.2.0/24"));
-        for id in [1, 2] {
-            world.create_task(id, 1);
+        for number in [1, 2] {
+            world.create_task(number, 1);
             world.settle();
-            assign(&mut world, id, id);
+            assign(&mut world, number, number);
         }
         world.settle();
         let before = world.subnets(9);
-        assert_eq!(before, ["10.255.0.0/24 10.255.0.1 4096"]);
-        assert_eq!(world.addresses(2), "10.255.0.4");
+        assert_eq!(before, ["10.255.0.0/24 10.255.0.1 4096"], "subnet, gateway and VNI");
+        assert_eq!(world.addresses_or_reason(2), "10.255.0.4");
 
         // Node 3 conflicts with the ingress subnet. Task 2 keeps its address, and with it the old
         // subnet, because its node has a lower feature level.
         world.create(node(3, ADDRESS_CHANGE_LEVEL, "10.255.0.128/25"));
-        // Three plans are enough for all possible steps.
+        // Each of the three steps of a move must take at most one plan.
         for _ in 0..3 {
             for transaction in world.plan().transactions {
                 world.apply(transaction);
@@ -183,14 +192,14 @@ mod tests {
         }
         let new = "241.0.0.0/16 241.0.0.1 4097".to_owned();
         assert_eq!(world.subnets(9), [new.clone(), before[0].clone()]);
-        assert_eq!(world.addresses(1), "241.0.0.2");
+        assert_eq!(world.addresses_or_reason(1), "241.0.0.2");
         assert_eq!(world.virtual_ips(1), ["241.0.0.3/16"]);
-        assert_eq!(world.addresses(2), "10.255.0.4");
+        assert_eq!(world.addresses_or_reason(2), "10.255.0.4");
         world.create_task(3, 1);
         world.settle();
-        assert_eq!(world.addresses(3), "241.0.0.4");
+        assert_eq!(world.addresses_or_reason(3), "241.0.0.4");
 
-        // The old subnet is removed with its last address.
+        // The old subnet is removed with its last address, also after a change of the leader.
         world.change_leader();
         world.fail_task(2);
         world.settle();

@@ -10,17 +10,18 @@ use types::{Network, NetworkId, Service};
 
 use crate::allocator::{AllocationError, AllocationPass};
 
-/// True if a service has the endpoint that its spec requests.
-pub(crate) fn has_endpoint(service: &Service, ingress: Option<&Network>) -> bool {
+/// Whether the endpoint of a service certainly matches its spec. This quick check is always false
+/// for a service on a node-local network, which gets no virtual IP but looks like any other in the
+/// spec. Only the result of [`allocate_endpoint`] shows whether such an endpoint must change.
+pub(crate) fn is_endpoint_known_current(service: &Service, ingress: Option<&Network>) -> bool {
     let endpoint = &service.endpoint;
     if endpoint.spec != service.spec.endpoint {
         return false;
     }
     let held: BTreeSet<NetworkId> = endpoint.virtual_ips.iter().map(|vip| vip.network).collect();
-    // Node-local networks get no virtual IPs, but cannot be recognized by their IDs. A service with
-    // one therefore fails this check, and the caller must compare the result of `endpoint`.
+    let attachments = service.spec.task.networks.iter();
     let mut wanted: BTreeSet<NetworkId> = match service.spec.endpoint.mode {
-        EndpointMode::Vip => network_ids(service).collect(),
+        EndpointMode::Vip => attachments.filter_map(|attachment| attachment.target.id()).collect(),
         EndpointMode::Dnsrr => BTreeSet::new(),
     };
     if service.spec.needs_ingress() {
@@ -29,20 +30,17 @@ pub(crate) fn has_endpoint(service: &Service, ingress: Option<&Network>) -> bool
     held == wanted
 }
 
-fn network_ids(service: &Service) -> impl Iterator<Item = NetworkId> {
-    let networks = service.spec.task.networks.iter();
-    networks.filter_map(|attachment| attachment.target.id())
-}
-
-/// Allocates the endpoint of a service, and keeps existing allocations.
-pub(crate) fn endpoint(
+/// Allocates the endpoint of a service. It keeps existing allocations, and releases the addresses
+/// on networks that the service has left.
+pub(crate) fn allocate_endpoint(
     pass: &mut AllocationPass<'_>,
     service: &Service,
 ) -> Result<Endpoint, AllocationError> {
     let mut networks = vec![];
     if service.spec.endpoint.mode == EndpointMode::Vip {
         for attachment in &service.spec.task.networks {
-            let network = pass.network(&attachment.target)?;
+            // Predefined networks, which resolve to `None`, and node-local ones get no virtual IP.
+            let network = pass.resolve_network(&attachment.target)?;
             networks.extend(network.filter(|network| network.spec.driver.is_global()));
         }
     }
@@ -52,7 +50,7 @@ pub(crate) fn endpoint(
         let held: Vec<_> =
             service.endpoint.virtual_ips.iter().filter(|vip| vip.network == network.id).collect();
         if held.is_empty() {
-            let addresses = pass.allocate(network, AddressOwner::Service(service.id))?;
+            let addresses = pass.allocate_addresses(network, AddressOwner::Service(service.id))?;
             virtual_ips.extend(
                 addresses.into_iter().map(|address| VirtualIp { network: network.id, address }),
             );
@@ -65,11 +63,12 @@ pub(crate) fn endpoint(
             pass.allocations.release(vip.network, vip.address.addr());
         }
     }
-    Ok(Endpoint { spec: service.spec.endpoint.clone(), ports: ports(pass, service)?, virtual_ips })
+    let ports = allocate_ports(pass, service)?;
+    Ok(Endpoint { spec: service.spec.endpoint.clone(), ports, virtual_ips })
 }
 
 /// The ports of the spec, with allocated port numbers where the spec has none.
-fn ports(
+fn allocate_ports(
     pass: &mut AllocationPass<'_>,
     service: &Service,
 ) -> Result<Vec<PublishedPort>, AllocationError> {
@@ -77,25 +76,25 @@ fn ports(
     for requested in &service.spec.endpoint.ports {
         // Port 0 requests a free port. In host mode, the node selects it.
         let is_fixed = requested.published_port != 0 || requested.mode == PublishMode::Host;
-        let number = match allocated_port(service, requested) {
-            _ if is_fixed => requested.published_port,
-            Some(allocated) => allocated,
-            None => free_port(pass, service, requested)?,
-        };
-        ports.push(PublishedPort { published_port: number, ..requested.clone() });
+        let mut port = requested.clone();
+        if !is_fixed {
+            port.published_port = allocated_port(service, requested)
+                .map_or_else(|| take_free_port(pass, service, requested), Ok)?;
+        }
+        ports.push(port);
     }
     Ok(ports)
 }
 
-fn free_port(
+fn take_free_port(
     pass: &mut AllocationPass<'_>,
     service: &Service,
     requested: &PublishedPort,
 ) -> Result<u16, AllocationError> {
-    let mut numbers = PORTS_DYNAMIC;
     let is_free =
         |number: &u16| pass.allocations.port_holders(requested.protocol, *number).next().is_none();
-    let number = numbers.find(is_free).ok_or_else(|| {
+    let mut dynamic_ports = PORTS_DYNAMIC;
+    let number = dynamic_ports.find(is_free).ok_or_else(|| {
         AllocationError::Unavailable(format!(
             "all ports from {} to {} are in use for protocol {}",
             PORTS_DYNAMIC.start(),

@@ -8,7 +8,7 @@ use crate::allocator::{AllocationError, AllocationPass};
 
 /// Allocates the attachments of a task: to the networks of its spec, and to ingress if its service
 /// publishes ports or has routes.
-pub(crate) fn attachments(
+pub(crate) fn allocate_attachments(
     pass: &mut AllocationPass<'_>,
     task: &Task,
     service: &Service,
@@ -16,7 +16,7 @@ pub(crate) fn attachments(
     let mut attachments = vec![];
     let outcome = add_attachments(pass, task, service, &mut attachments);
     if outcome.is_err() {
-        // Releases the addresses so that another task can use them.
+        // If one network fails, the addresses that the task has taken on the others are released.
         for attachment in &attachments {
             for address in &attachment.addresses {
                 pass.allocations.release(attachment.network, address.addr());
@@ -34,10 +34,11 @@ fn add_attachments(
 ) -> Result<(), AllocationError> {
     let owner = AddressOwner::Task(task.id);
     for requested in &task.spec.networks {
-        let Some(network) = pass.network(&requested.target)? else { continue };
-        // Nodes allocate the addresses of node-local networks.
-        let addresses =
-            if network.spec.driver.is_global() { pass.allocate(network, owner)? } else { vec![] };
+        // The predefined networks (host, none and bridge) need no attachment.
+        let Some(network) = pass.resolve_network(&requested.target)? else { continue };
+        // On a node-local network, the list stays empty, because the node allocates the address.
+        let is_global = network.spec.driver.is_global();
+        let addresses = if is_global { pass.allocate_addresses(network, owner)? } else { vec![] };
         attachments.push(NetworkAttachment {
             network: network.id,
             addresses,
@@ -47,15 +48,15 @@ fn add_attachments(
     if let Some(ingress) = pass.ingress_of(service)? {
         attachments.push(NetworkAttachment {
             network: ingress.id,
-            addresses: pass.allocate(ingress, owner)?,
+            addresses: pass.allocate_addresses(ingress, owner)?,
             aliases: vec![],
         });
     }
     Ok(())
 }
 
-/// The action that stores the allocations and moves the task to PENDING.
-pub(crate) fn allocated(
+/// The action that moves the task to PENDING: a plain status change, unless it has allocations.
+pub(crate) fn pending_action(
     task: &Task,
     attachments: Vec<NetworkAttachment>,
     host_ports: Vec<PublishedPort>,
@@ -74,7 +75,7 @@ pub(crate) fn allocated(
 }
 
 /// The action that reports why a task waits. `None` if it has already been reported.
-pub(crate) fn waiting(task: &Task, reason: String, now: Timestamp) -> Option<Action> {
+pub(crate) fn waiting_action(task: &Task, reason: String, now: Timestamp) -> Option<Action> {
     (task.status.err != reason).then(|| Action::TaskStatus {
         task: task.id,
         status: TaskStatus {

@@ -3,56 +3,56 @@
 use serde::Serialize;
 use serde_json::Value;
 use store::{Change, Object};
-use types::{Author, Event, EventKind, Timestamp};
+use types::{Author, Cluster, Event, EventKind, Timestamp};
 
-use crate::changes::action;
+use crate::changes::action_of;
 
 /// Maximum number of fields or volumes that one attribute of an event lists.
 const LISTED_MAX: usize = 20;
 
 /// The audit event of a change that a user has requested. It contains names of fields, but no
 /// values: an environment variable can be a password.
-pub(crate) fn event(change: &Change, author: &Author, now: Timestamp) -> Event {
+pub(crate) fn audit_event(change: &Change, author: &Author, now: Timestamp) -> Event {
     let object = change.object();
-    let fields = match (&change.old, &change.new) {
+    let changed = match (&change.old, &change.new) {
         (Some(Object::Service(old)), Some(Object::Service(new))) if old.spec == new.spec => {
             // Requests that leave the spec unchanged can still advance a trial or rebalance tasks.
-            let requests = [
-                ("Trial", old.trial != new.trial),
-                ("Rebalancing", old.rebalancing != new.rebalancing),
-            ];
-            let changed = requests.into_iter().filter(|(_, is_changed)| *is_changed);
-            changed.map(|(name, _)| name.to_owned()).collect()
+            let trial = (old.trial != new.trial).then(|| "Trial".to_owned());
+            let rebalancing =
+                (old.rebalancing != new.rebalancing).then(|| "Rebalancing".to_owned());
+            [trial, rebalancing].into_iter().flatten().collect()
         }
         (Some(old), Some(new)) => changed_fields(&spec(old), &spec(new)),
         _ => vec![],
     };
-    Event::of_cluster(now, EventKind::Audit, action(change), object.id().text())
+    Event::of_cluster(now, EventKind::Audit, action_of(change), object.id().text())
         .with("type", object.id().kind())
         .with("name", name(object))
-        .with("changed", fields.join(", "))
+        .with("changed", changed.join(", "))
         .with("abandoned", abandoned_volumes(change).join(", "))
         .with("moved", moved_volumes(change).join(", "))
         .by(author)
 }
 
-/// The volumes of removed nodes that a change gives up, as `HOSTNAME:VOLUME`.
+/// The cluster object before and after a change, if the change updates it.
+fn cluster_update(change: &Change) -> Option<(&Cluster, &Cluster)> {
+    match (&change.old, &change.new) {
+        (Some(Object::Cluster(old)), Some(Object::Cluster(new))) => Some((&**old, &**new)),
+        _ => None,
+    }
+}
+
+/// The volumes of removed nodes whose loss a user accepts with this change, as `HOSTNAME:VOLUME`.
 fn abandoned_volumes(change: &Change) -> Vec<String> {
-    let (Some(Object::Cluster(old)), Some(Object::Cluster(new))) = (&change.old, &change.new)
-    else {
-        return vec![];
-    };
-    let given_up = old.lost_volumes.iter().filter(|lost| !new.lost_volumes.contains(lost));
-    let names = given_up.map(|lost| format!("{}:{}", lost.hostname, lost.name));
+    let Some((old, new)) = cluster_update(change) else { return vec![] };
+    let abandoned = old.lost_volumes.iter().filter(|lost| !new.lost_volumes.contains(lost));
+    let names = abandoned.map(|lost| format!("{}:{}", lost.hostname, lost.name));
     names.take(LISTED_MAX).collect()
 }
 
-/// The volumes whose move a change starts, as `VOLUME:TARGET`.
+/// The volumes whose move a change starts, as `VOLUME:TARGET_NODE_ID`.
 fn moved_volumes(change: &Change) -> Vec<String> {
-    let (Some(Object::Cluster(old)), Some(Object::Cluster(new))) = (&change.old, &change.new)
-    else {
-        return vec![];
-    };
+    let Some((old, new)) = cluster_update(change) else { return vec![] };
     // A new move is appended to the list.
     let started = new.volume_moves.iter().skip(old.volume_moves.len());
     let names = started
@@ -60,6 +60,7 @@ fn moved_volumes(change: &Change) -> Vec<String> {
     names.take(LISTED_MAX).collect()
 }
 
+/// The name of an object. That of the cluster is empty, so [`Event::with`] omits it.
 fn name(object: &Object) -> String {
     match object {
         Object::Node(node) => node.hostname(),
@@ -74,7 +75,7 @@ fn name(object: &Object) -> String {
     }
 }
 
-/// The settings of an object, with the field names of Docker's API.
+/// The settings of an object, with the field names of Docker's API; null if that is not possible.
 fn spec(object: &Object) -> Value {
     fn json(spec: &impl Serialize) -> Value {
         serde_json::to_value(spec).unwrap_or_default()
@@ -93,28 +94,25 @@ fn spec(object: &Object) -> Value {
 /// Paths of the fields that differ, such as `TaskTemplate.ContainerSpec.Env`.
 fn changed_fields(old: &Value, new: &Value) -> Vec<String> {
     let mut fields = vec![];
-    collect_differences("", old, new, &mut fields);
+    collect_differences(None, old, new, &mut fields);
     fields.truncate(LISTED_MAX);
     fields
 }
 
-fn collect_differences(path: &str, old: &Value, new: &Value, fields: &mut Vec<String>) {
+fn collect_differences(path: Option<&str>, old: &Value, new: &Value, fields: &mut Vec<String>) {
     if old == new {
         return;
     }
     let (Value::Object(old), Value::Object(new)) = (old, new) else {
-        fields.push(path.to_owned());
+        fields.push(path.unwrap_or_default().to_owned());
         return;
     };
     let removed = old.keys().filter(|name| !new.contains_key(*name));
     for name in new.keys().chain(removed) {
-        let path = match path {
-            "" => name.clone(),
-            path => format!("{path}.{name}"),
-        };
+        let field = path.map_or_else(|| name.clone(), |parent| format!("{parent}.{name}"));
         let old_value = old.get(name).unwrap_or(&Value::Null);
         let new_value = new.get(name).unwrap_or(&Value::Null);
-        collect_differences(&path, old_value, new_value, fields);
+        collect_differences(Some(&field), old_value, new_value, fields);
     }
 }
 
@@ -140,8 +138,10 @@ mod tests {
             certificate: "c1".to_owned(),
             request: "UpdateService".to_owned(),
         };
-        let text = event(&change, &author, Timestamp(1)).to_string();
-        let expected = r#"certificate="c1" changed="Name, TaskTemplate.ContainerSpec.Env" name="web" origin="192.0.2.1:5" request="UpdateService" type="service" user="client ci""#;
+        let text = audit_event(&change, &author, Timestamp(1)).to_string();
+        let expected = "certificate=\"c1\" changed=\"Name, TaskTemplate.ContainerSpec.Env\" \
+            name=\"web\" origin=\"192.0.2.1:5\" request=\"UpdateService\" type=\"service\" \
+            user=\"client ci\"";
         assert!(text.ends_with(expected), "{text}");
     }
 }

@@ -6,42 +6,39 @@ use types::service::ServiceMode;
 use types::{Certificate, Event, EventKind, Node, Service, Task, TaskState, Timestamp};
 
 /// The event of a change. `None` if the change is only internal, such as a newly allocated address.
-pub(crate) fn event(change: &Change, state: &State, now: Timestamp) -> Option<Event> {
+pub(crate) fn event_of(change: &Change, state: &State, now: Timestamp) -> Option<Event> {
     let id = change.object().id();
-    let action = action(change);
-    let is_update = change.old.is_some() && change.new.is_some();
-    let new_event = |kind, name: &str| {
-        let event = Event::of_cluster(now, kind, action, id.text());
-        event.with("name", name)
-    };
-    match (&change.old, change.object()) {
-        (Some(Object::Service(old)), Object::Service(service)) if is_update => {
-            let event = new_event(EventKind::Service, &service.spec.name);
-            service_update(event, old, service)
+    let action = action_of(change);
+    let new_event =
+        |kind, name: &str| Event::of_cluster(now, kind, action, id.text()).with("name", name);
+    // After a removal, `object` is the old object. `previous` is only set for an update.
+    let previous = change.old.as_ref().filter(|_| change.new.is_some());
+    match (previous, change.object()) {
+        (Some(Object::Service(old)), Object::Service(service)) => {
+            service_update_event(new_event(EventKind::Service, &service.spec.name), old, service)
         }
         (_, Object::Service(service)) => Some(new_event(EventKind::Service, &service.spec.name)),
-        (Some(Object::Node(old)), Object::Node(node)) if is_update => {
-            node_update(new_event(EventKind::Node, &node.hostname()), old, node)
+        (Some(Object::Node(old)), Object::Node(node)) => {
+            node_update_event(new_event(EventKind::Node, &node.hostname()), old, node)
         }
         (_, Object::Node(node)) => Some(new_event(EventKind::Node, &node.hostname())),
         (_, Object::Secret(secret)) => Some(new_event(EventKind::Secret, &secret.spec.name)),
         (_, Object::Config(config)) => Some(new_event(EventKind::Config, &config.spec.name)),
         (_, Object::Network(network)) => Some(new_event(EventKind::Network, &network.spec.name)),
-        (Some(Object::Task(old)), Object::Task(task)) if is_update => {
-            task_update(new_event(EventKind::Task, &task.name()), old, task, state)
+        (Some(Object::Task(old)), Object::Task(task)) => {
+            task_update_event(new_event(EventKind::Task, &task.name()), old, task, state)
         }
-        (old, Object::Certificate(_)) => certificate_update(
-            old.as_ref().and_then(Object::as_certificate),
-            change.new.as_ref()?.as_certificate()?,
-            state,
-            now,
-        ),
+        (old, Object::Certificate(_)) => {
+            // The removal of a certificate has no event.
+            let new = change.new.as_ref()?.as_certificate()?;
+            certificate_event(old.and_then(Object::as_certificate), new, state, now)
+        }
         (_, Object::Task(_) | Object::Cluster(_) | Object::Stack(_)) => None,
     }
 }
 
 /// The name of the change.
-pub(crate) fn action(change: &Change) -> &'static str {
+pub(crate) fn action_of(change: &Change) -> &'static str {
     match (&change.old, &change.new) {
         (None, _) => "create",
         (Some(_), Some(_)) => "update",
@@ -49,7 +46,7 @@ pub(crate) fn action(change: &Change) -> &'static str {
     }
 }
 
-fn service_update(event: Event, old: &Service, new: &Service) -> Option<Event> {
+fn service_update_event(event: Event, old: &Service, new: &Service) -> Option<Event> {
     let update_state = |service: &Service| {
         let status = service.update_status.as_ref();
         status.map(|status| docker_name(&status.state)).unwrap_or_default()
@@ -64,13 +61,11 @@ fn service_update(event: Event, old: &Service, new: &Service) -> Option<Event> {
         ("replicas", replicas(old), replicas(new)),
         ("image", image(old), image(new)),
     ];
-    let old_attributes = progress_attributes(old);
-    let new_attributes = progress_attributes(new);
+    let progress = progress_attributes(new);
     let is_visible = old.spec != new.spec
         || update_state(old) != update_state(new)
-        || old_attributes != new_attributes;
-    let event =
-        new_attributes.into_iter().fold(event, |event, (name, value)| event.with(name, value));
+        || progress_attributes(old) != progress;
+    let event = progress.into_iter().fold(event, |event, (name, value)| event.with(name, value));
     is_visible.then(|| with_changes(event, changes))
 }
 
@@ -79,24 +74,24 @@ fn progress_attributes(service: &Service) -> Vec<(&'static str, String)> {
     let mut attributes = vec![];
     if let Some(trial) = service.trial {
         attributes.push(("trial.state", docker_name(&trial.state)));
-    }
-    if let Some((trial, (step, _))) = service.trial.zip(service.trial_step()) {
-        attributes.push(("trial.step", step.to_string()));
-        attributes.push(("trial.share", trial.share.to_string()));
+        if let Some((step, _step_count)) = service.trial_step() {
+            attributes.push(("trial.step", step.to_string()));
+            attributes.push(("trial.share", trial.share.to_string()));
+        }
     }
     if let Some(scaling) = &service.scaling {
         attributes.push(("autoscale.reason", scaling.reason.clone()));
         attributes.push(("autoscale.problem", scaling.problem.clone()));
     }
-    let slots = service.rebalancing.moves.iter().map(|moving| moving.slot.to_string());
+    let slots = service.rebalancing.moves.iter().map(|slot_move| slot_move.slot.to_string());
     attributes.push(("rebalance.slots", slots.collect::<Vec<_>>().join(",")));
     attributes.push(("rebalance.error", service.rebalancing.error.clone()));
     attributes
 }
 
 /// The event for a new certificate or a failed order. Clients know no event kind for certificates,
-/// so it is reported for the first service with a route on the host.
-fn certificate_update(
+/// so it is reported for the first service with a route on the host, and not at all without one.
+fn certificate_event(
     old: Option<&Certificate>,
     new: &Certificate,
     state: &State,
@@ -105,25 +100,24 @@ fn certificate_update(
     let expiry = |certificate: &Certificate| {
         certificate.issued.as_ref().map(|issued| issued.not_after.to_string())
     };
-    let visible = |certificate: &Certificate| {
+    let reported_state = |certificate: &Certificate| {
         (expiry(certificate), certificate.failures.count, certificate.failures.error.clone())
     };
     let (_, service) = state.routes_of_host(&new.host).next()?;
     // `swarmctl route retry` clears the error of a failed order and keeps the number of failures.
-    // That change gets no event, because an event without an error would look like a new
-    // certificate.
+    // That gets no event, because one without an error would look like a new certificate.
     let is_retry = new.failures.count > 0 && new.failures.error.is_empty();
-    if is_retry || old.map(visible).unwrap_or_default() == visible(new) {
-        return None;
-    }
-    let event = Event::of_cluster(now, EventKind::Service, "certificate", service.id)
-        .with("name", &service.spec.name)
-        .with("host", &new.host)
-        .with("expires", expiry(new).unwrap_or_default());
-    Some(event.with("error", &new.failures.error))
+    let is_changed = old.map(reported_state).unwrap_or_default() != reported_state(new);
+    (is_changed && !is_retry).then(|| {
+        Event::of_cluster(now, EventKind::Service, "certificate", service.id)
+            .with("name", &service.spec.name)
+            .with("host", &new.host)
+            .with("expires", expiry(new).unwrap_or_default())
+            .with("error", &new.failures.error)
+    })
 }
 
-fn node_update(event: Event, old: &Node, new: &Node) -> Option<Event> {
+fn node_update_event(event: Event, old: &Node, new: &Node) -> Option<Event> {
     let changes = [
         ("availability", old.spec.availability.to_string(), new.spec.availability.to_string()),
         ("role", old.role.to_string(), new.role.to_string()),
@@ -136,28 +130,29 @@ fn node_update(event: Event, old: &Node, new: &Node) -> Option<Event> {
 
 /// The event for the assignment, start or end of a task. Docker has no task events; it only reports
 /// those of the container.
-fn task_update(event: Event, old: &Task, new: &Task, state: &State) -> Option<Event> {
+fn task_update_event(event: Event, old: &Task, new: &Task, state: &State) -> Option<Event> {
     let old_state = old.status.state;
     let new_state = new.status.state;
     let is_visible = old_state != new_state
         && (new_state.is_terminal()
             || matches!(new_state, TaskState::Assigned | TaskState::Running));
+    if !is_visible {
+        return None;
+    }
     let container = new.status.container_status.as_ref();
     let exit_code = container.and_then(|container| container.exit_code);
     let node = new.node_id.and_then(|id| state.node(id));
     let trial = state.service(new.service_id).and_then(|service| service.trial);
-    is_visible.then(|| Event {
-        node: new.node_id,
-        ..with_changes(event, [("state", old_state.to_string(), new_state.to_string())])
-            .with("service", &new.service_name)
-            .with("node.name", node.map(|node| node.hostname()).unwrap_or_default())
-            .with("trial.side", trial.map_or("", |trial| trial.side(new.spec_version).as_str()))
-            .with("error", &new.status.err)
-            .with("exitCode", exit_code.map(|code| code.to_string()).unwrap_or_default())
-    })
+    let described = with_changes(event, [("state", old_state.to_string(), new_state.to_string())])
+        .with("service", &new.service_name)
+        .with("node.name", node.map(|node| node.hostname()).unwrap_or_default())
+        .with("trial.side", trial.map_or("", |trial| trial.side(new.spec_version).as_str()))
+        .with("error", &new.status.err)
+        .with("exitCode", exit_code.map(|code| code.to_string()).unwrap_or_default());
+    Some(Event { node: new.node_id, ..described })
 }
 
-/// Adds the values that differ, as `NAME.old` and `NAME.new`.
+/// Adds each `(NAME, old value, new value)` whose values differ, as `NAME.old` and `NAME.new`.
 fn with_changes<const N: usize>(event: Event, changes: [(&str, String, String); N]) -> Event {
     let changes = changes.into_iter().filter(|(_, old, new)| old != new);
     changes.fold(event, |event, (name, old, new)| {
@@ -165,11 +160,10 @@ fn with_changes<const N: usize>(event: Event, changes: [(&str, String, String); 
     })
 }
 
-/// The name of a value in Docker's API.
-fn docker_name(value: &impl Serialize) -> String {
-    let value =
-        serde_json::to_value(value).ok().and_then(|value| value.as_str().map(str::to_owned));
-    value.unwrap_or_default()
+/// The name of an enum's variant in Docker's API; empty for a value that is not serialized as text.
+fn docker_name(variant: &impl Serialize) -> String {
+    let json = serde_json::to_value(variant).unwrap_or_default();
+    json.as_str().unwrap_or_default().to_owned()
 }
 
 #[cfg(test)]
@@ -181,14 +175,10 @@ mod tests {
 
     use super::*;
 
-    fn change(old: impl Into<Object>, new: impl Into<Object>) -> Change {
-        Change { old: Some(old.into()), new: Some(new.into()) }
-    }
-
-    /// The text of the event for a change; empty if there is no event.
-    fn described(change: &Change) -> String {
-        let event = event(change, &State::default(), Timestamp(1));
-        event.map_or_else(String::new, |event| event.to_string())
+    /// The text of the event for an update, if it has one.
+    fn event_text(old: impl Into<Object>, new: impl Into<Object>) -> Option<String> {
+        let change = Change { old: Some(old.into()), new: Some(new.into()) };
+        event_of(&change, &State::default(), Timestamp(1)).map(|event| event.to_string())
     }
 
     #[test]
@@ -206,13 +196,13 @@ mod tests {
         let old = service(spec(1, "nginx:1"));
         let mut touched = old.clone();
         touched.meta.updated_at = Timestamp(2);
-        assert_eq!(described(&change(old.clone(), touched)), "", "internal changes are hidden");
+        assert_eq!(event_text(old.clone(), touched), None, "internal changes are hidden");
         let mut new = service(spec(3, "nginx:2"));
         new.update_status =
             Some(UpdateStatus { state: UpdateState::RollbackStarted, ..UpdateStatus::default() });
         let id = old.id;
         assert_eq!(
-            described(&change(old, new)),
+            event_text(old, new).unwrap(),
             format!(
                 "service \"update\" {id} image.new=\"nginx:2\" image.old=\"nginx:1\" name=\"web\" \
                  replicas.new=\"3\" replicas.old=\"1\" updatestate.new=\"rollback_started\""
@@ -228,10 +218,10 @@ mod tests {
             task.status.err = err.to_owned();
             task
         };
-        let described = |old, new, error| described(&change(task(old, ""), task(new, error)));
-        assert_eq!(described(TaskState::Pending, TaskState::Preparing, ""), "");
-        assert_eq!(described(TaskState::Running, TaskState::Running, ""), "");
-        let failed = described(TaskState::Running, TaskState::Failed, "exit (1)");
+        let transition = |old, new, error| event_text(task(old, ""), task(new, error));
+        assert_eq!(transition(TaskState::Pending, TaskState::Preparing, ""), None);
+        assert_eq!(transition(TaskState::Running, TaskState::Running, ""), None);
+        let failed = transition(TaskState::Running, TaskState::Failed, "exit (1)").unwrap();
         assert!(failed.contains("error=\"exit (1)\""), "{failed}");
         assert!(failed.contains("state.new=\"failed\" state.old=\"running\""), "{failed}");
     }

@@ -1,8 +1,9 @@
 //! Events on the disk of a manager, encrypted like its Raft log.
 //!
-//! Each file consists of blocks: the length in four bytes, and an encrypted list of events
-//! (`WatchResponse`). Audit events and ordinary events each have their own *series* of files, so
-//! that busy containers do not displace the audit log.
+//! Each file consists of blocks: the length in four little-endian bytes, and an encrypted list of
+//! events (`WatchResponse`). Audit events and ordinary events each have their own *series* of
+//! files, so that busy containers do not displace the audit log. An event that stands in for lost
+//! ones is a *loss report*.
 
 use std::fs::File;
 use std::io;
@@ -20,20 +21,23 @@ use seal::{StoreKey, Zeroizing};
 use types::{Event, EventIndex, EventQuery, Timestamp};
 
 use crate::segments::Series;
-use crate::unwritten::{Unwritten, loss_reports, loss_reports_before, series_of};
+use crate::unwritten::{
+    AUDIT_SERIES, LOSS_COUNT, ORDINARY_SERIES, Unwritten, loss_report, loss_reports_before,
+    series_of,
+};
 
 /// Version of the files.
 const FORMAT: u32 = 1;
-const EVENTS: &str = "events";
-const AUDIT: &str = "audit";
-/// Largest block: a batch of events, each of which is limited.
+/// The associated data with which the blocks of both series are encrypted.
+const SEAL_CONTEXT: &[u8] = b"events";
+/// No valid block is larger. A damaged length is cut to this size, so that decryption detects it.
 const BLOCK_BYTES_MAX: usize = 16 << 20;
 /// Maximum number of events in a block.
 const BLOCK_EVENTS_MAX: usize = 500;
 /// A block that ends with this many zeros was cut off: ciphertext does not do so by chance.
 const ZEROS_MIN: usize = 8;
 
-// Causes in the events that report lost events.
+// Causes in loss reports.
 const TOO_SLOW: &str = "they arrived faster than this manager could store them";
 const NOT_STORED: &str = "this manager failed to store them";
 const DAMAGED: &str = "a file with events on this manager is damaged";
@@ -73,7 +77,7 @@ pub(crate) struct Files {
 
 struct State {
     keys: Arc<Vec<StoreKey>>,
-    /// The ordinary events and the audit log, in the order of [`series_of`].
+    /// The elements are [`ORDINARY_SERIES`] and [`AUDIT_SERIES`].
     series: [Series; 2],
     /// Index of the last event on disk or in `unwritten`.
     last_appended: EventIndex,
@@ -94,7 +98,7 @@ impl Files {
         files::create_private_dir(&dir).map_err(failed_to("create", &dir))?;
         files::require_format(&dir, FORMAT)?;
         let open = |name, limit| Series::open(&dir, name, limit).map_err(failed_to("read", &dir));
-        let mut series = [open(EVENTS, options.events)?, open(AUDIT, options.audit)?];
+        let mut series = [open("events", options.events)?, open("audit", options.audit)?];
         let keys = Arc::new(store_keys(&options.keys));
         let mut last_appended = EventIndex::default();
         for series in &mut series {
@@ -139,36 +143,35 @@ impl Files {
 
     /// Whether ordinary events after this index were deleted. The audit log is not considered.
     pub(crate) fn has_deleted_after(&self, after: EventIndex) -> bool {
-        let state = self.state.lock();
-        let [ordinary, _audit] = &state.series;
-        ordinary.has_deleted_after(after)
+        self.state.lock().series[ORDINARY_SERIES].has_deleted_after(after)
     }
 
     /// Reads the next events after an index that match a query. Blocks.
     pub(crate) fn read(&self, after: EventIndex, query: &EventQuery) -> Chunk {
         let state = self.state.lock();
+        // One file of each series is read, so the chunk only reaches to the earlier of their ends.
         let mut reached = state.last_appended.max(after);
-        let mut files = vec![];
+        let mut paths = vec![];
         for (series_index, series) in state.series.iter().enumerate() {
-            if (series.name != AUDIT || query.with_audit)
+            if (series_index != AUDIT_SERIES || query.with_audit)
                 && let Some((path, end)) = series.next_after(after)
             {
                 reached = end.map_or(reached, |end| reached.min(end));
-                files.push((path, series_index));
+                paths.push((path, series_index));
             }
         }
         let keys = Arc::clone(&state.keys);
-        let is_next = |event: &Recorded| {
+        let is_wanted = |event: &Recorded| {
             after < event.index && event.index <= reached && query.selects(event)
         };
         let unwritten = state.unwritten.events().iter();
-        let mut events: Vec<_> = unwritten.filter(|event| is_next(event)).cloned().collect();
+        let mut events: Vec<_> = unwritten.filter(|event| is_wanted(event)).cloned().collect();
         drop(state);
-        for (path, series_index) in files {
+        for (path, series_index) in paths {
             if query.since.is_some_and(|since| ends_before(&path, since)) {
                 continue;
             }
-            let found = read(&path, &keys).unwrap_or_else(|error| {
+            let found = read_file(&path, &keys).unwrap_or_else(|error| {
                 if error.kind() == io::ErrorKind::NotFound {
                     // The file was deleted in the meantime, because of its age or the size limit.
                     return vec![];
@@ -176,15 +179,15 @@ impl Files {
                 tracing::warn!(path = %path.display(), %error, "failed to read stored events");
                 // The report of the damage gets a time that the query selects.
                 let time = query.since.or(query.until).unwrap_or_default();
-                vec![recorded(loss_reports(reached, time, DAMAGED)[series_index].clone())]
+                vec![recorded(loss_report(series_index, reached, time, DAMAGED))]
             });
-            events.extend(found.into_iter().filter(|event| is_next(event)));
+            events.extend(found.into_iter().filter(|event| is_wanted(event)));
         }
         // Events that were unwritten above may be in the files by now, and then appear twice.
         events.sort_by_key(|event| (event.index, event.kind, event.time));
-        events.dedup_by(|second, first| ***second == ***first);
-        let batch = Batch { missed: 0, events };
-        Chunk { batch, reached }
+        let is_same = |second: &Event, first: &Event| second == first;
+        events.dedup_by(|second, first| is_same(second, first));
+        Chunk { batch: Batch { missed: 0, events }, reached }
     }
 
     /// Encrypts all files with a new key. Blocks.
@@ -207,12 +210,12 @@ impl State {
         let count = self.unwritten.events().len().min(BLOCK_EVENTS_MAX);
         let ends = self.series.each_ref().map(Series::end);
         // The audit log is written first, so that a crash between the two writes loses none of it.
-        let mut order = (0..ends.len()).rev();
-        let written = order
-            .try_for_each(|series| self.write_block(series, count))
+        let written = [AUDIT_SERIES, ORDINARY_SERIES]
+            .into_iter()
+            .try_for_each(|series_index| self.write_block(series_index, count))
             .and_then(|()| self.series.iter_mut().rev().try_for_each(Series::sync));
         if written.is_ok() {
-            self.unwritten.remove(count);
+            self.unwritten.remove_written(count);
             return written;
         }
         for (series, end) in self.series.iter_mut().zip(ends) {
@@ -224,14 +227,14 @@ impl State {
     }
 
     /// Writes those of the first `count` unwritten events that belong to a series.
-    fn write_block(&mut self, series: usize, count: usize) -> io::Result<()> {
+    fn write_block(&mut self, series_index: usize, count: usize) -> io::Result<()> {
         let next = self.unwritten.events().iter().take(count);
-        let mut events = next.filter(|event| series_of(event) == series).peekable();
+        let mut events = next.filter(|event| series_of(event) == series_index).peekable();
         let Some(first) = events.peek().map(|event| event.index) else { return Ok(()) };
         let events = events.map(|event| event.encoded(encode_event).to_vec());
         let message = WatchResponse { missed: 0, events: events.collect() };
-        let block = sealed(&self.keys, message.encode_to_vec())?;
-        self.series[series].append(first, &block)
+        let block = encode_block(&self.keys, message.encode_to_vec())?;
+        self.series[series_index].append(first, &block)
     }
 }
 
@@ -239,11 +242,11 @@ impl State {
 /// disk has left without an event.
 fn last_index(series: &mut Series, keys: &[StoreKey]) -> io::Result<EventIndex> {
     while let Some(path) = series.paths().pop() {
-        match read(&path, keys).map(|events| events.last().map(|event| event.index)) {
+        match read_file(&path, keys).map(|events| events.last().map(|event| event.index)) {
             Ok(Some(last)) => return Ok(last),
             Ok(None) => series.remove_last()?,
             Err(_) => {
-                // The name of an unreadable file still contains the index of its first event.
+                // Readers log the error. The name still ends with the index of the first event.
                 let first = path.to_str().and_then(|path| path.rsplit_once('-')?.1.parse().ok());
                 return Ok(first.unwrap_or_default());
             }
@@ -261,18 +264,17 @@ fn store_keys(keys: &[Zeroizing<[u8; 32]>]) -> Vec<StoreKey> {
     keys.map(|key| key.expect("the key has 32 bytes")).collect()
 }
 
-fn sealed(keys: &[StoreKey], message: Vec<u8>) -> io::Result<Vec<u8>> {
+fn encode_block(keys: &[StoreKey], message: Vec<u8>) -> io::Result<Vec<u8>> {
     let key = keys.first().ok_or_else(|| io::Error::other("no key"))?;
-    let sealed = key.seal(EVENTS.as_bytes(), Zeroizing::new(message)).map_err(io::Error::other)?;
+    let sealed = key.seal(SEAL_CONTEXT, Zeroizing::new(message)).map_err(io::Error::other)?;
     let length = u32::try_from(sealed.len()).map_err(io::Error::other)?;
     Ok([&length.to_le_bytes()[..], &sealed].concat())
 }
 
-/// Whether all events in a file happened before this time.
+/// Whether all events in a file happened before this time, judging by its modification time.
 fn ends_before(path: &Path, time: Timestamp) -> bool {
     let modified = std::fs::metadata(path).and_then(|file| file.modified());
-    let time = UNIX_EPOCH + Duration::from_nanos(time.0);
-    modified.is_ok_and(|modified| modified < time)
+    modified.is_ok_and(|modified| modified < UNIX_EPOCH + Duration::from_nanos(time.0))
 }
 
 /// Reads the complete blocks of a file.
@@ -287,11 +289,11 @@ fn blocks(path: &Path, keys: &[StoreKey]) -> io::Result<Vec<Zeroizing<Vec<u8>>>>
             break;
         };
         let Some(opened) =
-            keys.iter().map(|key| key.open(EVENTS.as_bytes(), block)).find_map(Result::ok)
+            keys.iter().map(|key| key.open(SEAL_CONTEXT, block)).find_map(Result::ok)
         else {
             // After a power loss, a file can be longer than its data, and then ends with zeros.
-            let end = block.iter().rev().take(ZEROS_MIN);
-            if end.chain(rest).all(|byte| *byte == 0) {
+            let last_bytes = block.iter().rev().take(ZEROS_MIN);
+            if last_bytes.chain(rest).all(|byte| *byte == 0) {
                 break;
             }
             return Err(io::Error::other("a block is damaged"));
@@ -303,7 +305,7 @@ fn blocks(path: &Path, keys: &[StoreKey]) -> io::Result<Vec<Zeroizing<Vec<u8>>>>
 }
 
 /// Reads all events of a file.
-fn read(path: &Path, keys: &[StoreKey]) -> io::Result<Vec<Arc<Recorded>>> {
+fn read_file(path: &Path, keys: &[StoreKey]) -> io::Result<Vec<Arc<Recorded>>> {
     let mut all = vec![];
     for block in blocks(path, keys)? {
         let message = WatchResponse::decode(&block[..])?;
@@ -313,21 +315,24 @@ fn read(path: &Path, keys: &[StoreKey]) -> io::Result<Vec<Arc<Recorded>>> {
         if let Some(first) = events.first()
             && message.missed > 0
         {
-            let reports = loss_reports(first.index, first.time, NOT_STORED);
-            all.extend(reports.map(|report| recorded(report.with("events", message.missed))));
+            for series_index in [ORDINARY_SERIES, AUDIT_SERIES] {
+                let report = loss_report(series_index, first.index, first.time, NOT_STORED);
+                all.push(recorded(report.with(LOSS_COUNT, message.missed)));
+            }
         }
         all.extend(events.into_iter().map(recorded));
     }
     Ok(all)
 }
 
+/// Keeps the modification time, on which [`ends_before`] and the age limit rely.
 fn reencrypt(path: &Path, old: &[StoreKey], new: &[StoreKey]) -> io::Result<()> {
     let modified = std::fs::metadata(path)?.modified()?;
     // An interrupted rotation may have encrypted the file already.
     let blocks: Vec<Vec<u8>> = blocks(path, old)
         .or_else(|_| blocks(path, new))?
         .into_iter()
-        .map(|mut block| sealed(new, std::mem::take(&mut *block)))
+        .map(|mut block| encode_block(new, std::mem::take(&mut *block)))
         .collect::<io::Result<_>>()?;
     files::replace(path, &blocks.concat())?;
     File::open(path)?.set_modified(modified)

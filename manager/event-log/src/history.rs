@@ -13,7 +13,8 @@ use crate::files::Files;
 /// Delay before another attempt to read events that are still being written.
 const WRITE_PAUSE: Duration = Duration::from_millis(50);
 
-/// The events after an index that match a query, followed by new ones.
+/// The events after an index that match a query, followed by new ones. `now` determines how long it
+/// takes until the query's `until` has passed.
 pub(crate) fn read(
     files: Arc<Files>,
     journal: Journal,
@@ -21,24 +22,21 @@ pub(crate) fn read(
     query: EventQuery,
     now: Timestamp,
 ) -> impl Stream<Item = Batch> + Send + 'static {
-    let follow_in_memory = {
+    // Each step yields a stream: one chunk from disk, or at last all events from the journal. The
+    // position is the index reached on disk, and `None` after that last step.
+    let history = futures::stream::unfold(Some(after), move |position| {
+        let files = Arc::clone(&files);
         let journal = journal.clone();
         let query = query.clone();
-        move |after| journal.follow_after(after).map(|reader| reader.matching(query.clone(), now))
-    };
-    // Each step yields a stream: one chunk from disk, or at last all events from the journal. The
-    // state is the index reached on disk, and `None` after that last step.
-    let history = futures::stream::unfold(Some(after), move |after| {
-        let files = Arc::clone(&files);
-        let follow_in_memory = follow_in_memory.clone();
-        let query = query.clone();
         async move {
-            let after = after?;
-            if let Ok(events) = follow_in_memory(after) {
-                return Some((events.boxed(), None));
+            let reached = position?;
+            // This fails if some of the following events are no longer in memory.
+            if let Ok(follower) = journal.follow_after(reached) {
+                return Some((follower.matching(query, now).boxed(), None));
             }
-            let chunk = blocking(move || files.read(after, &query)).await;
-            if chunk.reached == after {
+            let chunk = blocking(move || files.read(reached, &query)).await;
+            if chunk.reached == reached {
+                // The next events have left memory, but have not been passed to the files yet.
                 tokio::time::sleep(WRITE_PAUSE).await;
             }
             let batch = if chunk.batch.events.is_empty() { None } else { Some(chunk.batch) };

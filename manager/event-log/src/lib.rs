@@ -5,10 +5,8 @@
 //! never enter the store. A manager keeps the latest events in memory, and the others in encrypted
 //! files with a limited size and age.
 //!
-//! | spawned task | ends |
-//! |---|---|
-//! | writes events to disk: [`EventLog::run`] | with its manager |
-//! | proposes events: [`EventWriter`] | with its last handle |
+//! The crate has two background tasks. [`EventLog::run`] writes events to disk until its manager
+//! stops. The future of an [`EventWriter`] proposes events until its last handle is dropped.
 
 mod audit;
 mod changes;

@@ -23,8 +23,8 @@ use crate::{audit, changes, history};
 /// again from the Raft log.
 const WRITE_PAUSE: Duration = Duration::from_millis(200);
 
-/// Cause in the events that report a gap.
-const SKIPPED: &str = "this manager has caught up with a snapshot: other managers may have them";
+/// The cause that the report of a gap gives for the missing events.
+const GAP_CAUSE: &str = "this manager has caught up with a snapshot: other managers may have them";
 
 /// An applied entry of the Raft log.
 pub struct Entry<'a> {
@@ -45,9 +45,9 @@ pub struct EventLog {
     journal: Journal,
     /// `None` in simulations.
     files: Option<Arc<Files>>,
-    /// The index that each node has given its last recorded event.
-    last_of_nodes: Arc<Mutex<BTreeMap<NodeId, EventIndex>>>,
-    /// Whether entries are missing before the next one.
+    /// For each node, the index that the node itself has assigned to its last recorded event.
+    last_index_by_node: Arc<Mutex<BTreeMap<NodeId, EventIndex>>>,
+    /// Whether a snapshot has replaced log entries since the last recorded one.
     has_gap: Arc<AtomicBool>,
     /// Canceled when the manager stops, so that readers end and continue on another manager.
     end: CancellationToken,
@@ -65,7 +65,7 @@ impl EventLog {
         Self {
             journal: Journal::after(last.unwrap_or_default()),
             files: files.map(Arc::new),
-            last_of_nodes: Arc::default(),
+            last_index_by_node: Arc::default(),
             has_gap: Arc::default(),
             end: CancellationToken::new(),
         }
@@ -83,36 +83,36 @@ impl EventLog {
         let mut events = vec![];
         for change in entry.changes {
             let author = entry.record.author.as_ref();
-            events.extend(author.map(|author| audit::event(change, author, now)));
-            events.extend(changes::event(change, state, now));
+            events.extend(author.map(|author| audit::audit_event(change, author, now)));
+            events.extend(changes::event_of(change, state, now));
         }
         for event in entry.record.events {
             if let Some(node) = event.node {
-                self.last_of_nodes.lock().insert(node, event.index);
+                self.last_index_by_node.lock().insert(node, event.index);
             }
             events.push(event);
         }
-        let events = (0..).zip(events).map(|(number, event)| Event {
+        let numbered = (0..).zip(events).map(|(number, event)| Event {
             index: EventIndex { entry: entry.version.index, number },
             ..event
         });
         if self.has_gap.swap(false, Ordering::Relaxed) {
             let first = EventIndex { entry: entry.version.index, number: 0 };
-            self.journal.record(loss_reports_before(first, now, SKIPPED));
+            self.journal.record(loss_reports_before(first, now, GAP_CAUSE));
         }
-        self.journal.record(events);
+        self.journal.record(numbered);
     }
 
     /// Notes that a snapshot was installed. It contains no events, so the next entry is preceded by
     /// a report that events are missing.
-    pub fn skip(&self) {
+    pub fn record_gap(&self) {
         self.has_gap.store(true, Ordering::Relaxed);
     }
 
     /// Removes the events that were already recorded: a node repeats those for which the previous
     /// leader has sent no confirmation.
     pub fn retain_new(&self, node: NodeId, events: &mut Vec<Event>) {
-        let last = self.last_of_nodes.lock().get(&node).copied().unwrap_or_default();
+        let last = self.last_index_by_node.lock().get(&node).copied().unwrap_or_default();
         // In an index from a node, `entry` is the start time of its daemon. Indexes of different
         // runs are not compared, because the node's clock may have been set back in between.
         events.retain(|event| event.index.entry != last.entry || event.index > last);
@@ -130,6 +130,7 @@ impl EventLog {
         Ok(events.take_until(self.end.clone().cancelled_owned()).boxed())
     }
 
+    /// Only a query for past events, with `after` or `since`, reads the disk.
     fn read(&self, query: EventQuery, now: Timestamp) -> Result<EventStream, Deleted> {
         let Some(files) = &self.files else { return self.journal.watch(query, now) };
         let after = match (query.after, query.since) {
@@ -149,12 +150,12 @@ impl EventLog {
         let follower = self.journal.follow_all();
         async move {
             if let Some(files) = self.files {
-                write(files, follower, stopping).await;
+                keep_writing(files, follower, stopping).await;
             }
         }
     }
 
-    /// Encrypts the stored events with a new key.
+    /// Encrypts the stored events with a new key, which is like those in [`DiskOptions::keys`].
     pub async fn rotate_key(&self, key: Zeroizing<[u8; 32]>) -> Result<(), FileError> {
         match self.files.clone() {
             Some(files) => blocking(move || files.rotate_key(&key)).await,
@@ -163,7 +164,7 @@ impl EventLog {
     }
 }
 
-async fn write(files: Arc<Files>, mut follower: Follower, stopping: CancellationToken) {
+async fn keep_writing(files: Arc<Files>, mut follower: Follower, stopping: CancellationToken) {
     let mut has_failed = false;
     loop {
         let mut batches = vec![];
@@ -171,14 +172,15 @@ async fn write(files: Arc<Files>, mut follower: Follower, stopping: Cancellation
         if !has_failed {
             batches.extend(stopping.run_until_cancelled(follower.next()).await);
         }
+        // This is read before the batches are taken, so that the last round writes all events.
         let is_last = stopping.is_cancelled();
         batches.extend(std::iter::from_fn(|| follower.take()));
         let files = Arc::clone(&files);
-        let written = blocking(move || {
+        let writing = blocking(move || {
             batches.into_iter().for_each(|batch| files.append(batch));
             files.flush()
         });
-        let error = written.await.err().map(|error| failure::chain(&error));
+        let error = writing.await.err().map(|error| failure::chain(&error));
         match &error {
             Some(error) if !has_failed => {
                 tracing::error!(error, "failed to store events, retrying")

@@ -1,6 +1,7 @@
-//! Stored events: across restarts, key rotations, deletions and crashes. An index such as "2.1" is
-//! the Raft log entry and the number of the event within that entry.
+//! Tests the event log across restarts, key rotations, deletions, crashes and snapshots. An index
+//! such as "2.1" is the Raft log entry and the number of the event within that entry.
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,15 +16,34 @@ use crate::files::Files;
 use crate::{Batch, DiskOptions, Entry, EventLog, Limit, Recorded};
 
 const NOW: Timestamp = Timestamp(1_000_000_000);
+const OLD_KEY: [u8; 32] = [1; 32];
+const NEW_KEY: [u8; 32] = [2; 32];
+/// The index before the first event.
+const START: &str = "0.0";
+/// Selections of the events that [`record`] puts into each entry, by their numbers.
+const BOTH: Range<u32> = 0..2;
+const IMAGE_ONLY: Range<u32> = 0..1;
 
-/// Each byte of `keys` stands for a key that repeats this byte.
-fn options(dir: &Path, keys: &[u8]) -> DiskOptions {
-    let keys = keys.iter().map(|byte| Zeroizing::new([*byte; 32]));
-    DiskOptions::new(dir.join("events"), keys.collect())
+fn options(dir: &Path, key: [u8; 32]) -> DiskOptions {
+    DiskOptions::new(dir.join("events"), vec![Zeroizing::new(key)])
+}
+
+fn open(dir: &Path, key: [u8; 32]) -> EventLog {
+    EventLog::open(options(dir, key)).unwrap()
+}
+
+/// Changes the content of each file of events. The file `format` only contains a version.
+fn edit_files(dir: &Path, edit: impl Fn(&mut Vec<u8>)) {
+    let paths = std::fs::read_dir(dir.join("events")).unwrap().map(|file| file.unwrap().path());
+    for path in paths.filter(|path| !path.ends_with("format")) {
+        let mut content = std::fs::read(&path).unwrap();
+        edit(&mut content);
+        std::fs::write(&path, content).unwrap();
+    }
 }
 
 /// Records an image event (number 0) and an audit event (number 1) in each log entry.
-fn record(log: &EventLog, entries: std::ops::Range<u64>) {
+fn record(log: &EventLog, entries: Range<u64>) {
     for index in entries {
         let kinds = [EventKind::Image, EventKind::Audit];
         let events = kinds.map(|kind| Event::local(NOW, kind, "tag", index));
@@ -37,7 +57,7 @@ fn record(log: &EventLog, entries: std::ops::Range<u64>) {
     }
 }
 
-/// Writes all events to disk.
+/// Writes all events to disk. With a canceled token, `run` writes once and returns.
 async fn write(log: &EventLog) {
     let stop = CancellationToken::new();
     stop.cancel();
@@ -52,128 +72,113 @@ enum Audit {
 }
 
 /// The indexes of all events after this one, and the number of reports about lost ones.
-async fn read(log: &EventLog, after: &str, audit: Audit) -> (Vec<EventIndex>, u64) {
+async fn read_with_losses(log: &EventLog, after: &str, audit: Audit) -> (Vec<EventIndex>, usize) {
     let query = EventQuery {
         after: Some(after.parse().unwrap()),
         until: Some(NOW),
         with_audit: audit == Audit::Included,
         ..EventQuery::default()
     };
-    let mut events = vec![];
-    let mut missed = 0;
-    let mut batches = log.watch(query, NOW).unwrap();
-    while let Some(batch) = batches.next().await {
-        assert_eq!(batch.missed, 0, "the reader is not slow");
-        for event in batch.events {
-            match event.action.as_str() {
-                "missed" => missed += 1,
-                _ => events.push(event.index),
-            }
-        }
-    }
-    (events, missed)
+    let batches: Vec<_> = log.watch(query, NOW).unwrap().collect().await;
+    assert!(batches.iter().all(|batch| batch.missed == 0), "the reader is not slow");
+    let (loss_reports, events): (Vec<_>, Vec<_>) =
+        batches.iter().flat_map(|batch| &batch.events).partition(|event| event.action == "missed");
+    (events.iter().map(|event| event.index).collect(), loss_reports.len())
 }
 
-/// The indexes with these numbers in these entries. `0..1` is only the image event of each entry.
-fn indexes(entries: std::ops::Range<u64>, numbers: std::ops::Range<u32>) -> Vec<EventIndex> {
-    let numbers = |entry| numbers.clone().map(move |number| EventIndex { entry, number });
-    entries.flat_map(numbers).collect()
+/// The indexes of all events after this one, of which none may be lost.
+async fn read(log: &EventLog, after: &str, audit: Audit) -> Vec<EventIndex> {
+    let (found, loss_reports) = read_with_losses(log, after, audit).await;
+    assert_eq!(loss_reports, 0);
+    found
+}
+
+/// The indexes with these numbers in these entries.
+fn indexes(entries: Range<u64>, numbers: Range<u32>) -> Vec<EventIndex> {
+    let in_entry = |entry| numbers.clone().map(move |number| EventIndex { entry, number });
+    entries.flat_map(in_entry).collect()
 }
 
 #[tokio::test]
 async fn events_survive_restarts_and_key_rotations() {
     let dir = tempfile::tempdir().unwrap();
-    let log = EventLog::open(options(dir.path(), &[1])).unwrap();
+    let log = open(dir.path(), OLD_KEY);
     record(&log, 1..4);
     write(&log).await;
-    log.rotate_key(Zeroizing::new([2; 32])).await.unwrap();
+    log.rotate_key(Zeroizing::new(NEW_KEY)).await.unwrap();
     record(&log, 4..6);
     drop(log);
 
     // The Raft log repeats entries whose events were not written.
-    let log = EventLog::open(options(dir.path(), &[2])).unwrap();
+    let log = open(dir.path(), NEW_KEY);
     record(&log, 2..8);
-    assert_eq!(read(&log, "0.0", Audit::Included).await, (indexes(1..8, 0..2), 0));
-    assert_eq!(read(&log, "0.0", Audit::Omitted).await, (indexes(1..8, 0..1), 0));
-    assert_eq!(read(&log, "2.1", Audit::Included).await, (indexes(3..8, 0..2), 0));
+    assert_eq!(read(&log, START, Audit::Included).await, indexes(1..8, BOTH));
+    assert_eq!(read(&log, START, Audit::Omitted).await, indexes(1..8, IMAGE_ONLY));
+    assert_eq!(read(&log, "2.1", Audit::Included).await, indexes(3..8, BOTH));
     write(&log).await;
 
-    let files = std::fs::read_dir(dir.path().join("events")).unwrap();
-    for file in files {
+    for file in std::fs::read_dir(dir.path().join("events")).unwrap() {
         let content = std::fs::read(file.unwrap().path()).unwrap();
         assert!(!content.windows(5).any(|text| text == b"image"), "the files are encrypted");
     }
-    let with_old_key = EventLog::open(options(dir.path(), &[1])).unwrap();
-    let (_, loss_reports) = read(&with_old_key, "0.0", Audit::Included).await;
+    let with_old_key = open(dir.path(), OLD_KEY);
+    let (_, loss_reports) = read_with_losses(&with_old_key, START, Audit::Included).await;
     assert!(loss_reports > 0, "the reader learns that events are missing");
 }
 
 #[tokio::test]
 async fn incomplete_writes_of_a_crash_are_skipped() {
     let dir = tempfile::tempdir().unwrap();
-    let log = EventLog::open(options(dir.path(), &[1])).unwrap();
+    let log = open(dir.path(), OLD_KEY);
     record(&log, 1..3);
     write(&log).await;
-    for file in std::fs::read_dir(dir.path().join("events")).unwrap() {
-        let path = file.unwrap().path();
-        // This file only contains the version of the format.
-        if path.ends_with("format") {
-            continue;
-        }
-        let mut content = std::fs::read(&path).unwrap();
-        // A block that announces 200 bytes, of which only two were written.
-        content.extend([200, 0, 0, 0, 7, 7]);
-        std::fs::write(&path, content).unwrap();
-    }
-    let log = EventLog::open(options(dir.path(), &[1])).unwrap();
+    // A block that announces 200 bytes, of which only two were written.
+    edit_files(dir.path(), |content| content.extend([200, 0, 0, 0, 7, 7]));
+    let log = open(dir.path(), OLD_KEY);
     record(&log, 1..5);
     write(&log).await;
-    let log = EventLog::open(options(dir.path(), &[1])).unwrap();
-    assert_eq!(read(&log, "0.0", Audit::Included).await, (indexes(1..5, 0..2), 0));
+    let log = open(dir.path(), OLD_KEY);
+    assert_eq!(read(&log, START, Audit::Included).await, indexes(1..5, BOTH));
 }
 
 #[tokio::test]
 async fn zeros_of_a_power_loss_only_end_a_file() {
     // The zeros follow the last block, or begin inside of it, so that entry 2 is lost.
-    for (zeroed_bytes, end_entry) in [(0, 3), (20, 2)] {
+    for (zeroed_bytes, kept_entries) in [(0, 1..3), (20, 1..2)] {
         let dir = tempfile::tempdir().unwrap();
-        let log = EventLog::open(options(dir.path(), &[1])).unwrap();
+        let log = open(dir.path(), OLD_KEY);
         for entry in 1..3 {
             record(&log, entry..entry + 1);
             write(&log).await;
         }
-        for file in std::fs::read_dir(dir.path().join("events")).unwrap() {
-            let path = file.unwrap().path();
-            if !path.ends_with("format") {
-                let mut content = std::fs::read(&path).unwrap();
-                content.truncate(content.len() - zeroed_bytes);
-                content.resize(4096, 0);
-                std::fs::write(&path, content).unwrap();
-            }
-        }
-        let log = EventLog::open(options(dir.path(), &[1])).unwrap();
-        assert_eq!(read(&log, "0.0", Audit::Included).await, (indexes(1..end_entry, 0..2), 0));
-        log.rotate_key(Zeroizing::new([2; 32])).await.unwrap();
+        let page_size = 4096;
+        edit_files(dir.path(), |content| {
+            content.truncate(content.len() - zeroed_bytes);
+            content.resize(page_size, 0);
+        });
+        let log = open(dir.path(), OLD_KEY);
+        assert_eq!(read(&log, START, Audit::Included).await, indexes(kept_entries, BOTH));
+        log.rotate_key(Zeroizing::new(NEW_KEY)).await.unwrap();
         record(&log, 1..4);
-        assert_eq!(read(&log, "0.0", Audit::Included).await, (indexes(1..4, 0..2), 0));
+        assert_eq!(read(&log, START, Audit::Included).await, indexes(1..4, BOTH));
     }
 }
 
 #[tokio::test]
 async fn old_events_are_deleted_but_not_the_audit_log() {
     let dir = tempfile::tempdir().unwrap();
-    let mut options = options(dir.path(), &[1]);
-    options.events = Limit { bytes: 8 << 10, age: Duration::from_secs(3600) };
+    let mut limited = options(dir.path(), OLD_KEY);
+    limited.events = Limit { bytes: 8 << 10, age: Duration::from_secs(3600) };
     for entry in 1..200 {
-        let log = EventLog::open(options.clone()).unwrap();
+        let log = EventLog::open(limited.clone()).unwrap();
         record(&log, entry..entry + 1);
         write(&log).await;
     }
-    let log = EventLog::open(options).unwrap();
+    let log = EventLog::open(limited).unwrap();
     let after = Some("1.0".parse().unwrap());
     let query = EventQuery { after, ..EventQuery::default() };
-    let deleted = log.watch(query, NOW).err().unwrap().to_string();
-    assert!(deleted.contains("after 1.0 were already deleted"), "{deleted}");
+    let message = log.watch(query, NOW).err().unwrap().to_string();
+    assert!(message.contains("after 1.0 were already deleted"), "{message}");
     let query = EventQuery {
         since: Some(NOW),
         until: Some(NOW),
@@ -185,7 +190,7 @@ async fn old_events_are_deleted_but_not_the_audit_log() {
     let (audit, others): (Vec<_>, Vec<_>) =
         events.partition(|event| event.kind == EventKind::Audit);
     assert_eq!(audit.len(), 199);
-    assert!((10..150).contains(&others.len()), "only some are kept: {}", others.len());
+    assert!((10..150).contains(&others.len()), "only about 8 KiB are kept: {}", others.len());
 }
 
 /// Makes the creation of a file of events fail, with a directory of its name. Returns that path.
@@ -199,10 +204,10 @@ fn obstruct(dir: &Path, name: &str) -> std::path::PathBuf {
 async fn failed_writes_are_repeated_also_after_a_restart() {
     // The first file of each kind; a name ends with the index of its first event.
     let files = ["audit-00000000-1.1", "events-00000000-1.0"];
-    for (file, is_restarted) in files.into_iter().flat_map(|file| [(file, false), (file, true)]) {
+    let restarted_or_not = |file| [(file, false), (file, true)];
+    for (file, is_restarted) in files.into_iter().flat_map(restarted_or_not) {
         let dir = tempfile::tempdir().unwrap();
-        let open = || EventLog::open(options(dir.path(), &[1])).unwrap();
-        let mut log = open();
+        let mut log = open(dir.path(), OLD_KEY);
         let obstacle = obstruct(dir.path(), file);
         record(&log, 1..4);
         write(&log).await;
@@ -210,18 +215,19 @@ async fn failed_writes_are_repeated_also_after_a_restart() {
         if is_restarted {
             // Older daemons leave empty files on a full disk.
             std::fs::write(dir.path().join("events/audit-00000000-3.1"), "").unwrap();
-            log = open();
+            log = open(dir.path(), OLD_KEY);
         }
         record(&log, 1..6);
         write(&log).await;
-        assert_eq!(read(&open(), "0.0", Audit::Included).await, (indexes(1..6, 0..2), 0));
+        let reopened = open(dir.path(), OLD_KEY);
+        assert_eq!(read(&reopened, START, Audit::Included).await, indexes(1..6, BOTH));
     }
 }
 
 #[test]
 fn events_beyond_the_limit_of_a_failed_disk_are_counted() {
     let dir = tempfile::tempdir().unwrap();
-    let files = Files::open(options(dir.path(), &[1])).unwrap();
+    let files = Files::open(options(dir.path(), OLD_KEY)).unwrap();
     for entry in 1..8 {
         let event = Event {
             index: EventIndex { entry, number: 0 },
@@ -233,7 +239,7 @@ fn events_beyond_the_limit_of_a_failed_disk_are_counted() {
     let query = EventQuery { with_audit: true, ..EventQuery::default() };
     let events = files.read(EventIndex::default(), &query).batch.events;
     let found: Vec<_> = events.iter().map(|event| event.index).collect();
-    // Four events of 1 MiB fit. The fifth event reports the three that do not.
+    // Four events fill the 4 MiB for unwritten events. The fifth event reports the other three.
     assert_eq!(found, indexes(1..6, 0..1));
     assert_eq!(
         events[4].to_string(),
@@ -245,10 +251,12 @@ fn events_beyond_the_limit_of_a_failed_disk_are_counted() {
 async fn entries_that_a_snapshot_replaces_are_reported() {
     let log = EventLog::default();
     record(&log, 1..2);
-    log.skip();
+    log.record_gap();
     record(&log, 9..11);
     // There is one report of the gap among the ordinary events, and one in the audit log.
-    assert_eq!(read(&log, "1.1", Audit::Included).await, (indexes(9..11, 0..2), 2));
+    let (found, loss_reports) = read_with_losses(&log, "1.1", Audit::Included).await;
+    assert_eq!(found, indexes(9..11, BOTH));
+    assert_eq!(loss_reports, 2);
 }
 
 #[tokio::test]
@@ -259,6 +267,7 @@ async fn readers_end_with_the_manager() {
     assert!(batches.next().await.is_none());
 }
 
+/// A node assigns its own indexes: the start time of its daemon, and a running number.
 #[test]
 fn repeated_events_of_nodes_are_recognized() {
     let log = EventLog::default();

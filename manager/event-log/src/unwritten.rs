@@ -1,4 +1,4 @@
-//! Events that wait for space on the disk, and the events that report lost ones.
+//! Events that are not on disk yet, and *loss reports*: events that stand in for lost ones.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,16 +7,18 @@ use events::Recorded;
 use types::{Event, EventIndex, EventKind, Timestamp};
 
 /// Ordinary events and the audit log each have a series of files. These are their array indexes.
-const ORDINARY_SERIES: usize = 0;
-const AUDIT_SERIES: usize = 1;
+pub(crate) const ORDINARY_SERIES: usize = 0;
+pub(crate) const AUDIT_SERIES: usize = 1;
 /// Approximate maximum size of the waiting events, for each series.
 const BYTES_MAX: usize = 4 << 20;
 
-/// The action of a loss report, and its cause if the waiting events exceed their limit.
-const MISSED: &str = "missed";
+const LOSS_ACTION: &str = "missed";
+/// The attribute of a loss report with the number of lost events.
+pub(crate) const LOSS_COUNT: &str = "events";
+/// The cause in a loss report if the waiting events exceed their limit.
 const DISK_FAILED: &str = "this manager could not write them to its disk";
 
-/// Events in order that are not on disk yet.
+/// The events that are not on disk yet, ordered by index.
 #[derive(Default)]
 pub(crate) struct Unwritten {
     events: VecDeque<Arc<Recorded>>,
@@ -39,26 +41,28 @@ impl Unwritten {
         }
         for events in lost {
             if let Some(first) = events.first() {
-                self.count_lost(first, events.len());
+                self.report_lost(first, events.len());
             }
         }
     }
 
     /// Reports `count` lost events from `first` on. If the series ends with such a report already,
     /// increases its count instead.
-    fn count_lost(&mut self, first: &Event, count: usize) {
+    fn report_lost(&mut self, first: &Event, count: usize) {
         let series = series_of(first);
         let last = self.events.iter_mut().rfind(|event| series_of(event) == series);
-        let mut report = loss_reports(first.index, first.time, DISK_FAILED)[series].clone();
+        let mut report = loss_report(series, first.index, first.time, DISK_FAILED);
+        // Events with a node were reported by that node, and must not be merged.
         match last.filter(|last| last.node.is_none() && last.attribute("cause") == DISK_FAILED) {
             Some(last) => {
-                let earlier: usize = last.attribute("events").parse().unwrap_or_default();
+                let earlier: usize = last.attribute(LOSS_COUNT).parse().unwrap_or_default();
                 report.index = last.index;
-                *last = Arc::new(Recorded::new(report.with("events", earlier + count)));
+                *last = Arc::new(Recorded::new(report.with(LOSS_COUNT, earlier + count)));
             }
             None => {
-                let report = report.with("events", count);
+                let report = report.with(LOSS_COUNT, count);
                 self.bytes[series] += report.bytes();
+                // The other series can already have later events.
                 let position = self.events.partition_point(|event| event.index < report.index);
                 self.events.insert(position, Arc::new(Recorded::new(report)));
             }
@@ -69,8 +73,8 @@ impl Unwritten {
         &self.events
     }
 
-    /// Removes the first events, which were written.
-    pub(crate) fn remove(&mut self, count: usize) {
+    /// Removes the first events. A report whose count has grown can be larger than `bytes` records.
+    pub(crate) fn remove_written(&mut self, count: usize) {
         for event in self.events.drain(..count) {
             let bytes = &mut self.bytes[series_of(&event)];
             *bytes = bytes.saturating_sub(event.bytes());
@@ -82,17 +86,15 @@ pub(crate) fn series_of(event: &Event) -> usize {
     if event.kind == EventKind::Audit { AUDIT_SERIES } else { ORDINARY_SERIES }
 }
 
-/// The events that report lost ones, for each series.
-pub(crate) fn loss_reports(index: EventIndex, time: Timestamp, cause: &str) -> [Event; 2] {
-    [EventKind::Daemon, EventKind::Audit].map(|kind| Event {
-        index,
-        ..Event::of_cluster(time, kind, MISSED, "").with("cause", cause)
-    })
+/// The loss report for a series. It is about no object, and so has an empty ID.
+pub(crate) fn loss_report(series: usize, index: EventIndex, time: Timestamp, cause: &str) -> Event {
+    let kind = if series == AUDIT_SERIES { EventKind::Audit } else { EventKind::Daemon };
+    Event { index, ..Event::of_cluster(time, kind, LOSS_ACTION, "").with("cause", cause) }
 }
 
-/// Like [`loss_reports`], but the two reports get the two indexes that precede `index`.
+/// The loss reports of both series, with the two indexes that precede `index`.
 pub(crate) fn loss_reports_before(index: EventIndex, time: Timestamp, cause: &str) -> [Event; 2] {
-    let mut events = loss_reports(index.previous(), time, cause);
-    events[ORDINARY_SERIES].index = events[AUDIT_SERIES].index.previous();
-    events
+    let audit = loss_report(AUDIT_SERIES, index.previous(), time, cause);
+    let ordinary = loss_report(ORDINARY_SERIES, audit.index.previous(), time, cause);
+    [ordinary, audit]
 }

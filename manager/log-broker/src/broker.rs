@@ -1,8 +1,8 @@
-//! Handle of the log broker, and its task on the leader.
+//! The log broker, which passes the output of containers from nodes to readers on the leader.
 
 use std::sync::Arc;
 
-use store::{Event, LoopMonitor, Object, Store};
+use store::{Event, LoopMonitor, Object, Store, Watch};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -37,7 +37,7 @@ pub struct LogBroker {
     pub(crate) options: Arc<Options>,
     /// The streams of the nodes and the subscriptions of the readers.
     pub(crate) hub: Arc<Hub>,
-    /// The spawned tasks that serve those streams.
+    /// The futures that serve those streams.
     pub(crate) streams: TaskTracker,
 }
 
@@ -51,55 +51,59 @@ impl LogBroker {
     /// Accepts streams and subscriptions until `shutdown`. Runs while this manager is the leader.
     #[boxed::future]
     pub async fn run(&self, shutdown: CancellationToken, monitor: LoopMonitor) {
-        let Options { store, system } = &*self.options;
-        let mut watch = store.watch();
+        let watch = self.options.store.watch();
         self.hub.lock().open();
         let guard = CloseOnDrop(&self.hub);
-        let mut version = store.last_change();
-        let follow = async {
-            loop {
-                let queued = self.hub.lock().queue_length();
-                monitor.record_run(system.now(), version, queued);
-                match watch.next().await {
-                    Event::Commit(commit) => {
-                        for change in &commit.changes {
-                            if let Some(Object::Task(task)) = &change.new {
-                                self.hub.lock().follow_if_assigned(task);
-                            }
-                        }
-                        version = commit.version;
-                    }
-                    Event::Resync => {
-                        version = store.last_change();
-                        for task in store.state().tasks() {
-                            self.hub.lock().follow_if_assigned(task);
-                        }
-                    }
-                }
-            }
-        };
-        let stopped: Option<std::convert::Infallible> = shutdown.run_until_cancelled(follow).await;
-        assert!(stopped.is_none(), "the loop has no end");
+        shutdown.run_until_cancelled(self.follow_new_tasks(watch, &monitor)).await;
         drop(guard);
+        // Only a closed tracker can be awaited. It is needed again in the next term as leader.
         self.streams.close();
         self.streams.wait().await;
         self.streams.reopen();
+    }
+
+    /// Adds newly assigned tasks to the subscriptions that follow them. Never returns.
+    async fn follow_new_tasks(&self, mut watch: Watch, monitor: &LoopMonitor) {
+        let Options { store, system } = &*self.options;
+        let mut processed_version = store.last_change();
+        loop {
+            let unread_messages = self.hub.lock().queue_length();
+            monitor.record_run(system.now(), processed_version, unread_messages);
+            match watch.next().await {
+                Event::Commit(commit) => {
+                    for change in &commit.changes {
+                        if let Some(Object::Task(task)) = &change.new {
+                            self.hub.lock().follow_if_assigned(task);
+                        }
+                    }
+                    processed_version = commit.version;
+                }
+                Event::Resync => {
+                    processed_version = store.last_change();
+                    for task in store.state().tasks() {
+                        self.hub.lock().follow_if_assigned(task);
+                    }
+                }
+            }
+        }
     }
 
     /// Requests the logs of the selected tasks from their nodes.
     pub fn subscribe(
         &self,
         selector: LogSelector,
-        options: LogOptions,
+        log_options: LogOptions,
     ) -> Result<Subscription, Error> {
-        let wake = Arc::new(Notify::new());
+        let wake_reader = Arc::new(Notify::new());
         let state = self.options.store.state();
         let mut hub = self.hub.lock();
         if !hub.is_open() {
             return Err(Error::NotLeading);
         }
-        let id = hub.subscribe(&state, selector, options, wake.clone()).ok_or(Error::TooMany)?;
-        Ok(Subscription::new(self.hub.clone(), id, wake))
+        let id = hub
+            .subscribe(&state, selector, log_options, wake_reader.clone())
+            .ok_or(Error::TooMany)?;
+        Ok(Subscription::new(self.hub.clone(), id, wake_reader))
     }
 }
 

@@ -1,15 +1,16 @@
-//! State of publishers (the streams of nodes) and subscriptions behind one lock. No I/O.
+//! The shared state of the log broker, behind one lock. No I/O.
 //!
-//! A subscription has a source for each node with selected tasks. A node spends credit with each
-//! line, and receives it back after the reader has taken the line. If the stream of a node breaks,
-//! a subscription with `follow` continues after the node's latest line on its next stream; any
-//! other one reports that node as incomplete.
+//! A *publisher* is the stream of a node. A *subscriber* is the state for one reader of logs, and
+//! has a *source* for each node with selected tasks. The lines that existed before a subscription
+//! are merged by time, so each source holds back the others until it has sent its own. A node
+//! spends credit with each line, and receives it back after the reader has taken the line. If its
+//! stream breaks, a subscription with `follow` continues on the next one; others report the node.
 //!
 //! ```text
 //! broker -> node   Open(id, selector, options, credit 256 KiB)
 //! node -> broker   lines, which cost credit
 //! broker -> node   Credit, after the reader has taken half of the credit
-//! node -> broker   caught_up with `follow`, otherwise done
+//! node -> broker   caught_up with `follow` (all existing lines are sent), otherwise done
 //! broker -> node   Close(id), if the reader leaves before the node is done
 //! ```
 
@@ -17,8 +18,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
+use proto::logs as wire;
 use proto::logs::broker_message::Message;
-use proto::logs::{self as wire};
 use store::State;
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -44,34 +45,36 @@ type Publishers = BTreeMap<NodeId, Publisher>;
 #[derive(Debug)]
 struct Publisher {
     /// Distinguishes this stream from earlier and later ones of the same node.
-    key: u64,
+    stream_id: u64,
     messages: MessageSender,
-    _alive: DropGuard,
+    /// Cancels the token of the stream when it is dropped.
+    _evict_on_drop: DropGuard,
 }
 
 /// State shared by streams and subscriptions.
 #[derive(Debug, Default)]
 pub(crate) struct Hub {
-    inner: Mutex<Inner>,
+    state: Mutex<HubState>,
 }
 
 /// State during one term as leader.
 #[derive(Debug, Default)]
-pub(crate) struct Inner {
+pub(crate) struct HubState {
+    /// Whether this manager leads.
     is_open: bool,
-    /// The last number that was used as the key of a stream or the ID of a subscription.
-    last_key: u64,
+    /// The last number that was used as the ID of a stream or a subscription.
+    last_id: u64,
     publishers: Publishers,
-    subscriptions: BTreeMap<u64, Subscriber>,
+    subscribers: BTreeMap<u64, Subscriber>,
 }
 
 impl Hub {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock()
+    pub(crate) fn lock(&self) -> MutexGuard<'_, HubState> {
+        self.state.lock()
     }
 }
 
-impl Inner {
+impl HubState {
     pub(crate) fn open(&mut self) {
         self.is_open = true;
     }
@@ -82,22 +85,21 @@ impl Inner {
 
     /// Number of messages that readers have not read yet.
     pub(crate) fn queue_length(&self) -> usize {
-        let subscribers = self.subscriptions.values();
-        let sources = subscribers.flat_map(|subscriber| subscriber.nodes.values());
+        let sources = self.subscribers.values().flat_map(|subscriber| subscriber.sources.values());
         sources.map(Source::queue_length).sum()
     }
 
     /// Closes everything after this manager has lost leadership.
     pub(crate) fn close(&mut self) {
         self.is_open = false;
+        let reason = "the manager lost leadership";
         for (_, publisher) in std::mem::take(&mut self.publishers) {
-            let status = Status::unavailable("the manager lost leadership");
             // If the queue is full, the node only sees the stream end.
-            drop(publisher.messages.try_send(Err(status)));
+            drop(publisher.messages.try_send(Err(Status::unavailable(reason))));
         }
-        for subscriber in self.subscriptions.values_mut() {
-            subscriber.incomplete.push("the manager lost leadership".to_owned());
-            for source in subscriber.nodes.values_mut() {
+        for subscriber in self.subscribers.values_mut() {
+            subscriber.incomplete_reasons.push(reason.to_owned());
+            for source in subscriber.sources.values_mut() {
                 source.is_done = true;
             }
             subscriber.is_over = true;
@@ -106,21 +108,19 @@ impl Inner {
     }
 
     /// Adds the stream of a node, closes its previous one, and requests logs for open
-    /// subscriptions.
-    ///
-    /// Returns the key of the stream. `alive` is canceled when the stream must end.
+    /// subscriptions. Returns the ID of the stream. `evicted` is canceled when the stream must end.
     pub(crate) fn add_publisher(
         &mut self,
         node: NodeId,
         messages: MessageSender,
-        alive: CancellationToken,
+        evicted: CancellationToken,
     ) -> u64 {
-        self.last_key += 1;
-        let key = self.last_key;
-        let publisher = Publisher { key, messages, _alive: alive.drop_guard() };
+        self.last_id += 1;
+        let stream_id = self.last_id;
+        let publisher = Publisher { stream_id, messages, _evict_on_drop: evicted.drop_guard() };
         self.publishers.insert(node, publisher);
-        for (id, subscriber) in &mut self.subscriptions {
-            if let Some(source) = subscriber.nodes.get_mut(&node)
+        for (id, subscriber) in &mut self.subscribers {
+            if let Some(source) = subscriber.sources.get_mut(&node)
                 && !source.is_done
             {
                 let options = resume_options(subscriber.options, source);
@@ -128,25 +128,25 @@ impl Inner {
                 request_logs(&mut self.publishers, *id, selector, options, node, source);
             }
         }
-        key
+        stream_id
     }
 
-    /// Removes the closed stream of a node.
-    pub(crate) fn publisher_gone(&mut self, node: NodeId, key: u64) {
-        if self.publishers.get(&node).is_none_or(|current| current.key != key) {
+    /// Removes the closed stream of a node, unless a newer one has already replaced it.
+    pub(crate) fn remove_publisher(&mut self, node: NodeId, stream_id: u64) {
+        if self.publishers.get(&node).is_none_or(|current| current.stream_id != stream_id) {
             return;
         }
         self.publishers.remove(&node);
-        for subscriber in self.subscriptions.values_mut() {
-            let Some(source) = subscriber.nodes.get_mut(&node) else { continue };
-            source.requested_on = None;
+        for subscriber in self.subscribers.values_mut() {
+            let Some(source) = subscriber.sources.get_mut(&node) else { continue };
+            source.requested_on_stream = None;
             // The lines of the other nodes no longer wait for the existing lines of this one.
             source.has_caught_up = true;
-            source.tail_length = 0;
+            source.unread_tail_lines = 0;
             subscriber.wake.notify_one();
             if !subscriber.options.follow && !source.is_done {
                 source.is_done = true;
-                subscriber.incomplete.push(format!("node {node}: the connection was lost"));
+                subscriber.incomplete_reasons.push(format!("node {node}: the connection was lost"));
                 subscriber.finish_if_done();
             }
         }
@@ -161,37 +161,37 @@ impl Inner {
         options: LogOptions,
         wake: Arc<Notify>,
     ) -> Option<u64> {
-        if self.subscriptions.len() >= SUBSCRIPTIONS_MAX {
+        if self.subscribers.len() >= SUBSCRIPTIONS_MAX {
             return None;
         }
-        self.last_key += 1;
-        let id = self.last_key;
+        self.last_id += 1;
+        let id = self.last_id;
         let (nodes, unscheduled) = locate(&selector, state);
         let mut subscriber = Subscriber {
             selector,
             options,
-            nodes: BTreeMap::new(),
-            incomplete: vec![],
+            sources: BTreeMap::new(),
+            incomplete_reasons: vec![],
             is_over: false,
             wake,
         };
         if !options.follow {
             let not_scheduled = |task| format!("task {task} has not been scheduled");
-            subscriber.incomplete.extend(unscheduled.into_iter().map(not_scheduled));
+            subscriber.incomplete_reasons.extend(unscheduled.into_iter().map(not_scheduled));
         }
         for node in nodes {
-            let source = subscriber.nodes.entry(node).or_default();
+            let source = subscriber.sources.entry(node).or_default();
             request_logs(&mut self.publishers, id, &subscriber.selector, options, node, source);
         }
         subscriber.finish_if_done();
-        self.subscriptions.insert(id, subscriber);
+        self.subscribers.insert(id, subscriber);
         Some(id)
     }
 
     pub(crate) fn unsubscribe(&mut self, id: u64) {
-        let Some(subscriber) = self.subscriptions.remove(&id) else { return };
-        for (node, source) in subscriber.nodes {
-            if !source.is_done && source.requested_on.is_some() {
+        let Some(subscriber) = self.subscribers.remove(&id) else { return };
+        for (node, source) in subscriber.sources {
+            if !source.is_done && source.requested_on_stream.is_some() {
                 send_message(&mut self.publishers, node, Message::Close(id.to_string()));
             }
         }
@@ -203,12 +203,12 @@ impl Inner {
         if task.status.state < TaskState::Assigned {
             return;
         }
-        for (id, subscriber) in &mut self.subscriptions {
+        for (id, subscriber) in &mut self.subscribers {
             if subscriber.options.follow
                 && subscriber.selector.selects(task)
-                && !subscriber.nodes.contains_key(&node)
+                && !subscriber.sources.contains_key(&node)
             {
-                let source = subscriber.nodes.entry(node).or_default();
+                let source = subscriber.sources.entry(node).or_default();
                 // The task was assigned after the subscription, so other nodes need not wait for
                 // earlier lines of it.
                 source.has_caught_up = true;
@@ -221,16 +221,16 @@ impl Inner {
 
     /// Stops waiting for nodes without a stream and, without `follow`, reports them as unavailable.
     /// Called after a delay, because nodes need a moment to reconnect to a new leader.
-    pub(crate) fn mark_absent_unavailable(&mut self, id: u64) {
-        let Some(subscriber) = self.subscriptions.get_mut(&id) else { return };
-        for (node, source) in &mut subscriber.nodes {
-            if source.requested_on.is_some() || source.is_done {
+    pub(crate) fn mark_unconnected_unavailable(&mut self, id: u64) {
+        let Some(subscriber) = self.subscribers.get_mut(&id) else { return };
+        for (node, source) in &mut subscriber.sources {
+            if source.requested_on_stream.is_some() || source.is_done {
                 continue;
             }
             source.has_caught_up = true;
             if !subscriber.options.follow {
                 source.is_done = true;
-                subscriber.incomplete.push(format!("node {node} is not available"));
+                subscriber.incomplete_reasons.push(format!("node {node} is not available"));
             }
         }
         subscriber.finish_if_done();
@@ -238,13 +238,14 @@ impl Inner {
 
     /// Stops holding back the lines of a subscription for nodes that send nothing.
     pub(crate) fn skip_silent(&mut self, id: u64) {
-        if let Some(subscriber) = self.subscriptions.get_mut(&id) {
-            let sources = subscriber.nodes.values_mut();
+        if let Some(subscriber) = self.subscribers.get_mut(&id) {
+            let sources = subscriber.sources.values_mut();
             sources.for_each(Source::skip_if_silent);
         }
     }
 
-    /// Handles the lines of a node for a subscription. Lines of other nodes' tasks are dropped.
+    /// Handles the lines of a node for a subscription. Nodes are not trusted: anything invalid or
+    /// not requested is dropped, as are the lines of other nodes' tasks.
     pub(crate) fn receive(
         &mut self,
         state: &State,
@@ -253,8 +254,8 @@ impl Inner {
     ) -> Result<(), Status> {
         let Ok(id) = message.subscription_id.parse::<u64>() else { return Ok(()) };
         // The subscription may have been closed while the message was in transit.
-        let Some(subscriber) = self.subscriptions.get_mut(&id) else { return Ok(()) };
-        let Some(source) = subscriber.nodes.get_mut(&node) else { return Ok(()) };
+        let Some(subscriber) = self.subscribers.get_mut(&id) else { return Ok(()) };
+        let Some(source) = subscriber.sources.get_mut(&node) else { return Ok(()) };
         let spent = message.lines.iter().map(cost).sum();
         source.credit = source.credit.checked_sub(spent).ok_or_else(|| {
             Status::resource_exhausted("the node sent more lines than its credit allows")
@@ -262,6 +263,7 @@ impl Inner {
         let mut lines = VecDeque::with_capacity(message.lines.len());
         let node_id = node.to_string();
         for mut line in message.lines {
+            // The ID from the node's certificate replaces the one that it claims.
             line.node_id.clone_from(&node_id);
             let Ok(line) = TaskLogLine::try_from(line) else { continue };
             let task = state.task(line.task_id);
@@ -271,18 +273,18 @@ impl Inner {
                     && subscriber.selector.selects(task)
             });
             if is_own {
-                source.latest = source.latest.max(line.line.timestamp);
+                source.latest = source.latest.max(Some(line.line.timestamp));
                 lines.push_back(line);
             }
         }
         source.push(lines, spent);
-        source.tail_length += message.tail_length;
+        source.unread_tail_lines += message.tail_length;
         source.has_caught_up |= message.caught_up;
         subscriber.wake.notify_one();
         if message.done {
             source.is_done = true;
             if !message.error.is_empty() {
-                subscriber.incomplete.push(format!("node {node}: {}", message.error));
+                subscriber.incomplete_reasons.push(format!("node {node}: {}", message.error));
             }
             subscriber.finish_if_done();
         }
@@ -290,12 +292,13 @@ impl Inner {
     }
 
     /// Returns the next batch of a subscription.
-    pub(crate) fn take(&mut self, id: u64) -> ReadResult {
-        let Some(subscriber) = self.subscriptions.get_mut(&id) else { return ReadResult::End };
-        let lines = subscriber.next();
-        for (node, source) in &mut subscriber.nodes {
+    pub(crate) fn next_batch(&mut self, id: u64) -> ReadResult {
+        let Some(subscriber) = self.subscribers.get_mut(&id) else { return ReadResult::End };
+        let lines = subscriber.next_lines();
+        for (node, source) in &mut subscriber.sources {
+            let is_sending = !source.is_done && source.requested_on_stream.is_some();
             // Granted in halves, because a grant per message would double the number of messages.
-            if source.to_grant >= CREDIT / 2 && !source.is_done && source.requested_on.is_some() {
+            if is_sending && source.to_grant >= CREDIT / 2 {
                 let bytes = std::mem::take(&mut source.to_grant);
                 source.credit += bytes;
                 let credit = wire::Credit { subscription_id: id.to_string(), bytes };
@@ -308,10 +311,10 @@ impl Inner {
         if !subscriber.is_over {
             return ReadResult::Nothing;
         }
-        if subscriber.incomplete.is_empty() {
+        if subscriber.incomplete_reasons.is_empty() {
             return ReadResult::End;
         }
-        let incomplete = std::mem::take(&mut subscriber.incomplete);
+        let incomplete = std::mem::take(&mut subscriber.incomplete_reasons);
         ReadResult::Batch(LogBatch { lines: vec![], incomplete })
     }
 }
@@ -328,10 +331,11 @@ pub(crate) enum ReadResult {
 
 /// Options for resuming after a broken stream, one nanosecond after the node's latest line.
 fn resume_options(options: LogOptions, source: &Source) -> LogOptions {
-    if source.latest.is_set() {
-        LogOptions { tail: None, since: Timestamp(source.latest.0 + 1), ..options }
-    } else {
-        options
+    match source.latest {
+        Some(latest) if latest.is_set() => {
+            LogOptions { tail: None, since: Timestamp(latest.0 + 1), ..options }
+        }
+        _ => options,
     }
 }
 
@@ -357,28 +361,27 @@ fn request_logs(
     };
     source.credit = CREDIT;
     source.to_grant = 0;
-    source.requested_on = send_message(publishers, node, Message::Open(subscription));
+    source.requested_on_stream = send_message(publishers, node, Message::Open(subscription));
 }
 
-/// Sends a message to a node, and returns the key of its stream. If the queue is full, the stream
+/// Sends a message to a node, and returns the ID of its stream. If the queue is full, the stream
 /// is closed instead; the node opens a new one when it recovers.
 fn send_message(publishers: &mut Publishers, node: NodeId, message: Message) -> Option<u64> {
     let publisher = publishers.get(&node)?;
-    let key = publisher.key;
-    if publisher.messages.try_send(Ok(wire::BrokerMessage { message: Some(message) })).is_err() {
-        publishers.remove(&node);
-        return None;
+    if publisher.messages.try_send(Ok(wire::BrokerMessage { message: Some(message) })).is_ok() {
+        return Some(publisher.stream_id);
     }
-    Some(key)
+    publishers.remove(&node);
+    None
 }
 
 #[cfg(test)]
-impl Inner {
+impl HubState {
     pub(crate) fn publishers_count(&self) -> usize {
         self.publishers.len()
     }
 
     pub(crate) fn subscriptions_count(&self) -> usize {
-        self.subscriptions.len()
+        self.subscribers.len()
     }
 }

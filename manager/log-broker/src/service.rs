@@ -1,7 +1,7 @@
 //! gRPC service with one stream per node.
 
+use proto::logs as wire;
 use proto::logs::log_broker_server::{LogBroker as Rpc, LogBrokerServer};
-use proto::logs::{self as wire};
 use proto::rpc::{Responses, Streaming, streamed};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -13,8 +13,8 @@ use crate::LogBroker;
 use crate::hub::{MESSAGES_MAX, MessageSender};
 
 impl LogBroker {
-    /// Creates the gRPC service. Requests need an origin in their extensions
-    /// ([`transport::authorize`]).
+    /// Creates the gRPC service. It must be served behind [`transport::authorize`], which adds the
+    /// identity of the caller to each request.
     #[must_use]
     pub fn into_service(self) -> LogBrokerServer {
         LogBrokerServer::new(self)
@@ -24,36 +24,38 @@ impl LogBroker {
     async fn listen(
         self,
         node: NodeId,
-        messages: MessageSender,
+        outgoing: MessageSender,
         mut incoming: Streaming<wire::PublishMessage>,
     ) {
-        let alive = CancellationToken::new();
-        let key = {
+        let evicted = CancellationToken::new();
+        let stream_id = {
             let mut hub = self.hub.lock();
+            // This manager can have lost its leadership since `publish` has checked it.
             if !hub.is_open() {
                 return;
             }
-            hub.add_publisher(node, messages.clone(), alive.clone())
+            hub.add_publisher(node, outgoing.clone(), evicted.clone())
         };
         loop {
             let message = tokio::select! {
                 message = incoming.message() => message,
                 // Replaced by a newer stream, or leadership was lost.
-                () = alive.cancelled() => break,
+                () = evicted.cancelled() => break,
                 // The node has closed its side.
-                () = messages.closed() => break,
+                () = outgoing.closed() => break,
             };
+            // After an error of the stream, the node opens a new one.
             let Ok(Some(message)) = message else { break };
             let state = self.options.store.state();
             let received = self.hub.lock().receive(&state, node, message);
             if let Err(status) = received {
                 tracing::warn!(%node, reason = status.message(), "log stream closed");
                 // If the queue is full, the node only sees the stream end.
-                drop(messages.try_send(Err(status)));
+                drop(outgoing.try_send(Err(status)));
                 break;
             }
         }
-        self.hub.lock().publisher_gone(node, key);
+        self.hub.lock().remove_publisher(node, stream_id);
     }
 }
 
@@ -67,9 +69,9 @@ impl Rpc for LogBroker {
         if !self.hub.lock().is_open() {
             return Err(Status::failed_precondition("this manager is not the leader"));
         }
-        let (messages, stream) = mpsc::channel(MESSAGES_MAX);
+        let (outgoing, stream) = mpsc::channel(MESSAGES_MAX);
         let broker = self.clone();
-        self.streams.spawn(broker.listen(node, messages, request.into_inner()));
+        self.streams.spawn(broker.listen(node, outgoing, request.into_inner()));
         Ok(streamed(ReceiverStream::new(stream)))
     }
 }

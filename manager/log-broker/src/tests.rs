@@ -1,11 +1,11 @@
-//! The broker over in-memory gRPC connections, with scripted nodes. An expected line is a pair of
-//! the number of its node and its text.
+//! Tests the broker over in-memory gRPC connections, with scripted nodes. An expected line has the
+//! number of its node and its text. `task(3, Some(2))` is task 3 of service 1 on node 2.
 
 use std::time::Duration;
 
+use proto::logs as wire;
 use proto::logs::broker_message::Message;
 use proto::logs::log_broker_client::LogBrokerClient;
-use proto::logs::{self as wire};
 use proto::rpc::Streaming;
 use store::testing::LocalProposer;
 use store::{Action, LoopMonitor, Propose, Store};
@@ -20,13 +20,13 @@ use types::{NodeId, ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp};
 use crate::hub::CREDIT;
 use crate::*;
 
-const LONG: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Fixture {
     proposer: LocalProposer,
     broker: LogBroker,
     shutdown: CancellationToken,
-    tasks: JoinSet<()>,
+    spawned: JoinSet<()>,
 }
 
 impl Fixture {
@@ -35,13 +35,13 @@ impl Fixture {
         let proposer = LocalProposer::new(store.clone());
         let broker = LogBroker::new(Options { store, system: types::System::host() });
         let mut fixture =
-            Self { proposer, broker, shutdown: CancellationToken::new(), tasks: JoinSet::new() };
+            Self { proposer, broker, shutdown: CancellationToken::new(), spawned: JoinSet::new() };
         for task in tasks {
             fixture.create(task.clone()).await;
         }
         let broker = fixture.broker.clone();
         let shutdown = fixture.shutdown.clone();
-        fixture.tasks.spawn(async move { broker.run(shutdown, LoopMonitor::default()).await });
+        fixture.spawned.spawn(async move { broker.run(shutdown, LoopMonitor::default()).await });
         until(|| fixture.broker.hub.lock().is_open()).await;
         fixture
     }
@@ -50,10 +50,9 @@ impl Fixture {
         self.proposer.propose(vec![Action::Create(task.into())]).await.unwrap();
     }
 
-    /// Opens the stream of a node.
-    async fn node(&mut self, number: u8) -> Node {
+    async fn connect_node(&mut self, number: u8) -> Node {
         let service = self.broker.clone().into_service();
-        let channel = transport::testing::connect(number, service, &mut self.tasks);
+        let channel = transport::testing::connect(number, service, &mut self.spawned);
         let (outgoing, queue) = mpsc::channel(16);
         let count_before = self.broker.hub.lock().publishers_count();
         let incoming =
@@ -76,13 +75,13 @@ struct Node {
 
 impl Node {
     async fn receive(&mut self) -> Result<Message, Status> {
-        let message = tokio::time::timeout(LONG, self.incoming.message())
+        let message = tokio::time::timeout(TIMEOUT, self.incoming.message())
             .await
             .expect("the broker sends a message")?;
         Ok(message.ok_or(Status::cancelled("end"))?.message.expect("the message is not empty"))
     }
 
-    async fn opened(&mut self) -> wire::Subscription {
+    async fn expect_open(&mut self) -> wire::Subscription {
         match self.receive().await.unwrap() {
             Message::Open(subscription) => subscription,
             other => panic!("expected a subscription, got {other:?}"),
@@ -90,19 +89,18 @@ impl Node {
     }
 
     /// Sends lines of a task for the subscription `id`, with the times 100, 101 and so on.
-    async fn send(&self, id: &str, task: u128, lines: &[&str]) {
-        let lines: Vec<_> =
-            lines.iter().enumerate().map(|(at, text)| (100 + at as u64, *text)).collect();
+    async fn send(&self, id: &str, task: u128, texts: &[&str]) {
+        let lines: Vec<(u64, &str)> = (100..).zip(texts.iter().copied()).collect();
         self.send_at(id, task, &lines).await;
     }
 
     /// Sends lines with their times.
     async fn send_at(&self, id: &str, task: u128, lines: &[(u64, &str)]) {
-        let line = |(at, text): &(u64, &str)| wire::LogLine {
+        let line = |(time, text): &(u64, &str)| wire::LogLine {
             service_id: ServiceId::from_number(1).to_string(),
             task_id: TaskId::from_number(task).to_string(),
-            node_id: "any node".to_owned(),
-            timestamp: *at,
+            node_id: "overwritten by the broker".to_owned(),
+            timestamp: *time,
             stream: wire::LogStream::Stderr.into(),
             line: text.as_bytes().to_vec(),
             ..wire::LogLine::default()
@@ -113,7 +111,7 @@ impl Node {
         self.outgoing.send(message).await.unwrap();
     }
 
-    async fn caught_up(&self, id: &str) {
+    async fn send_caught_up(&self, id: &str) {
         let message = wire::PublishMessage {
             subscription_id: id.to_owned(),
             caught_up: true,
@@ -122,7 +120,7 @@ impl Node {
         self.outgoing.send(message).await.unwrap();
     }
 
-    async fn done(&self, id: &str, error: Option<&str>) {
+    async fn send_done(&self, id: &str, error: Option<&str>) {
         let message = wire::PublishMessage {
             subscription_id: id.to_owned(),
             done: true,
@@ -139,36 +137,41 @@ async fn until(condition: impl Fn() -> bool) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    tokio::time::timeout(LONG, wait).await.expect("the condition is met in time");
+    tokio::time::timeout(TIMEOUT, wait).await.expect("the condition is met in time");
 }
 
-/// Reads all lines with their nodes, then the missing output.
-async fn read_all(mut subscription: Subscription) -> Read {
-    let mut lines = vec![];
-    let mut incomplete = vec![];
-    while let Some((new_lines, missing)) = read(&mut subscription).await {
-        assert!(incomplete.is_empty(), "missing logs are reported last");
-        lines.extend(new_lines);
-        incomplete.extend(missing);
+/// The output of a subscription: lines with the numbers of their nodes, and what is missing.
+#[derive(Debug, Default, PartialEq)]
+struct Output {
+    lines: Vec<(u128, String)>,
+    incomplete: Vec<String>,
+}
+
+async fn read_all(mut subscription: Subscription) -> Output {
+    let mut all = Output::default();
+    while let Some(batch) = read(&mut subscription).await {
+        assert!(all.incomplete.is_empty(), "missing logs are reported last");
+        all.lines.extend(batch.lines);
+        all.incomplete.extend(batch.incomplete);
     }
-    (lines, incomplete)
+    all
 }
 
-/// Lines with the numbers of their nodes, and the reasons for missing output.
-type Read = (Vec<(u128, String)>, Vec<String>);
-
-async fn read(subscription: &mut Subscription) -> Option<Read> {
+async fn read(subscription: &mut Subscription) -> Option<Output> {
     let batch =
-        tokio::time::timeout(LONG, subscription.next()).await.expect("a message arrives")?;
-    let number = |node| (1..9).find(|n| NodeId::from_number(*n) == node).unwrap();
-    let text =
-        |line: TaskLogLine| (number(line.node_id), String::from_utf8_lossy(&line.line.text).into());
-    Some((batch.lines.into_iter().map(text).collect(), batch.incomplete))
+        tokio::time::timeout(TIMEOUT, subscription.next()).await.expect("a message arrives")?;
+    let number_of = |node| (1..=2).find(|number| NodeId::from_number(*number) == node).unwrap();
+    let text = |line: TaskLogLine| {
+        (number_of(line.node_id), String::from_utf8_lossy(&line.line.text).into())
+    };
+    Some(Output {
+        lines: batch.lines.into_iter().map(text).collect(),
+        incomplete: batch.incomplete,
+    })
 }
 
 async fn read_lines(subscription: &mut Subscription) -> Vec<(u128, String)> {
-    let (lines, _) = read(subscription).await.unwrap();
-    lines
+    read(subscription).await.unwrap().lines
 }
 
 fn lines(list: &[(u128, &str)]) -> Vec<(u128, String)> {
@@ -187,25 +190,25 @@ fn task(number: u128, node: Option<u128>) -> Task {
 #[tokio::test]
 async fn logs_of_all_nodes_are_combined() {
     let mut fixture = Fixture::new(&[task(1, Some(1)), task(2, Some(2))]).await;
-    let mut first = fixture.node(1).await;
-    let mut second = fixture.node(2).await;
+    let mut first = fixture.connect_node(1).await;
+    let mut second = fixture.connect_node(2).await;
     let options = LogOptions { tail: Some(5), since: Timestamp(9), ..LogOptions::default() };
     let subscription = fixture.subscribe(options);
-    let opened = first.opened().await;
+    let opened = first.expect_open().await;
     let wanted = opened.options.unwrap();
     assert_eq!((wanted.tail, wanted.since, wanted.follow), (Some(5), 9, false));
     assert_eq!(opened.selector.unwrap().service_ids, [ServiceId::from_number(1).to_string()]);
     first.send(&opened.id, 1, &["a", "b"]).await;
-    // A task of another node, and one that does not exist.
+    // The broker drops the lines of task 2, which is on another node, and of the unknown task 7.
     first.send(&opened.id, 2, &["forged"]).await;
     first.send(&opened.id, 7, &["forged"]).await;
-    first.done(&opened.id, None).await;
-    let opened = second.opened().await;
-    second.done(&opened.id, Some("task x: no log")).await;
+    first.send_done(&opened.id, None).await;
+    let opened = second.expect_open().await;
+    second.send_done(&opened.id, Some("task x: no log")).await;
     let node = NodeId::from_number(2);
-    let (received, missing) = read_all(subscription).await;
-    assert_eq!(received, lines(&[(1, "a"), (1, "b")]));
-    assert_eq!(missing, [format!("node {node}: task x: no log")]);
+    let output = read_all(subscription).await;
+    assert_eq!(output.lines, lines(&[(1, "a"), (1, "b")]));
+    assert_eq!(output.incomplete, [format!("node {node}: task x: no log")]);
     assert_eq!(fixture.broker.hub.lock().subscriptions_count(), 0);
 }
 
@@ -213,15 +216,15 @@ async fn logs_of_all_nodes_are_combined() {
 async fn existing_lines_are_in_the_order_of_time() {
     let tasks = [task(1, Some(1)), task(2, Some(2)), task(3, Some(2))];
     let mut fixture = Fixture::new(&tasks).await;
-    let mut first = fixture.node(1).await;
-    let mut second = fixture.node(2).await;
+    let mut first = fixture.connect_node(1).await;
+    let mut second = fixture.connect_node(2).await;
     let sorted = [(2, "a"), (1, "b"), (2, "c"), (2, "d"), (1, "e"), (2, "f")];
     for (tail, follow) in [(None, false), (Some(4), false), (Some(4), true)] {
         let mut subscription =
             fixture.subscribe(LogOptions { tail, follow, ..LogOptions::default() });
-        let on_first = first.opened().await;
-        let on_second = second.opened().await;
-        // Each node sends the tail of its own lines.
+        let on_first = first.expect_open().await;
+        let on_second = second.expect_open().await;
+        // With `tail`, each node announces the number of lines that it sends below.
         for (node, id, length) in [(&first, &on_first.id, 2), (&second, &on_second.id, 4)] {
             let message = wire::PublishMessage {
                 subscription_id: id.clone(),
@@ -233,15 +236,16 @@ async fn existing_lines_are_in_the_order_of_time() {
         first.send_at(&on_first.id, 1, &[(2, "b"), (5, "e")]).await;
         second.send_at(&on_second.id, 2, &[(1, "a"), (3, "c")]).await;
         second.send_at(&on_second.id, 3, &[(4, "d"), (6, "f")]).await;
-        let expected = &sorted[sorted.len() - tail.map_or(sorted.len(), |tail| tail as usize)..];
+        let count = tail.map_or(sorted.len(), |tail| tail as usize);
+        let expected = &sorted[sorted.len() - count..];
         if !follow {
-            first.done(&on_first.id, None).await;
-            second.done(&on_second.id, None).await;
-            assert_eq!(read_all(subscription).await.0, lines(expected));
+            first.send_done(&on_first.id, None).await;
+            second.send_done(&on_second.id, None).await;
+            assert_eq!(read_all(subscription).await.lines, lines(expected));
             continue;
         }
-        first.caught_up(&on_first.id).await;
-        second.caught_up(&on_second.id).await;
+        first.send_caught_up(&on_first.id).await;
+        second.send_caught_up(&on_second.id).await;
         let mut received = vec![];
         while received.len() < expected.len() {
             received.extend(read_lines(&mut subscription).await);
@@ -258,11 +262,11 @@ async fn existing_lines_are_in_the_order_of_time() {
 async fn silent_node_does_not_hide_the_lines_of_others() {
     let tasks = [task(1, Some(1)), task(2, Some(2))];
     let mut fixture = Fixture::new(&tasks).await;
-    let mut first = fixture.node(1).await;
-    let mut silent = fixture.node(2).await;
+    let mut first = fixture.connect_node(1).await;
+    let mut silent = fixture.connect_node(2).await;
     let mut subscription = fixture.subscribe(LogOptions { follow: true, ..LogOptions::default() });
-    let opened = first.opened().await;
-    silent.opened().await;
+    let opened = first.expect_open().await;
+    silent.expect_open().await;
     first.send(&opened.id, 1, &["a"]).await;
     assert_eq!(read_lines(&mut subscription).await, lines(&[(1, "a")]));
 }
@@ -271,57 +275,57 @@ async fn silent_node_does_not_hide_the_lines_of_others() {
 async fn missing_logs_are_reported_at_the_end() {
     let tasks = [task(1, Some(1)), task(2, Some(2)), task(3, None)];
     let mut fixture = Fixture::new(&tasks).await;
-    let mut lost = fixture.node(1).await;
+    let mut lost = fixture.connect_node(1).await;
     let mut subscription = fixture.subscribe(LogOptions::default());
-    let opened = lost.opened().await;
+    let opened = lost.expect_open().await;
     lost.send(&opened.id, 1, &["a"]).await;
     let began = tokio::time::Instant::now();
     assert_eq!(read_lines(&mut subscription).await, lines(&[(1, "a")]));
     drop(lost);
-    let (received, mut missing) = read_all(subscription).await;
-    assert!(received.is_empty());
-    let mut reported = [
+    let mut output = read_all(subscription).await;
+    assert!(output.lines.is_empty());
+    let mut expected = [
         format!("task {} has not been scheduled", TaskId::from_number(3)),
         format!("node {}: the connection was lost", NodeId::from_number(1)),
         format!("node {} is not available", NodeId::from_number(2)),
     ];
-    missing.sort();
-    reported.sort();
-    assert_eq!(missing, reported);
-    assert!(began.elapsed() >= Duration::from_millis(900), "the broker waits for absent nodes");
+    output.incomplete.sort();
+    expected.sort();
+    assert_eq!(output.incomplete, expected);
+    assert!(began.elapsed() >= Duration::from_millis(900), "node 2 has about a second to connect");
 }
 
 #[tokio::test(start_paused = true)]
 async fn late_node_receives_subscription() {
     let mut fixture = Fixture::new(&[task(1, Some(1))]).await;
     let subscription = fixture.subscribe(LogOptions::default());
-    let mut node = fixture.node(1).await;
-    let opened = node.opened().await;
-    node.done(&opened.id, None).await;
-    assert_eq!(read_all(subscription).await, (vec![], vec![]));
+    let mut node = fixture.connect_node(1).await;
+    let opened = node.expect_open().await;
+    node.send_done(&opened.id, None).await;
+    assert_eq!(read_all(subscription).await, Output::default());
 }
 
 #[tokio::test]
 async fn follow_includes_new_nodes_and_survives_broken_streams() {
     let mut fixture = Fixture::new(&[task(1, Some(1))]).await;
-    let mut first = fixture.node(1).await;
-    let mut second = fixture.node(2).await;
+    let mut first = fixture.connect_node(1).await;
+    let mut second = fixture.connect_node(2).await;
     let options = LogOptions { follow: true, tail: Some(1), ..LogOptions::default() };
     let mut subscription = fixture.subscribe(options);
-    let opened = first.opened().await;
+    let opened = first.expect_open().await;
     first.send(&opened.id, 1, &["a", "b"]).await;
-    first.caught_up(&opened.id).await;
+    first.send_caught_up(&opened.id).await;
     assert_eq!(read_lines(&mut subscription).await, lines(&[(1, "a"), (1, "b")]));
 
     fixture.create(task(2, Some(2))).await;
-    let on_second = second.opened().await;
+    let on_second = second.expect_open().await;
     second.send(&on_second.id, 2, &["c"]).await;
     assert_eq!(read_lines(&mut subscription).await, lines(&[(2, "c")]));
 
     drop(first);
     until(|| fixture.broker.hub.lock().publishers_count() == 1).await;
-    let mut first = fixture.node(1).await;
-    let resumed = first.opened().await.options.unwrap();
+    let mut first = fixture.connect_node(1).await;
+    let resumed = first.expect_open().await.options.unwrap();
     assert_eq!((resumed.since, resumed.tail), (102, None), "after the last line, at 101");
 
     drop(subscription);
@@ -332,10 +336,10 @@ async fn follow_includes_new_nodes_and_survives_broken_streams() {
 #[tokio::test]
 async fn credit_is_granted_as_lines_are_read() {
     let mut fixture = Fixture::new(&[task(1, Some(1))]).await;
-    let mut node = fixture.node(1).await;
+    let mut node = fixture.connect_node(1).await;
     let follow = LogOptions { follow: true, ..LogOptions::default() };
     let mut slow = fixture.subscribe(follow);
-    let opened = node.opened().await;
+    let opened = node.expect_open().await;
     assert_eq!(opened.credit, CREDIT);
     // With the overhead of 64 bytes, each line costs a quarter of the credit.
     let line = "x".repeat(usize::try_from(CREDIT / 4).unwrap() - 64);
@@ -344,7 +348,7 @@ async fn credit_is_granted_as_lines_are_read() {
     }
     // Other subscriptions of the same node work while the first one is not read.
     let mut quick = fixture.subscribe(follow);
-    let other = node.opened().await;
+    let other = node.expect_open().await;
     node.send(&other.id, 1, &["b"]).await;
     assert_eq!(read_lines(&mut quick).await, lines(&[(1, "b")]));
 
@@ -367,11 +371,11 @@ async fn credit_is_granted_as_lines_are_read() {
 #[tokio::test]
 async fn subscriptions_end_with_leadership() {
     let mut fixture = Fixture::new(&[task(1, Some(1))]).await;
-    let mut node = fixture.node(1).await;
+    let mut node = fixture.connect_node(1).await;
     let subscription = fixture.subscribe(LogOptions { follow: true, ..LogOptions::default() });
-    node.opened().await;
+    node.expect_open().await;
     fixture.shutdown.cancel();
-    assert_eq!(read_all(subscription).await.1, ["the manager lost leadership"]);
+    assert_eq!(read_all(subscription).await.incomplete, ["the manager lost leadership"]);
     assert_eq!(node.receive().await.unwrap_err().code(), Code::Unavailable);
     let refused = fixture.broker.subscribe(LogSelector::default(), LogOptions::default());
     assert_eq!(refused.map(drop).unwrap_err(), Error::NotLeading);

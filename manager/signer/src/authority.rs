@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use identity::{RootBundle, RootCa, Subject, check_issued};
 use transport::Tls;
-use transport::external_ca;
+use transport::external_ca::ExternalCa as ExternalCaClient;
 use types::cluster::ExternalCa;
 use types::{Cluster, Timestamp};
 
@@ -21,7 +21,9 @@ pub(crate) struct Authority {
 }
 
 enum SigningBackend {
+    /// The cluster has the key of its root CA.
     Own(Box<RootCa>),
+    /// These CAs have the key, and are tried in order.
     External(Vec<ExternalCa>),
 }
 
@@ -36,37 +38,39 @@ pub(crate) struct SigningRequest<'a> {
 impl Authority {
     /// Creates the authority from the cluster object. An external CA for the same root takes
     /// precedence over the cluster's own key.
-    pub(crate) fn of(cluster: &Cluster) -> Result<Self, IssueError> {
+    pub(crate) fn of_cluster(cluster: &Cluster) -> Result<Self, IssueError> {
         let invalid = |error: identity::Error| IssueError::Authority(error.to_string());
         let current = &cluster.root_ca;
-        let (cert_pem, key_pem, cross_signed_pem) = match &current.rotation {
-            Some(next) => (&next.cert_pem, &next.key_pem, Some(&next.cross_signed_pem)),
-            None => (&current.cert_pem, &current.key_pem, None),
-        };
-        // An external CA without a certificate of its own belongs to the current root.
+        let next = current.rotation.as_ref();
+        let signing_cert_pem = next.map_or(&current.cert_pem, |root| &root.cert_pem);
+        // The key is empty if only an external CA has it.
+        let signing_key_pem = next.map_or(&current.key_pem, |root| &root.key_pem);
+        // An external CA with an empty `ca_cert_pem` belongs to the current root.
         let is_for_signing_root = |ca: &&ExternalCa| {
-            let root = match ca.ca_cert_pem.trim() {
-                "" => current.cert_pem.trim(),
-                root => root,
-            };
-            root == cert_pem.trim()
+            let has_own_root = !ca.ca_cert_pem.trim().is_empty();
+            let root_pem = if has_own_root { &ca.ca_cert_pem } else { &current.cert_pem };
+            root_pem.trim() == signing_cert_pem.trim()
         };
         let external_cas: Vec<_> =
             cluster.spec.external_cas.iter().filter(is_for_signing_root).cloned().collect();
         let backend = if !external_cas.is_empty() {
             SigningBackend::External(external_cas)
-        } else if key_pem.is_empty() {
+        } else if signing_key_pem.is_empty() {
             return Err(IssueError::Authority(
                 "the swarm has neither the key of its root CA nor an external CA that has it: add one \
                  with `swarmctl swarm ca --rotate --external-ca`"
                     .to_owned(),
             ));
         } else {
-            SigningBackend::Own(Box::new(RootCa::from_pem(cert_pem, key_pem).map_err(invalid)?))
+            SigningBackend::Own(Box::new(
+                RootCa::from_pem(signing_cert_pem, signing_key_pem).map_err(invalid)?,
+            ))
         };
         Ok(Self {
             backend,
-            cross_signed_pem: cross_signed_pem.filter(|pem| !pem.is_empty()).cloned(),
+            cross_signed_pem: next
+                .map(|root| root.cross_signed_pem.clone())
+                .filter(|pem| !pem.is_empty()),
             roots: RootBundle::from_pem(current.bundle_pem()).map_err(invalid)?,
         })
     }
@@ -108,33 +112,31 @@ impl Authority {
         chain
     }
 
-    /// Tries the external CAs in order and verifies every certificate.
+    /// Tries the external CAs in order and verifies each certificate. Returns the last failure.
     async fn sign_externally(
         &self,
         external_cas: &[ExternalCa],
         tls: &Tls,
         request: &SigningRequest<'_>,
     ) -> Result<String, IssueError> {
-        let mut reason = String::new();
+        let mut last_reason = String::new();
+        let SigningRequest { csr_pem, subject, .. } = *request;
         for ca in external_cas {
-            let client = external_ca::ExternalCa {
+            let client = ExternalCaClient {
                 url: &ca.url,
                 profile: ca.options.get("profile").map_or("", String::as_str),
                 roots: self.roots.clone(),
             };
-            match client.sign(tls, request.csr_pem, request.subject).await {
-                Ok(chain) => {
-                    let checked =
-                        check_issued(&chain, request.csr_pem, request.subject, &self.roots);
-                    match checked {
-                        Ok(()) => return Ok(chain),
-                        Err(error) => reason = format!("external CA {}: {error}", ca.url),
-                    }
-                }
-                Err(error) => reason = failure::chain(&error),
-            }
+            let reason = match client.sign(tls, csr_pem, subject).await {
+                Ok(chain) => match check_issued(&chain, csr_pem, subject, &self.roots) {
+                    Ok(()) => return Ok(chain),
+                    Err(error) => format!("external CA {}: {error}", ca.url),
+                },
+                Err(error) => failure::chain(&error),
+            };
             tracing::warn!(url = ca.url, reason, "external CA failed to sign certificate");
+            last_reason = reason;
         }
-        Err(IssueError::Authority(reason))
+        Err(IssueError::Authority(last_reason))
     }
 }

@@ -10,8 +10,7 @@ use types::{Cluster, Node, NodeId, NodeRole, NodeSpec, Timestamp};
 
 use crate::authority::{Authority, SigningRequest};
 
-/// A manager certificate is dated at least this long after the last demotion of its node, so that
-/// rounding to whole seconds cannot make it older than the demotion.
+/// Certificates have a resolution of one second, so a later one must be at least this much later.
 const AFTER_DEMOTION: Duration = Duration::from_secs(1);
 
 /// A certificate to sign, and the node object that must be stored before it is delivered.
@@ -28,6 +27,7 @@ pub struct Issued {
     pub subject: Subject,
     pub node: Node,
     pub chain_pem: String,
+    /// The root CAs that the node must trust.
     pub bundle_pem: String,
 }
 
@@ -37,6 +37,7 @@ pub enum IssueError {
     /// The request has neither a token nor a certificate.
     #[error("a valid join token is necessary to join this cluster")]
     NoCredential,
+    /// The join token is not accepted, for this reason.
     #[error("a valid join token is necessary to join this cluster: {0}")]
     Token(String),
     #[error("node {0} was removed from this cluster: join again with a token")]
@@ -61,6 +62,7 @@ pub enum IssueError {
          shows the node as down"
     )]
     InUse(NodeId),
+    /// The certificate signing request is invalid, for this reason.
     #[error("certificate request: {0}")]
     Request(String),
     /// The cluster's key or root certificate is invalid.
@@ -86,16 +88,13 @@ pub(crate) fn join(
         certificate: NodeCertificate { keys: vec![key], renew_now: false },
         ..Node::new(id)
     };
-    pending(cluster, node, now)
+    pending_certificate(cluster, node, now)
 }
 
 /// Decides on a renewed certificate, in the desired role of the node.
 ///
-/// `old_key` is the key of the current certificate, `new_key` the requested one. Both stay valid
-/// until the next request, because the response can be lost.
-///
-/// # Errors
-/// If the cluster does not contain the node, or it must leave the Raft group first.
+/// `old_key` is the key of the current certificate, which is unknown for a forwarded request. It
+/// stays valid beside `new_key` until the next request, because the response can be lost.
 pub(crate) fn renew(
     state: &State,
     peer: &NodeIdentity,
@@ -105,7 +104,7 @@ pub(crate) fn renew(
 ) -> Result<PendingCertificate, IssueError> {
     let mut keys = vec![new_key];
     keys.extend(old_key.filter(|old_key| *old_key != new_key));
-    for_existing_node(state, peer.node_id, keys, now)
+    for_existing_node(state, existing_node(state, peer.node_id)?, keys, now)
 }
 
 /// Decides on the certificate of a machine that replaces a lost one. It continues as the same node,
@@ -117,10 +116,11 @@ pub(crate) fn replace(
     key: KeyDigest,
     now: Timestamp,
 ) -> Result<PendingCertificate, IssueError> {
-    if existing_node(state, node_id)?.status.state == NodeState::Ready {
+    let node = existing_node(state, node_id)?;
+    if node.status.state == NodeState::Ready {
         return Err(IssueError::InUse(node_id));
     }
-    for_existing_node(state, node_id, vec![key], now)
+    for_existing_node(state, node, vec![key], now)
 }
 
 /// Decides on a certificate for a node whose certificate is no longer valid. The signature of the
@@ -135,21 +135,11 @@ pub(crate) fn reissue(
     if !node.certificate.keys.contains(&key) {
         return Err(IssueError::UnknownKey(node_id));
     }
-    for_existing_node(state, node_id, node.certificate.keys.clone(), now)
-}
-
-/// Returns the node. Only the record of its removal proves that it was removed: a restored cluster
-/// does not contain nodes that joined later.
-fn existing_node(state: &State, node_id: NodeId) -> Result<&Arc<Node>, IssueError> {
-    let cluster = state.cluster().ok_or(IssueError::NoCluster)?;
-    if cluster.revoked.contains_key(&node_id) {
-        return Err(IssueError::Removed(node_id));
-    }
-    state.node(node_id).ok_or(IssueError::Unknown(node_id))
+    for_existing_node(state, node, node.certificate.keys.clone(), now)
 }
 
 /// Issues the certificate of a manager that restores the cluster from a backup, with the root CA in
-/// the backup.
+/// the backup. Returns the chain in PEM. The certificate lasts at least `validity_min`.
 ///
 /// # Errors
 /// If the cluster has no key of its root CA, or the request is invalid.
@@ -170,34 +160,44 @@ pub fn issue_restored(
         validity: effective_validity(cluster.spec.node_cert_expiry, validity_min),
         issued_at: issued_at(&cluster, subject, now),
     };
-    Authority::of(&cluster)?.sign_own(&request)
+    Authority::of_cluster(&cluster)?.sign_own(&request)
+}
+
+/// Returns the node. Only the record of its removal proves that it was removed: a restored cluster
+/// does not contain nodes that joined later.
+fn existing_node(state: &State, node_id: NodeId) -> Result<&Arc<Node>, IssueError> {
+    let cluster = state.cluster().ok_or(IssueError::NoCluster)?;
+    if cluster.revoked.contains_key(&node_id) {
+        return Err(IssueError::Removed(node_id));
+    }
+    state.node(node_id).ok_or(IssueError::Unknown(node_id))
 }
 
 /// Decides on a certificate for a node that the cluster knows, in its desired role. `keys` become
 /// the keys with which it can request the next one.
 fn for_existing_node(
     state: &State,
-    node_id: NodeId,
+    node: &Node,
     keys: Vec<KeyDigest>,
     now: Timestamp,
 ) -> Result<PendingCertificate, IssueError> {
-    let node = existing_node(state, node_id)?;
     let cluster = state.cluster().ok_or(IssueError::NoCluster)?;
-    if node.spec.role == NodeRole::Worker && node.manager_status.is_some() {
+    let is_raft_member = node.manager_status.is_some();
+    if node.spec.role == NodeRole::Worker && is_raft_member {
         return Err(IssueError::StillMember(node.id));
     }
     let certificate = NodeCertificate { keys, renew_now: false };
-    let node = Node { role: node.spec.role, certificate, ..Node::clone(node) };
-    Ok(pending(cluster, node, now))
+    let updated = Node { role: node.spec.role, certificate, ..node.clone() };
+    Ok(pending_certificate(cluster, updated, now))
 }
 
-fn pending(cluster: &Cluster, node: Node, now: Timestamp) -> PendingCertificate {
+fn pending_certificate(cluster: &Cluster, node: Node, now: Timestamp) -> PendingCertificate {
     let subject = Subject { cluster_id: cluster.id, role: node.role, node_id: node.id };
     PendingCertificate { subject, issued_at: issued_at(cluster, &subject, now), node }
 }
 
-/// Issue time of a certificate. A manager certificate must be newer than the last demotion of its
-/// node, even if the managers' clocks differ. Certificates have a resolution of one second.
+/// Issue time of a certificate. Manager certificates from before the last demotion of their node
+/// are refused, so a new one must be later, even if the managers' clocks differ.
 fn issued_at(cluster: &Cluster, subject: &Subject, now: Timestamp) -> Timestamp {
     let demoted = cluster.access.demoted.get(&subject.node_id);
     match (subject.role, demoted) {

@@ -1,10 +1,11 @@
-//! Issues node certificates for join tokens and renews existing ones.
+//! Issues and renews node certificates, also after a restore, and rotates the root CA.
 //!
 //! Every manager can sign, because it has the complete store including the signing key. The token
 //! or the current certificate determines the role and the node; only the public key is taken from
 //! the request. A node without a valid certificate authenticates with the key of its last one.
-//! Decisions about other nodes need a quorum, because this manager's own copy of the state can be
-//! old.
+//! Whether another node was removed, demoted or may join is only decided with a quorum, because
+//! this manager's own copy of the state can be old. Clients classify the signer's errors with
+//! [`has_no_leader`], [`is_in_use`] and [`proves_removal`].
 
 mod authority;
 mod bad_tokens;

@@ -8,15 +8,16 @@
 //! leader   sets `renew_now` for up to 30 ready nodes with a certificate of the old root
 //! node     renews its certificate, and reports the new issuer in its description
 //! leader   continues with further nodes; a slow node no longer counts after 10 s
-//! leader   makes the new root the only one, when all nodes report it or may be skipped
+//! leader   drops the old root when all nodes report the new one (the user can skip down nodes)
 //! ```
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use identity::{Issuer, JoinToken, LINEAGE_MAX, RootBundle};
 use store::{Action, Change, Object, Plan, PlanContext, Planner, State};
-use types::cluster::{RootCaState, RootRotation};
+use types::cluster::RootRotation;
 use types::node::NodeState;
 use types::{Cluster, Node, NodeId, Timestamp};
 
@@ -51,12 +52,12 @@ impl Planner for RootRotator {
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
         let mut plan = Plan::default();
         let Some(cluster) = context.state.cluster() else { return plan };
-        let Some(next) = &cluster.root_ca.rotation else { return plan };
-        let Some(issuer) = self.issuer(next) else { return plan };
+        let Some(rotation) = &cluster.root_ca.rotation else { return plan };
+        let Some(issuer) = self.issuer(rotation) else { return plan };
         let on_old_root: Vec<_> =
             context.state.nodes().filter(|node| !is_issued_by(node, &issuer)).collect();
-        if on_old_root.iter().all(|node| next.skip_unreachable && is_down(node)) {
-            match with_new_root(cluster, next) {
+        if on_old_root.iter().all(|node| rotation.skip_unreachable && is_down(node)) {
+            match with_new_root(cluster, rotation) {
                 Ok(cluster) => {
                     tracing::info!("root CA rotation complete");
                     plan.transactions.push(vec![Action::Update(cluster.into())]);
@@ -65,49 +66,44 @@ impl Planner for RootRotator {
             }
             return plan;
         }
-        let is_renewing = |node: &Node| {
-            self.notified.get(&node.id).is_some_and(|at| context.now.since(*at) < RENEWAL_TIMEOUT)
-        };
-        let ready: Vec<_> =
-            on_old_root.into_iter().filter(|node| node.status.state == NodeState::Ready).collect();
-        let renewing_count = ready.iter().filter(|node| is_renewing(node)).count();
-        let mut actions = vec![];
-        for node in ready.iter().filter(|node| !is_renewing(node)) {
-            // This node was already notified, by a previous leader or too long ago.
-            if node.certificate.renew_now {
-                continue;
-            }
-            if renewing_count + actions.len() >= BATCH_MAX {
-                break;
-            }
-            let mut notified = Node::clone(node);
-            notified.certificate.renew_now = true;
-            actions.push(Action::Update(notified.into()));
-        }
-        if actions.is_empty() {
-            let notified = ready.iter().filter_map(|node| self.notified.get(&node.id));
-            if let Some(at) = notified.filter(|at| context.now.since(**at) < RENEWAL_TIMEOUT).min()
-            {
-                plan.wake_at_latest(at.plus(RENEWAL_TIMEOUT));
-            }
-        }
-        for action in &actions {
-            if let Action::Update(Object::Node(node)) = action {
-                self.notified.insert(node.id, context.now);
-            }
-        }
-        plan.add_independent(actions);
+        self.notify_batch(on_old_root, context.now, &mut plan);
         plan
     }
 }
 
 impl RootRotator {
-    fn issuer(&mut self, next: &RootRotation) -> Option<Issuer> {
+    /// Notifies as many ready nodes as fit into the batch beside those that are still renewing.
+    fn notify_batch(&mut self, mut nodes: Vec<&Arc<Node>>, now: Timestamp, plan: &mut Plan) {
+        nodes.retain(|node| node.status.state == NodeState::Ready);
+        let renewing_since = |node: &Node| {
+            self.notified.get(&node.id).copied().filter(|time| now.since(*time) < RENEWAL_TIMEOUT)
+        };
+        let renewal_starts: Vec<_> = nodes.iter().filter_map(|node| renewing_since(node)).collect();
+        // A node with `renew_now` was already notified, maybe by a previous leader or long ago.
+        nodes.retain(|node| renewing_since(node).is_none() && !node.certificate.renew_now);
+        nodes.truncate(BATCH_MAX.saturating_sub(renewal_starts.len()));
+        // The commit of a notification causes the next plan. Otherwise a timeout must cause it.
+        if nodes.is_empty()
+            && let Some(oldest) = renewal_starts.iter().min()
+        {
+            plan.wake_at_latest(oldest.plus(RENEWAL_TIMEOUT));
+        }
+        let mut actions = vec![];
+        for node in nodes {
+            self.notified.insert(node.id, now);
+            let mut updated = Node::clone(node);
+            updated.certificate.renew_now = true;
+            actions.push(Action::Update(updated.into()));
+        }
+        plan.add_independent(actions);
+    }
+
+    fn issuer(&mut self, rotation: &RootRotation) -> Option<Issuer> {
         match &self.cached_issuer {
-            Some((pem, issuer)) if *pem == next.cert_pem => Some(issuer.clone()),
-            Some(_) | None => match Issuer::of_root(&next.cert_pem) {
+            Some((pem, issuer)) if *pem == rotation.cert_pem => Some(issuer.clone()),
+            Some(_) | None => match Issuer::of_root(&rotation.cert_pem) {
                 Ok(issuer) => {
-                    self.cached_issuer = Some((next.cert_pem.clone(), issuer.clone()));
+                    self.cached_issuer = Some((rotation.cert_pem.clone(), issuer.clone()));
                     Some(issuer)
                 }
                 Err(error) => {
@@ -127,7 +123,7 @@ fn is_issued_by(node: &Node, issuer: &Issuer) -> bool {
     })
 }
 
-/// Whether the node is down. A node in an unknown state has not connected to a new leader yet.
+/// Whether the node is down. One in an unknown state is not: it has yet to connect to a new leader.
 fn is_down(node: &Node) -> bool {
     matches!(node.status.state, NodeState::Down | NodeState::Disconnected)
 }
@@ -135,9 +131,9 @@ fn is_down(node: &Node) -> bool {
 /// Returns the cluster with the new root CA only. The join tokens get its digest. Its cross-signed
 /// certificate joins those of earlier rotations (`lineage`), through which nodes that only trust an
 /// old root accept it.
-fn with_new_root(cluster: &Cluster, next: &RootRotation) -> Result<Cluster, identity::Error> {
+fn with_new_root(cluster: &Cluster, rotation: &RootRotation) -> Result<Cluster, identity::Error> {
     let mut cluster = cluster.clone();
-    let bundle = RootBundle::from_pem(next.cert_pem.clone())?;
+    let bundle = RootBundle::from_pem(rotation.cert_pem.clone())?;
     // An invalid token stays unchanged: it is never accepted.
     let set_root_digest = |token: &mut String| {
         if let Ok(parsed) = token.parse::<JoinToken>() {
@@ -147,18 +143,12 @@ fn with_new_root(cluster: &Cluster, next: &RootRotation) -> Result<Cluster, iden
     let root = &mut cluster.root_ca;
     set_root_digest(&mut root.worker_token);
     set_root_digest(&mut root.manager_token);
-    let mut lineage = std::mem::take(&mut root.lineage);
-    lineage.push(next.cross_signed_pem.clone());
-    let forgotten = lineage.len().saturating_sub(LINEAGE_MAX);
-    lineage.drain(..forgotten);
-    *root = RootCaState {
-        cert_pem: next.cert_pem.clone(),
-        key_pem: next.key_pem.clone(),
-        worker_token: std::mem::take(&mut root.worker_token),
-        manager_token: std::mem::take(&mut root.manager_token),
-        rotation: None,
-        lineage,
-    };
+    root.cert_pem.clone_from(&rotation.cert_pem);
+    root.key_pem.clone_from(&rotation.key_pem);
+    root.rotation = None;
+    root.lineage.push(rotation.cross_signed_pem.clone());
+    let excess_count = root.lineage.len().saturating_sub(LINEAGE_MAX);
+    root.lineage.drain(..excess_count);
     for named in cluster.access.join_tokens.values_mut() {
         set_root_digest(&mut named.token);
     }

@@ -1,4 +1,4 @@
-//! The CA service of a manager.
+//! The gRPC service with which nodes get their certificates, and the meaning of its error statuses.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use types::node::{Availability, KeyDigest};
 use types::{Cluster, NodeId, NodeRole, System};
 
 use crate::authority::{Authority, SigningRequest};
-use crate::bad_tokens::BadTokens;
+use crate::bad_tokens::InvalidTokens;
 use crate::issue::{self, IssueError, Issued, PendingCertificate};
 use crate::token_grant;
 
@@ -69,8 +69,7 @@ pub struct Options {
     pub proposer: Arc<dyn Propose>,
     /// Identity of this manager, for external CAs.
     pub tls: Tls,
-    /// Shortest accepted lifetime of a certificate: [`identity::NODE_VALIDITY_MIN`] except in
-    /// tests.
+    /// Shortest lifetime of a certificate: [`identity::NODE_VALIDITY_MIN`], except in tests.
     pub validity_min: Duration,
     /// Time and random numbers.
     pub system: System,
@@ -93,7 +92,7 @@ pub struct Signer {
     tls: Tls,
     validity_min: Duration,
     system: System,
-    bad_tokens: Arc<Mutex<BadTokens>>,
+    bad_tokens: Arc<Mutex<InvalidTokens>>,
 }
 
 impl Signer {
@@ -130,7 +129,7 @@ impl Signer {
             let cluster = state.cluster().ok_or(IssueError::NoCluster).map_err(to_status)?;
             let grant =
                 token_grant::token_grant(cluster, &request.token, now).map_err(|refusal| {
-                    if self.bad_tokens.lock().note(from, now) {
+                    if self.bad_tokens.lock().record(from, now) {
                         tracing::warn!(%from, %refusal, "rejected invalid join token");
                     }
                     to_status(refusal)
@@ -151,7 +150,7 @@ impl Signer {
                 None => Action::Create(node),
             }];
             if let Some(name) = &grant.limited_token {
-                // Applied atomically, so that a limited token is never exceeded.
+                // The use is counted in the same transaction, so that the limit is never exceeded.
                 actions.push(Action::Update(token_grant::count_use(cluster, name).into()));
             }
             match self.proposer.propose(actions).await {
@@ -189,8 +188,7 @@ impl Signer {
         self.reissue(node_id, csr_pem, Basis::OwnCopy).await
     }
 
-    /// Issues a certificate to a node whose certificate is no longer valid, if it still has the
-    /// key.
+    /// Issues a certificate to a node whose certificate is no longer valid but that has its key.
     async fn reissue(
         &self,
         node_id: NodeId,
@@ -249,11 +247,9 @@ impl Ca for Signer {
     ) -> Result<Response<GetRootCertificateResponse>, Status> {
         let state = self.store.state();
         let cluster = state.cluster().ok_or(IssueError::NoCluster).map_err(to_status)?;
-        let bundle_pem = cluster.root_ca.cert_pem.clone();
-        let lineage = cluster.root_ca.lineage.clone();
         Ok(Response::new(GetRootCertificateResponse {
-            bundle_pem,
-            lineage,
+            bundle_pem: cluster.root_ca.cert_pem.clone(),
+            lineage: cluster.root_ca.lineage.clone(),
             recovered_at: cluster.access.recovered_at.0,
         }))
     }
@@ -276,7 +272,7 @@ impl Ca for Signer {
         let reissued = self.reissue(node_id, &csr_pem, Basis::Committed).await;
         let issued = reissued.inspect_err(|status| {
             tracing::warn!(node = %node_id, %from, reason = status.message(), "certificate reissue denied");
-            self.bad_tokens.lock().note(from, now);
+            self.bad_tokens.lock().record(from, now);
         })?;
         Ok(Response::new(self.response(issued)))
     }
@@ -288,15 +284,14 @@ impl Ca for Signer {
         let origin = *authorize::origin(&request)?;
         let peer = origin.node().copied();
         let from = source_address(&origin);
-        let connection = request.extensions().get::<ConnInfo>();
-        // A forwarded request does not use the node's own connection, so the connection's key is
-        // not the node's.
-        let is_direct = origin.forwarded_by.is_none();
-        let key = if is_direct { connection.and_then(|connection| connection.key) } else { None };
+        // A forwarded request arrives on the connection of a manager, whose key is not the node's.
+        let own_connection =
+            request.extensions().get::<ConnInfo>().filter(|_| origin.forwarded_by.is_none());
+        let old_key = own_connection.and_then(|connection| connection.key);
         let request = request.into_inner();
         let issued = match (request.token.as_str(), &peer) {
             ("", None) => return Err(to_status(IssueError::NoCredential)),
-            ("", Some(peer)) => self.renew(peer, key, &request.csr_pem).await?,
+            ("", Some(peer)) => self.renew(peer, old_key, &request.csr_pem).await?,
             (_, _) => self.join(&request, from).await?,
         };
         Ok(Response::new(self.response(issued)))
@@ -310,7 +305,7 @@ impl Signer {
         pending: PendingCertificate,
         csr_pem: &str,
     ) -> Result<Issued, Status> {
-        let authority = Authority::of(cluster).map_err(to_status)?;
+        let authority = Authority::of_cluster(cluster).map_err(to_status)?;
         let validity = effective_validity(cluster.spec.node_cert_expiry, self.validity_min);
         let request = SigningRequest {
             csr_pem,
@@ -342,14 +337,13 @@ impl Signer {
 /// Source address of a request. Only requests from the local socket have none, and this service
 /// does not accept those, so the fallback has no effect.
 fn source_address(origin: &Origin) -> IpAddr {
-    let addr = origin.remote_addr;
-    addr.map_or(Ipv4Addr::LOCALHOST.into(), |addr| addr.ip())
+    origin.remote_addr.map_or(Ipv4Addr::LOCALHOST.into(), |addr| addr.ip())
 }
 
 /// Returns the digest of the public key of a certificate request.
 fn key_of(csr_pem: &str) -> Result<KeyDigest, Status> {
-    let key = identity::csr_key_digest(csr_pem);
-    key.map_err(|error| to_status(IssueError::Request(error.to_string())))
+    identity::csr_key_digest(csr_pem)
+        .map_err(|error| to_status(IssueError::Request(error.to_string())))
 }
 
 fn manager_addresses(state: &State) -> Vec<String> {
@@ -363,8 +357,7 @@ fn no_quorum_status(error: ProposeError) -> Status {
         "this manager cannot verify its copy of the cluster state: {error}"
     ));
     if error == ProposeError::NoLeader {
-        let value = MetadataValue::from_static("true");
-        status.metadata_mut().insert(NO_LEADER_KEY, value);
+        status.metadata_mut().insert(NO_LEADER_KEY, MetadataValue::from_static("true"));
     }
     status
 }
@@ -376,8 +369,8 @@ fn to_status(refusal: IssueError) -> Status {
         IssueError::Token(_) | IssueError::Request(_) => Status::invalid_argument(text),
         IssueError::Removed(node_id) => {
             let mut status = Status::permission_denied(text);
-            if let Ok(node_id) = node_id.to_string().parse() {
-                status.metadata_mut().insert(REMOVED_KEY, node_id);
+            if let Ok(value) = node_id.to_string().parse() {
+                status.metadata_mut().insert(REMOVED_KEY, value);
             }
             status
         }
@@ -385,8 +378,7 @@ fn to_status(refusal: IssueError) -> Status {
         IssueError::StillMember(_) | IssueError::UnknownKey(_) => Status::failed_precondition(text),
         IssueError::InUse(_) => {
             let mut status = Status::failed_precondition(text);
-            let value = MetadataValue::from_static("true");
-            status.metadata_mut().insert(IN_USE_KEY, value);
+            status.metadata_mut().insert(IN_USE_KEY, MetadataValue::from_static("true"));
             status
         }
         IssueError::Authority(_) => Status::internal(text),

@@ -25,11 +25,11 @@ impl Declarations {
         member: ManagerStatus,
     ) -> Result<(), raft::Error> {
         let refused = |reason: String| raft::Error::Refused { reason };
-        let failed = |error: ProposeError| match error {
+        let to_raft_error = |error: ProposeError| match error {
             ProposeError::NoLeader => raft::Error::NoLeader,
             other => refused(other.to_string()),
         };
-        self.proposer.read_barrier().await.map_err(failed)?;
+        self.proposer.read_barrier().await.map_err(to_raft_error)?;
         let state = self.store.state();
         let node = state
             .node(node_id)
@@ -40,37 +40,38 @@ impl Declarations {
         if node.manager_status.as_ref() == Some(&member) {
             return Ok(());
         }
-        // The update has the version that was read, so it fails after a demotion or removal.
         let mut changed = Node::clone(node);
         changed.manager_status = Some(member);
-        let proposed = self.proposer.propose(vec![Action::Update(changed.into())]);
-        proposed.await.map(drop).map_err(failed)
+        // The update carries the version of the node as read above, so the store refuses it after a
+        // concurrent demotion or removal.
+        let actions = vec![Action::Update(changed.into())];
+        self.proposer.propose(actions).await.map(drop).map_err(to_raft_error)
     }
 }
 
 #[boxed::future]
 impl Admission for Declarations {
+    /// Raft calls this when a manager requests to join with the Raft ID `id`.
     async fn admit(
         &self,
         caller: &tonic::Extensions,
         id: u64,
         addr: &str,
     ) -> Result<(), raft::Error> {
-        let caller = caller.get::<Origin>().and_then(Origin::node);
-        let node_id = caller.map(|node| node.node_id).ok_or_else(|| raft::Error::Refused {
-            reason: "only nodes can join the Raft group".to_owned(),
-        })?;
+        let Some(node) = caller.get::<Origin>().and_then(Origin::node) else {
+            let reason = "only nodes can join the Raft group".to_owned();
+            return Err(raft::Error::Refused { reason });
+        };
         if self.raft.is_removed(id) {
             return Err(raft::Error::MemberRemoved { id });
         }
-        let group = self.raft.current_status();
-        let voter = group.members.iter().find(|member| member.id == id && member.voter);
+        let raft_status = self.raft.current_status();
+        let voter = raft_status.members.iter().find(|member| member.id == id && member.voter);
         if voter.is_some_and(|voter| voter.addr != addr) {
-            // The address changes in the group before it does in the store, because the group may
-            // need the vote of this member to change the store.
+            // A voter has returned with a new address, which `add_member` updates. The group must
+            // learn it before the store, because it may need this vote to change the store.
             self.raft.add_member(id, addr).await?;
         }
-        let addr = addr.to_owned();
-        self.declare(node_id, ManagerStatus { raft_id: id, addr }).await
+        self.declare(node.node_id, ManagerStatus { raft_id: id, addr: addr.to_owned() }).await
     }
 }

@@ -14,21 +14,20 @@ const SETTLE_TIME: Duration = Duration::from_secs(5);
 /// Runs until it is dropped, or until the Raft member stops.
 pub(super) async fn store_factor(context: &LoopContext) {
     let store = &context.leader.store;
-    let mut status = context.leader.raft.status();
+    let mut raft_status = context.leader.raft.status();
     // A stored 0 means that the factor was never set, and counts as 1.
-    let stored = || store.state().cluster().map_or(1, |cluster| cluster.timeout_factor.max(1));
+    let stored_factor =
+        || store.state().cluster().map_or(1, |cluster| cluster.timeout_factor.max(1));
     loop {
-        let changed = status.wait_for(|status| status.timeout_factor != stored()).await;
+        let changed = raft_status.wait_for(|status| status.timeout_factor != stored_factor()).await;
         let Ok(timeout_factor) = changed.map(|status| status.timeout_factor) else { return };
         tokio::time::sleep(SETTLE_TIME).await;
-        let cluster = store.state().cluster().cloned();
-        let has_lasted = status.borrow().timeout_factor == timeout_factor;
-        let cluster = match cluster {
-            Some(cluster) if has_lasted => cluster,
-            _ => continue,
-        };
-        let cluster = Cluster { timeout_factor, ..Cluster::clone(&cluster) };
-        let update = vec![Action::Update(cluster.into())];
+        if raft_status.borrow().timeout_factor != timeout_factor {
+            continue;
+        }
+        let Some(stored) = store.state().cluster().cloned() else { continue };
+        let update =
+            vec![Action::Update(Cluster { timeout_factor, ..Cluster::clone(&stored) }.into())];
         // After an error, the factors still differ, so the next round tries again.
         if context.proposer.propose(update).await.is_ok() {
             tracing::info!(timeout_factor, "adapted the Raft timeouts to the network");

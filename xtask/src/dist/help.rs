@@ -1,5 +1,5 @@
-//! Converts the help texts of the programs to man pages, to the daemon's configuration file and to the
-//! reference of the commands.
+//! Converts the help texts of the programs to man pages and to the daemon's configuration file. A
+//! test in `reference` also compares them with the reference page, or rewrites that page.
 //!
 //! It parses the output of `--help`, so that the programs need no code that only packaging uses.
 
@@ -17,6 +17,7 @@ use super::Release;
 /// Maximum indentation of a term, which is an option or a command. Descriptions are indented more.
 const TERM_INDENT_MAX: usize = 6;
 
+const EXAMPLES: &str = "Examples";
 /// Heading of the text after the examples.
 const NOTES: &str = "Notes";
 
@@ -39,26 +40,26 @@ pub(super) struct Section {
 
 impl Help {
     /// Runs a program to get the help text of one of its commands.
-    fn of(mut program: Command, command: &[String]) -> Result<Self> {
+    fn of(mut program: Command, subcommand: &[String]) -> Result<Self> {
         // `-h` selects the short help of a program. Subcommands have only one help text, and need
         // `--help` because `swarmctl run -h` sets the hostname.
-        let flag = if command.is_empty() { "-h" } else { "--help" };
-        let output = super::output(program.args(command).arg(flag))?;
+        let flag = if subcommand.is_empty() { "-h" } else { "--help" };
+        let output = super::output(program.args(subcommand).arg(flag))?;
         Self::parse(&output).with_context(|| format!("{program:?}"))
     }
 
-    /// The help texts of a command and of all commands below it, each with the words that select it.
-    fn all(
+    /// The help texts of a command and all commands below it, each with the words that select it.
+    fn with_subcommands(
         program: &impl Fn() -> Command,
-        command: Vec<String>,
+        words: &[String],
     ) -> Result<Vec<(Vec<String>, Self)>> {
-        let help = Self::of(program(), &command)?;
-        let mut all = Vec::new();
-        for name in help.commands() {
-            let subcommand = [&command[..], &[name.to_owned()]].concat();
-            all.extend(Self::all(program, subcommand)?);
+        let help = Self::of(program(), words)?;
+        let names: Vec<String> = help.commands().map(str::to_owned).collect();
+        let mut all = vec![(words.to_vec(), help)];
+        for name in names {
+            let child = [words, std::slice::from_ref(&name)].concat();
+            all.extend(Self::with_subcommands(program, &child)?);
         }
-        all.insert(0, (command, help));
         Ok(all)
     }
 
@@ -69,7 +70,9 @@ impl Help {
             let indent = line.len() - line.trim_start().len();
             if let Some(usage) = line.strip_prefix("Usage: ") {
                 usage.clone_into(&mut help.usage);
-            } else if let (0, Some(heading)) = (indent, line.strip_suffix(':')) {
+            } else if indent == 0
+                && let Some(heading) = line.strip_suffix(':')
+            {
                 help.sections.push(Section { heading: heading.to_owned(), ..Section::default() });
             } else if help.usage.is_empty() {
                 append(&mut help.about, content);
@@ -99,16 +102,14 @@ impl Help {
 
     /// The man page. `name` is the command with dashes, such as `swarmctl-service-ls`.
     fn man_page(&self, name: &str, man_section: u8, date: &str) -> String {
-        let mut page = format!(
-            ".TH {} {man_section} {date} \"swarm {}\"\n.SH NAME\n{} \\- {}\n.SH SYNOPSIS\n.B {}\n",
-            name.to_uppercase(),
-            env!("CARGO_PKG_VERSION"),
-            escape(name),
-            escape(&self.about),
-            escape(&self.usage).replace('\n', "\n.br\n.B "),
-        );
+        let title = name.to_uppercase();
+        let version = env!("CARGO_PKG_VERSION");
+        let synopsis = escape(&self.usage).replace('\n', "\n.br\n.B ");
+        let mut page = format!(".TH {title} {man_section} {date} \"swarm {version}\"\n");
+        // Writing to a string does not fail.
+        let _ = writeln!(page, ".SH NAME\n{} \\- {}", escape(name), escape(&self.about));
+        let _ = writeln!(page, ".SH SYNOPSIS\n.B {synopsis}");
         for section in &self.sections {
-            // Writing to a string does not fail.
             let _ = writeln!(page, ".SH {}", escape(&section.heading.to_uppercase()));
             for (term, text) in &section.entries {
                 let _ = writeln!(page, ".TP\n.B {}\n{}", escape(term), escape(text));
@@ -139,12 +140,11 @@ impl Section {
 
     fn add(&mut self, line: &str, indent: usize) {
         let content = line.trim();
-        if matches!(self.heading.as_str(), "Examples" | NOTES) {
+        if matches!(self.heading.as_str(), EXAMPLES | NOTES) {
             self.lines.push(content.to_owned());
         } else if indent <= TERM_INDENT_MAX {
             let (term, text) = content.split_once("  ").unwrap_or((content, ""));
-            let entry = (term.to_owned(), text.trim().to_owned());
-            self.entries.push(entry);
+            self.entries.push((term.to_owned(), text.trim().to_owned()));
         } else if let Some((_, text)) = self.entries.last_mut() {
             append(text, content);
         }
@@ -159,7 +159,7 @@ fn append(text: &mut String, line: &str) {
     text.push_str(line);
 }
 
-/// Escapes the characters that are special in man pages.
+/// Escapes text for a man page. `\&` keeps a leading dot or quote from starting a roff request.
 fn escape(text: &str) -> String {
     let text = text.replace('\\', "\\e").replace('-', "\\-").replace('"', "\\(dq");
     if text.starts_with(['.', '\'']) { format!("\\&{text}") } else { text }
@@ -172,17 +172,17 @@ pub(super) fn man_pages(
     man_section: u8,
     date: &str,
 ) -> Result<Vec<(String, String)>> {
-    let name = program.file_name().context("a program has a name")?;
+    let program_name = program.file_name().context("a program has a name")?;
     let mut pages = Vec::new();
-    for (command, help) in Help::all(&|| release.command(program), Vec::new())? {
-        let name = [&[name.display().to_string()][..], &command].concat().join("-");
-        let page = help.man_page(&name, man_section, date);
-        pages.push((format!("{name}.{man_section}"), page));
+    for (mut words, help) in Help::with_subcommands(&|| release.command(program), &[])? {
+        words.insert(0, program_name.display().to_string());
+        let name = words.join("-");
+        pages.push((format!("{name}.{man_section}"), help.man_page(&name, man_section, date)));
     }
     Ok(pages)
 }
 
-/// Creates the configuration file of the daemon, which lists all its options.
+/// Creates the daemon's configuration file. It lists the options that have only a long form.
 pub(super) fn daemon_options(release: &Release, program: &Path) -> Result<String> {
     let help = Help::of(release.command(program), &[])?;
     let mut file = String::from(

@@ -1,8 +1,8 @@
-//! `release`: writes a *site*, a directory that any web server can offer. It has the files of
+//! `release`: writes a *site*, a directory that any web server can serve. It has the files of
 //! `cargo xtask dist`, their signed checksums, and the installer.
 //!
-//! The directory is flat, because release pages have no subdirectories. The signature is ECDSA, which
-//! every version of `openssl` verifies; Debian and Ubuntu install that program together with curl.
+//! The directory is flat, because release pages have no subdirectories. The signature is ECDSA or
+//! RSA, which every version of `openssl` verifies. Debian and Ubuntu install that with curl.
 
 use std::collections::BTreeSet;
 use std::fs::DirBuilder;
@@ -12,15 +12,15 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use super::{ARCHITECTURES, Release, output, tree};
+use super::{ARCHITECTURES, Release, output, remove_dir_if_exists, tree};
 use crate::build::{self, BIN_DIR_VAR};
 use crate::{arm, packages};
 
 /// The directory with the results, in `target`. The name `release` is taken by cargo's profile.
-const OUTPUT: &str = "release-site";
+const SITE_DIR: &str = "release-site";
 
 /// The default key, in the home directory. A key in `target` would be lost with `cargo clean`.
-const KEY: &str = ".config/swarm/release.key";
+const DEFAULT_KEY_PATH: &str = ".config/swarm/release.key";
 
 /// The licenses of the linked libraries that `cargo tree` does not list.
 const NON_CRATE_LICENSES: &str = "\
@@ -38,18 +38,18 @@ pub(super) struct Site {
 
 /// Runs `release --url URL [--key FILE]`.
 pub(crate) fn run(options: &[&str]) -> Result<()> {
-    let (url, key) = parse(options)?;
+    let (url, key_option) = parse(options)?;
     packages::install(packages::RELEASE);
-    let key = key.map_or_else(default_key, |file| Ok(file.into()))?;
+    let key = key_option.map_or_else(default_key, |file| Ok(file.into()))?;
     let site = Site::new(url, &key)?;
-    let directory = super::target_directory()?.join(OUTPUT);
-    site.write(&directory, |directory| {
+    let directory = super::target_directory()?.join(SITE_DIR);
+    site.write(&directory, |staging| {
         for architecture in ARCHITECTURES {
             let release = site.release(architecture)?;
-            if let Some(reason) = missing_requirement(&release) {
+            if let Err(reason) = prepare_cross_build(&release) {
                 eprintln!("skipped: {architecture} needs {reason}");
             } else {
-                super::create(&release, directory)?;
+                super::create(&release, staging)?;
             }
         }
         Ok(())
@@ -60,27 +60,27 @@ pub(crate) fn run(options: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Writes a release of the programs of the tests below `parent`, and returns its directory.
+/// Writes a site with the tests' programs at the fastest compression, and returns its directory.
 pub(crate) fn for_tests(programs: &Path, parent: &Path, url: &str) -> Result<PathBuf> {
     let key = parent.join("release.key");
     create_key(&key)?;
     let site = Site::new(url, &key)?;
     let release =
         Release { compression: 1, is_archive_only: true, ..site.release(std::env::consts::ARCH)? };
-    let directory = parent.join(OUTPUT);
-    site.write(&directory, |to| super::pack(programs, to, &release).map(drop))?;
+    let directory = parent.join(SITE_DIR);
+    site.write(&directory, |staging| super::pack(programs, staging, &release).map(drop))?;
     Ok(directory)
 }
 
-/// Returns the URL and the file of the key.
-pub(super) fn parse<'a>(mut options: &[&'a str]) -> Result<(&'a str, Option<&'a str>)> {
+/// Returns the URL and the file of the key. Accepts both `--name=value` and `--name value`.
+pub(super) fn parse<'a>(options: &[&'a str]) -> Result<(&'a str, Option<&'a str>)> {
     let mut url = None;
     let mut key = None;
-    while let [option, rest @ ..] = options {
-        let (name, value, rest) = match (option.split_once('='), rest) {
-            (Some((name, value)), _) => (name, Some(value), rest),
-            (None, [value, rest @ ..]) => (*option, Some(*value), rest),
-            (None, []) => (*option, None, rest),
+    let mut words = options.iter().copied();
+    while let Some(option) = words.next() {
+        let (name, value) = match option.split_once('=') {
+            Some((name, value)) => (name, Some(value)),
+            None => (option, words.next()),
         };
         let setting = match name {
             "--url" => &mut url,
@@ -88,15 +88,15 @@ pub(super) fn parse<'a>(mut options: &[&'a str]) -> Result<(&'a str, Option<&'a 
             _ => bail!("unknown option {name:?}: valid are --url URL and --key FILE"),
         };
         *setting = Some(value.with_context(|| format!("{name} needs a value"))?);
-        options = rest;
     }
     let url = url.context("release needs --url URL, the address at which its files will be")?;
     let base = url.trim_end_matches('/');
-    // The installer downloads without TLS only from this address.
-    let is_local = base == "http://127.0.0.1"
-        || ["http://127.0.0.1:", "http://127.0.0.1/"].iter().any(|start| base.starts_with(start));
+    // The installer downloads without TLS only from 127.0.0.1.
+    let after_loopback = base.strip_prefix("http://127.0.0.1");
+    let is_local =
+        after_loopback.is_some_and(|rest| rest.is_empty() || rest.starts_with([':', '/']));
     // Users paste the URL into a shell, and the installer appends file names to it.
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._~:/%+=".contains(c);
+    let is_plain = |symbol: char| symbol.is_ascii_alphanumeric() || "-._~:/%+=".contains(symbol);
     ensure!(
         (base.starts_with("https://") || is_local) && base.chars().all(is_plain),
         "--url {url:?} is not valid: use the https URL of a directory without a query, or \
@@ -107,7 +107,7 @@ pub(super) fn parse<'a>(mut options: &[&'a str]) -> Result<(&'a str, Option<&'a 
 
 fn default_key() -> Result<PathBuf> {
     let home = std::env::home_dir().context("there is no home directory: use --key FILE")?;
-    let key = home.join(KEY);
+    let key = home.join(DEFAULT_KEY_PATH);
     if create_key(&key)? {
         let key = key.display();
         eprintln!("Created {key}. Keep it: installed machines only accept releases with this key");
@@ -124,25 +124,25 @@ pub(super) fn create_key(file: &Path) -> Result<bool> {
     let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
     created.with_context(|| directory.display().to_string())?;
     let mut create = Command::new("openssl");
-    create.args(["genpkey", "-algorithm", "EC", "-pkeyopt"]);
+    create.args(["genpkey", "-algorithm", "EC", "-pkeyopt", "ec_paramgen_curve:P-256"]);
     // openssl creates the file so that only its owner can read it.
-    output(create.args(["ec_paramgen_curve:P-256", "-out"]).arg(file))?;
+    output(create.arg("-out").arg(file))?;
     Ok(true)
 }
 
-/// Describes what this machine lacks to build for the release's architecture, if anything.
-fn missing_requirement(release: &Release) -> Option<String> {
+/// Installs the compiler for a foreign architecture. The error names what this machine lacks.
+fn prepare_cross_build(release: &Release) -> Result<(), String> {
     if !release.is_foreign() {
-        return None;
+        return Ok(());
     }
+    // The programs in that directory would be packed, and they are for this machine.
     if std::env::var_os(BIN_DIR_VAR).is_some() {
-        return Some(format!("a run without {BIN_DIR_VAR}"));
+        return Err(format!("a run without {BIN_DIR_VAR}"));
     }
     if release.architecture != "aarch64" {
-        return Some("a machine of this architecture".to_owned());
+        return Err("a machine of this architecture".to_owned());
     }
-    let error = arm::Compiler::install().err()?;
-    Some(format!("a compiler: {error:#}"))
+    arm::Compiler::install().map(drop).map_err(|error| format!("a compiler: {error:#}"))
 }
 
 impl Site {
@@ -162,8 +162,8 @@ impl Site {
         })
     }
 
-    /// An official release whose installer contains the site's URL and public key. The archive gets
-    /// this installer too, so that its installed copy can upgrade the machine from the site.
+    /// A release for publication, whose installer has the site's URL and public key. The archive
+    /// gets this installer too, so that its installed copy can upgrade the machine from the site.
     fn release(&self, architecture: &str) -> Result<Release> {
         let mut release = Release::new(architecture)?;
         release.is_official = true;
@@ -184,35 +184,35 @@ impl Site {
         pack: impl FnOnce(&Path) -> Result<()>,
     ) -> Result<()> {
         let staging = directory.with_extension("incomplete");
-        remove(&staging)?;
+        remove_dir_if_exists(&staging)?;
+        // The installer is the same for all architectures.
         let installer = self.release(std::env::consts::ARCH)?.installer;
         tree::create(&staging.join("install.sh"), installer.as_bytes(), 0o755)?;
         tree::create(&staging.join("release.pub"), self.public_key.as_bytes(), 0o644)?;
         tree::create(&staging.join("DEPENDENCIES.txt"), dependencies()?.as_bytes(), 0o644)?;
         pack(&staging)?;
 
-        let files = sorted_files(&staging)?;
-        let names = files
-            .iter()
-            .filter_map(|file| file.file_name())
-            .filter(|name| !name.as_encoded_bytes().ends_with(b".sha256"));
+        let mut files = sorted_files(&staging)?;
+        // The checksums of single files need no checksum themselves.
+        files.retain(|file| file.extension() != Some("sha256".as_ref()));
+        let names = files.iter().filter_map(|file| file.file_name());
         let sums = output(Command::new("sha256sum").current_dir(&staging).args(names))?;
         tree::create(&staging.join("SHA256SUMS"), sums.as_bytes(), 0o644)?;
         let mut sign = Command::new("openssl");
         sign.args(["dgst", "-sha256", "-sign"]).arg(&self.private_key);
         sign.arg("-out").arg(staging.join("SHA256SUMS.sig"));
         output(sign.arg(staging.join("SHA256SUMS")))?;
-        remove(directory)?;
+        remove_dir_if_exists(directory)?;
         Ok(std::fs::rename(staging, directory)?)
     }
 }
 
-/// One line for each crate in the programs that is not ours, with its version and license.
+/// A line `NAME VERSION: LICENSE` for each crate in the programs that is not ours.
 fn dependencies() -> Result<String> {
-    let mut list = build::cargo("tree");
-    list.args(["--locked", "--edges", "normal,no-proc-macro"]);
-    list.args(["--prefix", "none", "--format", "{p}: {l}"]);
-    let list = output(list.args(super::package_options()))?;
+    let mut cargo = build::cargo("tree");
+    cargo.args(["--locked", "--edges", "normal,no-proc-macro"]);
+    cargo.args(["--prefix", "none", "--format", "{p}: {l}"]);
+    let list = output(cargo.args(super::package_options()))?;
     // Cargo prints the path of each crate of the workspace in parentheses, and `(*)` for repeats.
     let own_crate_marker = format!("({}", build::root().display());
     let lines = list
@@ -233,11 +233,4 @@ fn sorted_files(directory: &Path) -> Result<Vec<PathBuf>> {
     let mut files = entries.collect::<Result<Vec<_>>>()?;
     files.sort();
     Ok(files)
-}
-
-fn remove(directory: &Path) -> Result<()> {
-    if directory.exists() {
-        std::fs::remove_dir_all(directory).with_context(|| directory.display().to_string())?;
-    }
-    Ok(())
 }

@@ -12,29 +12,48 @@ mod slow;
 mod systemd;
 
 /// A temporary directory, which is removed when it is dropped.
-struct Directory(PathBuf);
+struct TempDir {
+    path: PathBuf,
+}
 
-impl Directory {
+impl TempDir {
     fn new(name: &str) -> Self {
         let path = std::env::temp_dir().join(format!("xtask-{name}-{}", std::process::id()));
         std::fs::create_dir_all(&path).unwrap();
-        Self(path)
+        Self { path }
+    }
+
+    fn join(&self, name: impl AsRef<Path>) -> PathBuf {
+        self.path.join(name)
     }
 }
 
-impl Drop for Directory {
+impl Drop for TempDir {
     fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
+        // A panic would hide the result of the test.
+        let _ = std::fs::remove_dir_all(&self.path);
     }
 }
 
-fn release() -> Release {
-    Release {
-        version: "1.2.3",
-        time: 1_700_000_000,
-        compression: 1,
-        ..Release::new(std::env::consts::ARCH).unwrap()
+/// The part of a script from `first` up to and including the next `last`.
+fn excerpt<'a>(script: &'a str, first: &str, last: &str) -> &'a str {
+    let rest = &script[script.find(first).unwrap()..];
+    &rest[..rest.find(last).unwrap() + last.len()]
+}
+
+/// Whether the user is root. Otherwise prints why the test is skipped.
+fn has_root() -> bool {
+    let is_root = packages::is_root();
+    if !is_root {
+        println!("skipped: needs root");
     }
+    is_root
+}
+
+/// A release with a fixed version and time, and the fastest compression.
+fn release() -> Release {
+    let native = Release::new(std::env::consts::ARCH).unwrap();
+    Release { version: "1.2.3", time: 1_700_000_000, compression: 1, ..native }
 }
 
 /// Whether a tool exists. Otherwise prints why the test is skipped.
@@ -48,29 +67,29 @@ fn has_tool(tool: &str) -> bool {
 
 #[test]
 fn packages_are_reproducible() {
-    let directory = Directory::new("reproducible");
-    let build = |name: &str, files: [&str; 3]| {
-        let root = directory.0.join(name).join("files");
+    let directory = TempDir::new("reproducible");
+    let pack_files = |name: &str, files: [&str; 3]| {
+        let root = directory.join(name).join("files");
         for file in files {
             tree::create(&root.join(file), b"content", 0o644).unwrap();
         }
+        // Each path in `conffiles` must exist, with any content.
         tree::copy("LICENSE", &root.join("etc/needrestart/conf.d/swarmd.conf"), 0o644).unwrap();
         let archive = compress(&root, &release()).unwrap();
-        let package = deb::build(&root, root.parent().unwrap(), "1.2.3", &release()).unwrap();
+        let package = deb::pack(&root, root.parent().unwrap(), "1.2.3", &release()).unwrap();
         [archive, package].map(|file| std::fs::read(file).unwrap())
     };
     // The order of creation and the time of files must not matter.
-    let first = build("1", ["usr/a", "etc/default/swarmd", "etc/apparmor.d/swarmd-container"]);
-    let second = build("2", ["etc/apparmor.d/swarmd-container", "etc/default/swarmd", "usr/a"]);
+    let first = pack_files("1", ["usr/a", "etc/default/swarmd", "etc/apparmor.d/swarmd-container"]);
+    let second =
+        pack_files("2", ["etc/apparmor.d/swarmd-container", "etc/default/swarmd", "usr/a"]);
     assert!(first == second, "the packages differ");
 }
 
 #[test]
 fn package_versions_follow_the_order_of_commits() {
-    let version = |time, reported| {
-        let release = Release { time, ..release() };
-        release.package_version(reported).unwrap()
-    };
+    // `reported` is the output of `swarmd --version`, which can end with a commit.
+    let version = |time, reported| Release { time, ..release() }.package_version(reported).unwrap();
     let versions = [
         version(1_700_000_000, "swarmd 1.2.3+ffffffff\n"),
         version(1_700_000_001, "swarmd 1.2.3+00000000\n"),
@@ -86,17 +105,18 @@ fn package_versions_follow_the_order_of_commits() {
 
 #[test]
 fn results_for_other_architectures_stay() {
-    let directory = Directory::new("previous");
+    let directory = TempDir::new("previous");
     let arm_files = ["swarmd-0.1.0-aarch64.tar.gz", "swarmd_0.1.0_arm64.deb"];
     let x86_files = ["swarmd-0.0.9-x86_64.tar.gz", "swarmd_0.0.9_amd64.deb"];
     for name in arm_files.iter().chain(&x86_files) {
-        std::fs::write(directory.0.join(name), "").unwrap();
+        std::fs::write(directory.join(name), "").unwrap();
     }
-    std::fs::create_dir(directory.0.join("swarmd-0.1.0-x86_64-temporary")).unwrap();
+    // An interrupted build leaves this directory.
+    std::fs::create_dir(directory.join("swarmd-0.1.0-x86_64-temporary")).unwrap();
     let release = Release { architecture: "x86_64".to_owned(), ..release() };
-    remove_previous(&directory.0, &release).unwrap();
-    let mut remaining: Vec<_> =
-        std::fs::read_dir(&directory.0).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+    remove_previous(&directory.path, &release).unwrap();
+    let entries = std::fs::read_dir(&directory.path).unwrap();
+    let mut remaining: Vec<_> = entries.map(|entry| entry.unwrap().file_name()).collect();
     remaining.sort();
     assert_eq!(remaining, arm_files);
 }
@@ -106,12 +126,9 @@ fn shell_scripts_pass_shellcheck() {
     if !has_tool("shellcheck") {
         return;
     }
-    let files = Command::new("git")
-        .current_dir(build::root())
-        .args(["grep", "--untracked", "-lE", "^#!/bin/sh", "--", "deploy", "xtask/*.sh"])
-        .output()
-        .unwrap();
-    let files = String::from_utf8(files.stdout).unwrap();
+    let mut grep = Command::new("git");
+    grep.args(["grep", "--untracked", "-lE", "^#!/bin/sh", "--", "deploy", "xtask/*.sh"]);
+    let files = output(grep.current_dir(build::root())).unwrap();
     assert!(files.contains("deploy/install.sh"));
     let mut check = Command::new("shellcheck");
     build::run(check.current_dir(build::root()).args(files.lines())).unwrap();

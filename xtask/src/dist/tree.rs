@@ -7,93 +7,93 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::{PROGRAMS, Release, help, output};
+use super::{PROGRAMS, Release, help};
 use crate::build;
+
+pub(super) const PROGRAM_MODE: u32 = 0o755;
+pub(super) const FILE_MODE: u32 = 0o644;
 
 /// Directories that depend on how the files are installed.
 pub(super) struct Layout {
     /// Directory of `bin` and `share`.
     prefix: &'static str,
     /// Directory for `systemd`, `sysctl.d` and `modules-load.d`.
-    system: &'static str,
-    /// Directory for the completions of zsh.
-    zsh: &'static str,
+    system_dir: &'static str,
+    zsh_completions: &'static str,
 }
 
 impl Layout {
     /// Installed by `deploy/install.sh`.
-    pub(super) const LOCAL: Self =
-        Self { prefix: "usr/local", system: "etc", zsh: "usr/local/share/zsh/site-functions" };
+    pub(super) const LOCAL: Self = Self {
+        prefix: "usr/local",
+        system_dir: "etc",
+        zsh_completions: "usr/local/share/zsh/site-functions",
+    };
 
     /// Installed by the Debian package.
-    pub(super) const DEBIAN: Self =
-        Self { prefix: "usr", system: "usr/lib", zsh: "usr/share/zsh/vendor-completions" };
+    pub(super) const DEBIAN: Self = Self {
+        prefix: "usr",
+        system_dir: "usr/lib",
+        zsh_completions: "usr/share/zsh/vendor-completions",
+    };
 
     /// Installed by the RPM package.
-    pub(super) const RPM: Self = Self { zsh: "usr/share/zsh/site-functions", ..Self::DEBIAN };
+    pub(super) const RPM: Self =
+        Self { zsh_completions: "usr/share/zsh/site-functions", ..Self::DEBIAN };
 }
 
-/// Writes all files that a machine needs to run the daemon below `root`.
+/// Writes below `root` all files that a machine needs to run the daemon.
 pub(super) fn write(
     root: &Path,
     programs: &Path,
     layout: &Layout,
     release: &Release,
 ) -> Result<()> {
-    let Layout { prefix, system, .. } = layout;
+    let Layout { prefix, system_dir, .. } = layout;
     for name in PROGRAMS {
-        copy(programs.join(name), &root.join(prefix).join("bin").join(name), 0o755)?;
+        copy(programs.join(name), &root.join(prefix).join("bin").join(name), PROGRAM_MODE)?;
     }
     let share = root.join(prefix).join("share");
-    let date =
-        output(Command::new("date").args(["-u", "+%F", "-d", &format!("@{}", release.time)]))?;
+    let date = release.format_time("+%Y-%m-%d")?;
     for (program, man_section) in [("swarmd", 8), ("swarmctl", 1)] {
-        let pages = help::man_pages(release, &programs.join(program), man_section, date.trim())?;
+        let pages = help::man_pages(release, &programs.join(program), man_section, &date)?;
         for (name, page) in pages {
             let path = share.join(format!("man/man{man_section}")).join(name);
-            create(&path, page.as_bytes(), 0o644)?;
-            build::run(Command::new("gzip").arg("-n9").arg(&path))?;
+            create(&path, page.as_bytes(), FILE_MODE)?;
+            gzip(&path)?;
         }
     }
-    let options = help::daemon_options(release, &programs.join("swarmd"))?;
-    create(&root.join("etc/default/swarmd"), options.as_bytes(), 0o644)?;
+    let defaults_file = help::daemon_options(release, &programs.join("swarmd"))?;
+    create(&root.join("etc/default/swarmd"), defaults_file.as_bytes(), FILE_MODE)?;
 
     let service = std::fs::read_to_string(build::root().join("deploy/systemd/swarmd.service"))?
         .replace("/usr/local/", &format!("/{prefix}/"));
-    let units = root.join(system).join("systemd/system");
-    create(&units.join("swarmd.service"), service.as_bytes(), 0o644)?;
+    let units = root.join(system_dir).join("systemd/system");
+    create(&units.join("swarmd.service"), service.as_bytes(), FILE_MODE)?;
     copy_deployment_files(root, layout)
 }
 
 /// Copies the files of `deploy` that are installed unchanged.
 fn copy_deployment_files(root: &Path, layout: &Layout) -> Result<()> {
-    let Layout { prefix, system, zsh } = layout;
-    for (from, to, mode) in [
-        ("cleanup.sh", format!("{prefix}/lib/swarmd/cleanup"), 0o755),
-        (
-            "systemd/swarmd-containers.service",
-            format!("{system}/systemd/system/swarmd-containers.service"),
-            0o644,
-        ),
-        ("apparmor/swarmd-container", "etc/apparmor.d/swarmd-container".to_owned(), 0o644),
-        ("needrestart/swarmd.conf", "etc/needrestart/conf.d/swarmd.conf".to_owned(), 0o644),
-        ("sysctl.d/swarmd.conf", format!("{system}/sysctl.d/60-swarmd.conf"), 0o644),
-        ("modules-load.d/swarmd.conf", format!("{system}/modules-load.d/swarmd.conf"), 0o644),
-        (
-            "completions/swarmctl.bash",
-            format!("{prefix}/share/bash-completion/completions/swarmctl"),
-            0o644,
-        ),
-        ("completions/swarmctl.zsh", format!("{zsh}/_swarmctl"), 0o644),
-        (
-            "completions/swarmctl.fish",
-            format!("{prefix}/share/fish/vendor_completions.d/swarmctl.fish"),
-            0o644,
-        ),
-    ] {
-        copy(Path::new("deploy").join(from), &root.join(to), mode)?;
-    }
-    Ok(())
+    let Layout { prefix, system_dir, zsh_completions } = layout;
+    let deploy = |from: &str, to: &str, mode| copy(format!("deploy/{from}"), &root.join(to), mode);
+    let file = |from: &str, to: &str| deploy(from, to, FILE_MODE);
+    deploy("cleanup.sh", &format!("{prefix}/lib/swarmd/cleanup"), PROGRAM_MODE)?;
+    let unit = "swarmd-containers.service";
+    file(&format!("systemd/{unit}"), &format!("{system_dir}/systemd/system/{unit}"))?;
+    file("apparmor/swarmd-container", "etc/apparmor.d/swarmd-container")?;
+    file("needrestart/swarmd.conf", "etc/needrestart/conf.d/swarmd.conf")?;
+    file("sysctl.d/swarmd.conf", &format!("{system_dir}/sysctl.d/60-swarmd.conf"))?;
+    file("modules-load.d/swarmd.conf", &format!("{system_dir}/modules-load.d/swarmd.conf"))?;
+    let share = format!("{prefix}/share");
+    file("completions/swarmctl.bash", &format!("{share}/bash-completion/completions/swarmctl"))?;
+    file("completions/swarmctl.zsh", &format!("{zsh_completions}/_swarmctl"))?;
+    file("completions/swarmctl.fish", &format!("{share}/fish/vendor_completions.d/swarmctl.fish"))
+}
+
+/// Compresses a file at the highest level, and reproducibly: `-n` omits its name and time.
+pub(super) fn gzip(path: &Path) -> Result<()> {
+    build::run(Command::new("gzip").args(["-n", "-9"]).arg(path))
 }
 
 /// Copies a file. Relative sources start at the root of the workspace.

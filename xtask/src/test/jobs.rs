@@ -53,6 +53,8 @@ const LONGEST: &[&str] = &[
 const SHORT_TIME_MAX: Duration = Duration::from_mins(15);
 pub(super) const LONG_TIME_MAX: Duration = Duration::from_mins(45);
 
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
 /// The extent of a run: `--all` makes it long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Size {
@@ -87,8 +89,10 @@ impl Job<'_> {
             Some(test) if self.is_slow() => test,
             _ => &self.program.package,
         };
-        let position = LONGEST.iter().position(|long| long == name).unwrap_or(LONGEST.len());
-        (position, !self.is_slow(), self.filter.is_none())
+        let position = LONGEST.iter().position(|entry| entry == name).unwrap_or(LONGEST.len());
+        let is_quick = !self.is_slow();
+        let is_whole_program = self.filter.is_none();
+        (position, is_quick, is_whole_program)
     }
 }
 
@@ -101,10 +105,10 @@ pub(super) struct Plan<'a> {
     pub(super) omitted: usize,
 }
 
-/// Plans the tests whose names contain one of `names`.
+/// Plans the tests whose names contain one of `names`, or all tests if there are none.
 pub(super) fn plan<'a>(tests: &'a Tests, names: &[&str], size: Size) -> Result<Plan<'a>> {
     let mut jobs = Vec::new();
-    for program in tests.executables.iter().filter(|built| built.is_test) {
+    for program in tests.executables.iter().filter(|executable| executable.is_test) {
         jobs.extend(divide_into_jobs(program, list(program, names)?));
     }
     ensure!(!jobs.is_empty(), "no test matches {}", names.join(" "));
@@ -112,21 +116,15 @@ pub(super) fn plan<'a>(tests: &'a Tests, names: &[&str], size: Size) -> Result<P
     Ok(Plan { tests, size, jobs, omitted })
 }
 
-/// The tests of a program whose names contain one of `names`.
+/// The tests of a program whose names contain one of `names`, or all if there are none.
 fn list(program: &Executable, names: &[&str]) -> Result<Vec<String>> {
     let path = program.path.display();
-    let output = Command::new(&program.path)
-        .arg("--list")
-        .args(names)
-        .output()
-        .with_context(|| path.to_string())?;
+    let listing = Command::new(&program.path).arg("--list").args(names).output();
+    let output = listing.with_context(|| path.to_string())?;
     let errors = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{path} --list: {errors}");
-    Ok(String::from_utf8(output.stdout)?
-        .lines()
-        .filter_map(|line| line.strip_suffix(": test"))
-        .map(str::to_owned)
-        .collect())
+    let text = String::from_utf8(output.stdout)?;
+    Ok(text.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
 }
 
 fn divide_into_jobs(program: &Executable, tests: Vec<String>) -> Vec<Job<'_>> {
@@ -135,7 +133,8 @@ fn divide_into_jobs(program: &Executable, tests: Vec<String>) -> Vec<Job<'_>> {
         let filter = if program.package == E2E_PACKAGE || test.contains(SLOW) {
             Some(test.clone())
         } else if program.package == LEVELS_PACKAGE {
-            test.split_inclusive("::").next().map(str::to_owned)
+            let top_module = test.split_inclusive("::").next();
+            top_module.map(str::to_owned)
         } else {
             None
         };
@@ -144,8 +143,8 @@ fn divide_into_jobs(program: &Executable, tests: Vec<String>) -> Vec<Job<'_>> {
     by_filter.into_iter().map(|(filter, tests)| Job { program, filter, tests }).collect()
 }
 
-/// Orders the jobs. Removes the slow ones from a short run, unless the user has named only slow
-/// tests. Returns the number of removed jobs.
+/// Orders the jobs. Removes the slow ones from a short run, unless all selected tests are slow.
+/// Returns the number of removed tests: each slow test is a job.
 fn select_and_order(jobs: &mut Vec<Job<'_>>, size: Size) -> usize {
     let count = jobs.len();
     if size == Size::Short && !jobs.iter().all(Job::is_slow) {
@@ -155,8 +154,8 @@ fn select_and_order(jobs: &mut Vec<Job<'_>>, size: Size) -> usize {
     count - jobs.len()
 }
 
-/// The number of jobs that run at the same time. It exceeds the cores a little, because some jobs
-/// always wait for timers. With many more, daemons would miss their heartbeats.
+/// The number of jobs that run at the same time. It exceeds the cores by two, because some jobs
+/// always wait for timers. With more than eight, daemons could miss their heartbeats.
 fn parallel_jobs() -> usize {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     (cores + 2).min(8)
@@ -177,11 +176,11 @@ impl Plan<'_> {
         let started = AtomicUsize::new(0);
         let next = || others.get(started.fetch_add(1, Ordering::Relaxed));
         let run_queue = || -> Result<Results> {
-            let mut total = Results::default();
+            let mut thread_total = Results::default();
             while let Some(job) = next() {
-                total.add(self.run_job(job)?);
+                thread_total.add(self.run_job(job)?);
             }
-            Ok(total)
+            Ok(thread_total)
         };
         std::thread::scope(|scope| {
             let runners: Vec<_> = (0..parallel_jobs()).map(|_| scope.spawn(run_queue)).collect();
@@ -196,24 +195,21 @@ impl Plan<'_> {
         let program = job.program;
         let file_name = program.path.file_name().context("a program has a name")?;
         let mut file_stem = file_name.to_string_lossy().into_owned();
-        let mut name = format!("cargo test -p {} {}", program.package, program.selector);
+        let mut shown_command = format!("cargo test -p {} {}", program.package, program.selector);
         if let Some(filter) = &job.filter {
             file_stem = format!("{file_stem}-{}", filter.replace("::", "-"));
-            name = format!("{name} {filter}");
+            shown_command = format!("{shown_command} {filter}");
         }
         let limit =
             if self.size == Size::Long || job.is_slow() { LONG_TIME_MAX } else { SHORT_TIME_MAX };
-        run_command(&name, &mut self.command(job), &file_stem, limit)
+        run_command(&shown_command, &mut self.command(job), &file_stem, limit)
     }
 
     fn command(&self, job: &Job<'_>) -> Command {
         let mut command = Command::new(&job.program.path);
         command.current_dir(&job.program.directory);
         command.args(["--show-output", "--exact"]).args(&job.tests);
-        match self.size {
-            Size::Short => command.env(SIZE_VAR, "short"),
-            Size::Long => command.env(SIZE_VAR, "long"),
-        };
+        command.env(SIZE_VAR, if self.size == Size::Long { "long" } else { "short" });
         if let Some(directory) = &self.tests.bin_dir {
             command.env(BIN_DIR_VAR, directory);
         }
@@ -221,10 +217,10 @@ impl Plan<'_> {
     }
 }
 
-/// Runs a test program, and reports it as `name`, the command that a user would type for it. Its
-/// output stays in `test-output/{file_stem}.txt` next to xtask.
+/// Runs a test program, and reports it as the command that a user would type for it. Its output
+/// stays in `test-output/{file_stem}.txt` next to xtask.
 pub(super) fn run_command(
-    name: &str,
+    shown_command: &str,
     command: &mut Command,
     file_stem: &str,
     limit: Duration,
@@ -238,21 +234,20 @@ pub(super) fn run_command(
     let status =
         run_limited(command, limit).with_context(|| format!("failed to run {command:?}"))?;
     let seconds = start.elapsed().as_secs_f64();
-    let output = std::fs::read(&path)?;
-    let output = String::from_utf8_lossy(&output);
+    let output = String::from_utf8_lossy(&std::fs::read(&path)?).into_owned();
     let mut results = Results::read(&output);
     if !status.success() {
-        println!("{}", results::failure(&output));
+        println!("{}", results::failure_output(&output));
         if results.failed.is_empty() {
-            let reason = format!("({status} after {seconds:.0} s)");
-            results.failed.push(reason);
+            // After a crash or a timeout, the exit status stands in for the name of a test.
+            results.failed.push(format!("({status} after {seconds:.0} s)"));
         }
     }
-    println!("{seconds:6.1} s  {name}: {}", results.summary());
-    // Each failed test is listed as the command that repeats it.
+    println!("{seconds:6.1} s  {shown_command}: {}", results.summary());
+    // Each failed test is listed as the command that repeats it, which may name it already.
     for test in &mut results.failed {
-        *test =
-            if name.ends_with(test.as_str()) { name.to_owned() } else { format!("{name} {test}") };
+        let is_named = shown_command.ends_with(test.as_str());
+        *test = if is_named { shown_command.to_owned() } else { format!("{shown_command} {test}") };
     }
     Ok(results)
 }
@@ -268,7 +263,7 @@ fn run_limited(command: &mut Command, limit: Duration) -> Result<ExitStatus> {
         if start.elapsed() > limit {
             child.kill()?;
         }
-        std::thread::sleep(Duration::from_millis(50));
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 

@@ -1,11 +1,22 @@
 //! Reads the output of test programs, and decides whether a run has failed.
 //!
-//! Rust's test harness cannot skip a test at run time. A test that cannot run prints a line with the
-//! reason and returns. It is counted as skipped, not as passed.
+//! Rust's test harness cannot skip a test at run time. A test that cannot run prints a line with
+//! the reason and returns. It is counted as skipped, not as passed.
 
 use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
+
+use crate::circles::text_before;
+
+/// This heading appears twice: above the output of failed tests, and above their names.
+const FAILURES_HEADING: &str = "\nfailures:\n";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Environment {
+    Ci,
+    Local,
+}
 
 /// The kind of reason why a test cannot run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,23 +35,23 @@ struct Skipped {
 }
 
 impl Skipped {
-    /// Reads a line of output. `test` is the test in whose captured output it stands, if any.
-    fn read(line: &str, test: Option<&str>) -> Option<Self> {
+    /// Reads a line of output, which may be in the captured output of a test.
+    fn read(line: &str, capturing_test: Option<&str>) -> Option<Self> {
         // With one thread, the harness prints `test NAME ... ` first, and the reason follows it.
-        let line = match line.split_once(" ... ") {
+        let message = match line.split_once(" ... ") {
             Some((start, rest)) if start.starts_with("test ") => rest,
             _ => line,
         };
-        let (obstacle, reason) = match line.split_once(": ")? {
-            ("skipped", reason) => (Obstacle::Machine, reason),
-            ("missing", reason) => (Obstacle::Installation, reason),
+        let (obstacle, text) = match message.split_once(": ")? {
+            ("skipped", text) => (Obstacle::Machine, text),
+            ("missing", text) => (Obstacle::Installation, text),
             _ => return None,
         };
         // A test that bypasses the harness's capture appends its name: `REASON (NAME)`.
-        let named = reason.strip_suffix(')').and_then(|text| text.rsplit_once(" ("));
-        let (reason, test) = match test {
-            Some(test) => (reason, test),
-            None => named.unwrap_or((reason, "")),
+        let reason_and_name = text.strip_suffix(')').and_then(|rest| rest.rsplit_once(" ("));
+        let (reason, test) = match capturing_test {
+            Some(name) => (text, name),
+            None => reason_and_name.unwrap_or((text, "")),
         };
         Some(Self { test: test.to_owned(), obstacle, reason: reason.to_owned() })
     }
@@ -56,6 +67,7 @@ pub(super) struct Results {
 }
 
 impl Results {
+    /// The results of one skipped test, which the harness would count as passed.
     pub(super) fn skipped(test: &str, obstacle: Obstacle, reason: &str) -> Self {
         let skipped = Skipped { test: test.to_owned(), obstacle, reason: reason.to_owned() };
         Self { passed: 1, failed: vec![], skipped: vec![skipped] }
@@ -65,12 +77,8 @@ impl Results {
     pub(super) fn read(output: &str) -> Self {
         let mut results = Self::default();
         let mut test = None;
-        // The heading appears twice: above the output of failed tests, and above their names.
-        let (successes, failures) = match output.rsplit_once("\nfailures:\n") {
-            Some((before, names)) => (before.split("\nfailures:\n").next().unwrap_or(""), names),
-            None => (output, ""),
-        };
-        for line in successes.lines() {
+        // A reason can appear twice: printed directly, and in the captured output.
+        for line in text_before(output, FAILURES_HEADING).lines() {
             if let Some(name) = line.strip_prefix("---- ") {
                 test = Some(name.trim_end_matches(" stdout ----"));
             } else if let Some(skipped) = Skipped::read(line, test)
@@ -79,12 +87,10 @@ impl Results {
                 results.skipped.push(skipped);
             }
         }
-        let names = failures.lines().map_while(|line| line.strip_prefix("    "));
+        let failed_names = output.rsplit_once(FAILURES_HEADING).map_or("", |(_, names)| names);
+        let names = failed_names.lines().map_while(|line| line.strip_prefix("    "));
         results.failed = names.map(str::to_owned).collect();
-        let result = output.rsplit_once("\ntest result: ");
-        let words = result.and_then(|(_, result)| result.split_once(" passed"));
-        let passed = words.and_then(|(before, _)| before.rsplit(' ').next()?.parse().ok());
-        results.passed = passed.unwrap_or(0);
+        results.passed = passed_count(output).unwrap_or(0);
         results
     }
 
@@ -95,25 +101,24 @@ impl Results {
     }
 
     pub(super) fn summary(&self) -> String {
-        let tests: BTreeSet<_> = self.skipped.iter().map(|skipped| &skipped.test).collect();
+        // A test can be skipped for several reasons.
+        let names: BTreeSet<_> = self.skipped.iter().map(|skipped| &skipped.test).collect();
         let failed = self.failed.len();
-        let skipped = tests.len();
+        let skipped = names.len();
         let passed = self.passed.saturating_sub(skipped);
         format!("{passed} passed, {failed} failed, {skipped} skipped")
     }
 
     /// A line for each test that could not run.
     pub(super) fn report(&self) -> String {
-        self.skipped
-            .iter()
-            .map(|Skipped { test, reason, .. }| format!("skipped {test}: {reason}\n"))
-            .collect::<Vec<_>>()
-            .concat()
+        let line = |Skipped { test, reason, .. }: &Skipped| format!("skipped {test}: {reason}\n");
+        self.skipped.iter().map(line).collect()
     }
 
     /// Fails if a test has failed. In CI no one reads the list of skipped tests, so an incomplete
     /// installation is a failure there too.
-    pub(super) fn check(&self, is_ci: bool) -> Result<()> {
+    pub(super) fn check(&self, environment: Environment) -> Result<()> {
+        let is_ci = environment == Environment::Ci;
         let missing = self
             .skipped
             .iter()
@@ -127,12 +132,15 @@ impl Results {
     }
 }
 
+/// The 3 in `test result: ok. 3 passed; …`. A program that has crashed prints no such line.
+fn passed_count(output: &str) -> Option<usize> {
+    let (_, summary) = output.rsplit_once("\ntest result: ")?;
+    summary.split_once(" passed")?.0.rsplit(' ').next()?.parse().ok()
+}
+
 /// The part of a program's output that explains its failure.
-pub(super) fn failure(output: &str) -> &str {
-    match output.find("\nfailures:\n") {
-        Some(start) => &output[start..],
-        None => output,
-    }
+pub(super) fn failure_output(output: &str) -> &str {
+    output.find(FAILURES_HEADING).map_or(output, |start| &output[start..])
 }
 
 #[cfg(test)]
@@ -194,14 +202,13 @@ test result: FAILED. 3 passed; 1 failed; 0 ignored; 0 measured; 0 filtered out
 
     #[test]
     fn only_the_output_of_failed_tests_is_shown() {
-        assert!(failure(OUTPUT).contains("it broke"));
-        assert!(!failure(OUTPUT).contains("all is well"));
+        assert!(failure_output(OUTPUT).contains("it broke"));
+        assert!(!failure_output(OUTPUT).contains("all is well"));
     }
 
     #[test]
     fn failed_test_fails_the_run() {
-        let is_ci = false;
-        let error = Results::read(OUTPUT).check(is_ci).unwrap_err();
+        let error = Results::read(OUTPUT).check(Environment::Local).unwrap_err();
         assert_eq!(error.to_string(), "failed tests:\n  c");
     }
 
@@ -209,10 +216,9 @@ test result: FAILED. 3 passed; 1 failed; 0 ignored; 0 measured; 0 filtered out
     fn incomplete_installation_fails_only_in_ci() {
         let read = |line: &str| Results::read(&format!("{line} (a)\n"));
         let missing = read("missing: needs dig");
-        let is_ci = true;
-        missing.check(!is_ci).unwrap();
-        let error = missing.check(is_ci).unwrap_err().to_string();
+        missing.check(Environment::Local).unwrap();
+        let error = missing.check(Environment::Ci).unwrap_err().to_string();
         assert!(error.ends_with("a must run with CI=true: needs dig"));
-        read("skipped: the kernel has no SCTP").check(is_ci).unwrap();
+        read("skipped: the kernel has no SCTP").check(Environment::Ci).unwrap();
     }
 }

@@ -1,7 +1,6 @@
 //! An ACME authority with renewal information, and DNS, in simulated time. It checks no signatures.
 
 use std::collections::BTreeSet;
-use std::io;
 use std::net::IpAddr;
 use std::ops::Range;
 use std::time::Duration;
@@ -15,10 +14,10 @@ use serde_json::{Value, json};
 use time::OffsetDateTime;
 use types::{System, Timestamp};
 
-use crate::Internet;
+use crate::internet::{HttpResult, Internet};
 
 pub(super) const URL: &str = "https://ca.test";
-/// Time that a response needs, in which its leader can be lost.
+/// Time that a response needs. Meanwhile, the manager that waits for it can lose its leadership.
 pub(super) const LATENCY: Duration = Duration::from_millis(10);
 
 pub(super) struct TestAuthority {
@@ -36,7 +35,7 @@ pub(super) struct Records {
     pub(super) fails_validation: bool,
     /// The suggested renewal window. Without one, the authority offers no renewal information.
     pub(super) window: Option<Range<Timestamp>>,
-    pub(super) requests: Vec<Timestamp>,
+    pub(super) request_times: Vec<Timestamp>,
     pub(super) orders: Vec<Order>,
 }
 
@@ -45,7 +44,7 @@ pub(super) struct Order {
     pub(super) status: &'static str,
     /// The identifier of the certificate that this order renews, or null.
     pub(super) replaces: Value,
-    chain: String,
+    chain: Option<String>,
 }
 
 impl TestAuthority {
@@ -56,11 +55,12 @@ impl TestAuthority {
     fn respond(&self, request: &Request<Bytes>) -> Response<Bytes> {
         let mut records = self.records();
         let now = self.system.now();
-        records.requests.push(now);
+        records.request_times.push(now);
         let response = Response::builder().header("Replay-Nonce", "nonce");
-        if let Some(time) = records.outage {
-            return response.status(503).header("Retry-After", time).body("<html>".into()).unwrap();
+        if let Some(wait) = records.outage {
+            return response.status(503).header("Retry-After", wait).body("<html>".into()).unwrap();
         }
+        // Both are null where absent: GET has no body, and POST-as-GET has no payload.
         let jws: Value = serde_json::from_slice(request.body()).unwrap_or_default();
         let payload: Value = serde_json::from_slice(&decode(&jws["payload"])).unwrap_or_default();
         // Paths are `/RESOURCE/ORDER_INDEX`. Without an index, that of the next order is used.
@@ -68,16 +68,16 @@ impl TestAuthority {
         let resource = path.next().unwrap();
         let index =
             path.next().and_then(|segment| segment.parse().ok()).unwrap_or(records.orders.len());
-        let body = match records.handle(resource, index, &payload, now) {
-            Value::String(text) => text,
-            json => json.to_string(),
+        let body = match resource {
+            "chain" => records.orders[index].chain.clone().unwrap_or_default(),
+            _ => records.handle(resource, index, &payload, now).to_string(),
         };
         response.header("Location", format!("{URL}/order/{index}")).body(body.into()).unwrap()
     }
 }
 
 impl Records {
-    /// Applies a request, and returns the body of the response. A JSON string is sent as raw text.
+    /// Applies a request, and returns the body of the response.
     fn handle(&mut self, resource: &str, index: usize, payload: &Value, now: Timestamp) -> Value {
         match resource {
             "directory" => {
@@ -87,6 +87,7 @@ impl Records {
                     "renewalInfo": self.window.as_ref().map(|_| format!("{URL}/window")),
                 });
             }
+            // Requests for a nonce or an account only need the headers of the response.
             "empty" => return json!({}),
             "window" => {
                 let Range { start, end } = self.window.clone().unwrap();
@@ -97,7 +98,7 @@ impl Records {
                 at: now,
                 status: "pending",
                 replaces: payload["replaces"].clone(),
-                chain: String::new(),
+                chain: None,
             }),
             "challenge" => {
                 self.orders[index].status = if self.fails_validation { "invalid" } else { "ready" }
@@ -106,10 +107,16 @@ impl Records {
                 let order = &mut self.orders[index];
                 assert_eq!(order.status, "ready");
                 order.status = "valid";
-                order.chain = sign(decode(&payload["csr"]), now);
+                order.chain = Some(sign(decode(&payload["csr"]), now));
             }
-            _ => {}
+            "order" | "authorization" => {}
+            _ => panic!("unknown resource {resource}"),
         }
+        self.describe(resource, index)
+    }
+
+    /// The challenge or the authorization of an order; for other resources, the order itself.
+    fn describe(&self, resource: &str, index: usize) -> Value {
         let order = &self.orders[index];
         let url = |name| format!("{URL}/{name}/{index}");
         let error = (order.status == "invalid").then(|| json!({"detail": "port 80 timed out"}));
@@ -118,7 +125,6 @@ impl Records {
             "error": error,
         });
         match resource {
-            "chain" => order.chain.clone().into(),
             "challenge" => challenge,
             "authorization" => json!({
                 "identifier": {"type": "dns", "value": ""}, "status": "pending",
@@ -137,11 +143,12 @@ fn decode(text: &Value) -> Vec<u8> {
     BASE64_URL_SAFE_NO_PAD.decode(text.as_str().unwrap_or_default()).unwrap()
 }
 
-/// A certificate for 90 days.
-fn sign(request: Vec<u8>, now: Timestamp) -> String {
-    let mut request = CertificateSigningRequestParams::from_der(&request.into()).unwrap();
+/// Signs a certificate request for 90 days, with a new issuer.
+fn sign(csr_der: Vec<u8>, now: Timestamp) -> String {
+    let mut request = CertificateSigningRequestParams::from_der(&csr_der.into()).unwrap();
     request.params.not_before = OffsetDateTime::from_unix_timestamp_nanos(now.0.into()).unwrap();
     request.params.not_after = request.params.not_before + 90 * super::DAY;
+    // Requests for renewal information identify a certificate with this extension.
     request.params.use_authority_key_identifier_extension = true;
     let issuer = rcgen::Issuer::new(CertificateParams::default(), KeyPair::generate().unwrap());
     request.signed_by(&issuer).unwrap().pem()
@@ -149,7 +156,7 @@ fn sign(request: Vec<u8>, now: Timestamp) -> String {
 
 #[boxed::future]
 impl Internet for TestAuthority {
-    async fn request(&self, request: Request<Bytes>, _root: String) -> io::Result<Response<Bytes>> {
+    async fn request(&self, request: Request<Bytes>, _root_pem: Option<String>) -> HttpResult {
         let response = self.respond(&request);
         tokio::time::sleep(LATENCY).await;
         Ok(response)

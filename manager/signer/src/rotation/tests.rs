@@ -2,13 +2,11 @@
 
 use identity::RootCa;
 use store::{Propose as _, Store, testing::LocalProposer};
+use types::cluster::RootCaState;
 use types::id::OsRandom;
 use types::node::{NodeDescription, NodeStatus, TlsInfo};
 
 use super::*;
-
-/// Length of the part of a join token before its secret, which has the digest of the root CA.
-const SECRET_START: usize = 60;
 
 /// How a rotation treats nodes that are down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,8 +18,8 @@ enum DownNodes {
 struct World {
     store: Store,
     proposer: LocalProposer,
-    old: RootCa,
-    new: RootCa,
+    old_root: RootCa,
+    new_root: RootCa,
     rotator: RootRotator,
     now: Timestamp,
 }
@@ -47,20 +45,20 @@ fn token(root: &RootCa) -> String {
 impl World {
     async fn new(nodes: usize, down_nodes: DownNodes) -> Self {
         let now = Timestamp::now();
-        let old = RootCa::generate(now).unwrap();
-        let new = RootCa::generate(now).unwrap();
+        let old_root = RootCa::generate(now).unwrap();
+        let new_root = RootCa::generate(now).unwrap();
         let store = Store::new();
         let proposer = LocalProposer::new(store.clone());
         let cluster = Cluster {
             root_ca: RootCaState {
-                cert_pem: pem(&old),
-                key_pem: old.key_pem().to_string(),
-                worker_token: token(&old),
-                manager_token: token(&old),
+                cert_pem: pem(&old_root),
+                key_pem: old_root.key_pem().to_string(),
+                worker_token: token(&old_root),
+                manager_token: token(&old_root),
                 rotation: Some(RootRotation {
-                    cert_pem: pem(&new),
-                    key_pem: new.key_pem().to_string(),
-                    cross_signed_pem: old.cross_sign(&pem(&new), now).unwrap(),
+                    cert_pem: pem(&new_root),
+                    key_pem: new_root.key_pem().to_string(),
+                    cross_signed_pem: old_root.cross_sign(&pem(&new_root), now).unwrap(),
                     skip_unreachable: down_nodes == DownNodes::Skip,
                     started_at: now,
                 }),
@@ -68,12 +66,13 @@ impl World {
             },
             ..types::testing::cluster()
         };
-        let mut world = Self { store, proposer, old, new, rotator: RootRotator::default(), now };
+        let mut world =
+            Self { store, proposer, old_root, new_root, rotator: RootRotator::default(), now };
         world.write(vec![Action::Create(cluster.into())]).await;
         for number in 0..nodes {
             let node = Node {
                 description: Some(NodeDescription {
-                    tls: Some(tls_of(&world.old)),
+                    tls: Some(tls_of(&world.old_root)),
                     ..NodeDescription::default()
                 }),
                 status: NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },
@@ -111,50 +110,52 @@ impl World {
         for node in state.nodes().filter(|node| node.certificate.renew_now).take(count) {
             let mut node = Node::clone(node);
             node.certificate.renew_now = false;
-            node.description.as_mut().unwrap().tls = Some(tls_of(&self.new));
+            node.description.as_mut().unwrap().tls = Some(tls_of(&self.new_root));
             self.write(vec![Action::Update(node.into())]).await;
         }
     }
 
-    async fn set_state(&mut self, number: u128, state: NodeState) {
+    async fn edit_node(&mut self, number: u128, edit: impl FnOnce(&mut Node)) {
         let mut node = Node::clone(self.store.state().node(NodeId::from_number(number)).unwrap());
-        node.status.state = state;
+        edit(&mut node);
         self.write(vec![Action::Update(node.into())]).await;
     }
 
-    fn root(&self) -> RootCaState {
+    fn stored_root_ca(&self) -> RootCaState {
         self.store.state().cluster().unwrap().root_ca.clone()
     }
 }
 
 #[tokio::test]
 async fn nodes_renew_in_batches_of_thirty_until_rotation_completes() {
-    let mut world = World::new(70, DownNodes::Await).await;
-    let before = world.root();
+    let mut world = World::new(2 * BATCH_MAX + 10, DownNodes::Await).await;
+    let before = world.stored_root_ca();
     assert_eq!(world.step().await, BATCH_MAX);
     assert_eq!(world.step().await, 0, "the batch is full");
     world.renew(10).await;
     assert_eq!(world.step().await, 10);
-    world.renew(70).await;
-    assert_eq!(world.step().await, 30, "the rest of the 70 nodes");
-    assert!(world.root().rotation.is_some());
-    world.renew(70).await;
+    world.renew(BATCH_MAX).await;
+    assert_eq!(world.step().await, BATCH_MAX, "the remaining nodes");
+    assert!(world.stored_root_ca().rotation.is_some());
+    world.renew(BATCH_MAX).await;
     assert_eq!(world.step().await, 0);
-    let after = world.root();
+    let after = world.stored_root_ca();
     assert_eq!(after.rotation, None);
-    assert_eq!(after.cert_pem, pem(&world.new));
-    assert_eq!(after.bundle_pem(), pem(&world.new));
+    assert_eq!(after.cert_pem, pem(&world.new_root));
+    assert_eq!(after.bundle_pem(), pem(&world.new_root));
     assert_eq!(after.lineage.len(), 1);
-    for (old, new) in [
-        (before.worker_token, after.worker_token.clone()),
-        (before.manager_token, after.manager_token.clone()),
-    ] {
-        assert_ne!(old[..SECRET_START], new[..SECRET_START], "the digest is the new root's");
-        assert_eq!(old[SECRET_START..], new[SECRET_START..], "the secret stays");
+    // A join token ends with the digest of the root CA, a hyphen, and its secret.
+    for (old_token, new_token) in
+        [(&before.worker_token, &after.worker_token), (&before.manager_token, &after.manager_token)]
+    {
+        let (old_digest, old_secret) = old_token.rsplit_once('-').unwrap();
+        let (new_digest, new_secret) = new_token.rsplit_once('-').unwrap();
+        assert_ne!(old_digest, new_digest, "the digest is the new root's");
+        assert_eq!(old_secret, new_secret, "the secret stays");
     }
-    // Nodes that only trust the old root CA accept the new one.
+    // The cross-signed certificates in `lineage` lead from the old root CA to the new one.
     let offered = RootBundle::from_pem(after.cert_pem.clone()).unwrap();
-    let previous = world.old.bundle().clone();
+    let previous = world.old_root.bundle().clone();
     previous.follow(&after.lineage, offered.clone(), world.now).unwrap();
     let stranger = RootCa::generate(world.now).unwrap();
     stranger.bundle().follow(&after.lineage, offered, world.now).unwrap_err();
@@ -162,10 +163,10 @@ async fn nodes_renew_in_batches_of_thirty_until_rotation_completes() {
 
 #[tokio::test]
 async fn unresponsive_node_delays_others_only_temporarily() {
-    let mut world = World::new(40, DownNodes::Await).await;
+    let mut world = World::new(BATCH_MAX + 10, DownNodes::Await).await;
     assert_eq!(world.step().await, BATCH_MAX);
     world.now = world.now.plus(RENEWAL_TIMEOUT);
-    assert_eq!(world.step().await, 10, "the rest of the 40 nodes");
+    assert_eq!(world.step().await, 10, "the remaining nodes");
 }
 
 #[tokio::test]
@@ -178,16 +179,13 @@ async fn rotation_waits_for_nodes_that_are_down_unless_skipped() {
         (DownNodes::Skip, NodeState::Ready, false),
     ] {
         let mut world = World::new(3, down_nodes).await;
-        world.set_state(2, state).await;
+        world.edit_node(2, |node| node.status.state = state).await;
         let notified = world.step().await;
-        assert_eq!(notified, if state == NodeState::Ready { 3 } else { 2 });
+        assert_eq!(notified, if state == NodeState::Ready { 3 } else { 2 }, "only ready nodes");
         // All nodes except the second renew: its notification, if any, is withdrawn first.
-        let second = NodeId::from_number(2);
-        let mut node = Node::clone(world.store.state().node(second).unwrap());
-        node.certificate.renew_now = false;
-        world.write(vec![Action::Update(node.into())]).await;
-        world.renew(3).await;
+        world.edit_node(2, |node| node.certificate.renew_now = false).await;
+        world.renew(notified).await;
         world.step().await;
-        assert_eq!(world.root().rotation.is_none(), completes, "{down_nodes:?} {state}");
+        assert_eq!(world.stored_root_ca().rotation.is_none(), completes, "{down_nodes:?} {state}");
     }
 }

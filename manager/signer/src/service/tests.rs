@@ -10,7 +10,7 @@ use super::*;
 
 mod lagging;
 
-const FROM: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+const CALLER_IP: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 struct Fixture {
     signer: Signer,
@@ -58,7 +58,7 @@ impl Fixture {
 
     async fn join(&self) -> Issued {
         let request = request(&self.worker_token);
-        self.signer.join(&request, FROM).await.unwrap()
+        self.signer.join(&request, CALLER_IP).await.unwrap()
     }
 
     async fn renew(&self, issued: &Issued) -> Result<Issued, tonic::Status> {
@@ -95,7 +95,7 @@ async fn token_determines_the_role() {
     for (token, role) in
         [(&fixture.worker_token, NodeRole::Worker), (&fixture.manager_token, NodeRole::Manager)]
     {
-        let issued = fixture.signer.join(&request(token), FROM).await.unwrap();
+        let issued = fixture.signer.join(&request(token), CALLER_IP).await.unwrap();
         let state = fixture.signer.store.state();
         let node = state.node(issued.subject.node_id).expect("the node is stored");
         assert_eq!((node.role, node.spec.role), (role, role));
@@ -106,10 +106,11 @@ async fn token_determines_the_role() {
 #[tokio::test]
 async fn invalid_tokens_are_rejected_with_reason() {
     let fixture = new_fixture().await;
-    // A token has 85 characters. The last 25 are its secret, so the first 80 are a truncated token.
-    let wrong_secret = format!("{}{}", &fixture.worker_token[..60], "0".repeat(25));
-    for token in ["nonsense", &fixture.worker_token[..80], &wrong_secret] {
-        let refused = fixture.signer.join(&request(token), FROM).await.unwrap_err();
+    let (public_part, secret) = fixture.worker_token.rsplit_once('-').unwrap();
+    let wrong_secret = format!("{public_part}-{}", "0".repeat(secret.len()));
+    let truncated = &fixture.worker_token[..fixture.worker_token.len() - 5];
+    for token in ["nonsense", truncated, &wrong_secret] {
+        let refused = fixture.signer.join(&request(token), CALLER_IP).await.unwrap_err();
         assert_eq!(refused.code(), tonic::Code::InvalidArgument, "{token}");
         assert!(refused.message().contains("valid join token"), "{refused}");
     }
@@ -121,7 +122,7 @@ async fn invalid_certificate_requests_are_rejected() {
     let fixture = new_fixture().await;
     let request =
         IssueNodeCertificateRequest { csr_pem: "x".into(), ..request(&fixture.worker_token) };
-    let refused = fixture.signer.join(&request, FROM).await.unwrap_err();
+    let refused = fixture.signer.join(&request, CALLER_IP).await.unwrap_err();
     assert_eq!(refused.code(), tonic::Code::InvalidArgument);
     assert_eq!(fixture.signer.store.state().nodes().count(), 0);
 }
@@ -176,8 +177,8 @@ async fn removed_node_gets_no_certificate() {
 fn removal(fixture: &Fixture, id: NodeId) -> Vec<Action> {
     let mut cluster = fixture.cluster();
     cluster.revoked.insert(id, Timestamp(u64::MAX));
-    let id = store::ObjectId::Node(id);
-    vec![Action::Update(cluster.into()), Action::Remove { id, version: None }]
+    let remove = Action::Remove { id: store::ObjectId::Node(id), version: None };
+    vec![Action::Update(cluster.into()), remove]
 }
 
 /// The limits of a token. The default has none.
@@ -243,13 +244,13 @@ async fn machine_replaces_a_lost_node_once() {
     let limits = Limits { expires_at: None, uses_max: Some(1), node: Some(id) };
     let token = add_token(&fixture, limits).await;
     set_state(NodeState::Ready).await;
-    let refused = fixture.signer.join(&request(&token), FROM).await.unwrap_err();
+    let refused = fixture.signer.join(&request(&token), CALLER_IP).await.unwrap_err();
     assert!(refused.message().contains("still in use"), "{refused}");
     assert!(is_in_use(&refused), "{refused:?}");
 
     set_state(NodeState::Down).await;
     let joining = request(&token);
-    let joined = fixture.signer.join(&joining, FROM).await.unwrap();
+    let joined = fixture.signer.join(&joining, CALLER_IP).await.unwrap();
     assert_eq!(joined.subject, lost.subject);
     let state = fixture.signer.store.state();
     assert_eq!(state.nodes().count(), 1);
@@ -261,7 +262,7 @@ async fn machine_replaces_a_lost_node_once() {
         [identity::csr_key_digest(&joining.csr_pem).unwrap()],
         "the key of the lost machine is no longer valid"
     );
-    let again = fixture.signer.join(&request(&token), FROM).await.unwrap_err();
+    let again = fixture.signer.join(&request(&token), CALLER_IP).await.unwrap_err();
     assert!(again.message().contains("used up"), "{again}");
 }
 
@@ -270,30 +271,31 @@ async fn expired_and_revoked_tokens_are_rejected() {
     let fixture = new_fixture().await;
     let expires_at = Some(Timestamp::from_secs(1));
     let token = add_token(&fixture, Limits { expires_at, ..Limits::default() }).await;
-    let refused = fixture.signer.join(&request(&token), FROM).await.unwrap_err();
+    let refused = fixture.signer.join(&request(&token), CALLER_IP).await.unwrap_err();
     assert!(refused.message().contains("is expired"), "{refused}");
     let token = add_token(&fixture, Limits::default()).await;
-    fixture.signer.join(&request(&token), FROM).await.unwrap();
+    fixture.signer.join(&request(&token), CALLER_IP).await.unwrap();
     let mut cluster = fixture.cluster();
     cluster.access.join_tokens.clear();
     fixture.propose(vec![Action::Update(cluster.into())]).await;
-    let refused = fixture.signer.join(&request(&token), FROM).await.unwrap_err();
+    let refused = fixture.signer.join(&request(&token), CALLER_IP).await.unwrap_err();
     assert!(refused.message().contains("was revoked"), "{refused}");
 }
 
 #[tokio::test]
 async fn manager_certificate_is_newer_than_last_demotion() {
     let fixture = new_fixture().await;
-    let joined = fixture.signer.join(&request(&fixture.manager_token), FROM).await.unwrap();
+    let joined = fixture.signer.join(&request(&fixture.manager_token), CALLER_IP).await.unwrap();
     let mut cluster = fixture.cluster();
     // The clock of another manager is ahead.
-    let demoted_at = Timestamp::now().plus(std::time::Duration::from_secs(30));
+    let demoted_at = Timestamp::now().plus(Duration::from_secs(30));
     cluster.access.demoted.insert(joined.subject.node_id, demoted_at);
     fixture.propose(vec![Action::Update(cluster.into())]).await;
     let key = PrivateKey::generate().unwrap();
     let again = fixture.signer.renew(&peer(&joined), None, &key.csr_pem().unwrap()).await.unwrap();
     let roots = identity::RootBundle::from_pem(again.bundle_pem).unwrap();
     let identity = identity::Identity::new(key, &again.chain_pem, roots).unwrap();
+    // The validity of a certificate begins shortly before it is issued.
     let issued_at = identity.not_before().plus(identity::BACKDATE);
     assert!(issued_at > demoted_at);
 }
@@ -305,7 +307,7 @@ async fn certificate_is_reissued_for_known_keys_only() {
     let second_key = PrivateKey::generate().unwrap();
     let mut joining = request(&fixture.worker_token);
     joining.csr_pem = first_key.csr_pem().unwrap();
-    let joined = fixture.signer.join(&joining, FROM).await.unwrap();
+    let joined = fixture.signer.join(&joining, CALLER_IP).await.unwrap();
     let id = joined.subject.node_id;
     let csr = |key: &PrivateKey| key.csr_pem().unwrap();
     let first_digest = identity::csr_key_digest(&csr(&first_key)).unwrap();
@@ -319,8 +321,7 @@ async fn certificate_is_reissued_for_known_keys_only() {
 
     // The response to a renewal can be lost, so both keys are valid until the next one.
     let renew = async |old, new: &PrivateKey| {
-        let peer = peer(&joined);
-        fixture.signer.renew(&peer, Some(old), &csr(new)).await.unwrap();
+        fixture.signer.renew(&peer(&joined), Some(old), &csr(new)).await.unwrap();
     };
     renew(first_digest, &second_key).await;
     fixture.signer.reissue(id, &csr(&first_key), Basis::Committed).await.unwrap();

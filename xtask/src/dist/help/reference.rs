@@ -1,4 +1,4 @@
-//! Writes and checks `docs/reference/commands.md`, which has the content of the man pages.
+//! Writes and checks `docs/reference/commands.md` from the help texts, and checks `compose.md`.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -22,7 +22,7 @@ fn reference_page_contains_all_commands() {
          a command shares with its parent, such as `--stale` and `--help`, is only listed for the parent.\n"
     );
     for name in ["swarmctl", "swarmd"] {
-        let mut topics = Help::all(&|| program(name), Vec::new()).unwrap();
+        let mut topics = Help::with_subcommands(&|| program(name), &[]).unwrap();
         for (words, _) in &mut topics {
             words.insert(0, name.to_owned());
         }
@@ -32,15 +32,15 @@ fn reference_page_contains_all_commands() {
     if std::env::var_os("SWARM_WRITE_DOCS").is_some() {
         std::fs::write(&path, &page).unwrap();
     }
-    assert!(
-        std::fs::read_to_string(&path).unwrap() == page,
-        "{PAGE} is outdated: run `{REWRITE_COMMAND}` and commit the change"
-    );
+    // `assert_eq!` would print the whole page twice.
+    let is_current = std::fs::read_to_string(&path).unwrap() == page;
+    assert!(is_current, "{PAGE} is outdated: run `{REWRITE_COMMAND}` and commit the change");
 }
 
 #[test]
 fn commands_that_the_compose_page_calls_missing_do_not_exist() {
     let page = std::fs::read_to_string(root().join("docs/reference/compose.md")).unwrap();
+    // The page has a sentence that ends like "lacks these commands: `a`, `b`."
     let (_, rest) = page.split_once("lacks these commands").unwrap();
     let (list, _) = rest.split_once('.').unwrap();
     let help = Help::of(program("swarmctl"), &["compose".to_owned()]).unwrap();
@@ -51,15 +51,13 @@ fn commands_that_the_compose_page_calls_missing_do_not_exist() {
 
 /// A built program. Its environment is empty, because help texts show the values of variables.
 fn program(name: &str) -> Command {
-    // target/<triple>/<profile>/deps/<test>
-    let test = std::env::current_exe().unwrap();
-    let profile_dir = test.ancestors().nth(2).unwrap().to_owned();
-    let directory = std::env::var_os(BIN_DIR_VAR).map_or(profile_dir, PathBuf::from);
-    let path = directory.join(name);
+    // By default, the programs are two levels above the test program `PROFILE/deps/TEST`.
+    let profile_dir = std::env::current_exe().unwrap().ancestors().nth(2).unwrap().to_owned();
+    let path = std::env::var_os(BIN_DIR_VAR).map_or(profile_dir, PathBuf::from).join(name);
     assert!(path.exists(), "{name} is not built: run `cargo build`");
-    let mut program = Command::new(path);
-    program.env_clear();
-    program
+    let mut command = Command::new(path);
+    command.env_clear();
+    command
 }
 
 /// A section for each command of a program.
@@ -75,8 +73,8 @@ fn markdown(topics: &[Topic]) -> String {
         text += &format!("{about}.\n\n```text\n{}\n```\n", help.usage);
         let inherited: Vec<_> = topics
             .iter()
-            .filter(|(parent, _)| parent.len() < words.len() && words.starts_with(parent))
-            .flat_map(|(_, parent)| &parent.sections)
+            .filter(|(prefix, _)| prefix.len() < words.len() && words.starts_with(prefix))
+            .flat_map(|(_, parent_help)| &parent_help.sections)
             .filter(|section| section.heading == "Options")
             .flat_map(|section| &section.entries)
             .collect();
@@ -87,7 +85,7 @@ fn markdown(topics: &[Topic]) -> String {
     text
 }
 
-/// The command of which this one is an alias: `container ls` for `ps`.
+/// The command of which this one is an alias (`container ls` for `ps`): a longer one with its help.
 fn alias_target<'a>(topics: &'a [Topic], words: &[String], help: &Help) -> Option<&'a [String]> {
     let is_original = |(other_words, other): &&Topic| {
         other_words.len() > words.len()
@@ -98,7 +96,8 @@ fn alias_target<'a>(topics: &'a [Topic], words: &[String], help: &Help) -> Optio
     Some(original)
 }
 
-/// Renders a section of the command `words`, without the options `inherited` from its parents.
+/// Renders a section of the command `words`, without the options `inherited` from its parents. A
+/// section has notes, examples, or entries: an option or subcommand (*term*) with its description.
 fn section_text(section: &Section, words: &[String], inherited: &[&(String, String)]) -> String {
     let lines = section.lines.join("\n");
     if section.heading == NOTES {
@@ -107,24 +106,20 @@ fn section_text(section: &Section, words: &[String], inherited: &[&(String, Stri
     if !lines.is_empty() {
         return format!("\n```console\n{lines}\n```\n");
     }
-    // Where `-h` sets the hostname, the entry of `--help` differs from the parent's: omit it too.
-    let is_inherited_help = |term: &str| term.ends_with("--help") && !inherited.is_empty();
-    let rows: String = section
-        .entries
-        .iter()
-        .filter(|entry| !inherited.contains(entry) && !is_inherited_help(&entry.0))
-        .map(|(term, text)| {
-            let term = if section.has_commands() {
-                link(term, &[words, std::slice::from_ref(term)].concat())
-            } else {
-                format!("`{term}`")
-            };
-            let [term, text] = [term, escape(text)].map(|cell| cell.replace('|', "\\|"));
-            format!("| {term} | {text} |\n")
-        })
-        .collect();
+    let mut rows = String::new();
+    for entry @ (term, description) in &section.entries {
+        // Where `-h` sets the hostname, the entry of `--help` differs from the parent's.
+        if inherited.contains(&entry) || (term.ends_with("--help") && !inherited.is_empty()) {
+            continue;
+        }
+        let subcommand = [words, std::slice::from_ref(term)].concat();
+        let label =
+            if section.has_commands() { link(term, &subcommand) } else { format!("`{term}`") };
+        let [left, right] = [label, escape(description)].map(|cell| cell.replace('|', "\\|"));
+        rows += &format!("| {left} | {right} |\n");
+    }
     if rows.is_empty() {
-        return rows;
+        return String::new();
     }
     format!("\n| {} | |\n|---|---|\n{rows}", section.heading)
 }
@@ -138,7 +133,9 @@ fn escape(text: &str) -> String {
     let mut escaped = String::new();
     let mut is_code = false;
     for character in text.chars() {
-        is_code ^= character == '`';
+        if character == '`' {
+            is_code = !is_code;
+        }
         if !is_code && matches!(character, '\\' | '<' | '*' | '~' | '$') {
             escaped.push('\\');
         }

@@ -6,7 +6,7 @@ use std::process::Stdio;
 use super::*;
 
 /// Locks a file as apt and dpkg do, prints a line, and keeps the lock until its input ends. In this
-/// Perl script, 6 is `F_SETLK` and 1 is `F_WRLCK`.
+/// Perl script, 6 is `F_SETLK`, and `pack` builds a `struct flock` of the type 1, `F_WRLCK`.
 const HOLD_LOCK: &str = r#"
     open(my $file, ">", $ARGV[0]) or die $!;
     fcntl($file, 6, my $lock = pack("s x30", 1)) or die $!;
@@ -28,8 +28,8 @@ fn apt_waits_for_each_lock_and_says_so() {
 
 /// Runs an action of apt-get in an empty system, in which another process holds `lock` at first.
 fn assert_apt_waits(action: &str, lock: &str) {
-    let directory = Directory::new(&lock.replace('/', "-"));
-    let root = &directory.0;
+    let directory = TempDir::new(&lock.replace('/', "-"));
+    let root = &directory.path;
     for file in [
         "etc/apt/apt.conf.d/empty",
         "etc/apt/preferences.d/empty",
@@ -52,17 +52,17 @@ fn assert_apt_waits(action: &str, lock: &str) {
     perl.args(["-e", HOLD_LOCK]).arg(root.join(lock));
     perl.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut holder = perl.spawn().unwrap();
-    let mut answer = BufReader::new(holder.stdout.take().unwrap()).lines();
-    assert_eq!(answer.next().unwrap().unwrap(), "locked");
+    let mut holder_lines = BufReader::new(holder.stdout.take().unwrap()).lines();
+    assert_eq!(holder_lines.next().unwrap().unwrap(), "locked");
 
-    let mut waiting = apt().stderr(Stdio::piped()).spawn().unwrap();
-    let mut messages = BufReader::new(waiting.stderr.take().unwrap()).lines();
+    let mut waiting_apt = apt().stderr(Stdio::piped()).spawn().unwrap();
+    let mut messages = BufReader::new(waiting_apt.stderr.take().unwrap()).lines();
     let message = messages.next().unwrap().unwrap();
     let expected = format!("Waiting for the lock {}.", root.join(lock).display());
     assert!(message.starts_with(&expected), "{message}");
     // `wait` closes the input of the holder, which then exits and releases the lock.
     holder.wait().unwrap();
-    assert!(waiting.wait().unwrap().success(), "{lock}");
+    assert!(waiting_apt.wait().unwrap().success(), "{lock}");
 
     // Any other error, here an unknown argument, ends the command at once with apt's message.
     let error = output(apt().arg("unknown")).unwrap_err().to_string();
@@ -71,18 +71,13 @@ fn assert_apt_waits(action: &str, lock: &str) {
 
 #[test]
 fn cleanup_removes_only_the_firewall_rules_of_the_daemon() {
-    if !packages::is_root() {
-        println!("skipped: needs root");
-        return;
-    }
-    if !has_tool("iptables") {
+    if !has_root() || !has_tool("iptables") {
         return;
     }
     // Only the script's loop for the firewall runs: the rest would stop this host's containers.
-    let script = std::fs::read_to_string(build::root().join("deploy/cleanup.sh")).unwrap();
-    let start = script.find("for iptables in").unwrap();
-    let end = start + script[start..].find("\ndone\n").unwrap();
-    let removal = &script[start..end];
+    let cleanup = std::fs::read_to_string(build::root().join("deploy/cleanup.sh")).unwrap();
+    let removal = excerpt(&cleanup, "for iptables in", "\ndone\n");
+    // The daemon's rules have the comment "swarmd". The one with "swarmd ports" only looks similar.
     let script = format!(
         "for iptables in iptables ip6tables; do
              $iptables -N DOCKER-USER
@@ -91,7 +86,6 @@ fn cleanup_removes_only_the_firewall_rules_of_the_daemon() {
              $iptables -A INPUT -m comment --comment 'swarmd ports' -j ACCEPT
          done
          {removal}
-         done
          (iptables -S; ip6tables -S) | grep ^-A"
     );
     let remaining = output(Command::new("unshare").args(["--net", "sh", "-euc", &script])).unwrap();

@@ -1,4 +1,4 @@
-//! Tests of the directory of a release and of its installer. `tests/vm` installs from it.
+//! Tests of a *site*, the directory of a release that a web server serves, and of its installer.
 
 use std::os::unix::fs::PermissionsExt as _;
 
@@ -7,8 +7,9 @@ use super::*;
 
 #[test]
 fn release_needs_a_plain_https_url() {
-    let parsed = site::parse(&["--key=k", "--url", "https://example.org/v1/"]).unwrap();
-    assert_eq!(parsed, ("https://example.org/v1", Some("k")));
+    let (url, key) = site::parse(&["--key=k", "--url", "https://example.org/v1/"]).unwrap();
+    assert_eq!(url, "https://example.org/v1");
+    assert_eq!(key, Some("k"));
     assert!(site::parse(&["--url=http://127.0.0.1:8000"]).is_ok());
     for (options, message) in [
         (&[][..], "needs --url"),
@@ -27,36 +28,37 @@ fn release_needs_a_plain_https_url() {
 
 #[test]
 fn release_is_signed_and_lists_licenses() {
-    if Command::new("openssl").arg("version").output().is_err() {
-        println!("missing: needs openssl");
+    if !has_tool("openssl") {
         return;
     }
-    let directory = Directory::new("site");
-    let key = directory.0.join("key");
-    let files = directory.0.join("files");
+    let directory = TempDir::new("site");
+    let key = directory.join("key");
+    let files = directory.join("files");
     assert!(site::create_key(&key).unwrap(), "the key is new");
     assert!(!site::create_key(&key).unwrap(), "an existing key is kept");
     assert_eq!(key.metadata().unwrap().permissions().mode() & 0o777, 0o600);
-    let site = Site::new("https://example.org/v1", &key).unwrap();
-    let write = |name: &str| site.write(&files, |to| tree::create(&to.join(name), b"a", 0o644));
+    let publisher = Site::new("https://example.org/v1", &key).unwrap();
+    let publish = |file: &str| {
+        publisher.write(&files, |staging| tree::create(&staging.join(file), b"a", 0o644))
+    };
     // A new release replaces the old one completely, and a failed one changes nothing.
-    write("old.deb").unwrap();
-    write("new.deb").unwrap();
-    assert!(site.write(&files, |_| bail!("the build failed")).is_err());
+    publish("old.deb").unwrap();
+    publish("new.deb").unwrap();
+    assert!(publisher.write(&files, |_| bail!("the build failed")).is_err());
 
     let verify = "openssl dgst -sha256 -verify release.pub -signature SHA256SUMS.sig SHA256SUMS
                   LC_ALL=C sha256sum --check SHA256SUMS";
     let verified = output(Command::new("sh").args(["-ec", verify]).current_dir(&files)).unwrap();
-    let names = "DEPENDENCIES.txt: OK\ninstall.sh: OK\nnew.deb: OK\nrelease.pub: OK\n";
-    assert_eq!(verified, format!("Verified OK\n{names}"));
+    let checked_files = "DEPENDENCIES.txt: OK\ninstall.sh: OK\nnew.deb: OK\nrelease.pub: OK\n";
+    assert_eq!(verified, format!("Verified OK\n{checked_files}"));
     let read = |name: &str| std::fs::read_to_string(files.join(name)).unwrap();
     assert!(read("install.sh").contains("RELEASE_URL='https://example.org/v1'"));
     assert!(read("install.sh").contains(read("release.pub").trim()));
-    let list = read("DEPENDENCIES.txt");
+    let dependencies = read("DEPENDENCIES.txt");
     let is_tokio = |line: &str| line.starts_with("tokio v1.") && line.ends_with(": MIT");
-    assert!(list.lines().any(is_tokio), "{list}");
+    assert!(dependencies.lines().any(is_tokio), "{dependencies}");
     // The list has neither our own crates nor the mark of `cargo tree` for repeated crates.
-    assert!(!list.contains("swarm") && !list.contains("(*)"), "{list}");
+    assert!(!dependencies.contains("swarm") && !dependencies.contains("(*)"), "{dependencies}");
     // A public key cannot sign.
     assert!(Site::new("https://example.org", &files.join("release.pub")).is_err());
 }
@@ -71,10 +73,11 @@ fn incomplete_installer_runs_nothing() {
     let end = script.trim_end().len();
     let line_ends = script.match_indices('\n').map(|(index, _)| index);
     // Truncates the script at each line, and at each of its last 20 bytes.
-    for length in line_ends.chain(end - 20..=end).filter(|&length| length > opening_brace) {
+    let lengths = line_ends.chain(end - 20..=end).filter(|&length| length > opening_brace);
+    for length in lengths {
         // The shell runs nothing with -n.
-        let mut parse = Command::new("sh");
-        let is_valid = output(parse.args(["-n", "-c", &script[..length]])).is_ok();
+        let mut shell = Command::new("sh");
+        let is_valid = output(shell.args(["-n", "-c", &script[..length]])).is_ok();
         assert_eq!(is_valid, length >= end, "after {length} bytes");
     }
 }

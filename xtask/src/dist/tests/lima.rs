@@ -2,7 +2,9 @@
 
 use super::*;
 
-/// The fake appends each call to the file `$CALLS`. Its build exits with `$BUILD_RESULT`.
+/// The fake appends each call to the file `$CALLS`. It answers with a machine's addresses (the
+/// second is for the swarm), the SSH configuration and the archive's name, and copies the archive.
+/// Its build exits with `$BUILD_RESULT`.
 const LIMACTL: &str = r#"#!/bin/sh
 echo "$*" >> "$CALLS"
 case $* in
@@ -14,28 +16,33 @@ case $* in
 esac
 "#;
 
+/// Creates a directory with the fake, and returns it with a `PATH` that starts there.
+fn fake_lima(name: &str) -> (TempDir, String) {
+    let dir = TempDir::new(name);
+    tree::create(&dir.join("limactl"), LIMACTL.as_bytes(), 0o755).unwrap();
+    let search_path = format!("{}:/usr/bin:/bin", dir.path.display());
+    (dir, search_path)
+}
+
 #[test]
 fn lima_builds_the_archive_once() {
-    let directory = Directory::new("lima");
-    let dir = &directory.0;
-    tree::create(&dir.join("limactl"), LIMACTL.as_bytes(), 0o755).unwrap();
+    let (dir, search_path) = fake_lima("lima");
     // The script packs its whole checkout, so it runs in a copy that has only `deploy`.
-    let mut copy = Command::new("cp");
-    output(copy.arg("-r").arg(build::root().join("deploy")).arg(dir)).unwrap();
+    output(Command::new("cp").arg("-r").arg(build::root().join("deploy")).arg(&dir.path)).unwrap();
     // Runs `swarm.sh up`. Returns whether it has succeeded, and its calls of `limactl`.
     let up = |variables: &[(&str, &str)]| {
         let calls = dir.join("calls");
         std::fs::write(&calls, "").unwrap();
-        let mut up = Command::new("sh");
-        up.arg(dir.join("deploy/lima/swarm.sh")).arg("up");
-        up.env_clear().envs(variables.iter().copied());
-        up.env("PATH", format!("{}:/usr/bin:/bin", dir.display()));
-        let result = output(up.env("CALLS", &calls));
+        let mut shell = Command::new("sh");
+        shell.arg(dir.join("deploy/lima/swarm.sh")).arg("up");
+        shell.env_clear().envs(variables.iter().copied());
+        let result = output(shell.env("PATH", &search_path).env("CALLS", &calls));
         (result.is_ok(), std::fs::read_to_string(calls).unwrap())
     };
 
     for invalid in ["/missing.tar.gz", "http://example.org/a.tar.gz"] {
-        assert_eq!(up(&[("SWARM_ARCHIVE", invalid)]), (false, String::new()));
+        let (is_ok, calls) = up(&[("SWARM_ARCHIVE", invalid)]);
+        assert!(!is_ok && calls.is_empty(), "an invalid archive must fail first: {calls}");
     }
     // With a URL, each of the three machines downloads the archive, and none builds it.
     let (is_ok, calls) = up(&[("SWARM_ARCHIVE", "https://example.org/a.tar.gz")]);
@@ -51,23 +58,22 @@ fn lima_builds_the_archive_once() {
     // The first run builds the archive on a larger machine, and the second run reuses it.
     for (size, is_building) in [("--cpus 2 --memory 6", true), ("--cpus 1 --memory 1", false)] {
         let (is_ok, calls) = up(&[]);
-        assert!(is_ok && calls.contains("build.sh") == is_building, "{calls}");
+        assert!(is_ok, "{calls}");
+        assert_eq!(calls.contains("build.sh"), is_building, "{calls}");
         assert!(calls.contains(&format!("manager-1 {size} ")), "{calls}");
         assert!(calls.contains("worker-2 --cpus 1 --memory 1 "), "{calls}");
-        assert!(calls.contains(".tar.gz swarm-worker-2:/tmp/swarm.tar.gz"), "{calls}");
+        assert!(calls.contains(".tar.gz swarm-worker-2:/tmp/swarm.tar.gz"), "not copied: {calls}");
     }
 }
 
 #[test]
 fn lima_forwards_ports_of_the_first_manager() {
-    let directory = Directory::new("lima-forward");
-    let dir = &directory.0;
-    tree::create(&dir.join("limactl"), LIMACTL.as_bytes(), 0o755).unwrap();
+    let (dir, search_path) = fake_lima("lima-forward");
     tree::create(&dir.join("ssh"), b"#!/bin/sh\necho ssh $*", 0o755).unwrap();
     let forward = |ports: &[&str]| {
         let mut script = Command::new(build::root().join("deploy/lima/swarm.sh"));
-        script.env("PATH", format!("{}:/usr/bin:/bin", dir.display()));
-        output(script.env("CALLS", "/dev/null").arg("forward").args(ports))
+        script.env("PATH", &search_path).env("CALLS", "/dev/null");
+        output(script.arg("forward").args(ports))
     };
     let call = forward(&["3000", "8000:80"]).unwrap();
     let end = "-L localhost:3000:192.168.104.3:3000 -L localhost:8000:192.168.104.3:80 \

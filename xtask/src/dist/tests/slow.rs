@@ -1,4 +1,4 @@
-//! Tests of the packages and of the files in `deploy` that create Debian systems or need large tools.
+//! Tests of the packages and of `deploy` that create Debian systems or need large tools.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -8,18 +8,16 @@ use super::*;
 /// Packages of the system in which swarm is installed.
 const SYSTEM_PACKAGES: &str = "openrc,iproute2,kmod,mount,procps,rpm,sudo";
 
-/// Debian 11 and 13, which `test --all` does not boot: systemd 247 and 257, AppArmor 2.13 and 4.1.
+/// The releases for which the units and the AppArmor profile are checked here: Debian 11 and 13.
 const DEBIAN_CODENAMES: [&str; 2] = ["bullseye", "trixie"];
 
-/// The directory of the programs, if this machine can run a test with them. Otherwise prints why not.
-fn programs_for_root() -> Option<PathBuf> {
-    if !packages::is_root() {
-        println!("skipped: needs root");
+/// The directory of the programs. Prints why the test is skipped if it lacks them or root.
+fn programs_or_skip() -> Option<PathBuf> {
+    if !has_root() {
         return None;
     }
-    // target/<triple>/<profile>/deps/<test>
-    let exe = std::env::current_exe().unwrap();
-    let profile_dir = exe.ancestors().nth(2).unwrap().to_owned();
+    // By default, the programs are two levels above the test program `PROFILE/deps/TEST`.
+    let profile_dir = std::env::current_exe().unwrap().ancestors().nth(2).unwrap().to_owned();
     let programs = std::env::var_os(BIN_DIR_VAR).map_or(profile_dir, PathBuf::from);
     let mut names = PROGRAMS.iter().chain(&DEMO_PROGRAMS);
     if let Some(missing) = names.find(|name| !programs.join(name).exists()) {
@@ -31,12 +29,13 @@ fn programs_for_root() -> Option<PathBuf> {
 
 #[test]
 fn installation_upgrade_and_removal() {
-    let Some(programs) = programs_for_root() else { return };
+    let Some(programs) = programs_or_skip() else { return };
     if !has_tool("mmdebstrap") || !has_tool("rpmbuild") {
         return;
     }
     let exe = std::env::current_exe().unwrap();
-    // The Debian system is cached as a tar file, under a name that changes with its packages.
+    // The test program is `target/TRIPLE/PROFILE/deps/TEST`. The Debian system is cached in
+    // `target`, under a name that changes with its packages.
     let target_dir = exe.ancestors().nth(4).unwrap();
     let system = target_dir.join(format!("debian-{}.tar", SYSTEM_PACKAGES.replace(',', "-")));
     if let Err(error) = create_system(&system) {
@@ -44,30 +43,26 @@ fn installation_upgrade_and_removal() {
         return;
     }
 
-    let directory = Directory::new("install");
-    let root = directory.0.join("root");
-    let files = directory.0.join("files");
+    let directory = TempDir::new("install");
+    let root = directory.join("root");
+    let files = directory.join("files");
     std::fs::create_dir(&root).unwrap();
     build::run(Command::new("tar").arg("-xf").arg(system).arg("-C").arg(&root)).unwrap();
+    // Compressing the large debug programs would only take time.
     let release = Release { compression: 0, ..release() };
     pack(&programs, &files, &release).unwrap();
-    // `install_test.sh` also needs the RPM package of an earlier version.
-    let earlier = directory.0.join("earlier");
+    // `install_test.sh` also needs the RPM package of an earlier version, and the program `web`.
+    let earlier = directory.join("earlier");
     tree::write(&earlier, &programs, &Layout::RPM, &release).unwrap();
-    rpm::build(&earlier, &files.join("earlier"), "1.2.2", &release).unwrap();
+    rpm::pack(&earlier, &files.join("earlier"), "1.2.2", &release).unwrap();
     std::fs::copy(programs.join("web"), files.join("web")).unwrap();
     let sources = build::root().join("xtask/src/dist");
     let script = files.join("install_test.sh");
     std::fs::copy(sources.join("install_test.sh"), &script).unwrap();
     // `machine.sh` runs `install_test.sh`, which has the assertions, inside the Debian system.
-    let mut machine = Command::new("unshare");
-    machine
-        .args(["--mount", "--pid", "--fork", "--kill-child", "--net", "--uts", "--ipc", "sh"])
-        .arg(sources.join("machine.sh"))
-        .args([root, script]);
-    let output = machine.output().unwrap();
-    let log = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{log}");
+    let mut unshare = Command::new("unshare");
+    unshare.args(["--mount", "--pid", "--fork", "--kill-child", "--net", "--uts", "--ipc", "sh"]);
+    output_of_success(unshare.arg(sources.join("machine.sh")).args([root, script]));
 }
 
 #[test]
@@ -75,14 +70,14 @@ fn rpm_is_reproducible_for_both_architectures() {
     if !has_tool("rpmbuild") {
         return;
     }
-    let directory = Directory::new("rpm");
+    let directory = TempDir::new("rpm");
     for architecture in ARCHITECTURES {
         let release = Release { architecture: architecture.to_owned(), ..release() };
         // Neither the directory nor a space in its name may change the package.
         let packages = ["first", "second one"].map(|name| {
-            let dir = directory.0.join(name);
+            let dir = directory.join(name);
             tree::create(&dir.join("files/usr/lib/swarmd/a"), b"content", 0o644).unwrap();
-            rpm::build(&dir.join("files"), &dir, "1.2.3~4.abc", &release).unwrap()
+            rpm::pack(&dir.join("files"), &dir, "1.2.3~4.abc", &release).unwrap()
         });
         output(Command::new("cmp").args(&packages)).unwrap();
         let name = output(Command::new("rpm").arg("-qp").arg(&packages[0])).unwrap();
@@ -97,26 +92,18 @@ fn create_system(archive: &Path) -> Result<()> {
     }
     let incomplete = archive.with_extension("new.tar");
     let mut create = Command::new("mmdebstrap");
-    create
-        .args([
-            "--quiet",
-            "--variant=essential",
-            // Otherwise, dpkg waits for the disk after each file.
-            "--dpkgopt=force-unsafe-io",
-            "--include",
-            SYSTEM_PACKAGES,
-            "bookworm",
-        ])
-        .arg(&incomplete);
-    output(&mut create)?;
+    // Without `force-unsafe-io`, dpkg waits for the disk after each file.
+    create.args(["--quiet", "--variant=essential", "--dpkgopt=force-unsafe-io"]);
+    output(create.args(["--include", SYSTEM_PACKAGES, "bookworm"]).arg(&incomplete))?;
     Ok(std::fs::rename(&incomplete, archive)?)
 }
 
-/// Runs `deploy/build.sh` in the system `root`, with the network of this host for its downloads.
+/// Runs `deploy/build.sh` in the system `root`, with the network of this host for its downloads. It
+/// builds the workspace `$SOURCES` with the variables `$SETTINGS`, and sees `$PROGRAMS` at `/mnt`.
 const BUILD_IN_ROOT: &str = r#"
     tar -czf root/sources.tar.gz --exclude=./target --exclude=./.git -C "$SOURCES" .
     cp "$SOURCES/deploy/build.sh" root
-    # A proxy between this host and the crates can have its own authority.
+# A proxy between this host and the crates can have its own certificate authority.
     cp /etc/ssl/certs/ca-certificates.crt root/authorities.crt
     mount -t proc proc root/proc
     mount --bind -o ro "$PROGRAMS" root/mnt
@@ -131,14 +118,14 @@ const BUILD_IN_ROOT: &str = r#"
 /// compiles the programs, which takes as long as all other tests.
 #[test]
 fn build_script_creates_an_archive_whose_demo_runs() {
-    let Some(programs) = programs_for_root() else { return };
+    let Some(programs) = programs_or_skip() else { return };
     if !has_tool("mmdebstrap") {
         return;
     }
-    let directory = Directory::new("build");
+    let directory = TempDir::new("build");
     let mut create = Command::new("mmdebstrap");
     create.args(["--quiet", "--variant=apt", "--dpkgopt=force-unsafe-io"]);
-    if let Err(error) = output(create.arg("bookworm").arg(directory.0.join("root"))) {
+    if let Err(error) = output(create.arg("bookworm").arg(directory.join("root"))) {
         println!("missing: cannot create a Debian system: {error:#}");
         return;
     }
@@ -146,11 +133,11 @@ fn build_script_creates_an_archive_whose_demo_runs() {
         Some(_) => String::new(),
         None => format!("{BIN_DIR_VAR}=/mnt"),
     };
-    let mut build = Command::new("unshare");
-    build.args(["--mount", "--pid", "--fork", "--kill-child"]);
-    build.args(["sh", "-ec", BUILD_IN_ROOT]).current_dir(&directory.0);
-    build.env("SOURCES", build::root()).env("PROGRAMS", programs);
-    let log = output_of_success(build.env("SETTINGS", settings));
+    let mut unshare = Command::new("unshare");
+    unshare.args(["--mount", "--pid", "--fork", "--kill-child"]);
+    unshare.args(["sh", "-ec", BUILD_IN_ROOT]).current_dir(&directory.path);
+    unshare.env("SOURCES", build::root()).env("PROGRAMS", programs);
+    let log = output_of_success(unshare.env("SETTINGS", settings));
     // The script announces how long its build will take.
     assert!(log.contains(" minutes\n"), "{log}");
     let name = format!("swarmd-{}-{}", env!("CARGO_PKG_VERSION"), release().architecture);
@@ -158,27 +145,22 @@ fn build_script_creates_an_archive_whose_demo_runs() {
     let files = format!(".:\n{name}.tar.gz\n{name}.tar.gz.sha256\n\n../var/tmp:\n");
     assert!(log.ends_with(&files), "{log}");
 
-    let mut demo = Command::new(directory.0.join(name).join("demo"));
-    let log = output_of_success(demo.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"));
-    assert!(log.contains("All services kept running."), "{log}");
+    let mut demo = Command::new(directory.join(name).join("demo"));
+    let report = output_of_success(demo.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"));
+    assert!(report.contains("All services kept running."), "{report}");
 }
 
 /// Runs a command that must succeed, and returns its output.
 fn output_of_success(command: &mut Command) -> String {
     let result = command.output().unwrap();
-    let [output, errors] =
-        [&result.stdout, &result.stderr].map(|bytes| String::from_utf8_lossy(bytes));
-    assert!(result.status.success(), "{output}{errors}");
-    output.into_owned()
+    let stdout = String::from_utf8_lossy(&result.stdout);
+    assert!(result.status.success(), "{stdout}{}", String::from_utf8_lossy(&result.stderr));
+    stdout.into_owned()
 }
 
 #[test]
 fn units_and_profile_are_valid_on_other_distributions() {
-    if !packages::is_root() {
-        println!("skipped: needs root");
-        return;
-    }
-    if !has_tool("mmdebstrap") {
+    if !has_root() || !has_tool("mmdebstrap") {
         return;
     }
     std::thread::scope(|scope| {
@@ -193,9 +175,10 @@ fn units_and_profile_are_valid_on_other_distributions() {
 }
 
 /// Returns the complaints of a Debian release's systemd and AppArmor about our units and profile.
+/// An error only means that the system cannot be created, so a failure of the check panics.
 fn check_on_debian(codename: &str) -> Result<Vec<String>> {
-    let directory = Directory::new(codename);
-    let root = directory.0.join("root");
+    let directory = TempDir::new(codename);
+    let root = directory.join("root");
     let mut create = Command::new("mmdebstrap");
     create.args(["--quiet", "--variant=extract", "--include=base-files,systemd,apparmor"]);
     output(create.arg(codename).arg(&root))?;
@@ -227,21 +210,17 @@ fn vagrantfile_is_valid() {
     if !has_tool("vagrant") {
         return;
     }
-    let directory = Directory::new("vagrant");
-    let archive = directory.0.join("swarmd.tar.gz");
-    for file in [&archive, &directory.0.join("swarmd.tar.gz.sha256")] {
+    let directory = TempDir::new("vagrant");
+    let archive = directory.join("swarmd.tar.gz");
+    for file in [&archive, &directory.join("swarmd.tar.gz.sha256")] {
         std::fs::write(file, "").unwrap();
     }
     let vagrant = |arguments: &[&str], archive: &Path| {
-        let mut vagrant = Command::new("vagrant");
-        vagrant
-            .args(arguments)
-            .current_dir(build::root().join("deploy/vagrant"))
-            .env("VAGRANT_HOME", directory.0.join("home"))
-            .env("VAGRANT_DOTFILE_PATH", directory.0.join("state"))
-            .env("SWARM_ARCHIVE", archive)
-            .env("SWARM_MANAGERS", "3");
-        output(&mut vagrant)
+        let mut command = Command::new("vagrant");
+        command.args(arguments).current_dir(build::root().join("deploy/vagrant"));
+        command.env("VAGRANT_HOME", directory.join("home"));
+        command.env("VAGRANT_DOTFILE_PATH", directory.join("state"));
+        output(command.env("SWARM_ARCHIVE", archive).env("SWARM_MANAGERS", "3"))
     };
     // The libvirt plugin also validates the settings of its machines. Without it, `-p` skips them.
     let plugins = vagrant(&["plugin", "list"], &archive).unwrap();
@@ -265,18 +244,19 @@ const PRINT_BOXES: &str = r#"
       puts [vm.box, Array(vm.box_url).first].join(" ")
     end"#;
 
+/// The default boxes are downloaded without Vagrant's catalog. An empty `SWARM_BOX` selects them.
 #[test]
 fn vagrant_needs_no_registry_and_takes_any_box() {
     if !has_tool("vagrant") {
         return;
     }
-    let directory = Directory::new("boxes");
+    let directory = TempDir::new("boxes");
     let boxes = |setting: &str| {
         let mut ruby = Command::new("ruby");
         ruby.args(["-rvagrant", "-e", PRINT_BOXES]);
         ruby.current_dir(build::root().join("deploy/vagrant"));
-        ruby.env("VAGRANT_HOME", &directory.0);
-        ruby.env("VAGRANT_DOTFILE_PATH", directory.0.join("state"));
+        ruby.env("VAGRANT_HOME", &directory.path);
+        ruby.env("VAGRANT_DOTFILE_PATH", directory.join("state"));
         output_of_success(ruby.env("SWARM_BOX", setting))
     };
     // Each output has two lines: one for VirtualBox and one for libvirt.
@@ -303,7 +283,7 @@ fn lima_template_uses_documented_fields() {
     let mut ruby = Command::new("ruby");
     let json = output(ruby.args(["-ryaml", "-rjson", "-e", convert]).arg(template)).unwrap();
     let template: serde_json::Value = serde_json::from_str(&json).unwrap();
-    // Lima rejects unknown fields.
+    // Lima rejects unknown fields. These are the ones in its documentation.
     for (path, fields) in [
         ("", "minimumLimaVersion images cpus memory disk mounts networks containerd portForwards"),
         ("/images/0", "location arch digest kernel initrd"),
@@ -326,9 +306,9 @@ fn cloud_init_accepts_user_data() {
     if !has_tool("cloud-init") {
         return;
     }
-    let directory = Directory::new("cloud-init");
-    let token = directory.0.join("token");
-    let data = directory.0.join("user-data");
+    let directory = TempDir::new("cloud-init");
+    let token = directory.join("token");
+    let data = directory.join("user-data");
     std::fs::write(&token, "SWMTKN-1-secret").unwrap();
     let mut create = Command::new("deploy/cloud-init/user-data.sh");
     create
@@ -342,10 +322,11 @@ fn cloud_init_accepts_user_data() {
 
     // Amazon EC2 accepts 16 KiB, of which some remain for the user's own settings.
     let data = std::fs::read_to_string(data).unwrap();
-    assert!(data.len() < (12 << 10), "{} bytes", data.len());
+    let bytes_max = 12 * 1024;
+    assert!(data.len() < bytes_max, "{} bytes", data.len());
 
-    // The last command reports a failed installation, and removes the token.
-    let files = directory.0.join("files");
+    // The last command, a script in double quotes, reports a failure and removes the token.
+    let files = directory.join("files");
     std::fs::create_dir(&files).unwrap();
     std::fs::write(files.join("environment"), "").unwrap();
     std::fs::write(files.join("install.sh"), "#!/bin/sh\nexit 3\n").unwrap();

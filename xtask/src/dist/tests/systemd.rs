@@ -1,10 +1,12 @@
-//! The install script reads the options of the daemon as systemd does.
+//! The installer finds the daemon's options: in systemd's files as systemd does, and in JSON.
 
 use std::os::unix::fs::symlink;
 
 use super::*;
 
 /// Variants of `/etc/default/swarmd`, from which systemd reads the same state directory and socket.
+/// They have Windows line endings, spaces, continued lines, nested quotes, a missing closing quote,
+/// and overridden or commented assignments.
 const DEFAULTS_FILES: [&str; 11] = [
     "SWARMD_OPTIONS=--state-dir=/data/swarm --socket=/data/s.sock",
     "# Windows\r\nSWARMD_OPTIONS=--socket=/data/s.sock --state-dir=/data/swarm\r\n",
@@ -22,8 +24,8 @@ const DEFAULTS_FILES: [&str; 11] = [
      OTHER_SWARMD_OPTIONS=\"--state-dir /other\"\n",
 ];
 
-/// Outputs of `systemctl show` if a drop-in sets these options. The test replaces `FILE` with the
-/// path of an environment file that contains them.
+/// Outputs of `systemctl show` if a drop-in sets that state directory and socket. The test replaces
+/// `FILE` with the path of an environment file that contains the plainest variant above.
 const DROP_INS: [&str; 3] = [
     "LoadState=loaded\nEnvironment=SWARMD_CGROUP_PARENT=a \
      \"SWARMD_OPTIONS=--state-dir /data/swarm --socket /data/s.sock\"\n",
@@ -32,33 +34,32 @@ const DROP_INS: [&str; 3] = [
      --socket=/data/s.sock ; ignore_errors=no ; pid=0 }\n",
 ];
 
+fn installer_function(name: &str) -> String {
+    let installer = std::fs::read_to_string(build::root().join("deploy/install.sh")).unwrap();
+    excerpt(&installer, &format!("{name}() {{"), "\n}\n").to_owned()
+}
+
 #[test]
 fn install_script_reads_options_like_systemd() {
-    let directory = Directory::new("options");
-    let path = |name: &str| directory.0.join(name);
+    let directory = TempDir::new("options");
+    let path = |name: &str| directory.join(name);
     let defaults = path("defaults");
-    let env_file = path("file");
-    let show_output = path("show");
+    let env_file = path("environment");
+    let show_output = path("systemctl-output");
     std::fs::write(&env_file, DEFAULTS_FILES[0]).unwrap();
-    tree::create(
-        &path("bin/systemctl"),
-        format!("#!/bin/sh\ncat {}\n", show_output.display()).as_bytes(),
-        0o755,
-    )
-    .unwrap();
+    let fake_systemctl = format!("#!/bin/sh\ncat {}\n", show_output.display());
+    tree::create(&path("bin/systemctl"), fake_systemctl.as_bytes(), 0o755).unwrap();
     // The script must also work with busybox, which provides these programs on Alpine.
+    std::fs::create_dir_all(path("busybox")).unwrap();
     for program in ["awk", "cat", "sed", "sh", "tail", "xargs"] {
-        std::fs::create_dir_all(path("busybox")).unwrap();
         symlink("/bin/busybox", path("busybox").join(program)).unwrap();
     }
 
     // Only the function `daemon_option NAME DEFAULT` runs. No variant sets `run-dir`.
-    let script = std::fs::read_to_string(build::root().join("deploy/install.sh")).unwrap();
-    let start = script.find("daemon_option() {").unwrap();
-    let end = start + script[start..].find("\n}\n").unwrap();
-    let function = script[start..end].replace("/etc/default/swarmd", defaults.to_str().unwrap());
+    let function = installer_function("daemon_option")
+        .replace("/etc/default/swarmd", defaults.to_str().unwrap());
     let script = format!(
-        "{function}\n}}\necho $(daemon_option state-dir none) $(daemon_option socket none) \
+        "{function}echo $(daemon_option state-dir none) $(daemon_option socket none) \
          $(daemon_option run-dir none)"
     );
     let without_drop_in = DEFAULTS_FILES.map(|content| (content, ""));
@@ -66,27 +67,24 @@ fn install_script_reads_options_like_systemd() {
     for (content, drop_in) in without_drop_in.into_iter().chain(with_drop_in) {
         std::fs::write(&defaults, content).unwrap();
         std::fs::write(&show_output, drop_in.replace("FILE", env_file.to_str().unwrap())).unwrap();
-        for programs in ["/usr/bin:/bin", path("busybox").to_str().unwrap()] {
+        for tool_dirs in ["/usr/bin:/bin", path("busybox").to_str().unwrap()] {
             let mut shell = Command::new("sh");
-            shell.env("PATH", format!("{}:{programs}", path("bin").display()));
+            shell.env("PATH", format!("{}:{tool_dirs}", path("bin").display()));
             let found = output(shell.args(["-c", &script])).unwrap();
-            assert_eq!(found, "/data/swarm /data/s.sock none\n", "{programs}: {content}{drop_in}");
+            assert_eq!(found, "/data/swarm /data/s.sock none\n", "{tool_dirs}: {content}{drop_in}");
         }
     }
 }
 
 #[test]
 fn installer_finds_the_state_directory_in_daemon_json() {
-    let directory = Directory::new("data-root");
-    let file = directory.0.join("daemon.json");
+    let directory = TempDir::new("data-root");
+    let file = directory.join("daemon.json");
     // The file has a byte order mark and Windows line endings.
     std::fs::write(&file, "\u{feff}{\"data-root\" :\r\n\t\"/my data\", \"group\": \"a\"}\r\n")
         .unwrap();
-    let script = std::fs::read_to_string(build::root().join("deploy/install.sh")).unwrap();
-    let function = &script[script.find("data_root() {").unwrap()..];
-    let function = &function[..function.find("\n}\n").unwrap()];
-    let script =
-        format!("set -eu\n{function}\n}}\ndata_root {0}\ndata_root {0}.missing", file.display());
+    let function = installer_function("data_root");
+    let script = format!("set -eu\n{function}data_root {0}\ndata_root {0}.missing", file.display());
     let found = output(Command::new("sh").args(["-c", &script])).unwrap();
     assert_eq!(found, "/my data\n/var/lib/swarmd\n", "a missing file gives the default");
 }

@@ -1,4 +1,6 @@
-//! Requests to a manager that has not received the latest changes.
+//! Requests to a manager that has not received the latest changes. `renew` needs a valid
+//! certificate and `reissue` only its key; with `Basis::Committed`, a quorum must confirm the state
+//! first. `reissue_own` is for the manager itself, and relies on its own copy.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -16,6 +18,10 @@ struct Lagging {
 }
 
 impl Lagging {
+    fn end_partition(&self) {
+        self.is_partitioned.store(false, Ordering::Relaxed);
+    }
+
     async fn catch_up(&self) -> Result<(), ProposeError> {
         if self.is_partitioned.load(Ordering::Relaxed) {
             return Err(ProposeError::NoLeader);
@@ -51,49 +57,47 @@ fn partition(fixture: &mut Fixture, missed: Vec<Action>) -> Arc<Lagging> {
     lagging
 }
 
-/// Joins a node, and deletes it from the store without a record of a removal. Returns its
-/// certificate, its certificate request in PEM, and the deleted object.
-async fn unknown_node(fixture: &Fixture) -> (Issued, String, Node) {
-    let joining = request(&fixture.worker_token);
-    let joined = fixture.signer.join(&joining, FROM).await.unwrap();
-    let id = joined.subject.node_id;
-    let node = Node::clone(fixture.signer.store.state().node(id).unwrap());
-    let id = store::ObjectId::Node(id);
+/// Joins a node with this request, and deletes it from the store without a record of a removal.
+async fn join_and_delete_node(fixture: &Fixture, joining: &IssueNodeCertificateRequest) -> Issued {
+    let joined = fixture.signer.join(joining, CALLER_IP).await.unwrap();
+    let id = store::ObjectId::Node(joined.subject.node_id);
     fixture.propose(vec![Action::Remove { id, version: None }]).await;
-    (joined, joining.csr_pem, node)
+    joined
 }
 
 #[tokio::test]
 async fn partitioned_manager_does_not_decide_about_unknown_nodes() {
     let mut fixture = new_fixture().await;
-    let (joined, csr_pem, node) = unknown_node(&fixture).await;
+    let joining = request(&fixture.worker_token);
+    let joined = join_and_delete_node(&fixture, &joining).await;
     let id = joined.subject.node_id;
-    let lagging = partition(&mut fixture, vec![Action::Create(node.into())]);
-    let peer = peer(&joined);
+    let lagging = partition(&mut fixture, vec![Action::Create(joined.node.clone().into())]);
+    let caller = peer(&joined);
+    let old_key = None;
     let requests = async || {
         [
-            fixture.signer.renew(&peer, None, &csr_pem).await,
-            fixture.signer.reissue(id, &csr_pem, Basis::Committed).await,
+            fixture.signer.renew(&caller, old_key, &joining.csr_pem).await,
+            fixture.signer.reissue(id, &joining.csr_pem, Basis::Committed).await,
         ]
     };
     for result in requests().await {
         let refused = result.unwrap_err();
         assert_eq!(refused.code(), Code::Unavailable, "{refused}");
-        assert!(!proves_removal(&refused, id));
+        assert!(!proves_removal(&refused, id), "the node must not consider itself removed");
     }
-    lagging.is_partitioned.store(false, Ordering::Relaxed);
+    lagging.end_partition();
     for issued in requests().await {
         assert_eq!(issued.unwrap().subject, joined.subject);
     }
 }
 
-/// The managers of a restored cluster do not know nodes that joined after the copy was made.
+/// The managers of a restored cluster do not know nodes that joined after the backup was made.
 #[tokio::test]
 async fn missing_node_does_not_count_as_removed() {
     let fixture = new_fixture().await;
-    let (joined, csr_pem, _) = unknown_node(&fixture).await;
-    let id = joined.subject.node_id;
-    let refused = fixture.signer.reissue(id, &csr_pem, Basis::Committed).await.unwrap_err();
+    let joining = request(&fixture.worker_token);
+    let id = join_and_delete_node(&fixture, &joining).await.subject.node_id;
+    let refused = fixture.signer.reissue(id, &joining.csr_pem, Basis::Committed).await.unwrap_err();
     assert_eq!(refused.code(), Code::NotFound, "{refused}");
     assert!(!proves_removal(&refused, id));
 }
@@ -102,7 +106,7 @@ async fn missing_node_does_not_count_as_removed() {
 async fn partitioned_manager_issues_no_certificate_to_a_demoted_one() {
     let mut fixture = new_fixture().await;
     let joining = request(&fixture.manager_token);
-    let joined = fixture.signer.join(&joining, FROM).await.unwrap();
+    let joined = fixture.signer.join(&joining, CALLER_IP).await.unwrap();
     let id = joined.subject.node_id;
     let mut node = Node::clone(fixture.signer.store.state().node(id).unwrap());
     node.spec.role = NodeRole::Worker;
@@ -112,7 +116,7 @@ async fn partitioned_manager_issues_no_certificate_to_a_demoted_one() {
     // A manager has the signing key, so it can always issue its own certificate.
     let own = fixture.signer.reissue_own(id, &joining.csr_pem).await.unwrap();
     assert_eq!(own.subject.role, NodeRole::Manager);
-    lagging.is_partitioned.store(false, Ordering::Relaxed);
+    lagging.end_partition();
     assert_eq!(reissue().await.unwrap().subject.role, NodeRole::Worker);
 }
 
@@ -123,11 +127,11 @@ async fn lagging_manager_rejects_revoked_tokens() {
     let mut cluster = fixture.cluster();
     cluster.access.join_tokens.clear();
     let lagging = partition(&mut fixture, vec![Action::Update(cluster.into())]);
-    let refused = fixture.signer.join(&request(&token), FROM).await.unwrap_err();
+    let refused = fixture.signer.join(&request(&token), CALLER_IP).await.unwrap_err();
     assert_eq!(refused.code(), Code::Unavailable, "{refused}");
     assert!(has_no_leader(&refused), "{refused:?}");
-    lagging.is_partitioned.store(false, Ordering::Relaxed);
-    let refused = fixture.signer.join(&request(&token), FROM).await.unwrap_err();
+    lagging.end_partition();
+    let refused = fixture.signer.join(&request(&token), CALLER_IP).await.unwrap_err();
     assert!(refused.message().contains("was revoked"), "{refused}");
     assert!(!has_no_leader(&refused), "{refused:?}");
 }

@@ -2,15 +2,19 @@
 //! swarm-manager random_sequences` runs one of them.
 //!
 //! The model executes single steps in random order, so every command, failure and change of leader
-//! can come between any two steps. In `node(1, "mm1")`, the text has the desired role, the observed
-//! role and the member ID that the node object declares. `group("V")` has one reachable voter.
+//! can come between any two steps. The letters of `node(1, "mm-")` are the desired role, the actual
+//! role (`m` for manager) and the declared member (`-` for none). `group("V")` is a single voter.
 
 use test_machine::{number_from_env, short_or_long};
 
 use super::*;
 
-const EVENTS: usize = 80;
+const EVENTS_PER_SEQUENCE: usize = 80;
 const MACHINES: u64 = 5;
+const SETTLE_ROUNDS: usize = 100;
+const PAUSE_SECONDS_MAX: u64 = 5;
+/// The events to draw from. A repeated one is more likely.
+const EVENTS: &str = "promote promote demote demote remove fail crash start elect daemon plan plan";
 
 /// A machine with at most one Raft member.
 #[derive(Clone, Copy, Debug, Default)]
@@ -21,6 +25,7 @@ struct Machine {
 
 struct Model {
     random_state: u64,
+    /// Machines and nodes by node number. All other numbers are member IDs.
     machines: BTreeMap<u64, Machine>,
     nodes: BTreeMap<u64, Node>,
     group: Status,
@@ -28,11 +33,16 @@ struct Model {
     removed: BTreeSet<u64>,
     /// The highest member ID so far.
     last_member: u64,
+    /// The leader's record of the members that no node declares.
     undeclared: Undeclared,
     now: Instant,
     /// Members whose machine has lost its disk.
     lost: BTreeSet<u64>,
     events: Vec<String>,
+}
+
+fn is_on(machines: &BTreeMap<u64, Machine>, member_id: u64) -> bool {
+    machines.values().any(|machine| machine.member == Some(member_id) && !machine.is_off)
 }
 
 impl Model {
@@ -63,47 +73,51 @@ impl Model {
         (mixed ^ (mixed >> 31)) % limit
     }
 
+    fn one_in(&mut self, count: u64) -> bool {
+        self.random_below(count) == 0
+    }
+
+    fn choose<T: Copy>(&mut self, items: &[T]) -> T {
+        items[usize::try_from(self.random_below(items.len() as u64)).unwrap()]
+    }
+
     fn update_reachability(&mut self) {
-        let is_on = |id| {
-            let mut machines = self.machines.values();
-            machines.any(|machine| machine.member == Some(id) && !machine.is_off)
-        };
         for member in &mut self.group.members {
-            member.reachable = is_on(member.id);
+            member.reachable = is_on(&self.machines, member.id);
         }
     }
 
-    fn has_quorum(&self, failed_member: Option<u64>) -> bool {
+    fn has_quorum(&self, assumed_failed: Option<u64>) -> bool {
         let voters = self.group.members.iter().filter(|member| member.voter);
         let reachable =
-            voters.clone().filter(|voter| voter.reachable && Some(voter.id) != failed_member);
+            voters.clone().filter(|voter| voter.reachable && Some(voter.id) != assumed_failed);
         reachable.count() > voters.count() / 2
     }
 
     fn random_event(&mut self) {
         let node_number = 1 + self.random_below(MACHINES);
         let machine = self.machines[&node_number];
-        let event = self.random_below(12);
+        let event = self.choose(&EVENTS.split(' ').collect::<Vec<_>>());
         match event {
-            0 | 1 => self.promote(node_number),
-            2 | 3 => self.demote(node_number),
-            4 => self.remove(node_number),
-            // The machine fails, sometimes with its disk, unless that would cost the quorum.
-            5 | 6 if self.has_quorum(machine.member) => {
-                let has_lost_disk = event == 6 && self.random_below(2) == 0;
+            "promote" => self.promote(node_number),
+            "demote" => self.demote(node_number),
+            "remove" => self.remove(node_number),
+            // A crash can destroy the disk. A failure that would cost the quorum becomes a plan.
+            "fail" | "crash" if self.has_quorum(machine.member) => {
+                let has_lost_disk = event == "crash" && self.one_in(2);
                 let mut member = machine.member;
                 if has_lost_disk {
                     self.lost.extend(member.take());
                 }
                 self.machines.insert(node_number, Machine { member, is_off: true });
             }
-            7 => self.machines.entry(node_number).or_default().is_off = false,
-            8 => self.elect(),
-            9 => self.run_daemon(node_number),
+            "start" => self.machines.entry(node_number).or_default().is_off = false,
+            "elect" => self.elect(),
+            "daemon" => self.run_daemon(node_number),
             _ => self.reconcile(),
         }
         self.events.push(format!("event {event} at {node_number}"));
-        let pause = Duration::from_secs(self.random_below(6));
+        let pause = Duration::from_secs(self.random_below(PAUSE_SECONDS_MAX + 1));
         self.now += pause;
         self.update_reachability();
     }
@@ -116,26 +130,22 @@ impl Model {
 
     /// Demotes a node. Like the control API, it keeps the last manager and the quorum.
     fn demote(&mut self, node_number: u64) {
-        let managers = || self.nodes.iter().filter(|(_, node)| node.spec.role == NodeRole::Manager);
-        let member = |node: &Node| node.manager_status.as_ref().map(|status| status.raft_id);
-        let reachable_by_voter: BTreeMap<u64, bool> = self
-            .group
-            .members
-            .iter()
-            .filter(|member| member.voter)
-            .map(|member| (member.id, member.reachable))
-            .collect();
-        let other_voters: Vec<bool> = managers()
-            .filter(|(other, _)| **other != node_number)
-            .filter_map(|(_, node)| reachable_by_voter.get(&member(node)?).copied())
-            .collect();
         let Some(node) = self.nodes.get(&node_number) else { return };
-        let is_voter = member(node).is_some_and(|id| reachable_by_voter.contains_key(&id));
-        let reachable = other_voters.iter().filter(|is_reachable| **is_reachable).count();
-        if managers().count() > 1 && (!is_voter || reachable > other_voters.len() / 2) {
-            let node = self.nodes.get_mut(&node_number).unwrap();
-            node.spec.role = NodeRole::Worker;
+        let managers = || self.nodes.values().filter(|other| other.spec.role == NodeRole::Manager);
+        let other_voters: Vec<&Member> = managers()
+            .filter(|other| other.id != node.id)
+            .filter_map(|other| self.voter_of(other))
+            .collect();
+        let reachable = other_voters.iter().filter(|voter| voter.reachable).count();
+        let keeps_quorum = self.voter_of(node).is_none() || reachable > other_voters.len() / 2;
+        if managers().count() > 1 && keeps_quorum {
+            self.nodes.get_mut(&node_number).unwrap().spec.role = NodeRole::Worker;
         }
+    }
+
+    fn voter_of(&self, node: &Node) -> Option<&Member> {
+        let id = node.manager_status.as_ref()?.raft_id;
+        self.group.members.iter().find(|member| member.id == id && member.voter)
     }
 
     /// Removes a node. Like the control API, it requires that a demotion is complete.
@@ -150,17 +160,12 @@ impl Model {
         }
     }
 
-    /// Another voter becomes the leader, perhaps while the voters change.
+    /// A random reachable voter begins a new term as leader.
     fn elect(&mut self) {
-        let voters: Vec<u64> = self
-            .group
-            .members
-            .iter()
-            .filter(|member| member.voter && member.reachable)
-            .map(|member| member.id)
-            .collect();
-        let index = self.random_below(voters.len() as u64);
-        self.group.member_id = voters[usize::try_from(index).unwrap()];
+        let candidates =
+            self.group.members.iter().filter(|member| member.voter && member.reachable);
+        let ids: Vec<u64> = candidates.map(|member| member.id).collect();
+        self.group.member_id = self.choose(&ids);
         self.undeclared = Undeclared::default();
     }
 
@@ -222,17 +227,14 @@ impl Model {
                 Step::Remove(id) => {
                     self.group.members.retain(|member| member.id != id);
                     self.removed.insert(id);
-                    self.group.is_changing = self.random_below(4) == 0;
+                    self.group.is_changing = self.one_in(4);
                 }
+                Step::Add { id, .. } if !is_on(&self.machines, id) => continue,
                 Step::Add { id, addr } => {
-                    let mut machines = self.machines.values();
-                    if !machines.any(|machine| machine.member == Some(id) && !machine.is_off) {
-                        continue;
-                    }
                     self.group.members.retain(|member| member.id != id);
                     // The step may end early, with a learner or with an unfinished change.
-                    let voter = self.random_below(2) == 0;
-                    self.group.is_changing = voter && self.random_below(4) == 0;
+                    let voter = self.one_in(2);
+                    self.group.is_changing = voter && self.one_in(4);
                     self.group.members.push(Member { id, addr, voter, reachable: true });
                 }
             }
@@ -252,8 +254,8 @@ impl Model {
 
     fn check_invariants(&self) {
         assert!(self.has_quorum(None), "the group has lost its quorum");
-        let undeclared = &self.voters() - &self.declared();
-        assert!(undeclared.is_subset(&self.lost), "{undeclared:?} belong to no node");
+        let without_node = &self.voters() - &self.declared();
+        assert!(without_node.is_subset(&self.lost), "{without_node:?} belong to no node");
     }
 
     /// Turns all machines on, and checks that the group converges to the declared managers.
@@ -261,7 +263,7 @@ impl Model {
         for machine in self.machines.values_mut() {
             machine.is_off = false;
         }
-        for _ in 0..100 {
+        for _ in 0..SETTLE_ROUNDS {
             self.update_reachability();
             self.check_invariants();
             (1..=MACHINES).for_each(|node_number| self.run_daemon(node_number));
@@ -286,7 +288,7 @@ fn random_sequences_end_with_the_declared_managers() {
     for seed in only_seed.map_or(0..short_or_long(500, 10_000), |seed| seed..seed + 1) {
         let mut model = Model::new(seed);
         let run = std::panic::AssertUnwindSafe(|| {
-            for _ in 0..EVENTS {
+            for _ in 0..EVENTS_PER_SEQUENCE {
                 model.random_event();
                 model.check_invariants();
             }

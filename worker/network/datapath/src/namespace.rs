@@ -1,21 +1,21 @@
-//! Sockets in other network namespaces.
+//! Opens sockets in other network namespaces, and identifies namespaces.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-/// Stack of the thread that enters a namespace; it only makes system calls.
+/// Stack size of the thread that enters a namespace; it only makes system calls.
 const STACK_BYTES: usize = 64 << 10;
 
 /// Identifies a namespace: two descriptors refer to the same one if device and inode are equal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Identity {
+pub struct NamespaceId {
     device: u64,
     inode: u64,
 }
 
-impl Identity {
+impl NamespaceId {
     /// Returns the identity of the namespace behind a descriptor.
     pub fn of(namespace: &OwnedFd) -> io::Result<Self> {
         let stat = rustix::fs::fstat(namespace)?;

@@ -1,4 +1,7 @@
 //! Lifecycle of the process: start, requests, handover to a newer release, exit.
+//!
+//! In a handover, the new process (the *successor*) takes the state of the running one (its
+//! *predecessor*), binds the socket, dismisses the predecessor, and then takes the socket's lock.
 
 mod connection;
 mod state;
@@ -6,6 +9,7 @@ mod take_over;
 
 use std::ffi::OsString;
 use std::fs::File;
+use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -13,7 +17,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use datapath_client::PROGRAM;
-use datapath_client::message::{Request, Response, ResponseKind};
+use datapath_client::message::{EVENT_ID, Request, Response, ResponseKind};
 use fd_socket::{Channel, detach};
 use rustix::fs::{FlockOperation, flock};
 use tokio::net::UnixListener;
@@ -33,8 +37,10 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for the predecessor to release its lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Interval for retrying the lock, and delay after reaching the limit of open files.
-const RETRY_DELAY: Duration = Duration::from_millis(20);
+const LOCK_RETRY_DELAY: Duration = Duration::from_millis(20);
+
+/// Delay after `accept` has failed, usually at the limit of open files.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Options {
@@ -43,7 +49,7 @@ struct Options {
     release: String,
     /// Whether to take over from a running process.
     takes_over: bool,
-    /// Whether this is the detached child that serves, not the process that the daemon has started.
+    /// The program starts itself again in the background. Whether this is that second process.
     is_detached: bool,
 }
 
@@ -84,15 +90,15 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> Result<()> {
     if !options.is_detached {
         return detach::start_again(PROGRAM).context("failed to start in the background");
     }
-    write_panics(&options.socket);
+    install_panic_hook(&options.socket);
     let daemon_connection = detach::detach(PROGRAM, OOM_SCORE_ADJ)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let local = LocalSet::new();
     local.block_on(&runtime, run(options, daemon_connection))
 }
 
-/// Installs a hook that writes panics to a file next to the socket.
-fn write_panics(socket: &Path) {
+/// Writes future panics to a file next to the socket.
+fn install_panic_hook(socket: &Path) {
     let path = socket.with_extension("panic");
     std::panic::set_hook(Box::new(move |panic| {
         // There is no other place for reporting an error.
@@ -102,22 +108,22 @@ fn write_panics(socket: &Path) {
 
 async fn run(options: Options, daemon_connection: UnixStream) -> Result<()> {
     detach::ignore_signals()?;
-    let mut daemon_connection = Channel::new(tokio::net::UnixStream::from_std(daemon_connection)?);
+    let mut channel = Channel::new(tokio::net::UnixStream::from_std(daemon_connection)?);
     let process = match Process::start(&options).await {
         Ok(process) => process,
         Err(error) => {
-            refuse(&mut daemon_connection, &error).await;
+            refuse(&mut channel, &error).await;
             return Err(error);
         }
     };
-    process.serve(daemon_connection).await
+    process.serve(channel).await
 }
 
 /// Answers the daemon's first request with the reason why this process cannot start.
 async fn refuse(channel: &mut Channel, error: &anyhow::Error) {
     let Ok(Some(frame)) = channel.receive().await else { return };
     let answer = Response {
-        id: frame.decode::<Request>().map_or(0, |request| request.id),
+        id: frame.decode::<Request>().map_or(EVENT_ID, |request| request.id),
         kind: Some(ResponseKind::Refused(format!("{error:#}"))),
     };
     // The daemon may have exited.
@@ -136,24 +142,21 @@ struct Process {
 impl Process {
     async fn start(options: &Options) -> Result<Self> {
         let socket = &options.socket;
-        let mut seed = [0; 32];
-        getrandom::fill(&mut seed).context("failed to get random numbers")?;
-        let state = Rc::new(ProcessState::new(dns::Server::new(seed), options.release.clone()));
+        let mut dns_seed = [0; 32];
+        getrandom::fill(&mut dns_seed).context("failed to get random numbers")?;
+        let state = Rc::new(ProcessState::new(dns::Server::new(dns_seed), options.release.clone()));
         // If two processes start at once, one of them gives up here. A successor must take the lock
         // later, because its predecessor holds the lock until the handover is complete.
-        let early_lock = if options.takes_over {
-            None
+        let mut early_lock = None;
+        let mut predecessor = None;
+        if options.takes_over {
+            predecessor = Some(take_over::take_over(socket, &state).await?);
         } else {
-            Some(lock(socket)?.context("another process is using the socket")?)
-        };
-        let predecessor = if options.takes_over {
-            Some(take_over::take_over(socket, &state).await?)
-        } else {
-            None
-        };
-        let bind = || UnixListener::from_std(fd_socket::bind(socket)?);
-        let listener =
-            bind().with_context(|| format!("failed to listen on {}", socket.display()))?;
+            early_lock = Some(try_lock(socket)?.context("another process is using the socket")?);
+        }
+        let listener = fd_socket::bind(socket)
+            .and_then(UnixListener::from_std)
+            .with_context(|| format!("failed to listen on {}", socket.display()))?;
         if let Some(predecessor) = predecessor {
             predecessor.dismiss().await;
         }
@@ -181,26 +184,27 @@ impl Process {
                 accepted = self.listener.accept() => match accepted {
                     Ok((stream, _)) if is_trusted(&stream) => {
                         let channel = Channel::new(stream);
-                        let serve = connection::serve(Rc::clone(&self.state), channel);
-                        connections.spawn_local(serve);
+                        connections.spawn_local(connection::serve(Rc::clone(&self.state), channel));
                     }
                     Ok(_untrusted) => {}
-                    Err(_) => sleep(RETRY_DELAY).await,
+                    Err(_) => sleep(ACCEPT_RETRY_DELAY).await,
                 },
-                () = self.state.ended() => break,
+                () = self.state.exit_requested() => break,
                 // Nothing signals that the last daemon has disconnected, so this timer checks it.
                 () = sleep_until(idle_since + IDLE_TIMEOUT) => {
                     if connections.is_empty() && !self.state.is_needed() {
-                        self.state.end();
+                        self.state.request_exit();
                     }
                     idle_since = Instant::now();
                 }
             }
         }
         if !self.state.is_replaced() {
-            // No other process can be starting, because this one holds the lock.
+            // No other process can be starting, because this one holds the lock. An error does no
+            // harm: the next process replaces a leftover socket.
             let _ = std::fs::remove_file(&self.socket);
         }
+        // The next process can start while this one answers its last DNS queries.
         drop((self.listener, self.lock));
         self.state.finish().await;
         Ok(())
@@ -209,18 +213,17 @@ impl Process {
 
 /// Whether the peer runs as this process's user or as root.
 fn is_trusted(stream: &tokio::net::UnixStream) -> bool {
-    let own = rustix::process::geteuid();
+    let own_uid = rustix::process::geteuid();
     rustix::net::sockopt::socket_peercred(stream)
-        .is_ok_and(|peer| peer.uid == own || peer.uid.is_root())
+        .is_ok_and(|peer| peer.uid == own_uid || peer.uid.is_root())
 }
 
 /// Takes the lock of a socket; `None` if another process holds it.
-fn lock(socket: &Path) -> Result<Option<File>> {
+fn try_lock(socket: &Path) -> Result<Option<File>> {
     let mut path = socket.as_os_str().to_owned();
     path.push(".lock");
-    let mut options = File::options();
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let file = options
+    let file = File::options()
+        .mode(0o600)
         .create(true)
         .truncate(false)
         .write(true)
@@ -236,13 +239,13 @@ fn lock(socket: &Path) -> Result<Option<File>> {
 async fn wait_for_lock(socket: &Path) -> Result<File> {
     let deadline = Instant::now() + LOCK_TIMEOUT;
     loop {
-        if let Some(lock) = lock(socket)? {
+        if let Some(lock) = try_lock(socket)? {
             return Ok(lock);
         }
         if Instant::now() > deadline {
             bail!("the replaced process does not exit");
         }
-        sleep(RETRY_DELAY).await;
+        sleep(LOCK_RETRY_DELAY).await;
     }
 }
 
@@ -255,7 +258,8 @@ mod tests {
         let parse = |text: &str| Options::parse(text.split_whitespace().map(OsString::from));
         let options = parse("--socket /run/x.sock --release ab --take-over").unwrap();
         assert_eq!(options.socket, Path::new("/run/x.sock"));
-        assert!(options.takes_over && !options.is_detached);
+        assert!(options.takes_over);
+        assert!(!options.is_detached);
         for wrong in ["", "--socket", "--release x", "--socket x --odd"] {
             assert!(parse(wrong).is_err(), "{wrong}");
         }
@@ -265,10 +269,10 @@ mod tests {
     fn only_one_process_holds_the_lock() {
         let dir = tempfile::tempdir().unwrap();
         let socket = dir.path().join("x.sock");
-        let first = lock(&socket).unwrap();
+        let first = try_lock(&socket).unwrap();
         assert!(first.is_some());
-        assert!(lock(&socket).unwrap().is_none());
+        assert!(try_lock(&socket).unwrap().is_none());
         drop(first);
-        assert!(lock(&socket).unwrap().is_some());
+        assert!(try_lock(&socket).unwrap().is_some());
     }
 }

@@ -8,11 +8,9 @@ use std::net::Ipv4Addr;
 use std::os::fd::BorrowedFd;
 
 use crate::error::Result;
-use crate::expression::{Compare, Expressions, Header, Meta, Register, Verdict};
+use crate::expression::{Expressions, Header, Meta, SCRATCH, Verdict, arriving_on};
 use crate::ruleset_sync::{Applied, Difference, RulesetSync};
-use crate::table::{
-    Elements, Family, Format, Hook, PRIORITY_FILTER, Ruleset, Shape, Value, ValueShape, print_as,
-};
+use crate::table::{Family, Format, Hook, PRIORITY_FILTER, Ruleset, print_as};
 
 const TABLE: &str = "swarm-arp";
 
@@ -20,7 +18,8 @@ const TABLE: &str = "swarm-arp";
 const ADDRESSES: &str = "addresses";
 
 /// Offset of the requested address in an ARP packet.
-const TARGET_IP: u32 = 24;
+const TARGET_IP_OFFSET: u32 = 24;
+const IPV4_BYTES: u32 = 4;
 
 /// Drops ARP requests of other machines for the addresses of a node's bridges.
 #[derive(Debug)]
@@ -31,59 +30,50 @@ pub struct ArpGuard {
 impl ArpGuard {
     /// Creates a guard for the calling thread's network namespace. Nothing changes there yet.
     pub fn open_here() -> Result<Self> {
-        Ok(Self { sync: RulesetSync::without_services(None, TABLE)? })
+        Ok(Self { sync: RulesetSync::for_fixed_rules(None, TABLE)? })
     }
 
-    /// Creates a guard for this network namespace.
+    /// Creates a guard for the network namespace `namespace`.
     pub fn open(namespace: BorrowedFd<'_>) -> Result<Self> {
-        Ok(Self { sync: RulesetSync::without_services(Some(namespace), TABLE)? })
+        Ok(Self { sync: RulesetSync::for_fixed_rules(Some(namespace), TABLE)? })
     }
 
     /// Lets the node answer requests for these addresses only on interfaces whose names begin with
-    /// `prefix`, and on `other_bridges`.
+    /// `bridge_prefix`, and on `other_bridges`.
     pub fn replace(
         &mut self,
-        prefix: &str,
+        bridge_prefix: &str,
         other_bridges: &BTreeSet<String>,
         addresses: &BTreeSet<Ipv4Addr>,
     ) -> Result<Applied> {
-        self.sync.replace_rules(rules(prefix, other_bridges, addresses))
+        self.sync.replace_rules(ruleset(bridge_prefix, other_bridges, addresses))
     }
 
-    /// Restores the last applied state. Returns the differences.
+    /// Restores the last applied state. Returns how the kernel differed from it.
     pub fn repair(&mut self) -> Result<Difference> {
         self.sync.repair()
     }
 }
 
-fn rules(
-    prefix: &str,
+fn ruleset(
+    bridge_prefix: &str,
     other_bridges: &BTreeSet<String>,
     addresses: &BTreeSet<Ipv4Addr>,
 ) -> Ruleset {
-    let mut rules = Ruleset::default();
+    let mut ruleset = Ruleset::default();
     if addresses.is_empty() {
-        return rules;
+        return ruleset;
     }
-    let table = rules.table(Family::Arp, TABLE);
-    let elements = addresses.iter().map(|address| (address.octets().to_vec(), Value::Nothing));
-    let shape = Shape {
-        key: Format { print_as: print_as::ADDRESS_V4, length: 4 },
-        value: ValueShape::Nothing,
-    };
-    table.map(ADDRESSES, shape, elements.collect::<Elements>());
+    let table = ruleset.table(Family::Arp, TABLE);
+    let key = Format { print_as: print_as::ADDRESS_V4, length: IPV4_BYTES };
+    table.add_set(ADDRESSES, key, addresses.iter().map(|address| address.octets().to_vec()));
     let drop_request = Expressions::default()
-        .interface_prefix(Register(0), Meta::InputName, Compare::Different, prefix)
-        .payload(Register(0), Header::Network, TARGET_IP, 4)
-        .contains(ADDRESSES, Register(0))
+        .meta_lacks_prefix(Meta::InputName, bridge_prefix.as_bytes())
+        .payload(SCRATCH, Header::Network, TARGET_IP_OFFSET, IPV4_BYTES)
+        .contains(ADDRESSES, SCRATCH)
         .verdict(Verdict::Drop);
     let hook = Hook::new("filter", Hook::ARP_INPUT, PRIORITY_FILTER);
-    let accept_on_other_bridges = other_bridges.iter().map(|bridge| {
-        Expressions::default()
-            .interface(Register(0), Meta::InputName, Compare::Equal, bridge)
-            .verdict(Verdict::Accept)
-    });
-    let requests: Vec<_> = accept_on_other_bridges.chain([drop_request]).collect();
-    table.chain("requests", Some(hook), requests);
-    rules
+    let exceptions = other_bridges.iter().map(|name| arriving_on(name).verdict(Verdict::Accept));
+    table.add_chain("requests", Some(hook), exceptions.chain([drop_request]).collect());
+    ruleset
 }

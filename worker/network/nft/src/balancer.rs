@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::os::fd::BorrowedFd;
 
-use crate::compile::{Layout, Site};
+use crate::compile::{Layout, NamespaceKind};
 use crate::error::{Error, Result};
 use crate::expression::Expressions;
 use crate::ruleset_sync::{Applied, Difference, RulesetSync, Size};
@@ -22,13 +22,11 @@ pub(crate) const PRIORITY_REFUSE: i32 = PRIORITY_TRANSLATE - 1;
 
 /// Balances connections from a network namespace to virtual IPs.
 ///
-/// A service without backends rejects connections. Such a service can also be given for the own
-/// address of an ended task: all TCP connections from and to that task are then reset, even if the
-/// other end only waits for data.
+/// A service without backends rejects connections. If its address is that of an ended task, all TCP
+/// connections from and to that task are reset too, as by [`Self::replace_and_reset`].
 ///
-/// Calls block while the kernel applies the change: 0.25 ms for one service, some tenths of a
-/// second for ten thousand. Each call is one transaction, and connections use either the old or the
-/// new backends.
+/// Calls block while the kernel applies the change. Each call is one transaction, and connections
+/// use either the old or the new backends.
 #[derive(Debug)]
 pub struct Balancer {
     sync: RulesetSync,
@@ -56,8 +54,8 @@ impl Balancer {
 
     /// Replaces all services. Only differences are sent to the kernel.
     pub fn replace(&mut self, services: Services) -> Result<Applied> {
-        check_all(services.iter().map(|(frontend, service)| (frontend, Some(service))))?;
-        self.sync.replace(base(), services)
+        check_virtual(services.iter().map(|(frontend, service)| (frontend, Some(service))))?;
+        self.sync.replace(base_ruleset(), services)
     }
 
     /// Like [`Self::replace`]. Then resets all TCP connections with the addresses `ended`, in both
@@ -77,8 +75,8 @@ impl Balancer {
 
     /// Changes these services; `None` removes one. Other services are not affected.
     pub fn change(&mut self, changed: BTreeMap<Frontend, Option<Service>>) -> Result<Applied> {
-        check_all(changed.iter().map(|(frontend, service)| (frontend, service.as_ref())))?;
-        self.sync.change_services(base, changed)
+        check_virtual(changed.iter().map(|(frontend, service)| (frontend, service.as_ref())))?;
+        self.sync.change_services(base_ruleset, changed)
     }
 
     /// The services as last applied.
@@ -101,13 +99,14 @@ impl Balancer {
         self.sync.size()
     }
 
+    /// Removes all services and tables.
     pub fn clear(&mut self) -> Result<Applied> {
         self.sync.clear()
     }
 }
 
-/// Rejects what only the published ports of a node can have: no address, or a list of interfaces.
-fn check_all<'a>(
+/// Rejects the unspecified address and lists of interfaces, which only published ports can have.
+fn check_virtual<'a>(
     services: impl Iterator<Item = (&'a Frontend, Option<&'a Service>)>,
 ) -> Result<()> {
     for (frontend, service) in services {
@@ -129,27 +128,27 @@ fn check_all<'a>(
     Ok(())
 }
 
-/// Tables without services: outgoing packets are looked up by address and port, then by address.
-fn base() -> Ruleset {
-    let mut base = Ruleset::default();
+/// Tables without services: empty maps, and the chains that look up outgoing packets in them.
+fn base_ruleset() -> Ruleset {
+    let mut ruleset = Ruleset::default();
     for layout in [Layout::V4, Layout::V6] {
-        let table = base.table(layout.family, TABLE);
-        layout.add_skeleton(table, Site::Task);
+        let table = ruleset.table(layout.family, TABLE);
+        layout.add_skeleton(table, NamespaceKind::Task);
         let hook = Hook::new("filter", Hook::OUTPUT, PRIORITY_REFUSE);
-        table.chain("refuse-output", Some(hook), layout.jumps_to_refusal(Site::Task));
-        add_translation(table, "output", Hook::OUTPUT, layout.jumps_to_backends(Site::Task));
+        table.add_chain("refuse-output", Some(hook), layout.jumps_to_refusal(NamespaceKind::Task));
+        let jumps = layout.jumps_to_backends(NamespaceKind::Task);
+        add_translation(table, "output", Hook::OUTPUT, jumps);
     }
-    base
+    ruleset
 }
 
 /// Adds the rules that translate destinations to a hook, in two equal chains.
 ///
 /// A packet keeps the version of the rules with which it entered a hook's chain, but always sees
-/// the current elements of maps. If a transaction takes effect in between, it finds no backend. The
-/// kernel evaluates the second chain only for packets that the first did not translate, with the
-/// new rules.
+/// the current elements of maps. A transaction in between can remove the elements that the old
+/// rules need. The kernel then evaluates the second chain for that packet, with the new rules.
 pub(crate) fn add_translation(table: &mut Table, name: &str, hook: u32, rules: Vec<Expressions>) {
     let hook_at = |priority| Some(Hook::new("nat", hook, priority));
-    table.chain(name, hook_at(PRIORITY_TRANSLATE), rules.clone());
-    table.chain(&format!("{name}-again"), hook_at(PRIORITY_TRANSLATE + 1), rules);
+    table.add_chain(name, hook_at(PRIORITY_TRANSLATE), rules.clone());
+    table.add_chain(&format!("{name}-again"), hook_at(PRIORITY_TRANSLATE + 1), rules);
 }

@@ -1,27 +1,19 @@
 //! Differences between rulesets, and their encoding as netlink messages.
-//!
-//! The first argument of `a.string(1, table)` and similar calls is an attribute type from
-//! `linux/netfilter/nf_tables.h`. In every message, 1 is the name of the table. The others are:
-//!
-//! ```text
-//! table      2 flags
-//! chain      3 name, 4 hook (1 number, 2 priority, 3 device), 7 type
-//! rule       2 chain, 4 expressions, 7 comment
-//! map        2 name, 3 flags, 4 key type, 5 key length, 6 value type, 7 value length, 10 ID
-//! elements   2 map, 3 list (1 element (1 key, 2 value)); a key or value has 1 bytes or 2 verdict
-//! ```
 
 use std::fmt;
 
-use crate::attribute::Attributes;
+use crate::attribute::{Attributes, nfta};
 use crate::expression::{Verdict, write_verdict};
 use crate::table::{
-    Chain, Elements, Family, Hook, Map, Rule, Ruleset, Shape, Table, TableName, Value, ValueShape,
+    Chain, Elements, Format, Hook, Map, Rule, Ruleset, Shape, Table, TableName, Value, ValueShape,
 };
 use crate::transaction::{Message, Transaction};
 
 /// Maximum size of the elements in a message; an attribute holds less than 64 KiB.
 const CHUNK_BYTES_MAX: usize = 48 << 10;
+
+/// Number of hex digits of a `u64`.
+const FINGERPRINT_DIGITS: u8 = 16;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TableChange {
@@ -29,8 +21,7 @@ pub(crate) struct TableChange {
     pub(crate) operation: Operation,
 }
 
-/// Operations in their required order: referenced objects are created before and deleted after
-/// those that refer to them. The first field is the name of the map or chain.
+/// An operation on a table. A `String` is the name of the map or chain that it concerns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Operation {
     RemoveTable,
@@ -48,29 +39,27 @@ pub(crate) enum Operation {
 impl fmt::Display for TableChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (family, table) = &self.table;
-        match &self.operation {
-            Operation::RemoveTable => write!(f, "removing table"),
-            Operation::AddTable => write!(f, "adding table"),
-            Operation::AddMap(map, _) => write!(f, "adding map {map}"),
-            Operation::AddChain(chain, _) => write!(f, "adding chain {chain}"),
-            Operation::FlushChain(chain) => write!(f, "emptying chain {chain}"),
-            Operation::RemoveElements(map, keys) => {
-                write!(f, "removing {} elements of {map}", keys.len())
-            }
-            Operation::AddElements(map, elements) => {
-                write!(f, "adding {} elements to {map}", elements.len())
-            }
-            Operation::AddRules(chain, rules) => {
-                write!(f, "adding {} rules to {chain}", rules.len())
-            }
-            Operation::RemoveChain(chain) => write!(f, "removing chain {chain}"),
-            Operation::RemoveMap(map) => write!(f, "removing map {map}"),
-        }?;
-        write!(f, " ({family:?} {table})")
+        write!(f, "{} ({family:?} {table})", self.operation.describe())
     }
 }
 
 impl Operation {
+    fn describe(&self) -> String {
+        match self {
+            Self::RemoveTable => "removing table".to_owned(),
+            Self::AddTable => "adding table".to_owned(),
+            Self::AddMap(map, _) => format!("adding map {map}"),
+            Self::AddChain(chain, _) => format!("adding chain {chain}"),
+            Self::FlushChain(chain) => format!("emptying chain {chain}"),
+            Self::RemoveElements(map, keys) => format!("removing {} elements of {map}", keys.len()),
+            Self::AddElements(map, added) => format!("adding {} elements to {map}", added.len()),
+            Self::AddRules(chain, rules) => format!("adding {} rules to {chain}", rules.len()),
+            Self::RemoveChain(chain) => format!("removing chain {chain}"),
+            Self::RemoveMap(map) => format!("removing map {map}"),
+        }
+    }
+
+    /// Position in a transaction. Objects are created before, and deleted after, their users.
     fn rank(&self) -> u8 {
         match self {
             Self::RemoveTable => 0,
@@ -96,24 +85,24 @@ pub(crate) fn difference(current: &Ruleset, desired: &Ruleset) -> Vec<TableChang
             push(&mut changes, name, Operation::RemoveTable);
         }
     }
-    for (name, new) in &desired.tables {
-        match current.tables.get(name) {
-            Some(old) if same_structure(old, new) => change_table(name, old, new, &mut changes),
-            old => {
-                if old.is_some() {
-                    push(&mut changes, name, Operation::RemoveTable);
-                }
-                push(&mut changes, name, Operation::AddTable);
-                change_table(name, &Table::default(), new, &mut changes);
-            }
+    for (name, desired_table) in &desired.tables {
+        let existing = current.tables.get(name);
+        if let Some(reusable) = existing.filter(|table| has_same_structure(table, desired_table)) {
+            diff_table(name, reusable, desired_table, &mut changes);
+            continue;
         }
+        if existing.is_some() {
+            push(&mut changes, name, Operation::RemoveTable);
+        }
+        push(&mut changes, name, Operation::AddTable);
+        diff_table(name, &Table::default(), desired_table, &mut changes);
     }
-    order(&mut changes);
+    sort_changes(&mut changes);
     changes
 }
 
 /// Sorts changes into a valid order. The sort is stable.
-pub(crate) fn order(changes: &mut [TableChange]) {
+pub(crate) fn sort_changes(changes: &mut [TableChange]) {
     changes.sort_by_key(|change| change.operation.rank());
 }
 
@@ -123,56 +112,51 @@ fn push(changes: &mut Vec<TableChange>, table: &TableName, operation: Operation)
 
 /// Whether the table can be changed in place. The types of a map and the hook of a chain are
 /// immutable, so a table in which they differ is recreated, within the same transaction.
-fn same_structure(current: &Table, desired: &Table) -> bool {
-    let maps = desired
+fn has_same_structure(current: &Table, desired: &Table) -> bool {
+    let maps_match = desired
         .maps
         .iter()
         .all(|(name, map)| current.maps.get(name).is_none_or(|old| old.shape == map.shape));
-    let chains = desired
+    let chains_match = desired
         .chains
         .iter()
         .all(|(name, chain)| current.chains.get(name).is_none_or(|old| old.hook == chain.hook));
-    maps && chains
+    maps_match && chains_match
 }
 
-fn change_table(
-    name: &TableName,
-    current: &Table,
-    desired: &Table,
-    changes: &mut Vec<TableChange>,
-) {
+fn diff_table(table: &TableName, current: &Table, desired: &Table, changes: &mut Vec<TableChange>) {
     for (map, Map { shape, elements }) in &desired.maps {
         let no_elements = Elements::new();
         let current_elements = match current.maps.get(map) {
-            Some(current) => &current.elements,
+            Some(existing) => &existing.elements,
             None => {
-                push(changes, name, Operation::AddMap(map.clone(), *shape));
+                push(changes, table, Operation::AddMap(map.clone(), *shape));
                 &no_elements
             }
         };
-        change_elements(name, map, current_elements, elements, changes);
+        diff_elements(table, map, current_elements, elements, changes);
     }
     for (chain, desired_chain) in &desired.chains {
-        change_chain(name, chain, current.chains.get(chain), desired_chain, changes);
+        diff_chain(table, chain, current.chains.get(chain), desired_chain, changes);
     }
     for (chain, current_chain) in &current.chains {
         if !desired.chains.contains_key(chain) {
             if !current_chain.rules.is_empty() {
-                push(changes, name, Operation::FlushChain(chain.clone()));
+                push(changes, table, Operation::FlushChain(chain.clone()));
             }
-            push(changes, name, Operation::RemoveChain(chain.clone()));
+            push(changes, table, Operation::RemoveChain(chain.clone()));
         }
     }
     for (map, current_map) in &current.maps {
         if !desired.maps.contains_key(map) {
-            change_elements(name, map, &current_map.elements, &Elements::new(), changes);
-            push(changes, name, Operation::RemoveMap(map.clone()));
+            diff_elements(table, map, &current_map.elements, &Elements::new(), changes);
+            push(changes, table, Operation::RemoveMap(map.clone()));
         }
     }
 }
 
 /// Appends the changes that turn the chain `current` into `desired`.
-pub(crate) fn change_chain(
+pub(crate) fn diff_chain(
     table: &TableName,
     chain: &str,
     current: Option<&Chain>,
@@ -180,7 +164,7 @@ pub(crate) fn change_chain(
     changes: &mut Vec<TableChange>,
 ) {
     let current_rules: &[Rule] = match current {
-        Some(current) => &current.rules,
+        Some(existing) => &existing.rules,
         None => {
             let operation = Operation::AddChain(chain.to_owned(), desired.hook.clone());
             push(changes, table, operation);
@@ -200,7 +184,7 @@ pub(crate) fn change_chain(
 }
 
 /// Appends the changes that turn the elements `current` into `desired`.
-pub(crate) fn change_elements(
+pub(crate) fn diff_elements(
     table: &TableName,
     map: &str,
     current: &Elements,
@@ -235,109 +219,99 @@ pub(crate) fn encode(changes: &[TableChange]) -> Transaction {
 }
 
 fn encode_one(transaction: &mut Transaction, change: &TableChange) {
-    let (family, ref table) = change.table;
+    let table = &change.table;
     match &change.operation {
-        Operation::RemoveTable => transaction.push(Message::RemoveTable, family, |a| {
-            a.string(1, table);
+        Operation::RemoveTable => transaction.push(Message::RemoveTable, table, |_| {}),
+        Operation::AddTable => transaction.push(Message::AddTable, table, |attributes| {
+            attributes.number(nfta::TABLE_FLAGS, 0);
         }),
-        Operation::AddTable => transaction.push(Message::AddTable, family, |a| {
-            a.string(1, table).number(2, 0);
-        }),
-        Operation::AddMap(map, shape) => add_map(transaction, family, table, map, *shape),
-        Operation::AddChain(chain, hook) => {
-            add_chain(transaction, family, table, chain, hook.as_ref());
+        Operation::AddMap(map, shape) => add_map(transaction, table, map, *shape),
+        Operation::AddChain(chain, hook) => add_chain(transaction, table, chain, hook.as_ref()),
+        Operation::FlushChain(chain) => {
+            transaction.push(Message::RemoveRule, table, |attributes| {
+                attributes.string(nfta::RULE_CHAIN, chain);
+            });
         }
-        Operation::FlushChain(chain) => transaction.push(Message::RemoveRule, family, |a| {
-            a.string(1, table).string(2, chain);
-        }),
         Operation::RemoveElements(map, keys) => {
             let elements = keys.iter().map(|key| (key.as_slice(), None));
-            write_elements(transaction, Message::RemoveElements, &change.table, map, elements);
+            write_elements(transaction, Message::RemoveElements, table, map, elements);
         }
         Operation::AddElements(map, elements) => {
             let elements = elements.iter().map(|(key, value)| (key.as_slice(), Some(value)));
-            write_elements(transaction, Message::AddElements, &change.table, map, elements);
+            write_elements(transaction, Message::AddElements, table, map, elements);
         }
         Operation::AddRules(chain, rules) => {
             for rule in rules {
-                add_rule(transaction, family, table, chain, rule);
+                add_rule(transaction, table, chain, rule);
             }
         }
-        Operation::RemoveChain(chain) => transaction.push(Message::RemoveChain, family, |a| {
-            a.string(1, table).string(3, chain);
-        }),
-        Operation::RemoveMap(map) => transaction.push(Message::RemoveMap, family, |a| {
-            a.string(1, table).string(2, map);
+        Operation::RemoveChain(chain) => {
+            transaction.push(Message::RemoveChain, table, |attributes| {
+                attributes.string(nfta::CHAIN_NAME, chain);
+            });
+        }
+        Operation::RemoveMap(map) => transaction.push(Message::RemoveMap, table, |attributes| {
+            attributes.string(nfta::SET_NAME, map);
         }),
     }
 }
 
-fn add_map(transaction: &mut Transaction, family: Family, table: &str, map: &str, shape: Shape) {
-    /// `NFT_SET_MAP`
-    const IS_MAP: u32 = 8;
-    /// `NFT_DATA_VERDICT`
-    const VERDICT: u32 = 0xffff_ff00;
-    let id = transaction.next_id();
-    transaction.push(Message::AddMap, family, |a| {
-        a.string(1, table).string(2, map);
-        a.number(3, if shape.value == ValueShape::Nothing { 0 } else { IS_MAP });
-        a.number(4, shape.key.print_as).number(5, shape.key.length);
-        match shape.value {
-            ValueShape::Nothing => {}
-            ValueShape::Verdict => {
-                a.number(6, VERDICT).number(7, 0);
-            }
-            ValueShape::Bytes(value) => {
-                a.number(6, value.print_as).number(7, value.length);
-            }
+fn add_map(transaction: &mut Transaction, table: &TableName, map: &str, shape: Shape) {
+    const NFT_SET_MAP: u32 = 8;
+    let flags = if shape.value == ValueShape::Nothing { 0 } else { NFT_SET_MAP };
+    let value_format = match shape.value {
+        ValueShape::Nothing => None,
+        ValueShape::Verdict => Some(Format { print_as: libc::NFT_DATA_VERDICT, length: 0 }),
+        ValueShape::Bytes(format) => Some(format),
+    };
+    let id = transaction.next_map_id();
+    transaction.push(Message::AddMap, table, |attributes| {
+        attributes.string(nfta::SET_NAME, map).number(nfta::SET_FLAGS, flags);
+        attributes.number(nfta::SET_KEY_TYPE, shape.key.print_as);
+        attributes.number(nfta::SET_KEY_LEN, shape.key.length);
+        if let Some(Format { print_as, length }) = value_format {
+            attributes.number(nfta::SET_DATA_TYPE, print_as).number(nfta::SET_DATA_LEN, length);
         }
-        a.number(10, id);
+        // The kernel requires an ID, although rules refer to the map by its name.
+        attributes.number(nfta::SET_ID, id);
     });
 }
 
-fn add_chain(
-    transaction: &mut Transaction,
-    family: Family,
-    table: &str,
-    chain: &str,
-    hook: Option<&Hook>,
-) {
-    transaction.push(Message::AddChain, family, |a| {
-        a.string(1, table).string(3, chain);
+fn add_chain(transaction: &mut Transaction, table: &TableName, chain: &str, hook: Option<&Hook>) {
+    transaction.push(Message::AddChain, table, |attributes| {
+        attributes.string(nfta::CHAIN_NAME, chain);
         if let Some(hook) = hook {
-            a.nest(4, |inner| {
-                inner.number(1, hook.number);
-                inner.bytes(2, &hook.priority.to_be_bytes());
+            attributes.nest(nfta::CHAIN_HOOK, |inner| {
+                inner.number(nfta::HOOK_HOOKNUM, hook.number);
+                inner.bytes(nfta::HOOK_PRIORITY, &hook.priority.to_be_bytes());
                 if let Some(device) = &hook.device {
-                    inner.string(3, device);
+                    inner.string(nfta::HOOK_DEV, device);
                 }
             });
-            a.string(7, &hook.kind);
+            attributes.string(nfta::CHAIN_TYPE, &hook.kind);
         }
     });
 }
 
-fn add_rule(transaction: &mut Transaction, family: Family, table: &str, chain: &str, rule: &Rule) {
-    transaction.push(Message::AddRule, family, |a| {
-        a.string(1, table).string(2, chain);
-        a.nested_bytes(4, &rule.expressions);
-        a.bytes(7, &fingerprint_comment(rule.fingerprint));
+fn add_rule(transaction: &mut Transaction, table: &TableName, chain: &str, rule: &Rule) {
+    transaction.push(Message::AddRule, table, |attributes| {
+        attributes.string(nfta::RULE_CHAIN, chain);
+        attributes.nested_bytes(nfta::RULE_EXPRESSIONS, &rule.expressions);
+        attributes.bytes(nfta::RULE_USERDATA, &fingerprint_comment(rule.fingerprint));
     });
 }
 
-/// Encodes the hash of a rule's expressions as its comment: type, length, 16 hex digits and a zero.
+/// Encodes the hash of a rule's expressions as its comment: type, length, hex digits and a zero.
 fn fingerprint_comment(fingerprint: u64) -> Vec<u8> {
     const COMMENT: u8 = 0;
-    const LENGTH: u8 = 17;
-    let mut bytes = vec![COMMENT, LENGTH];
-    bytes.extend(format!("{fingerprint:016x}\0").into_bytes());
-    bytes
+    let text = format!("{fingerprint:016x}\0");
+    [&[COMMENT, FINGERPRINT_DIGITS + 1][..], text.as_bytes()].concat()
 }
 
 /// Returns the fingerprint in a rule's comment, or zero for rules of other programs.
 pub(crate) fn fingerprint_in(comment: &[u8]) -> u64 {
     comment
-        .get(2..18)
+        .get(2..2 + usize::from(FINGERPRINT_DIGITS))
         .and_then(|digits| std::str::from_utf8(digits).ok())
         .and_then(|digits| u64::from_str_radix(digits, 16).ok())
         .unwrap_or(0)
@@ -347,18 +321,19 @@ pub(crate) fn fingerprint_in(comment: &[u8]) -> u64 {
 fn write_elements<'a>(
     transaction: &mut Transaction,
     message: Message,
-    (family, table): &TableName,
+    table: &TableName,
     map: &str,
     elements: impl Iterator<Item = (&'a [u8], Option<&'a Value>)>,
 ) {
     let mut elements = elements.peekable();
     while elements.peek().is_some() {
-        transaction.push(message, *family, |a| {
-            a.string(1, table).string(2, map).nest(3, |list| {
+        transaction.push(message, table, |attributes| {
+            attributes.string(nfta::SET_ELEM_LIST_SET, map);
+            attributes.nest(nfta::SET_ELEM_LIST_ELEMENTS, |list| {
                 let start = list.0.len();
                 while list.0.len() - start < CHUNK_BYTES_MAX {
                     let Some((key, value)) = elements.next() else { break };
-                    list.nest(1, |element| write_element(element, key, value));
+                    list.nest(nfta::LIST_ELEM, |element| write_element(element, key, value));
                 }
             });
         });
@@ -366,14 +341,14 @@ fn write_elements<'a>(
 }
 
 fn write_element(element: &mut Attributes<'_>, key: &[u8], value: Option<&Value>) {
-    element.nest(1, |data| _ = data.bytes(1, key));
+    element.data(nfta::SET_ELEM_KEY, key);
     match value {
         None | Some(Value::Nothing) => {}
-        Some(Value::Bytes(bytes)) => _ = element.nest(2, |data| _ = data.bytes(1, bytes)),
+        Some(Value::Bytes(bytes)) => {
+            element.data(nfta::SET_ELEM_DATA, bytes);
+        }
         Some(Value::Goto(chain)) => {
-            element.nest(2, |data| {
-                data.nest(2, |verdict| write_verdict(verdict, Verdict::Goto(chain)));
-            });
+            element.nest(nfta::SET_ELEM_DATA, |data| write_verdict(data, Verdict::Goto(chain)));
         }
     }
 }

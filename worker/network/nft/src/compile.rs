@@ -1,31 +1,34 @@
 //! Compiles services to chains and map elements of one address family.
 //!
-//! A map leads from a packet's destination to a backend chain. That chain picks a slot, an entry of
-//! its own map, and translates to the backend there. A backend fills slots according to its weight.
+//! A map leads from a *frontend* (an address, a port of an address, or a port published on all
+//! addresses) to a backend chain. That chain picks a *slot*, an entry of its own map, and
+//! translates to the backend there. A backend fills slots according to its weight. For example,
+//! `ports` leads from 10.0.0.2:80 to a chain that picks slot 1 of 3, which contains 10.0.0.6:8080.
 
 use std::net::IpAddr;
 
 use crate::backend_chain::{BackendChain, MatchKey};
 use crate::expression::{
-    Compare, Connection, Expressions, Header, Meta, Register, RejectWith, STATE_NEW,
-    STATUS_TRANSLATED, Verdict, address_bytes,
+    Connection, Expressions, Header, Meta, Register, STATE_NEW, TCP, Verdict, address_bytes,
+    arriving_on,
 };
 use crate::probe;
 use crate::service::{Backend, Frontend, Service};
 use crate::slots::slots;
 use crate::table::{
-    Chain, Elements, Family, Format, Hook, PRIORITY_RAW, Shape, Table, Value, ValueShape, print_as,
+    Chain, Elements, Family, Format, Hook, PRIORITY_RAW, Shape, Table, Value, ValueShape,
+    family_of, print_as,
 };
 
-/// Maps from a destination to the chain that selects a backend.
+// Maps from a frontend to the chain that selects a backend. `MAPS` lists their keys.
 const ADDRESSES: &str = "addresses";
 const PORTS: &str = "ports";
 const PUBLISHED: &str = "published";
-/// The same for services that are limited to interfaces.
+// The same for services that are limited to interfaces. These lead to a `Compiled::guard`.
 const LIMITED_PORTS: &str = "limited-ports";
 const LIMITED_PUBLISHED: &str = "limited-published";
-/// Maps from the destinations of services without backends to the chain that rejects. They are
-/// evaluated in a filter hook, because a rejection in a NAT hook is lost.
+// Maps from the destinations of services without backends to the chain that rejects. They are
+// evaluated in a filter hook, because a rejection in a NAT hook is lost.
 const UNSERVED_ADDRESSES: &str = "unserved-addresses";
 const UNSERVED_PORTS: &str = "unserved-ports";
 const UNSERVED_PUBLISHED: &str = "unserved-published";
@@ -45,20 +48,15 @@ pub(crate) const MAPS: [(&str, MatchKey); 8] = [
 /// Chain that rejects packets.
 pub(crate) const REFUSE: &str = "refuse";
 
+pub(crate) const REGISTER_BYTES: u32 = 4;
+
 /// The kind of namespace that a table is for.
 #[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Site {
+pub(crate) enum NamespaceKind {
     /// Translates virtual IPs.
     Task,
     /// Translates published ports.
     Node,
-}
-
-pub(crate) fn family_of(address: IpAddr) -> Family {
-    match address {
-        IpAddr::V4(_) => Family::V4,
-        IpAddr::V6(_) => Family::V6,
-    }
 }
 
 /// Offsets of the headers and addresses of a family.
@@ -68,6 +66,7 @@ pub(crate) struct Layout {
     pub(crate) address_length: u32,
     pub(crate) source_offset: u32,
     pub(crate) destination_offset: u32,
+    /// The type with which `nft` prints an address.
     pub(crate) print_as: u32,
     /// Code of ICMP's (or ICMPv6's) port unreachable.
     port_unreachable: u8,
@@ -96,37 +95,35 @@ impl Layout {
     }
 
     pub(crate) fn address_registers(self) -> u32 {
-        self.address_length / 4
+        self.address_length / REGISTER_BYTES
     }
 
     /// The format of a map key: the fields of `match_key`, then fields with the types `following`.
-    /// Every field except the address takes one register of four bytes.
-    fn key(self, match_key: MatchKey, following: &[u32]) -> Format {
-        let address = [self.print_as];
-        let port = [print_as::PROTOCOL, print_as::PORT];
-        let fields = match match_key {
-            MatchKey::Address => [&address[..], following].concat(),
-            MatchKey::Port => [&address[..], &port, following].concat(),
-            MatchKey::Published => [&port[..], following].concat(),
-        };
+    /// Every field except the address takes one register.
+    fn key_format(self, match_key: MatchKey, following: &[u32]) -> Format {
         let has_address = match_key != MatchKey::Published;
-        let others = fields.len() - usize::from(has_address);
-        let address_length = if has_address { self.address_length } else { 0 };
-        Format {
-            print_as: print_as::joined(&fields),
-            length: address_length + 4 * u32::try_from(others).expect("a key has a few fields"),
+        let mut fields: Vec<u32> = Vec::new();
+        if match_key != MatchKey::Address {
+            fields.extend([print_as::PROTOCOL, print_as::PORT]);
         }
+        fields.extend(following);
+        let mut length = REGISTER_BYTES * u32::try_from(fields.len()).expect("a few fields");
+        if has_address {
+            fields.insert(0, self.print_as);
+            length += self.address_length;
+        }
+        Format { print_as: print_as::joined(&fields), length }
     }
 
     /// Types of a backend chain's map: destination, and the slot if there are several, to backend.
     pub(crate) fn backends_shape(self, match_key: MatchKey, has_slots: bool) -> Shape {
+        // A slot is a number in native byte order, like a packet mark.
         let slot = [print_as::MARK];
-        let value = match match_key {
-            MatchKey::Address => self.key(MatchKey::Address, &[]),
-            MatchKey::Port | MatchKey::Published => self.key(MatchKey::Address, &[print_as::PORT]),
-        };
+        // A backend is encoded like a key: an address, perhaps followed by a port.
+        let port: &[u32] = if match_key == MatchKey::Address { &[] } else { &[print_as::PORT] };
+        let value = self.key_format(MatchKey::Address, port);
         Shape {
-            key: self.key(match_key, if has_slots { &slot } else { &[] }),
+            key: self.key_format(match_key, if has_slots { &slot } else { &[] }),
             value: ValueShape::Bytes(value),
         }
     }
@@ -134,31 +131,27 @@ impl Layout {
     /// Loads the destination of a packet into registers, starting at 0. Also returns the next free
     /// register.
     pub(crate) fn load_match_key(self, match_key: MatchKey) -> (Expressions, Register) {
-        let rule = Expressions::default();
-        let (rule, next_free) = match match_key {
-            MatchKey::Address | MatchKey::Port => {
-                (self.load_destination(rule, Register(0)), self.address_registers())
-            }
-            MatchKey::Published => (rule, 0),
-        };
-        if match_key == MatchKey::Address {
-            return (rule, Register(next_free));
+        let mut rule = Expressions::default();
+        let mut next_free = 0;
+        if match_key != MatchKey::Published {
+            rule = self.load_destination(rule, Register(0));
+            next_free = self.address_registers();
         }
-        // The destination port is in the two bytes at offset 2 of the transport header.
-        let port = Register(next_free + 1);
-        let loaded =
-            rule.meta(Register(next_free), Meta::Protocol).payload(port, Header::Transport, 2, 2);
-        (loaded, Register(next_free + 2))
+        if match_key != MatchKey::Address {
+            rule = rule.load_meta(Register(next_free), Meta::Protocol);
+            // The destination port is in the two bytes at offset 2 of the transport header.
+            rule = rule.payload(Register(next_free + 1), Header::Transport, 2, 2);
+            next_free += 2;
+        }
+        (rule, Register(next_free))
     }
 
     pub(crate) fn load_destination(self, rule: Expressions, to: Register) -> Expressions {
-        let length = self.address_length;
-        rule.payload(to, Header::Network, self.destination_offset, length)
+        rule.payload(to, Header::Network, self.destination_offset, self.address_length)
     }
 
     pub(crate) fn load_source(self, rule: Expressions, to: Register) -> Expressions {
-        let length = self.address_length;
-        rule.payload(to, Header::Network, self.source_offset, length)
+        rule.payload(to, Header::Network, self.source_offset, self.address_length)
     }
 
     /// Jumps to the chain that a map contains for the destination. The key of a published port has
@@ -167,15 +160,15 @@ impl Layout {
         let (loaded, _) = self.load_match_key(match_key);
         let condition = match match_key {
             MatchKey::Address | MatchKey::Port => Expressions::default(),
-            MatchKey::Published => Expressions::default().destination_is_local(Register(0)),
+            MatchKey::Published => Expressions::default().destination_is_local(),
         };
         condition.then(loaded).lookup_verdict(map, Register(0))
     }
 
     /// Rules that jump to the backend chains. The most specific kind of frontend comes first.
-    pub(crate) fn jumps_to_backends(self, site: Site) -> Vec<Expressions> {
+    pub(crate) fn jumps_to_backends(self, kind: NamespaceKind) -> Vec<Expressions> {
         let by_port = self.look_up(PORTS, MatchKey::Port);
-        if site == Site::Node {
+        if kind == NamespaceKind::Node {
             return vec![
                 self.look_up(LIMITED_PORTS, MatchKey::Port),
                 self.look_up(LIMITED_PUBLISHED, MatchKey::Published),
@@ -187,35 +180,35 @@ impl Layout {
     }
 
     /// Rules that reject new connections to services without backends.
-    pub(crate) fn jumps_to_refusal(self, site: Site) -> Vec<Expressions> {
-        let by_other_key = if site == Site::Node {
+    pub(crate) fn jumps_to_refusal(self, kind: NamespaceKind) -> Vec<Expressions> {
+        let by_other_key = if kind == NamespaceKind::Node {
             self.look_up(UNSERVED_PUBLISHED, MatchKey::Published)
         } else {
             self.look_up(UNSERVED_ADDRESSES, MatchKey::Address)
         };
         let by_port = self.look_up(UNSERVED_PORTS, MatchKey::Port);
-        vec![is_new(by_port), is_new(by_other_key)]
+        vec![only_if_new(by_port), only_if_new(by_other_key)]
     }
 
-    /// Adds the empty maps, the rejecting chain, and a chain that exempts our probes (packets that
-    /// provoke the reset of a deleted connection) from connection tracking.
-    pub(crate) fn add_skeleton(self, table: &mut Table, site: Site) {
-        let is_needed = |map: &str, match_key: MatchKey| match site {
-            Site::Task => match_key != MatchKey::Published && map != LIMITED_PORTS,
-            Site::Node => match_key != MatchKey::Address,
+    /// Adds everything that does not depend on services: the empty maps, the rejecting chain, and
+    /// a chain that exempts the packets of [`probe`] from connection tracking.
+    pub(crate) fn add_skeleton(self, table: &mut Table, kind: NamespaceKind) {
+        // Only a node has published and limited ports, and all its frontends have a port.
+        let is_needed = |map: &str, match_key: MatchKey| match kind {
+            NamespaceKind::Task => match_key != MatchKey::Published && map != LIMITED_PORTS,
+            NamespaceKind::Node => match_key != MatchKey::Address,
         };
         for (map, match_key) in MAPS.into_iter().filter(|&(map, key)| is_needed(map, key)) {
-            let shape = Shape { key: self.key(match_key, &[]), value: ValueShape::Verdict };
-            table.map(map, shape, Elements::new());
+            let shape = Shape { key: self.key_format(match_key, &[]), value: ValueShape::Verdict };
+            table.add_map(map, shape, Elements::new());
         }
-        let unreachable = RejectWith::Unreachable(self.port_unreachable);
         let rules = vec![
-            Expressions::default().protocol_is(Register(0), probe::TCP).refuse(RejectWith::Reset),
-            Expressions::default().refuse(unreachable),
+            Expressions::default().protocol_is(TCP).reject_with_reset(),
+            Expressions::default().reject_with_icmp(self.port_unreachable),
         ];
-        table.chain(REFUSE, None, rules);
+        table.add_chain(REFUSE, None, rules);
         let hook = Hook::new("filter", Hook::OUTPUT, PRIORITY_RAW);
-        table.chain("probes", Some(hook), vec![probe::untracked()]);
+        table.add_chain("probes", Some(hook), vec![probe::untracked()]);
     }
 }
 
@@ -225,16 +218,18 @@ pub(crate) struct Compiled {
     pub(crate) family: Family,
     /// The backend chain; `None` if connections are rejected.
     pub(crate) backend_chain: Option<BackendChain>,
-    /// Name and rules of an additional chain that checks the incoming interface.
+    /// Name and rules of a chain that checks the incoming interface before the backend chain.
     pub(crate) guard: Option<(String, Chain)>,
-    /// The element that refers to the chain: map, key and value.
-    pub(crate) entry: (&'static str, Vec<u8>, Value),
+    /// The map whose element leads from the frontend to its first chain.
+    pub(crate) entry_map: &'static str,
+    /// That one element.
+    pub(crate) entry: Elements,
     /// The elements that the service adds to the map of its backend chain.
     pub(crate) backends: Elements,
 }
 
 impl Compiled {
-    /// The key under which the services that share its backend chain are counted.
+    /// Identifies its backend chain, which is shared and is removed with its last service.
     pub(crate) fn shared_chain(&self) -> Option<(Family, BackendChain)> {
         self.backend_chain.map(|backend_chain| (self.family, backend_chain))
     }
@@ -247,11 +242,9 @@ pub(crate) fn compile(frontend: &Frontend, service: &Service, seed: u64) -> Comp
     let key = key_of(frontend, match_key);
     let slots = slots(service, seed);
     let backend_chain = BackendChain::of(frontend, service, slots.len());
-    let guard = (!service.interfaces.is_empty()).then(|| {
-        let target = backend_chain.map_or_else(|| REFUSE.to_owned(), |chain| chain.to_string());
-        let rules = guarded(&service.interfaces, &target);
-        (format!("only-{frontend}"), rules)
-    });
+    let target = backend_chain.map_or_else(|| REFUSE.to_owned(), |chain| chain.to_string());
+    let guard = (!service.interfaces.is_empty())
+        .then(|| (format!("only-{frontend}"), guard_chain(&service.interfaces, &target)));
     let backends = slots
         .iter()
         .zip(0u32..)
@@ -263,7 +256,7 @@ pub(crate) fn compile(frontend: &Frontend, service: &Service, seed: u64) -> Comp
             (slot_key, Value::Bytes(backend_bytes(frontend, backend)))
         })
         .collect();
-    let map = match (backend_chain, &guard, match_key) {
+    let entry_map = match (backend_chain, &guard, match_key) {
         (None, _, MatchKey::Address) => UNSERVED_ADDRESSES,
         (None, _, MatchKey::Port) => UNSERVED_PORTS,
         (None, _, MatchKey::Published) => UNSERVED_PUBLISHED,
@@ -273,23 +266,15 @@ pub(crate) fn compile(frontend: &Frontend, service: &Service, seed: u64) -> Comp
         (Some(_), Some(_), MatchKey::Port) => LIMITED_PORTS,
         (Some(_), Some(_), MatchKey::Published) => LIMITED_PUBLISHED,
     };
-    let chain = match (&guard, backend_chain) {
-        (Some((name, _)), _) => name.clone(),
-        (None, Some(backend_chain)) => backend_chain.to_string(),
-        (None, None) => REFUSE.to_owned(),
-    };
-    let entry = (map, key, Value::Goto(chain));
-    Compiled { family, backend_chain, guard, entry, backends }
+    let first_chain = guard.as_ref().map_or(target, |(name, _)| name.clone());
+    let entry = Elements::from([(key, Value::Goto(first_chain))]);
+    Compiled { family, backend_chain, guard, entry_map, entry, backends }
 }
 
 /// Creates a chain with one rule per permitted interface.
-fn guarded(interfaces: &[String], target: &str) -> Chain {
-    let rules = interfaces.iter().map(|name| {
-        Expressions::default()
-            .interface(Register(0), Meta::InputName, Compare::Equal, name)
-            .verdict(Verdict::Goto(target))
-            .into()
-    });
+fn guard_chain(interfaces: &[String], target: &str) -> Chain {
+    let rules =
+        interfaces.iter().map(|name| arriving_on(name).verdict(Verdict::Goto(target)).into());
     Chain { hook: None, rules: rules.collect() }
 }
 
@@ -319,16 +304,11 @@ fn backend_bytes(frontend: &Frontend, backend: &Backend) -> Vec<u8> {
     bytes
 }
 
-/// Ends the rule unless the connection's destination was translated.
-pub(crate) fn is_translated(rule: Expressions, scratch: Register) -> Expressions {
-    rule.connection(scratch, Connection::Status).any_bit(scratch, STATUS_TRANSLATED)
-}
-
 /// Restricts a rule to packets of new connections.
-pub(crate) fn is_new(rule: Expressions) -> Expressions {
+pub(crate) fn only_if_new(rule: Expressions) -> Expressions {
     let scratch = Register(15); // The last register, which no map key reaches.
     Expressions::default()
-        .connection(scratch, Connection::State)
+        .load_connection(scratch, Connection::State)
         .any_bit(scratch, STATE_NEW)
         .then(rule)
 }
@@ -338,8 +318,9 @@ pub(crate) fn address_and_mask(address: IpAddr, prefix_bits: u8) -> (Vec<u8>, Ve
     let address = address_bytes(address);
     let mask: Vec<u8> = (0..address.len())
         .map(|index| {
-            let bits = usize::from(prefix_bits).saturating_sub(index * 8).min(8);
-            u8::try_from(0xff00_u16 >> bits & 0xff).expect("one byte")
+            // The byte starts with as many ones as the prefix has bits in it.
+            let ones = usize::from(prefix_bits).saturating_sub(index * 8).min(8);
+            u8::try_from((0xff00_u16 >> ones) & 0xff).expect("one byte")
         })
         .collect();
     let network = address.iter().zip(&mask).map(|(byte, mask)| byte & mask).collect();
@@ -356,6 +337,7 @@ mod tests {
         assert_eq!((network, mask), (vec![172, 30, 192, 0], vec![255, 255, 240, 0]));
         let (network, mask) = address_and_mask([10, 1, 2, 3].into(), 0);
         assert_eq!((network, mask), (vec![0; 4], vec![0; 4]));
-        assert_eq!(address_and_mask([10, 1, 2, 3].into(), 32).0, [10, 1, 2, 3]);
+        let (network, _) = address_and_mask([10, 1, 2, 3].into(), 32);
+        assert_eq!(network, [10, 1, 2, 3]);
     }
 }

@@ -1,29 +1,37 @@
-//! Conntrack entries: finds and deletes those whose backend no longer exists.
+//! Finds and deletes the *flows* (connections that conntrack knows) whose backend no longer exists.
+//!
+//! A client connects to a *frontend*, such as a virtual IP, and NAT leads the flow to one of the
+//! *backends* of that service. After a deletion, a [`Probe`] notifies the end that still exists.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use crate::attribute::{Attributes, Reader};
-use crate::compile::family_of;
+use crate::attribute::{Attributes, Reader, attribute_types};
 use crate::error::{Error, Result};
-use crate::probe::{Probe, Prober, TCP};
+use crate::expression::TCP;
+use crate::probe::{Probe, Prober};
 use crate::service::{Backend, Frontend, Protocol, Service};
 use crate::socket::Socket;
-use crate::transaction::{ALL_FAMILIES, RequestHeader, Response, dump, request};
+use crate::table::family_of;
+use crate::transaction::{ALL_FAMILIES, RequestHeader, Response, dump, message_type, request};
 
-/// `NFNL_SUBSYS_CTNETLINK`
-const CTNETLINK: u16 = 1;
-/// `IPCTNL_MSG_CT_GET`, `IPCTNL_MSG_CT_DELETE`
-const GET: u16 = 1;
-const DELETE: u16 = 2;
+const NFNL_SUBSYS_CTNETLINK: u16 = 1;
+const IPCTNL_MSG_CT_GET: u16 = 1;
+const IPCTNL_MSG_CT_DELETE: u16 = 2;
+const IPCTNL_MSG_CT_GET_STATS: u16 = 5;
+const IPS_SEEN_REPLY: u32 = 2;
 
-/// `CTA_STATUS`, `CTA_STATUS_MASK`, `IPS_SEEN_REPLY`
-const STATUS: u16 = 3;
-const STATUS_MASK: u16 = 26;
-const SEEN_REPLY: u32 = 2;
+// From `linux/netfilter/nfnetlink_conntrack.h`.
+attribute_types! {
+    CTA_TUPLE_ORIG = 1, CTA_TUPLE_REPLY = 2, CTA_STATUS = 3, CTA_PROTOINFO = 4, CTA_ID = 12,
+    CTA_ZONE = 18, CTA_STATUS_MASK = 26, CTA_TUPLE_IP = 1, CTA_TUPLE_PROTO = 2,
+    CTA_IP_V4_SRC = 1, CTA_IP_V4_DST = 2, CTA_IP_V6_SRC = 3, CTA_IP_V6_DST = 4,
+    CTA_PROTO_NUM = 1, CTA_PROTO_SRC_PORT = 2, CTA_PROTO_DST_PORT = 3,
+    CTA_PROTOINFO_TCP = 1, CTA_PROTOINFO_TCP_STATE = 1, CTA_STATS_GLOBAL_ENTRIES = 1,
+}
 
-/// Which connections the kernel lists; each costs 3 µs. There is no search by address, because
-/// most kernels invert that filter for IPv6.
+/// Which connections the kernel lists, at a cost of 3 µs for each listed one. There is no search by
+/// address, because most kernels invert that filter for IPv6.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Search {
     All,
@@ -64,21 +72,20 @@ impl Flow {
     }
 
     fn is_for(&self, frontend: &Frontend) -> bool {
-        let address = frontend.address.is_ipv4() == self.destination.is_ipv4()
+        let matches_address = frontend.address.is_ipv4() == self.destination.is_ipv4()
             && (frontend.address.is_unspecified() || frontend.address == self.destination);
-        let port = frontend.port.is_none_or(|port| {
+        let matches_port = frontend.port.is_none_or(|port| {
             port.protocol.number() == self.protocol && port.number == self.destination_port
         });
-        address && port
+        matches_address && matches_port
     }
 
-    /// Returns the remaining end if the other one had an address in `ended`.
-    pub(crate) fn survivor_of_ended(&self, ended: &BTreeSet<IpAddr>) -> Option<Survivor> {
-        match [self.responder, self.client.ip()].map(|address| ended.contains(&address)) {
-            [true, _] => Some(Survivor::Client),
-            [false, true] => Some(Survivor::Server),
-            [false, false] => None,
+    /// Returns the remaining end, if the other one belonged to an ended task with one of `gone`.
+    pub(crate) fn survivor_of_ended(&self, gone: &BTreeSet<IpAddr>) -> Option<Survivor> {
+        if gone.contains(&self.responder) {
+            return Some(Survivor::Client);
         }
+        gone.contains(&self.client.ip()).then_some(Survivor::Server)
     }
 
     /// Returns the remaining end if the connection must be deleted because the service at
@@ -89,7 +96,7 @@ impl Flow {
         before: Option<&Service>,
         after: Option<&Service>,
     ) -> Option<Survivor> {
-        // An address without backends stands for an ended task, so all its connections end.
+        // A caller marks an ended task with a service without backends at that task's own address.
         if after.is_some_and(|service| service.backends.is_empty()) {
             if *frontend == Frontend::address(self.responder) {
                 return Some(Survivor::Client);
@@ -98,8 +105,7 @@ impl Flow {
                 return Some(Survivor::Server);
             }
         }
-        let is_stale = self.is_stale(frontend, before, after);
-        is_stale.then_some(Survivor::Client)
+        self.is_stale(frontend, before, after).then_some(Survivor::Client)
     }
 
     /// Whether a connection has lost its backend: the backend was removed from the service, or the
@@ -112,21 +118,26 @@ impl Flow {
         before: Option<&Service>,
         after: Option<&Service>,
     ) -> bool {
-        let was_backend = before.is_some_and(|service| service.has(self.responder));
+        let was_backend = before.is_some_and(|service| service.has_backend(self.responder));
         let may_move =
             self.protocol == Protocol::Udp.number() || (self.is_unanswered && was_backend);
         if !may_move || !self.is_for(frontend) {
             return false;
         }
-        if after.is_some_and(|service| service.has(self.responder)) {
+        if after.is_some_and(|service| service.has_backend(self.responder)) {
             return false;
         }
+        let began_to_serve = !is_serving(before) && after.is_some();
         // A virtual IP is only used by its service. The port number of a published port can also
         // belong to unrelated connections of the node, which must not be deleted.
-        let served_before = before.is_some_and(|service| !service.serving().is_empty());
-        let began_to_serve = !served_before && after.is_some();
-        !frontend.address.is_unspecified() || was_backend || began_to_serve
+        let is_virtual_ip = !frontend.address.is_unspecified();
+        is_virtual_ip || was_backend || began_to_serve
     }
+}
+
+/// Whether the service exists and has a backend that receives new connections.
+fn is_serving(service: Option<&Service>) -> bool {
+    service.is_some_and(|service| !service.serving().is_empty())
 }
 
 /// Whether connections may need to be deleted, so that they are only read if necessary.
@@ -136,30 +147,29 @@ pub(crate) fn can_become_stale(
     after: Option<&Service>,
 ) -> bool {
     // Only UDP flows can start before there is a backend and continue without translation.
-    let had_backends = before.is_some_and(|service| !service.serving().is_empty());
-    let began_to_serve = !had_backends && after.is_some() && frontend.carries_udp();
+    let began_to_serve = !is_serving(before) && after.is_some() && frontend.carries_udp();
     let mut backends = before.into_iter().flat_map(|service| &service.backends);
-    let is_gone = |backend: &Backend| !after.is_some_and(|service| service.has(backend.address));
+    let is_gone =
+        |backend: &Backend| !after.is_some_and(|service| service.has_backend(backend.address));
     began_to_serve || backends.any(is_gone)
 }
 
 fn conntrack_header(what: &'static str, message: u16, family: u8) -> RequestHeader {
-    RequestHeader { what, kind: (CTNETLINK << 8) | message, family }
+    RequestHeader { what, kind: message_type(NFNL_SUBSYS_CTNETLINK, message), family }
 }
 
-/// Returns the number of connections in the namespace, if the kernel provides it. This can save a
-/// dump, which takes milliseconds even if empty, because the kernel scans all namespaces.
-fn count(socket: &mut Socket) -> Option<u32> {
-    const GET_STATISTICS: u16 = 5;
-    const ENTRIES: u16 = 1;
+/// Returns the number of connections in the namespace; `None` after an error. This can save a dump,
+/// which takes milliseconds even if empty, because the kernel scans all namespaces.
+fn count_flows(socket: &mut Socket) -> Option<u32> {
     let mut count = None;
-    let header = conntrack_header("counting connections", GET_STATISTICS, ALL_FAMILIES);
-    let keep = |response: Response<'_>| count = Reader(response.body).number(ENTRIES);
+    let header = conntrack_header("counting connections", IPCTNL_MSG_CT_GET_STATS, ALL_FAMILIES);
+    let keep =
+        |response: Response<'_>| count = Reader(response.body).number(CTA_STATS_GLOBAL_ENTRIES);
     request(socket, header, |_| {}, keep).ok()?;
     count
 }
 
-/// Deletes the connections for which `survivor` names a remaining end, and returns their number.
+/// Deletes the connections for which `survivor_of` names a remaining end, and returns their number.
 /// That end of a TCP connection receives a probe, so it notices immediately.
 ///
 /// # Errors
@@ -167,18 +177,19 @@ fn count(socket: &mut Socket) -> Option<u32> {
 pub(crate) fn delete_flows(
     socket: &mut Socket,
     search: Search,
-    survivor: impl Fn(&Flow) -> Option<Survivor>,
+    survivor_of: impl Fn(&Flow) -> Option<Survivor>,
 ) -> Result<usize> {
-    let mut found = Vec::new();
-    if count(socket) == Some(0) {
+    if count_flows(socket) == Some(0) {
         return Ok(0);
     }
+    let mut found = Vec::new();
     dump(
         socket,
-        conntrack_header("reading connections", GET, ALL_FAMILIES),
+        conntrack_header("reading connections", IPCTNL_MSG_CT_GET, ALL_FAMILIES),
         |filter| {
             if search == Search::Unanswered {
-                filter.number(STATUS, 0).number(STATUS_MASK, SEEN_REPLY);
+                // Lists only flows in whose status this bit is 0.
+                filter.number(CTA_STATUS, 0).number(CTA_STATUS_MASK, IPS_SEEN_REPLY);
             }
         },
         |response| {
@@ -190,7 +201,7 @@ pub(crate) fn delete_flows(
             let reader = Reader(response.body);
             if !is_closed(reader)
                 && let Some(flow) = flow_in(reader)
-                && let Some(survivor) = survivor(&flow)
+                && let Some(survivor) = survivor_of(&flow)
             {
                 found.push((flow, flow.probe(survivor), Entry::of(reader)));
             }
@@ -201,11 +212,11 @@ pub(crate) fn delete_flows(
     // The sockets are opened before the deletions: after a failure, nothing could find a deleted
     // connection again to notify its remaining end.
     let open = || Prober::open(&probes).map_err(|source| Error::Probe { source });
-    let prober = if probes.is_empty() { None } else { Some(socket.inside(open)?) };
+    let prober = if probes.is_empty() { None } else { Some(socket.in_own_namespace(open)?) };
     try_all(&found, |(flow, probe, entry)| {
         let family = family_of(flow.destination).number();
-        let header = conntrack_header("deleting a connection", DELETE, family);
-        match request(socket, header, |a| entry.write(a), |_| {}) {
+        let header = conntrack_header("deleting a connection", IPCTNL_MSG_CT_DELETE, family);
+        match request(socket, header, |attributes| entry.write(attributes), |_| {}) {
             // The entry has expired.
             Err(error) if error.is_not_found() => {}
             deleted => deleted?,
@@ -220,6 +231,7 @@ pub(crate) fn delete_flows(
 
 /// Calls `work` for all items, also after an error. Returns the first error.
 fn try_all<T>(items: &[T], work: impl FnMut(&T) -> Result<()>) -> Result<()> {
+    // Collecting directly into a `Result` would stop at the first error.
     let results: Vec<Result<()>> = items.iter().map(work).collect();
     results.into_iter().collect()
 }
@@ -228,18 +240,14 @@ fn try_all<T>(items: &[T], work: impl FnMut(&T) -> Result<()>) -> Result<()> {
 struct Entry(Vec<(u16, Vec<u8>)>);
 
 impl Entry {
-    /// `CTA_TUPLE_ORIG`, `CTA_ID`, `CTA_ZONE`.
-    const KINDS: [u16; 3] = [1, 12, 18];
-
     fn of(reader: Reader<'_>) -> Self {
-        let parts = reader.filter(|(kind, _)| Self::KINDS.contains(kind));
+        let parts = reader.filter(|(kind, _)| [CTA_TUPLE_ORIG, CTA_ID, CTA_ZONE].contains(kind));
         Self(parts.map(|(kind, value)| (kind, value.to_vec())).collect())
     }
 
     fn write(&self, attributes: &mut Attributes<'_>) {
-        const TUPLE: u16 = 1;
         for (kind, value) in &self.0 {
-            if *kind == TUPLE {
+            if *kind == CTA_TUPLE_ORIG {
                 attributes.nested_bytes(*kind, value);
             } else {
                 attributes.bytes(*kind, value);
@@ -252,46 +260,37 @@ impl Entry {
 /// these are most entries of a busy node. A new connection with the same ports replaces it, and is
 /// balanced again.
 fn is_closed(reader: Reader<'_>) -> bool {
-    /// `CTA_PROTOINFO`, `CTA_PROTOINFO_TCP`, `CTA_PROTOINFO_TCP_STATE`
-    const PROTOCOL: u16 = 4;
-    const OF_TCP: u16 = 1;
-    const STATE: u16 = 1;
-    /// `TCP_CONNTRACK_TIME_WAIT`
-    const TIME_WAIT: u8 = 7;
-    let state = || reader.nested(PROTOCOL)?.nested(OF_TCP)?.find(STATE);
-    state() == Some(&[TIME_WAIT])
+    const TCP_CONNTRACK_TIME_WAIT: u8 = 7;
+    let tcp = reader.nested(CTA_PROTOINFO).and_then(|info| info.nested(CTA_PROTOINFO_TCP));
+    tcp.and_then(|info| info.bytes(CTA_PROTOINFO_TCP_STATE)) == Some(&[TCP_CONNTRACK_TIME_WAIT][..])
 }
 
 fn flow_in(reader: Reader<'_>) -> Option<Flow> {
-    /// `CTA_TUPLE_ORIG`, `CTA_TUPLE_REPLY`
-    const ORIGINAL: u16 = 1;
-    const REPLY: u16 = 2;
-    let original = reader.nested(ORIGINAL)?;
-    let reply = reader.nested(REPLY)?;
-    // A tuple contains addresses (1) and the protocol (2). The addresses are source and destination
-    // for IPv4 (1, 2) or IPv6 (3, 4). The protocol has a number (1) and both ports (2, 3).
-    let addresses = original.nested(1)?;
-    let ports = original.nested(2)?;
+    let original = reader.nested(CTA_TUPLE_ORIG)?;
+    let addresses = original.nested(CTA_TUPLE_IP)?;
+    let transport = original.nested(CTA_TUPLE_PROTO)?;
+    let reply_addresses = reader.nested(CTA_TUPLE_REPLY)?.nested(CTA_TUPLE_IP)?;
+    let source = address_in(addresses, CTA_IP_V4_SRC, CTA_IP_V6_SRC)?;
     // Protocols without ports have no port attributes.
     let port = |kind| {
-        let bytes = ports.find(kind).and_then(|bytes| bytes.first_chunk::<2>());
+        let bytes = transport.bytes(kind).and_then(|bytes| bytes.first_chunk::<2>());
         bytes.map_or(0, |bytes| u16::from_be_bytes(*bytes))
     };
     Some(Flow {
-        protocol: *ports.find(1)?.first()?,
-        client: SocketAddr::new(address_in(addresses, 1, 3)?, port(2)),
-        destination: address_in(addresses, 2, 4)?,
-        destination_port: port(3),
-        responder: address_in(reply.nested(1)?, 1, 3)?,
-        is_unanswered: reader.number(STATUS).is_some_and(|bits| bits & SEEN_REPLY == 0),
+        protocol: *transport.bytes(CTA_PROTO_NUM)?.first()?,
+        client: SocketAddr::new(source, port(CTA_PROTO_SRC_PORT)),
+        destination: address_in(addresses, CTA_IP_V4_DST, CTA_IP_V6_DST)?,
+        destination_port: port(CTA_PROTO_DST_PORT),
+        responder: address_in(reply_addresses, CTA_IP_V4_SRC, CTA_IP_V6_SRC)?,
+        is_unanswered: reader.number(CTA_STATUS).is_some_and(|bits| bits & IPS_SEEN_REPLY == 0),
     })
 }
 
 fn address_in(reader: Reader<'_>, v4: u16, v6: u16) -> Option<IpAddr> {
-    if let Some(bytes) = reader.find(v4) {
+    if let Some(bytes) = reader.bytes(v4) {
         return bytes.first_chunk::<4>().map(|bytes| (*bytes).into());
     }
-    let bytes = reader.find(v6)?;
+    let bytes = reader.bytes(v6)?;
     bytes.first_chunk::<16>().map(|bytes| (*bytes).into())
 }
 
@@ -301,8 +300,8 @@ mod tests {
 
     const VIP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 2));
 
-    fn ip(last: u8) -> IpAddr {
-        IpAddr::from([10, 0, 0, last])
+    fn ip(last_octet: u8) -> IpAddr {
+        IpAddr::from([10, 0, 0, last_octet])
     }
 
     /// A UDP flow from 10.0.0.9 to port 53 of [`VIP`], which `responder` answers.
@@ -320,25 +319,25 @@ mod tests {
     #[test]
     fn only_flows_without_backend_are_stale() {
         let frontend = Frontend::address(VIP);
-        let two = Service::new([Backend::new(ip(5)), Backend::new(ip(6))]);
-        let one = Service::new([Backend::new(ip(6))]);
+        let both = Service::new([Backend::new(ip(5)), Backend::new(ip(6))]);
+        let single = Service::new([Backend::new(ip(6))]);
         let drained = Service::new([Backend::new(ip(5)).with_weight(0), Backend::new(ip(6))]);
         let stale = |responder, before: Option<&Service>, after: Option<&Service>| {
             flow(responder).is_stale(&frontend, before, after)
         };
-        assert!(stale(ip(5), Some(&two), Some(&one)));
-        assert!(!stale(ip(6), Some(&two), Some(&one)));
-        assert!(!stale(ip(5), Some(&two), Some(&drained)), "draining flows continue");
-        assert!(stale(ip(5), Some(&two), None));
-        assert!(stale(VIP, None, Some(&one)), "it is older than the service");
-        assert!(stale(VIP, Some(&Service::default()), Some(&one)));
-        assert!(stale(ip(9), Some(&two), Some(&one)), "an earlier process chose this backend");
+        assert!(stale(ip(5), Some(&both), Some(&single)));
+        assert!(!stale(ip(6), Some(&both), Some(&single)));
+        assert!(!stale(ip(5), Some(&both), Some(&drained)), "draining flows continue");
+        assert!(stale(ip(5), Some(&both), None));
+        assert!(stale(VIP, None, Some(&single)), "it is older than the service");
+        assert!(stale(VIP, Some(&Service::default()), Some(&single)));
+        assert!(stale(ip(9), Some(&both), Some(&single)), "an earlier process chose this backend");
         let tcp = Flow { protocol: TCP, ..flow(ip(5)) };
-        assert!(!tcp.is_stale(&frontend, Some(&two), Some(&one)));
+        assert!(!tcp.is_stale(&frontend, Some(&both), Some(&single)));
         let unanswered = Flow { is_unanswered: true, ..tcp };
-        assert!(unanswered.is_stale(&frontend, Some(&two), Some(&one)));
-        assert!(!unanswered.is_stale(&frontend, Some(&two), Some(&drained)));
-        assert!(!unanswered.is_stale(&frontend, Some(&one), None), "it never led to a backend");
+        assert!(unanswered.is_stale(&frontend, Some(&both), Some(&single)));
+        assert!(!unanswered.is_stale(&frontend, Some(&both), Some(&drained)));
+        assert!(!unanswered.is_stale(&frontend, Some(&single), None), "it never led to a backend");
     }
 
     #[test]
@@ -357,14 +356,14 @@ mod tests {
     }
 
     #[test]
-    fn refused_address_has_no_connections() {
-        let flow = Flow { protocol: TCP, ..flow(ip(5)) };
-        let refused = Service::default();
+    fn address_of_ended_task_loses_its_connections() {
+        let tcp = Flow { protocol: TCP, ..flow(ip(5)) };
+        let no_backends = Service::default();
         let survivor =
-            |last, after| flow.survivor_of_change(&Frontend::address(ip(last)), None, Some(after));
-        assert_eq!(survivor(5, &refused), Some(Survivor::Client));
-        assert_eq!(survivor(9, &refused), Some(Survivor::Server));
-        assert_eq!(survivor(6, &refused), None);
+            |last, after| tcp.survivor_of_change(&Frontend::address(ip(last)), None, Some(after));
+        assert_eq!(survivor(5, &no_backends), Some(Survivor::Client));
+        assert_eq!(survivor(9, &no_backends), Some(Survivor::Server));
+        assert_eq!(survivor(6, &no_backends), None);
         assert_eq!(survivor(5, &Service::new([Backend::new(ip(6))])), None);
     }
 
@@ -387,16 +386,16 @@ mod tests {
     #[test]
     fn connections_are_read_only_when_needed() {
         let frontend = Frontend::address(VIP);
-        let one = Service::new([Backend::new(ip(5))]);
-        let two = Service::new([Backend::new(ip(5)), Backend::new(ip(6))]);
-        assert!(!can_become_stale(&frontend, Some(&one), Some(&two)));
-        assert!(can_become_stale(&frontend, Some(&two), Some(&one)));
-        assert!(can_become_stale(&frontend, None, Some(&one)));
-        assert!(can_become_stale(&frontend, Some(&one), None));
+        let single = Service::new([Backend::new(ip(5))]);
+        let both = Service::new([Backend::new(ip(5)), Backend::new(ip(6))]);
+        assert!(!can_become_stale(&frontend, Some(&single), Some(&both)));
+        assert!(can_become_stale(&frontend, Some(&both), Some(&single)));
+        assert!(can_become_stale(&frontend, None, Some(&single)));
+        assert!(can_become_stale(&frontend, Some(&single), None));
         for frontend in Frontend::published(Protocol::Tcp, 80) {
-            assert!(can_become_stale(&frontend, Some(&two), Some(&one)));
-            assert!(!can_become_stale(&frontend, None, Some(&one)));
-            assert!(!can_become_stale(&frontend, Some(&one), Some(&two)));
+            assert!(can_become_stale(&frontend, Some(&both), Some(&single)));
+            assert!(!can_become_stale(&frontend, None, Some(&single)));
+            assert!(!can_become_stale(&frontend, Some(&single), Some(&both)));
         }
     }
 }

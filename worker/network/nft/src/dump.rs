@@ -1,18 +1,11 @@
 //! Reads our tables from the kernel.
 //!
-//! A callback receives `None` when a dump starts again, and then discards what it has collected.
-//! Attributes have the types of `linux/netfilter/nf_tables.h`. 1 is always the name of the table:
-//!
-//! ```text
-//! chain      3 name, 4 hook (1 number, 2 priority), 7 type
-//! rule       2 chain, 4 expressions, 7 comment, which contains a hash of the expressions
-//! map        2 name, 4 key type, 5 key length, 6 value type, 7 value length
-//! elements   2 map, 3 list; each has 1 key and 2 value, with 1 bytes or 2 verdict (2 chain)
-//! ```
+//! The kernel lists objects in a *dump*, which [`dump`] repeats if a concurrent change interrupts
+//! it. Its callback then receives `None`, and discards what it has collected so far.
 
 use std::collections::BTreeMap;
 
-use crate::attribute::{Attributes, Reader};
+use crate::attribute::{Attributes, Reader, nfta};
 use crate::change::fingerprint_in;
 use crate::error::{Error, Result};
 use crate::socket::Socket;
@@ -20,20 +13,28 @@ use crate::table::{
     Chain, Elements, Family, Format, Hook, Map, Rule, Ruleset, Shape, Table, TableName, Value,
     ValueShape,
 };
-use crate::transaction::{ALL_FAMILIES, NFTABLES, RequestHeader, Response, dump};
+use crate::transaction::{ALL_FAMILIES, NFTABLES, RequestHeader, Response, dump, message_type};
 
+// The messages `NFT_MSG_GET*`. The kernel calls a map a set.
 const GET_TABLE: u16 = 1;
 pub(crate) const GET_CHAIN: u16 = 4;
 pub(crate) const GET_RULE: u16 = 7;
 const GET_MAP: u16 = 10;
 const GET_ELEMENTS: u16 = 13;
-const NFT_DATA_VERDICT: u32 = 0xffff_ff00;
 
+/// The header of a request, which error messages describe as `what`.
 pub(crate) fn nftables_header(what: &'static str, message: u16, family: u8) -> RequestHeader {
-    RequestHeader { what, kind: (NFTABLES << 8) | message, family }
+    RequestHeader { what, kind: message_type(NFTABLES, message), family }
 }
 
-fn no_filter(_: &mut Attributes<'_>) {}
+pub(crate) fn no_filter(_: &mut Attributes<'_>) {}
+
+/// Limits a dump to the objects of one table.
+pub(crate) fn table_filter(table: &str) -> impl Fn(&mut Attributes<'_>) {
+    move |attributes: &mut Attributes<'_>| {
+        attributes.string(nfta::TABLE_NAME, table);
+    }
+}
 
 /// Reads the tables with these names in all families.
 pub(crate) fn read(socket: &mut Socket, names: &[&str]) -> Result<Ruleset> {
@@ -42,12 +43,12 @@ pub(crate) fn read(socket: &mut Socket, names: &[&str]) -> Result<Ruleset> {
         let maps = read_maps(socket, family, &name)?;
         let mut chains = read_chains(socket, family, &name)?;
         read_rules(socket, family, &name, &mut chains)?;
-        let table = Table { maps, chains };
-        ruleset.tables.insert((family, name), table);
+        ruleset.tables.insert((family, name), Table { maps, chains });
     }
     Ok(ruleset)
 }
 
+/// Returns those of the tables with these names that exist.
 pub(crate) fn read_names(socket: &mut Socket, names: &[&str]) -> Result<Vec<TableName>> {
     let mut found = Vec::new();
     let header = nftables_header("reading tables", GET_TABLE, ALL_FAMILIES);
@@ -56,8 +57,8 @@ pub(crate) fn read_names(socket: &mut Socket, names: &[&str]) -> Result<Vec<Tabl
             found.clear();
             return Ok(());
         };
-        let name = Reader(response.body).string(1).unwrap_or("");
-        if let Some(family) = response.family()
+        if let Some(name) = Reader(response.body).string(nfta::TABLE_NAME)
+            && let Some(family) = response.family()
             && names.contains(&name)
         {
             found.push((family, name.to_owned()));
@@ -70,15 +71,14 @@ pub(crate) fn read_names(socket: &mut Socket, names: &[&str]) -> Result<Vec<Tabl
 fn read_maps(socket: &mut Socket, family: Family, table: &str) -> Result<BTreeMap<String, Map>> {
     let mut shapes = BTreeMap::new();
     let header = nftables_header("reading maps", GET_MAP, family.number());
-    let filter = |a: &mut Attributes<'_>| _ = a.string(1, table);
-    dump(socket, header, filter, |response| {
+    dump(socket, header, table_filter(table), |response| {
         let Some(response) = response else {
             shapes.clear();
             return Ok(());
         };
         let reader = Reader(response.body);
-        if reader.string(1) == Some(table)
-            && let Some(name) = reader.string(2)
+        if reader.string(nfta::TABLE_NAME) == Some(table)
+            && let Some(name) = reader.string(nfta::SET_NAME)
         {
             shapes.insert(name.to_owned(), shape(reader)?);
         }
@@ -93,19 +93,18 @@ fn read_maps(socket: &mut Socket, family: Family, table: &str) -> Result<BTreeMa
 }
 
 fn shape(reader: Reader<'_>) -> Result<Shape> {
-    let format = |kind, length| {
-        Ok(Format {
-            print_as: reader.number(kind).unwrap_or(0),
-            length: reader.number(length).ok_or(Error::Malformed { what: "a map's shape" })?,
-        })
+    let read_format = |type_attribute, length_attribute| {
+        let print_as = reader.number(type_attribute).unwrap_or_default();
+        let length =
+            reader.number(length_attribute).ok_or(Error::Malformed { what: "a map's shape" });
+        length.map(|length| Format { print_as, length })
     };
-    let value = match reader.number(6) {
+    let value = match reader.number(nfta::SET_DATA_TYPE) {
         None => ValueShape::Nothing,
-        Some(NFT_DATA_VERDICT) => ValueShape::Verdict,
-        Some(_) => ValueShape::Bytes(format(6, 7)?),
+        Some(libc::NFT_DATA_VERDICT) => ValueShape::Verdict,
+        Some(_) => ValueShape::Bytes(read_format(nfta::SET_DATA_TYPE, nfta::SET_DATA_LEN)?),
     };
-    let key = format(4, 5)?;
-    Ok(Shape { key, value })
+    Ok(Shape { key: read_format(nfta::SET_KEY_TYPE, nfta::SET_KEY_LEN)?, value })
 }
 
 fn read_elements(
@@ -117,14 +116,16 @@ fn read_elements(
 ) -> Result<Elements> {
     let mut elements = Elements::new();
     let header = nftables_header("reading elements", GET_ELEMENTS, family.number());
-    let filter = |a: &mut Attributes<'_>| _ = a.string(1, table).string(2, map);
+    let filter = |attributes: &mut Attributes<'_>| {
+        attributes.string(nfta::TABLE_NAME, table).string(nfta::SET_ELEM_LIST_SET, map);
+    };
     dump(socket, header, filter, |response| {
         let Some(response) = response else {
             elements.clear();
             return Ok(());
         };
-        let list = Reader(response.body).nested(3).unwrap_or(Reader(&[]));
-        for (_, element) in list {
+        let list = Reader(response.body).nested(nfta::SET_ELEM_LIST_ELEMENTS);
+        for (_, element) in list.into_iter().flatten() {
             let (key, value) = element_in(Reader(element), shape)
                 .ok_or(Error::Malformed { what: "an element of a map" })?;
             elements.insert(key, value);
@@ -135,14 +136,16 @@ fn read_elements(
 }
 
 fn element_in(reader: Reader<'_>, shape: Shape) -> Option<(Vec<u8>, Value)> {
-    let key = reader.nested(1)?.find(1)?.to_vec();
+    let key = reader.nested(nfta::SET_ELEM_KEY)?.bytes(nfta::DATA_VALUE)?.to_vec();
+    let data = reader.nested(nfta::SET_ELEM_DATA);
     let value = match shape.value {
         ValueShape::Nothing => Value::Nothing,
         ValueShape::Verdict => {
-            let verdict = reader.nested(2)?.nested(2)?;
-            Value::Goto(verdict.string(2).unwrap_or("").to_owned())
+            // A verdict without a chain is not ours. Its empty name makes it count as a difference.
+            let chain = data?.nested(nfta::DATA_VERDICT)?.string(nfta::VERDICT_CHAIN);
+            Value::Goto(chain.unwrap_or_default().to_owned())
         }
-        ValueShape::Bytes(_) => Value::Bytes(reader.nested(2)?.find(1)?.to_vec()),
+        ValueShape::Bytes(_) => Value::Bytes(data?.bytes(nfta::DATA_VALUE)?.to_vec()),
     };
     Some((key, value))
 }
@@ -160,29 +163,26 @@ fn read_chains(
             return Ok(());
         };
         let reader = Reader(response.body);
-        if reader.string(1) == Some(table)
-            && let Some(name) = reader.string(3)
+        if reader.string(nfta::TABLE_NAME) == Some(table)
+            && let Some(name) = reader.string(nfta::CHAIN_NAME)
         {
-            let hook = reader.nested(4).and_then(|hook| hook_in(reader, hook));
-            let rules = Vec::new();
-            chains.insert(name.to_owned(), Chain { hook, rules });
+            chains.insert(name.to_owned(), Chain { hook: hook_in(reader), rules: Vec::new() });
         }
         Ok(())
     })?;
     Ok(chains)
 }
 
-fn hook_in(chain: Reader<'_>, hook: Reader<'_>) -> Option<Hook> {
-    // The kernel reports a single device (attribute 3) or a list of devices (attribute 4).
-    let device = hook
-        .string(3)
-        .or_else(|| hook.nested(4).and_then(|list| list.string(1)))
-        .map(str::to_owned);
+/// The hook of a chain; `None` if it has none, or an incomplete one.
+fn hook_in(chain: Reader<'_>) -> Option<Hook> {
+    let hook = chain.nested(nfta::CHAIN_HOOK)?;
+    // The kernel reports a single device or a list of devices.
+    let first_in_list = || hook.nested(nfta::HOOK_DEVS)?.string(nfta::DEVICE_NAME);
     Some(Hook {
-        kind: chain.string(7)?.to_owned(),
-        number: hook.number(1)?,
-        priority: hook.number(2)?.cast_signed(),
-        device,
+        kind: chain.string(nfta::CHAIN_TYPE)?.to_owned(),
+        number: hook.number(nfta::HOOK_HOOKNUM)?,
+        priority: hook.number(nfta::HOOK_PRIORITY)?.cast_signed(),
+        device: hook.string(nfta::HOOK_DEV).or_else(first_in_list).map(str::to_owned),
     })
 }
 
@@ -192,17 +192,16 @@ fn read_rules(
     table: &str,
     chains: &mut BTreeMap<String, Chain>,
 ) -> Result<()> {
-    let filter = |a: &mut Attributes<'_>| _ = a.string(1, table);
     let header = nftables_header("reading rules", GET_RULE, family.number());
-    dump(socket, header, filter, |response| {
+    dump(socket, header, table_filter(table), |response| {
         let Some(response) = response else {
             for chain in chains.values_mut() {
                 chain.rules.clear();
             }
             return Ok(());
         };
-        if let Some((chain, rule)) = rule_in(&response, table)
-            && let Some(chain) = chains.get_mut(chain)
+        if let Some((chain_name, rule)) = rule_in(&response, table)
+            && let Some(chain) = chains.get_mut(chain_name)
         {
             chain.rules.push(rule);
         }
@@ -212,14 +211,15 @@ fn read_rules(
 
 fn rule_in<'a>(response: &Response<'a>, table: &str) -> Option<(&'a str, Rule)> {
     let reader = Reader(response.body);
-    if reader.string(1) != Some(table) {
+    if reader.string(nfta::TABLE_NAME) != Some(table) {
         return None;
     }
-    let expression_count = reader.nested(4).map_or(0, Iterator::count);
+    let expression_count = reader.nested(nfta::RULE_EXPRESSIONS).map_or(0, Iterator::count);
     let rule = Rule {
-        fingerprint: reader.find(7).map_or(0, fingerprint_in),
+        // Only fingerprint and count are compared. A rule without a fingerprint gets zero.
+        fingerprint: reader.bytes(nfta::RULE_USERDATA).map_or(0, fingerprint_in),
         expression_count: u32::try_from(expression_count).unwrap_or(u32::MAX),
         expressions: Vec::new(),
     };
-    Some((reader.string(2)?, rule))
+    Some((reader.string(nfta::RULE_CHAIN)?, rule))
 }

@@ -21,27 +21,29 @@ pub enum Error {
     },
     #[error("failed to receive from netfilter")]
     Receive { source: io::Error },
-    /// The packets that make clients notice a deleted connection could not be sent.
+    /// When a connection to an ended task is deleted, TCP packets (*probes*) make its other end
+    /// notice. The sockets for them could not be opened.
     #[error("failed to send probes to clients of deleted connections")]
     Probe { source: io::Error },
-    /// The kernel rejected a transaction. Nothing of it was applied.
+    /// The kernel rejected a request or a transaction. Nothing of it was applied.
     #[error("netfilter rejected a change, {step}{}", in_parentheses(.explanation))]
     Rejected {
-        /// The rejected change, for example `adding chain swarm-balancer/10.0.0.2`.
+        /// The rejected request or change, for example `adding chain swarm-balancer/10.0.0.2`.
         step: String,
         /// The kernel's explanation, if it sent one.
         explanation: Option<String>,
         source: io::Error,
     },
-    /// The kernel sent an invalid message.
+    /// The kernel sent an invalid message. `what` names its invalid part.
     #[error("invalid response from netfilter: {what}")]
     Malformed { what: &'static str },
     /// The kernel did not acknowledge the transaction.
     #[error("netfilter did not respond")]
     Unanswered,
-    /// The rules changed during each attempt to read them.
+    /// The rules changed during each attempt to read them. `what` is the request.
     #[error("{what}: the rules changed {tries} times in the meantime")]
     Unstable { what: &'static str, tries: u32 },
+    /// The caller has passed an invalid value. `allowed` describes the valid ones.
     #[error("{field} is {value:?}: {allowed}")]
     Invalid { field: &'static str, value: String, allowed: &'static str },
 }
@@ -57,7 +59,8 @@ impl Error {
             if source.raw_os_error() == Some(libc::ENOENT))
     }
 
-    /// Whether the error can result from a kernel state other than the last applied one.
+    /// Whether another program may have changed the rules since the last transaction, in which case
+    /// the caller reads them from the kernel and tries again.
     pub(crate) fn is_state_mismatch(&self) -> bool {
         const MISMATCHES: [i32; 4] = [libc::ENOENT, libc::EEXIST, libc::EBUSY, libc::EINVAL];
         matches!(self, Self::Rejected { source, .. }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::attribute::Reader;
-use crate::dump::{GET_CHAIN, GET_RULE, nftables_header, read_names};
+use crate::attribute::{Reader, nfta};
+use crate::dump::{GET_CHAIN, GET_RULE, nftables_header, no_filter, read_names, table_filter};
 use crate::error::Result;
 use crate::removals::OWN_TABLE_PREFIX;
 use crate::socket::Socket;
@@ -22,6 +22,7 @@ pub struct Firewalls {
     pub has_firewalld: bool,
 }
 
+/// Detects the firewalls of other programs.
 pub fn firewalls() -> Result<Firewalls> {
     let tables = read_names(&mut Socket::open()?, &[IPTABLES_TABLE, FIREWALLD_TABLE])?;
     let has = |family, name: &str| tables.contains(&(family, name.to_owned()));
@@ -32,34 +33,34 @@ pub fn firewalls() -> Result<Firewalls> {
     })
 }
 
-/// The chains that drop forwarded packets by default, although no rule of their table names an
-/// interface that begins with `prefix`. Each is named as for `nft`: `inet filter forward`.
-pub fn closed_forward_chains(prefix: &str) -> Result<BTreeSet<String>> {
+/// The chains that are *closed* to containers: they drop forwarded packets by default, and no rule
+/// of their table mentions `interface_prefix`. Each is named as for `nft`: `inet filter forward`.
+pub fn closed_forward_chains(interface_prefix: &str) -> Result<BTreeSet<String>> {
     let mut socket = Socket::open()?;
-    let mut closed = BTreeSet::new();
+    let mut dropping = BTreeSet::new();
     let header = nftables_header("reading chains", GET_CHAIN, ALL_FAMILIES);
-    let add_if_closed = |response: Option<Response<'_>>| {
-        closed.extend(response.as_ref().and_then(dropping_forward_chain));
+    // `None` announces that the dump starts again. Chains that are seen twice do no harm.
+    dump(&mut socket, header, no_filter, |response| {
+        dropping.extend(response.as_ref().and_then(dropping_forward_chain));
         Ok(())
-    };
-    dump(&mut socket, header, |_| {}, add_if_closed)?;
-    let mut names = BTreeSet::new();
-    for (family, table, name) in closed {
-        if !has_rule_with(&mut socket, family, &table, prefix)? {
-            names.insert(name);
+    })?;
+    let mut closed = BTreeSet::new();
+    for (family, table, full_name) in dropping {
+        if !has_rule_with(&mut socket, family, &table, interface_prefix)? {
+            closed.insert(full_name);
         }
     }
-    Ok(names)
+    Ok(closed)
 }
 
-/// Whether a rule of firewalld names an interface that begins with `prefix`.
-pub fn firewalld_knows(prefix: &str) -> Result<bool> {
-    has_rule_with(&mut Socket::open()?, Family::Inet, FIREWALLD_TABLE, prefix)
+/// Whether a rule of firewalld names an interface that begins with `interface_prefix`.
+pub fn firewalld_knows(interface_prefix: &str) -> Result<bool> {
+    has_rule_with(&mut Socket::open()?, Family::Inet, FIREWALLD_TABLE, interface_prefix)
 }
 
-/// Whether `text` occurs in the raw bytes of any rule of the table.
+/// Whether `text` occurs in the raw bytes of any rule of the table. That approximates a search for
+/// an interface name, without decoding the many ways in which a rule can contain one.
 fn has_rule_with(socket: &mut Socket, family: Family, table: &str, text: &str) -> Result<bool> {
-    const RULE_TABLE: u16 = 1;
     let mut is_found = false;
     let search = |response: Option<Response<'_>>| {
         let rule = response.map_or(&[][..], |response| response.body);
@@ -67,24 +68,25 @@ fn has_rule_with(socket: &mut Socket, family: Family, table: &str, text: &str) -
         Ok(())
     };
     let header = nftables_header("reading rules", GET_RULE, family.number());
-    dump(socket, header, |message| _ = message.string(RULE_TABLE, table), search)?;
+    dump(socket, header, table_filter(table), search)?;
     Ok(is_found)
 }
 
 /// The family, table and full name of a chain, if its policy is to drop forwarded packets.
 fn dropping_forward_chain(response: &Response<'_>) -> Option<(Family, String, String)> {
-    const DROP: u32 = 0;
     let chain = Reader(response.body);
     let family = response.family()?;
     let family_name = match family {
         Family::Inet => "inet",
         Family::V4 => "ip",
         Family::V6 => "ip6",
+        // These families have no hook for routed packets.
         Family::Arp | Family::Netdev | Family::Bridge => return None,
     };
-    // The attributes of a chain: table (1), name (3), hook (4) with its number (1), policy (5).
-    let table = chain.string(1).filter(|name| !name.starts_with(OWN_TABLE_PREFIX))?;
-    let name = format!("{family_name} {table} {}", chain.string(3)?);
-    let drops = chain.nested(4)?.number(1)? == Hook::FORWARD && chain.number(5)? == DROP;
-    drops.then(|| (family, table.to_owned(), name))
+    let table =
+        chain.string(nfta::TABLE_NAME).filter(|name| !name.starts_with(OWN_TABLE_PREFIX))?;
+    let name = format!("{family_name} {table} {}", chain.string(nfta::CHAIN_NAME)?);
+    let hook = chain.nested(nfta::CHAIN_HOOK)?.number(nfta::HOOK_HOOKNUM)?;
+    let policy = chain.number(nfta::CHAIN_POLICY)?.cast_signed();
+    (hook == Hook::FORWARD && policy == libc::NF_DROP).then(|| (family, table.to_owned(), name))
 }

@@ -11,15 +11,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::os::fd::BorrowedFd;
 
-use crate::error::{Error, Result};
+use crate::error::Result;
+use crate::plaintext_guard::check_vni;
 use crate::ruleset_sync::{Applied, Difference, RulesetSync};
 use crate::service::check_interface;
 
 /// Name of the tables in the families `ip` and `ip6`.
 const TABLE: &str = "swarm-host";
-
-/// VXLAN network identifiers have 24 bits.
-const IDENTIFIER_END: u32 = 1 << 24;
 
 /// The settings from which all rules of the host firewall follow.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -45,9 +43,9 @@ pub struct HostPolicy {
     pub cluster_ports: ClusterPorts,
     /// Addresses of the other nodes.
     pub nodes: BTreeSet<IpAddr>,
-    /// IPv4 packets that the node forwards between interfaces without containers.
+    /// Which IPv4 packets the node forwards between interfaces without containers.
     pub forwarding_v4: Forwarding,
-    /// The IPv6 packets that it forwards between such interfaces.
+    /// Which IPv6 packets the node forwards between interfaces without containers.
     pub forwarding_v6: Forwarding,
 }
 
@@ -94,8 +92,9 @@ impl HostFirewall {
         Self::open_at(None)
     }
 
+    /// `None` stands for the namespace of the calling thread.
     fn open_at(namespace: Option<BorrowedFd<'_>>) -> Result<Self> {
-        Ok(Self { sync: RulesetSync::without_services(namespace, TABLE)?, policy: None })
+        Ok(Self { sync: RulesetSync::for_fixed_rules(namespace, TABLE)?, policy: None })
     }
 
     /// Applies a policy. Changes all rules in one transaction, or nothing if the policy is already
@@ -104,8 +103,8 @@ impl HostFirewall {
         if self.policy.as_ref() == Some(policy) {
             return Ok(Applied::default());
         }
-        check(policy)?;
-        let applied = self.sync.replace_rules(rules::of(policy))?;
+        validate_policy(policy)?;
+        let applied = self.sync.replace_rules(rules::ruleset(policy))?;
         self.policy = Some(policy.clone());
         Ok(applied)
     }
@@ -120,13 +119,14 @@ impl HostFirewall {
         self.sync.repair()
     }
 
+    /// Removes the tables, and with them all filtering.
     pub fn clear(&mut self) -> Result<Applied> {
         self.policy = None;
         self.sync.clear()
     }
 }
 
-fn check(policy: &HostPolicy) -> Result<()> {
+fn validate_policy(policy: &HostPolicy) -> Result<()> {
     let mut names: Vec<&String> = vec![&policy.container_prefix];
     names.extend(&policy.named_bridges);
     names.extend(&policy.gateway_bridges);
@@ -140,12 +140,6 @@ fn check(policy: &HostPolicy) -> Result<()> {
     for name in names {
         check_interface(name)?;
     }
-    match policy.vxlan_peers.last_key_value() {
-        Some((identifier, _)) if *identifier >= IDENTIFIER_END => Err(Error::Invalid {
-            field: "VXLAN network identifier",
-            value: identifier.to_string(),
-            allowed: "below 16777216",
-        }),
-        _ => Ok(()),
-    }
+    // The keys are sorted, so it suffices to check the last one.
+    policy.vxlan_peers.keys().next_back().copied().map_or(Ok(()), check_vni)
 }

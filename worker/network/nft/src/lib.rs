@@ -5,26 +5,14 @@
 //!   the client's address.
 //! - [`host_firewall`]: protects the node from its containers and its networks from unknown
 //!   senders.
-//! - [`plaintext_guard`]: blocks plaintext of encrypted networks.
+//! - [`plaintext_guard`]: blocks unencrypted VXLAN packets of encrypted networks.
 //! - [`source_guard`]: containers send only from their own addresses.
 //! - [`arp_guard`]: other machines do not learn the addresses of the node's bridges.
-//! - [`foreign`], [`reverse_path`]: detect the firewalls of other programs, and pass firewalld's.
+//! - [`foreign`]: detects the firewalls of other programs.
+//! - [`reverse_path`]: lets bridged IPv6 packets pass the reverse path filter of firewalld.
 //!
-//! All calls block, from a fraction of a millisecond to some tenths of a second. Each namespace has
-//! its own socket.
-//!
-//! The layout of the rules has these reasons:
-//!
-//! - A map leads from a virtual IP to a chain that services share, and each chain has its own map
-//!   of backends. One map for all backends would be slow, because the kernel checks all its
-//!   elements for each chain that refers to it.
-//! - A round-robin counter belongs to a rule, so services are spread over up to 256 such chains.
-//! - Sticky sessions use Maglev hashing with the same seed on all nodes, so that few clients move
-//!   after a change.
-//! - Each NAT chain exists twice. A packet that is in the first when a transaction takes effect
-//!   combines old rules with new maps and finds no backend, so the second chain translates it.
-//! - Connections are rejected in the filter hook, because the kernel discards rejections from NAT
-//!   hooks.
+//! All calls block, from a fraction of a millisecond to some tenths of a second. Rules are
+//! changed through a netlink socket that stays in its namespace, so any thread can use it.
 
 pub mod arp_guard;
 mod attribute;

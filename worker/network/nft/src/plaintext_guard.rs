@@ -7,8 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::os::fd::BorrowedFd;
 
+use crate::compile::{Layout, REGISTER_BYTES};
 use crate::error::{Error, Result};
-use crate::expression::{Compare, Expressions, Header, Meta, Register, Verdict};
+use crate::expression::{Expressions, Header, Register, SCRATCH, UDP, Verdict, arriving_on};
 use crate::ruleset_sync::{Applied, Difference, RulesetSync};
 use crate::service::check_interface;
 use crate::table::{
@@ -16,14 +17,15 @@ use crate::table::{
     print_as,
 };
 
+/// *Sealed* means encrypted. Running nodes have a table with this name, so it must not change.
 const TABLE: &str = "swarm-sealed";
 /// Set: the identifiers of the encrypted networks.
 const NETWORKS: &str = "networks";
 /// Map: the chain that checks the senders of a network.
 const SENDERS: &str = "senders";
 
-/// VXLAN network identifiers have 24 bits.
-const IDENTIFIER_END: u32 = 1 << 24;
+/// A VXLAN network identifier (VNI) has three bytes.
+pub(crate) const VNI_FORMAT: Format = Format { print_as: print_as::INTEGER, length: 3 };
 
 /// Encrypted networks of a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -61,29 +63,23 @@ impl PlaintextGuard {
     /// Creates a guard for a network namespace. Nothing changes yet, and the rules of an earlier
     /// process stay in force.
     pub fn open(namespace: BorrowedFd<'_>) -> Result<Self> {
-        Ok(Self { sync: RulesetSync::without_services(Some(namespace), TABLE)? })
+        Ok(Self { sync: RulesetSync::for_fixed_rules(Some(namespace), TABLE)? })
     }
 
     /// Creates a guard for the calling thread's namespace.
     pub fn open_here() -> Result<Self> {
-        Ok(Self { sync: RulesetSync::without_services(None, TABLE)? })
+        Ok(Self { sync: RulesetSync::for_fixed_rules(None, TABLE)? })
     }
 
     /// Replaces the encrypted networks in one transaction.
     pub fn replace(&mut self, encrypted: &EncryptedNetworks) -> Result<Applied> {
-        let mut networks: Vec<u32> = encrypted.networks.iter().copied().collect();
+        let mut vnis = encrypted.networks.iter().collect::<Vec<_>>();
         if let Some(device) = &encrypted.device {
             check_interface(&device.interface)?;
-            networks.extend(device.senders.keys());
+            vnis.extend(device.senders.keys());
         }
-        if let Some(number) = networks.iter().find(|number| **number >= IDENTIFIER_END) {
-            return Err(Error::Invalid {
-                field: "VXLAN network identifier",
-                value: number.to_string(),
-                allowed: "below 16777216",
-            });
-        }
-        self.sync.replace_rules(rules(encrypted))
+        vnis.into_iter().copied().try_for_each(check_vni)?;
+        self.sync.replace_rules(ruleset(encrypted))
     }
 
     /// Compares the kernel with the last applied state.
@@ -96,98 +92,81 @@ impl PlaintextGuard {
         self.sync.repair()
     }
 
+    /// Removes the table, so that plaintext passes again.
     pub fn clear(&mut self) -> Result<Applied> {
         self.sync.clear()
     }
 }
 
-fn rules(encrypted: &EncryptedNetworks) -> Ruleset {
-    let mut rules = Ruleset::default();
-    let table = rules.table(Family::Inet, TABLE);
-    let networks = encrypted.networks.iter();
-    let elements = networks.map(|number| (identifier(*number), Value::Nothing));
-    table.map(NETWORKS, by_identifier(ValueShape::Nothing), elements.collect());
+/// Drops the VXLAN packets of encrypted networks that leave or enter the node, except on the tunnel
+/// device. That device carries no other packets, and the node does not route through it.
+fn ruleset(encrypted: &EncryptedNetworks) -> Ruleset {
+    let mut ruleset = Ruleset::default();
+    let table = ruleset.table(Family::Inet, TABLE);
+    table.add_set(NETWORKS, VNI_FORMAT, encrypted.networks.iter().copied().map(vni_key));
+    let hook = |number| Some(Hook::new("filter", number, PRIORITY_RAW));
+    let of_encrypted_network = || load_vni(encrypted.port).contains(NETWORKS, SCRATCH);
     let mut leaving = Vec::new();
     let mut entering = Vec::new();
     if let Some(device) = &encrypted.device {
-        let on_tunnel = |which| {
-            Expressions::default().interface(Register(0), which, Compare::Equal, &device.interface)
-        };
-        let drop_rest = |which| on_tunnel(which).counter().verdict(Verdict::Drop);
-        let into_tunnel = on_tunnel(Meta::OutputName).then(of_encrypted_network(encrypted.port));
-        leaving.extend([into_tunnel.verdict(Verdict::Accept), drop_rest(Meta::OutputName)]);
-        let from_tunnel = on_tunnel(Meta::InputName).then(vxlan(encrypted.port));
-        let checked = from_tunnel.lookup_verdict(SENDERS, Register(0));
-        entering.extend([checked, drop_rest(Meta::InputName)]);
-        let forwarded = vec![drop_rest(Meta::InputName), drop_rest(Meta::OutputName)];
-        let hook = Hook::new("filter", Hook::FORWARD, PRIORITY_RAW);
-        table.chain("forwarded", Some(hook), forwarded);
+        let into_tunnel = || Expressions::default().output_is(&device.interface);
+        let from_tunnel = || arriving_on(&device.interface);
+        leaving.push(into_tunnel().then(of_encrypted_network()).verdict(Verdict::Accept));
+        leaving.push(into_tunnel().count_and_drop());
+        let check_sender = load_vni(encrypted.port).lookup_verdict(SENDERS, SCRATCH);
+        entering.extend([from_tunnel().then(check_sender), from_tunnel().count_and_drop()]);
+        let forwarded = vec![from_tunnel().count_and_drop(), into_tunnel().count_and_drop()];
+        table.add_chain("forwarded", hook(Hook::FORWARD), forwarded);
         add_sender_chains(&device.senders, table);
     }
-    for (name, hook_number, mut chain) in
-        [("leaving", Hook::OUTPUT, leaving), ("entering", Hook::PREROUTING, entering)]
-    {
-        let plaintext = of_encrypted_network(encrypted.port).counter();
-        chain.push(plaintext.verdict(Verdict::Drop));
-        let hook = Hook::new("filter", hook_number, PRIORITY_RAW);
-        table.chain(name, Some(hook), chain);
-    }
-    rules
+    leaving.push(of_encrypted_network().count_and_drop());
+    entering.push(of_encrypted_network().count_and_drop());
+    table.add_chain("leaving", hook(Hook::OUTPUT), leaving);
+    table.add_chain("entering", hook(Hook::PREROUTING), entering);
+    ruleset
 }
 
 /// Adds a chain for each network, which accepts packets of its endpoints.
-fn add_sender_chains(senders: &BTreeMap<u32, BTreeSet<TunnelSender>>, table: &mut Table) {
-    /// The source address in the IPv4 header.
-    const NODE_OFFSET: u32 = 12;
+fn add_sender_chains(senders_by_vni: &BTreeMap<u32, BTreeSet<TunnelSender>>, table: &mut Table) {
     /// The inner source MAC address: after UDP, VXLAN and the destination MAC address.
-    const MAC_OFFSET: u32 = 8 + 8 + 6;
+    const MAC_OFFSET: u32 = 8 + 8 + MAC_BYTES;
+    const MAC_BYTES: u32 = 6;
+    // A key has three registers: the node's address, and the MAC address padded with zeros.
+    let print_as = print_as::joined(&[print_as::ADDRESS_V4, print_as::ETHERNET]);
+    let key_format = Format { print_as, length: 3 * REGISTER_BYTES };
     let mut chains = Elements::new();
-    for (number, senders) in senders {
-        let name = format!("senders-{number}");
-        let elements = senders.iter().map(|(node, mac)| {
-            // Zeros pad the MAC address to two registers.
-            let key = [&node.octets()[..], mac, &[0; 2]].concat();
-            (key, Value::Nothing)
-        });
-        let key = Format {
-            print_as: print_as::joined(&[print_as::ADDRESS_V4, print_as::ETHERNET]),
-            length: 12,
-        };
-        let value = ValueShape::Nothing;
-        table.map(&name, Shape { key, value }, elements.collect());
-        let known = Expressions::default()
-            .payload(Register(0), Header::Network, NODE_OFFSET, 4)
-            .payload(Register(1), Header::Transport, MAC_OFFSET, 6)
+    for (vni, senders) in senders_by_vni {
+        let name = format!("senders-{vni}");
+        let keys = senders.iter().map(|(node, mac)| [&node.octets()[..], mac, &[0; 2]].concat());
+        table.add_set(&name, key_format, keys);
+        let known = Layout::V4
+            .load_source(Expressions::default(), Register(0))
+            .payload(Register(1), Header::Transport, MAC_OFFSET, MAC_BYTES)
             .contains(&name, Register(0))
             .verdict(Verdict::Accept);
-        let other = Expressions::default().counter().verdict(Verdict::Drop);
-        table.chain(&name, None, vec![known, other]);
-        chains.insert(identifier(*number), Value::Goto(name));
+        table.add_chain(&name, None, vec![known, Expressions::default().count_and_drop()]);
+        chains.insert(vni_key(*vni), Value::Goto(name));
     }
-    table.map(SENDERS, by_identifier(ValueShape::Verdict), chains);
+    table.add_map(SENDERS, Shape { key: VNI_FORMAT, value: ValueShape::Verdict }, chains);
 }
 
-/// The key of a network in a map: the three bytes of its identifier.
-fn identifier(number: u32) -> Vec<u8> {
-    number.to_be_bytes()[1..].to_vec()
+pub(crate) fn check_vni(vni: u32) -> Result<()> {
+    if vni < 1 << (8 * VNI_FORMAT.length) {
+        return Ok(());
+    }
+    let value = vni.to_string();
+    Err(Error::Invalid { field: "VXLAN network identifier", value, allowed: "below 16777216" })
 }
 
-/// A map whose keys are network identifiers.
-fn by_identifier(value: ValueShape) -> Shape {
-    let key = Format { print_as: print_as::INTEGER, length: 3 };
-    Shape { key, value }
+/// The key of a network in a map: the three bytes of its VNI.
+pub(crate) fn vni_key(vni: u32) -> Vec<u8> {
+    vni.to_be_bytes()[1..].to_vec()
 }
 
-/// Ends the rule unless the packet is VXLAN, and loads its network identifier.
-fn vxlan(port: u16) -> Expressions {
-    const UDP: u8 = 17;
+/// Starts a rule for VXLAN packets to this port, and loads their VNI into [`SCRATCH`].
+pub(crate) fn load_vni(port: u16) -> Expressions {
     /// Eight bytes of UDP and four bytes of VXLAN flags.
-    const IDENTIFIER_OFFSET: u32 = 12;
-    let rule = Expressions::default().destination_port_is(Register(0), UDP, port);
-    rule.payload(Register(0), Header::Transport, IDENTIFIER_OFFSET, 3)
-}
-
-/// Ends the rule unless the packet is a VXLAN packet of an encrypted network.
-fn of_encrypted_network(port: u16) -> Expressions {
-    vxlan(port).contains(NETWORKS, Register(0))
+    const VNI_OFFSET: u32 = 12;
+    let vxlan = Expressions::default().destination_port_is(UDP, port);
+    vxlan.payload(SCRATCH, Header::Transport, VNI_OFFSET, VNI_FORMAT.length)
 }

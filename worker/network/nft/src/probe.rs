@@ -1,30 +1,30 @@
 //! Probes: packets that make the remaining end of a TCP connection notice that it was deleted.
 //!
-//! Once its conntrack entry is deleted, a connection is reset as soon as the remaining end sends a
-//! packet. A program that only waits for data sends none. A probe is an acknowledgment in the name
-//! of the other end with an impossible sequence number, to which the kernel must answer (RFC 9293,
-//! 3.10.7.4), as to a keepalive probe. That answer is then reset. A client whose handshake is not
-//! answered yet repeats its SYN at once.
+//! When a task ends, this crate deletes the conntrack entries of its connections. Such a connection
+//! is reset as soon as the remaining end sends a packet, but a program that only waits sends none.
+//! A probe is an acknowledgment in the name of the other end with an impossible sequence number, to
+//! which the kernel must answer (RFC 9293, 3.10.7.4), as to a keepalive probe. That answer is then
+//! reset. A client whose handshake is not answered yet repeats its SYN at once.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr, SocketAddrV4, SocketAddrV6};
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
 
 use rustix::net::{
     AddressFamily, SendFlags, SocketFlags, SocketType, ipproto, sendto, socket_with,
 };
 
-use crate::expression::{Expressions, Header, Register};
+use crate::expression::{Expressions, Header, TCP};
 
-/// `IPPROTO_TCP`
-pub(crate) const TCP: u8 = 6;
 const TCP_HEADER_BYTES: u8 = 20;
+const CHECKSUM_POSITION: std::ops::Range<usize> = 16..18;
 
 const SEND_BUFFER_BYTES: usize = 4 << 20;
 
-/// Acknowledgment number, header length, ACK flag and an empty window of a probe, from byte 8 of
-/// the TCP header. No other packet has them all, so that the packet filter knows a probe by them.
+/// The acknowledgment number ("swrm"), header length (0x50), ACK flag (0x10) and empty window of a
+/// probe. No other packet has them all, so the packet filter knows a probe by them.
 const SIGNATURE: [u8; 8] = [0x73, 0x77, 0x72, 0x6d, 0x50, 0x10, 0, 0];
+const SIGNATURE_OFFSET: u32 = 8;
 
 /// Sender and receiver of a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,53 +36,45 @@ pub(crate) struct Probe {
 
 /// Exempts probes from connection tracking, which would otherwise see new connections in them.
 pub(crate) fn untracked() -> Expressions {
-    Expressions::default()
-        .protocol_is(Register(0), TCP)
-        .payload(Register(0), Header::Transport, 8, 8)
-        .equals(Register(0), &SIGNATURE)
-        .untracked()
+    let tcp = Expressions::default().protocol_is(TCP);
+    tcp.payload_is(Header::Transport, SIGNATURE_OFFSET, &SIGNATURE).untracked()
 }
 
 /// Sockets for probes. They stay in the namespace in which they were opened.
-pub(crate) struct Prober(Vec<(AddressFamily, OwnedFd)>);
+pub(crate) struct Prober {
+    ipv4: Option<OwnedFd>,
+    ipv6: Option<OwnedFd>,
+}
 
 impl Prober {
     /// Opens the sockets for these probes in the calling thread's namespace.
     pub(crate) fn open(probes: &[Probe]) -> io::Result<Self> {
-        let is_used =
-            |family: &AddressFamily| probes.iter().any(|probe| family_of(probe.to) == *family);
-        let families = [AddressFamily::INET6, AddressFamily::INET].into_iter().filter(is_used);
-        let sockets = families.map(|family| {
+        let open_raw = |family| -> io::Result<OwnedFd> {
             // Raw packets include the IP header.
             let protocol = Some(ipproto::RAW);
             let socket = socket_with(family, SocketType::RAW, SocketFlags::CLOEXEC, protocol)?;
             // Thousands of connections can end at the same time.
             crate::socket::set_send_buffer_size(&socket, SEND_BUFFER_BYTES)?;
-            Ok((family, socket))
-        });
-        sockets.collect::<io::Result<_>>().map(Self)
+            Ok(socket)
+        };
+        let has_ipv6 = probes.iter().any(|probe| probe.to.is_ipv6());
+        let has_ipv4 = probes.iter().any(|probe| probe.to.is_ipv4());
+        let ipv6 = has_ipv6.then(|| open_raw(AddressFamily::INET6)).transpose()?;
+        let ipv4 = has_ipv4.then(|| open_raw(AddressFamily::INET)).transpose()?;
+        Ok(Self { ipv4, ipv6 })
     }
 
-    /// Sends one of the probes. Unreachable receivers are skipped.
+    /// Sends one of the probes. Errors, such as an unreachable receiver or a full buffer, are
+    /// ignored: the connection is then reset when its remaining end sends a packet.
     pub(crate) fn send(&self, probe: &Probe) {
         // The address for a raw socket has no port.
-        let to: SocketAddr = match probe.to.ip() {
-            IpAddr::V4(address) => SocketAddrV4::new(address, 0).into(),
-            IpAddr::V6(address) => SocketAddrV6::new(address, 0, 0, 0).into(),
-        };
-        let mut sockets = self.0.iter();
-        let Some((_, socket)) = sockets.find(|(family, _)| *family == family_of(to)) else {
-            return;
-        };
+        let to = SocketAddr::new(probe.to.ip(), 0);
+        let Some(socket) = (if to.is_ipv4() { &self.ipv4 } else { &self.ipv6 }) else { return };
         // Of two opposite sequence numbers, at least one is outside the window and gets an answer.
         for sequence in [0, 1 << 31] {
             let _ = sendto(socket, &packet(probe, sequence), SendFlags::DONTWAIT, &to);
         }
     }
-}
-
-fn family_of(address: SocketAddr) -> AddressFamily {
-    if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 }
 }
 
 fn packet(probe: &Probe, sequence: u32) -> Vec<u8> {
@@ -94,11 +86,11 @@ fn packet(probe: &Probe, sequence: u32) -> Vec<u8> {
     segment.extend(SIGNATURE);
     // The checksum, which is set below, and the urgent pointer.
     segment.extend([0; 4]);
-    let (mut packet, addresses) = match (from.ip(), to.ip()) {
+    let (ip_header, addresses) = match (from.ip(), to.ip()) {
         (IpAddr::V4(from), IpAddr::V4(to)) => {
             let addresses = [from.octets(), to.octets()].concat();
-            // An IPv4 header without its addresses, with a TTL of 64. The kernel fills in the
-            // length, the identification and the checksum.
+            // An IPv4 header without its addresses: version 4, five words long, with a TTL of 64.
+            // The kernel fills in the length, the identification and the checksum.
             (vec![0x45, 0, 0, 0, 0, 0, 0, 0, 64, TCP, 0, 0], addresses)
         }
         (from, to) => {
@@ -107,21 +99,20 @@ fn packet(probe: &Probe, sequence: u32) -> Vec<u8> {
                 IpAddr::V6(address) => address.octets(),
             };
             let addresses = [octets(from), octets(to)].concat();
-            // An IPv6 header without its addresses, with a hop limit of 64.
+            // An IPv6 header without its addresses: version 6, with a hop limit of 64.
             (vec![0x60, 0, 0, 0, 0, TCP_HEADER_BYTES, TCP, 64], addresses)
         }
     };
+    // The pseudo header of IPv6 differs only in zeros and in order, so it has the same sum.
     let pseudo_header = [&addresses[..], &[0, TCP, 0, TCP_HEADER_BYTES]].concat();
-    let checksum = checksum([&pseudo_header[..], &segment].concat());
-    segment[16..18].copy_from_slice(&checksum.to_be_bytes());
-    packet.extend(addresses);
-    packet.extend(segment);
-    packet
+    let tcp_checksum = checksum(&[&pseudo_header[..], &segment].concat());
+    segment[CHECKSUM_POSITION].copy_from_slice(&tcp_checksum.to_be_bytes());
+    [ip_header, addresses, segment].concat()
 }
 
 /// The Internet checksum of an even number of bytes (RFC 1071).
-fn checksum(bytes: Vec<u8>) -> u16 {
-    let words = bytes.chunks_exact(2).map(|word| u32::from(word[0]) << 8 | u32::from(word[1]));
+fn checksum(bytes: &[u8]) -> u16 {
+    let words = bytes.chunks_exact(2).map(|word| u32::from(u16::from_be_bytes([word[0], word[1]])));
     let mut sum: u32 = words.sum();
     while sum > 0xffff {
         sum = (sum & 0xffff) + (sum >> 16);

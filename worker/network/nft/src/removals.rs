@@ -3,11 +3,11 @@
 
 use std::os::fd::{AsFd, BorrowedFd};
 
-use crate::attribute::Reader;
+use crate::attribute::{Reader, nfta};
 use crate::error::Result;
 use crate::foreign::{FIREWALLD_TABLE, IPTABLES_TABLE};
-use crate::socket::{Buffer, Socket};
-use crate::transaction::{Message, NFTABLES, Responses};
+use crate::socket::{ResponseBuffer, Socket};
+use crate::transaction::{Message, NFTABLES, Responses, message_type};
 
 pub(crate) const OWN_TABLE_PREFIX: &str = "swarm-";
 
@@ -20,7 +20,8 @@ pub struct Notified {
     pub is_firewall_changed: bool,
 }
 
-/// Notifications about rule changes in one network namespace. Poll it for reading.
+/// Notifications about removed tables and changed firewalls in one network namespace. Its
+/// descriptor becomes readable when [`Self::drain`] has something to read.
 #[derive(Debug)]
 pub struct Removals {
     socket: Socket,
@@ -29,30 +30,26 @@ pub struct Removals {
 impl Removals {
     /// Listens in the network namespace of the calling thread.
     pub fn open_here() -> Result<Self> {
-        let socket = Socket::listen()?;
-        Ok(Self { socket })
+        Ok(Self { socket: Socket::open_for_notifications()? })
     }
 
     /// Reads pending notifications.
     pub fn drain(&mut self) -> Notified {
-        const TABLE_REMOVED: u16 = (NFTABLES << 8) | Message::RemoveTable as u16;
-        const TABLE_NAME: u16 = 1;
-        let mut buffer = Buffer::new();
+        const TABLE_REMOVED: u16 = message_type(NFTABLES, Message::RemoveTable as u16);
+        let mut buffer = ResponseBuffer::new();
         let mut notified = Notified::default();
         loop {
-            match self.socket.receive(&mut buffer) {
-                Ok(Some(datagram)) => {
-                    for message in Responses(datagram) {
-                        let table = Reader(message.body).string(TABLE_NAME).unwrap_or_default();
-                        notified.is_table_removed |=
-                            message.kind == TABLE_REMOVED && table.starts_with(OWN_TABLE_PREFIX);
-                        notified.is_firewall_changed |=
-                            [IPTABLES_TABLE, FIREWALLD_TABLE].contains(&table);
-                    }
-                }
+            let datagram = match self.socket.receive(&mut buffer) {
+                Ok(Some(datagram)) => datagram,
                 Ok(None) => return notified,
-                // The kernel has dropped notifications, so anything may have changed.
+                // An error, usually `ENOBUFS`, means lost notifications: anything may have changed.
                 Err(_) => return Notified { is_table_removed: true, is_firewall_changed: true },
+            };
+            for message in Responses(datagram) {
+                let Some(table) = Reader(message.body).string(nfta::TABLE_NAME) else { continue };
+                let is_own = table.starts_with(OWN_TABLE_PREFIX);
+                notified.is_table_removed |= is_own && message.kind == TABLE_REMOVED;
+                notified.is_firewall_changed |= [IPTABLES_TABLE, FIREWALLD_TABLE].contains(&table);
             }
         }
     }

@@ -6,22 +6,24 @@
 //! looks at them, and the caller provides routes for this mark. No packet is routed with it.
 
 use crate::error::Result;
-use crate::expression::{Compare, Expressions, Meta, Register, Verdict};
+use crate::expression::{Expressions, Meta, SCRATCH, Verdict, arriving_on};
 use crate::ruleset_sync::{Applied, Difference, RulesetSync};
 use crate::table::{Family, Hook, Ruleset};
 
 const TABLE: &str = "swarm-reverse-path";
 
+/// The packet mark for which the caller provides routes. Its bytes are "SW" in ASCII.
 pub const MARK: u32 = 0x0000_5357;
 const NO_MARK: u32 = 0;
 
 /// Priority of the chain `filter_PREROUTING` of firewalld.
 const PRIORITY_FIREWALLD: i32 = 10;
 
-/// The bridges of a node by their names.
+/// The names of a node's bridges.
 #[derive(Clone, Copy, Debug)]
 pub struct Bridges<'a> {
     pub ingress: &'a str,
+    /// The start of the names of overlay bridges.
     pub overlay_prefix: &'a str,
     /// The bridge through which tasks reach external networks. Its name also begins with
     /// `overlay_prefix`, but the node has routes to it, so its packets need no mark.
@@ -37,28 +39,26 @@ pub struct ReversePath {
 impl ReversePath {
     /// Prepares the rules for the calling thread's network namespace. Nothing changes there yet.
     pub fn open_here() -> Result<Self> {
-        let sync = RulesetSync::without_services(None, TABLE)?;
-        Ok(Self { sync })
+        Ok(Self { sync: RulesetSync::for_fixed_rules(None, TABLE)? })
     }
 
+    /// Marks packets before firewalld's chain and unmarks them after it. Marks of others stay.
     pub fn install(&mut self, bridges: Bridges<'_>) -> Result<Applied> {
-        let rule = Expressions::default;
-        let input = Meta::InputName;
-        let from = |name| rule().interface(Register(0), input, Compare::Equal, name);
-        let from_overlay =
-            rule().interface_prefix(Register(0), input, Compare::Equal, bridges.overlay_prefix);
-        let mark = vec![
-            from(bridges.outbound).verdict(Verdict::Accept),
-            change_mark(from(bridges.ingress), NO_MARK, MARK),
+        let prefix = bridges.overlay_prefix.as_bytes();
+        let from_overlay = Expressions::default().meta_starts_with(Meta::InputName, prefix);
+        let mark_rules = vec![
+            // This rule must come first, because the outbound bridge has the prefix too.
+            arriving_on(bridges.outbound).verdict(Verdict::Accept),
+            change_mark(arriving_on(bridges.ingress), NO_MARK, MARK),
             change_mark(from_overlay, NO_MARK, MARK),
         ];
+        let unmark_rules = vec![change_mark(Expressions::default(), MARK, NO_MARK)];
         let hook = |priority| Some(Hook::new("filter", Hook::PREROUTING, priority));
-        let mut rules = Ruleset::default();
-        let table = rules.table(Family::V6, TABLE);
-        table.chain("before", hook(PRIORITY_FIREWALLD - 1), mark);
-        let unmark = vec![change_mark(rule(), MARK, NO_MARK)];
-        table.chain("after", hook(PRIORITY_FIREWALLD + 1), unmark);
-        self.sync.replace_rules(rules)
+        let mut ruleset = Ruleset::default();
+        let table = ruleset.table(Family::V6, TABLE);
+        table.add_chain("before", hook(PRIORITY_FIREWALLD - 1), mark_rules);
+        table.add_chain("after", hook(PRIORITY_FIREWALLD + 1), unmark_rules);
+        self.sync.replace_rules(ruleset)
     }
 
     /// Restores the last applied state. Returns the differences.
@@ -73,8 +73,6 @@ impl ReversePath {
 
 /// Sets the mark of a packet to `new`, but only if it is `old`.
 fn change_mark(rule: Expressions, old: u32, new: u32) -> Expressions {
-    rule.meta(Register(0), Meta::Mark)
-        .equals(Register(0), &old.to_ne_bytes())
-        .constant(Register(0), &new.to_ne_bytes())
-        .set_meta(Meta::Mark, Register(0))
+    let has_old = rule.load_meta(SCRATCH, Meta::Mark).equals(SCRATCH, &old.to_ne_bytes());
+    has_old.constant(SCRATCH, &new.to_ne_bytes()).set_meta(Meta::Mark, SCRATCH)
 }

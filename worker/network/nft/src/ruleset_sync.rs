@@ -1,8 +1,9 @@
-//! Synchronizes the tables of one component in one namespace with the kernel.
+//! Synchronizes the tables of one component, such as the balancer, with the kernel of a namespace.
 //!
-//! The desired state is a base of fixed rules, and services. It is remembered, so that a change
-//! needs no reading and sends only the difference, in one transaction. Afterwards the connections
-//! that have lost their backend are deleted.
+//! The desired state is a *base* of fixed rules, and *services*, each of which leads the *flows*
+//! (connections) to its *frontend* address to one of its *backends*. This state is remembered, so
+//! that a change needs no reading and sends only the difference, in one transaction. Afterwards the
+//! *stale* flows, which have lost their backend, are deleted.
 //!
 //! ```text
 //! first replace                  reads the tables, perhaps of an earlier process, and adapts them
@@ -16,7 +17,7 @@ use std::os::fd::BorrowedFd;
 
 use crate::backend_chain::BackendChain;
 use crate::change::{
-    Operation, TableChange, change_chain, change_elements, difference, encode, order,
+    Operation, TableChange, diff_chain, diff_elements, difference, encode, sort_changes,
 };
 use crate::compile::{Compiled, MAPS, compile};
 use crate::conntrack::{self, Flow, Search, Survivor};
@@ -41,7 +42,7 @@ pub struct Applied {
     pub was_compared: bool,
 }
 
-/// Differences between the kernel and the desired state, as changes that would repair them.
+/// Differences between the kernel and the desired state, as descriptions of the repairs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Difference(pub Vec<String>);
 
@@ -64,6 +65,9 @@ pub struct Size {
 /// Maximum number of attempts to read a consistent state.
 const READS_MAX: u32 = 20;
 
+/// Number of services that share each backend chain, which selects a backend for a flow.
+type ChainUsers = BTreeMap<(Family, BackendChain), usize>;
+
 #[derive(Debug)]
 pub(crate) struct RulesetSync {
     socket: Socket,
@@ -78,14 +82,14 @@ pub(crate) struct RulesetSync {
     is_installed: bool,
     /// Changed services with their previous state. An entry stays until the connections that lost
     /// their backend in that change are deleted.
-    unchecked: Vec<(Frontend, Option<Service>)>,
-    /// Addresses whose connections must be deleted after the next change.
+    pending_cleanups: Vec<(Frontend, Option<Service>)>,
+    /// Addresses of ended tasks, whose connections must be deleted after the next change.
     ended: BTreeSet<IpAddr>,
 }
 
 impl RulesetSync {
     /// Like [`Self::open`], for a component that only has fixed rules and thus needs no seed.
-    pub(crate) fn without_services(
+    pub(crate) fn for_fixed_rules(
         namespace: Option<BorrowedFd<'_>>,
         table: &'static str,
     ) -> Result<Self> {
@@ -110,15 +114,15 @@ impl RulesetSync {
             services: Services::new(),
             chain_users: ChainUsers::new(),
             is_installed: false,
-            unchecked: Vec::new(),
+            pending_cleanups: Vec::new(),
             ended: BTreeSet::new(),
         })
     }
 
     /// Whether deleting the stale connections of an earlier change has failed. The next
     /// [`Self::replace`] tries again.
-    pub(crate) fn is_unfinished(&self) -> bool {
-        !self.unchecked.is_empty() || !self.ended.is_empty()
+    pub(crate) fn has_stale_flows(&self) -> bool {
+        !self.pending_cleanups.is_empty() || !self.ended.is_empty()
     }
 
     /// Sets the addresses whose connections the next change deletes.
@@ -145,23 +149,24 @@ impl RulesetSync {
         }
         let (service_changes, chain_users) = self.plan_services(&changed);
         changes.extend(service_changes);
-        order(&mut changes);
+        sort_changes(&mut changes);
         self.install(changes, &changed, chain_users, Some(base))
     }
 
+    /// Like [`Self::replace`], without services.
     pub(crate) fn replace_rules(&mut self, base: Ruleset) -> Result<Applied> {
         self.replace(base, Services::new())
     }
 
-    /// Adds the elements of `more` to the maps of the base that have the same names.
-    pub(crate) fn add_elements(&mut self, more: Ruleset) -> Result<Applied> {
+    /// Adds the elements of the maps in `additions` to the base, which must have these maps.
+    pub(crate) fn add_elements(&mut self, additions: Ruleset) -> Result<Applied> {
         let mut changes = Vec::new();
-        for (name, table) in more.tables {
-            let (family, table_name) = &name;
+        for (table_key, table) in additions.tables {
+            let (family, table_name) = &table_key;
             let maps = &mut self.base.table(*family, table_name).maps;
-            for (map, added) in table.maps {
-                change_elements(&name, &map, &Elements::new(), &added.elements, &mut changes);
-                maps.entry(map).and_modify(|entry| entry.elements.extend(added.elements));
+            for (name, added) in table.maps {
+                diff_elements(&table_key, &name, &Elements::new(), &added.elements, &mut changes);
+                maps.entry(name).and_modify(|map| map.elements.extend(added.elements));
             }
         }
         self.install(changes, &BTreeMap::new(), ChainUsers::new(), None)
@@ -200,27 +205,28 @@ impl RulesetSync {
         for (frontend, after) in changed {
             let before = self.services.get(frontend).map(|old| compile(frontend, old, self.seed));
             let after = after.as_ref().map(|new| compile(frontend, new, self.seed));
-            for (compiled, step) in [(&before, -1), (&after, 1)] {
-                if let Some(chain) = compiled.as_ref().and_then(Compiled::shared_chain) {
-                    *users_after.entry(chain).or_insert(users_before(chain)) += step;
-                }
+            if let Some(chain) = before.as_ref().and_then(Compiled::shared_chain) {
+                *users_after.entry(chain).or_insert(users_before(chain)) -= 1;
             }
-            plan_one(self.table, before.as_ref(), after.as_ref(), &mut changes);
+            if let Some(chain) = after.as_ref().and_then(Compiled::shared_chain) {
+                *users_after.entry(chain).or_insert(users_before(chain)) += 1;
+            }
+            plan_service(self.table, before.as_ref(), after.as_ref(), &mut changes);
         }
         for (&(family, chain), &users) in &users_after {
-            let name = (family, self.table.to_owned());
-            plan_backend_chain(&name, chain, (users_before((family, chain)), users), &mut changes);
+            let table = (family, self.table.to_owned());
+            plan_backend_chain(&table, chain, (users_before((family, chain)), users), &mut changes);
         }
-        order(&mut changes);
+        sort_changes(&mut changes);
         (changes, users_after)
     }
 
-    /// Sends `changes`, then records `changed`, `chain_users` and a new `base`. If the kernel state
-    /// is unknown or differs from the last applied one, compares and repairs everything instead.
+    /// Sends `changes`, then records `new_services`, `chain_users` and a new `base`. If the kernel
+    /// state is unknown or differs from the last applied one, compares and repairs all instead.
     fn install(
         &mut self,
         changes: Vec<TableChange>,
-        changed: &BTreeMap<Frontend, Option<Service>>,
+        new_services: &BTreeMap<Frontend, Option<Service>>,
         chain_users: ChainUsers,
         base: Option<Ruleset>,
     ) -> Result<Applied> {
@@ -239,31 +245,33 @@ impl RulesetSync {
             Applied { changes: changes.len(), bytes, ..Applied::default() }
         } else {
             let mut services = self.services.clone();
-            merge(&mut services, changed);
+            merge(&mut services, new_services);
             let base = base.unwrap_or_else(|| self.base.clone());
-            let applied = self.apply_differences(&base, &services)?;
+            let applied = self.read_and_repair(&base, &services)?;
             self.base = base;
             applied
         };
         // The rules are in force from here on, even if deleting connections fails.
         self.is_installed = true;
-        let earlier_count = self.unchecked.len();
-        for (frontend, after) in changed {
+        // After a failed cleanup, a repeated change must not make the list grow.
+        let earlier_count = self.pending_cleanups.len();
+        for (frontend, after) in new_services {
             let before = match after {
                 Some(after) => self.services.insert(*frontend, after.clone()),
                 None => self.services.remove(frontend),
             };
             let entry = (*frontend, before);
-            if !self.unchecked[..earlier_count].contains(&entry) {
-                self.unchecked.push(entry);
+            if !self.pending_cleanups[..earlier_count].contains(&entry) {
+                self.pending_cleanups.push(entry);
             }
         }
         self.chain_users.extend(chain_users);
         self.chain_users.retain(|_, services| *services > 0);
-        applied.flows_forgotten = self.forget_stale()?;
+        applied.flows_forgotten = self.delete_stale_flows()?;
         Ok(applied)
     }
 
+    /// Installs a state without relying on the remembered one: `install` reads the kernel first.
     fn compare_and_install(&mut self, base: Ruleset, services: Services) -> Result<Applied> {
         let changed = changed_services(&self.services, &services);
         let (_, chain_users) = self.plan_services(&changed);
@@ -272,7 +280,7 @@ impl RulesetSync {
     }
 
     /// Reads the kernel state and applies the desired one.
-    fn apply_differences(&mut self, base: &Ruleset, services: &Services) -> Result<Applied> {
+    fn read_and_repair(&mut self, base: &Ruleset, services: &Services) -> Result<Applied> {
         let changes = self.compare(base, services)?;
         let transaction = encode(&changes);
         let bytes = transaction.len();
@@ -284,53 +292,55 @@ impl RulesetSync {
     /// insertions, a dump can miss elements, so a difference only counts if it was seen twice.
     fn compare(&mut self, base: &Ruleset, services: &Services) -> Result<Vec<TableChange>> {
         let desired = desired(base, services, self.table, self.seed);
-        let mut last = None;
+        let mut earlier = None;
         for _ in 0..READS_MAX {
             let found = dump::read(&mut self.socket, &[self.table])?;
             let changes = difference(&found, &desired);
-            if changes.is_empty() || found.tables.is_empty() || last.as_ref() == Some(&changes) {
+            // If no table exists, there is no map whose elements the dump could have missed.
+            if changes.is_empty() || found.tables.is_empty() || earlier.as_ref() == Some(&changes) {
                 return Ok(changes);
             }
-            last = Some(changes);
+            earlier = Some(changes);
         }
         Err(Error::Unstable { what: "reading rules", tries: READS_MAX })
     }
 
     /// Deletes the connections that have lost their other end. After an error, the next change
     /// repeats it.
-    fn forget_stale(&mut self) -> Result<usize> {
+    fn delete_stale_flows(&mut self) -> Result<usize> {
         let services = &self.services;
         let ended = &self.ended;
         let suspects: Vec<_> = self
-            .unchecked
+            .pending_cleanups
             .iter()
             .map(|(frontend, before)| (frontend, before.as_ref(), services.get(frontend)))
             .filter(|(frontend, before, after)| {
                 conntrack::can_become_stale(frontend, *before, *after)
             })
             .collect();
-        let mut forgotten = 0;
+        let mut deleted_count = 0;
         if !suspects.is_empty() || !ended.is_empty() {
+            // Established TCP connections keep their backend, unless a task has ended.
             let has_udp = suspects.iter().any(|(frontend, ..)| frontend.carries_udp());
             let search =
                 if has_udp || !ended.is_empty() { Search::All } else { Search::Unanswered };
-            forgotten = conntrack::delete_flows(&mut self.socket, search, |flow| {
-                let mut suspects = suspects.iter();
+            deleted_count = conntrack::delete_flows(&mut self.socket, search, |flow| {
+                // The survivor is the end of the connection that is notified.
                 flow.survivor_of_ended(ended).or_else(|| {
-                    suspects.find_map(|(frontend, before, after)| {
+                    suspects.iter().find_map(|(frontend, before, after)| {
                         flow.survivor_of_change(frontend, *before, *after)
                     })
                 })
             })?;
         }
-        self.unchecked.clear();
+        self.pending_cleanups.clear();
         self.ended.clear();
-        Ok(forgotten)
+        Ok(deleted_count)
     }
 
-    /// Deletes the connections for which `is_over` returns true, and notifies their clients.
-    pub(crate) fn forget(&mut self, is_over: impl Fn(&Flow) -> bool) -> Result<usize> {
-        let survivor = |flow: &Flow| is_over(flow).then_some(Survivor::Client);
+    /// Deletes the connections for which `is_stale` returns true, and notifies their clients.
+    pub(crate) fn delete_flows(&mut self, is_stale: impl Fn(&Flow) -> bool) -> Result<usize> {
+        let survivor = |flow: &Flow| is_stale(flow).then_some(Survivor::Client);
         conntrack::delete_flows(&mut self.socket, Search::All, survivor)
     }
 
@@ -392,28 +402,25 @@ fn merge(services: &mut Services, changed: &BTreeMap<Frontend, Option<Service>>)
     }
 }
 
-/// Number of services that share each backend chain, which selects a backend for a connection.
-type ChainUsers = BTreeMap<(Family, BackendChain), isize>;
-
+/// Appends the changes for a backend chain whose number of services changes.
 fn plan_backend_chain(
     table: &TableName,
     backend_chain: BackendChain,
-    (before, after): (isize, isize),
+    (users_before, users_after): (usize, usize),
     changes: &mut Vec<TableChange>,
 ) {
     let (family, _) = *table;
     let name = backend_chain.to_string();
-    let chain = |services: isize| {
-        let services = usize::try_from(services).unwrap_or(0);
-        (services > 0).then(|| backend_chain.chain(family, services))
-    };
-    let operation = match (before > 0, after > 0) {
-        (false, true) => Some(Operation::AddMap(name.clone(), backend_chain.shape(family))),
-        (true, false) => Some(Operation::RemoveMap(name.clone())),
-        (true, true) | (false, false) => None,
+    let chain_for = |users: usize| (users > 0).then(|| backend_chain.chain(family, users));
+    let before = chain_for(users_before);
+    let after = chain_for(users_after);
+    let operation = match (&before, &after) {
+        (None, Some(_)) => Some(Operation::AddMap(name.clone(), backend_chain.shape(family))),
+        (Some(_), None) => Some(Operation::RemoveMap(name.clone())),
+        (Some(_), Some(_)) | (None, None) => None,
     };
     changes.extend(operation.map(|operation| TableChange { table: table.clone(), operation }));
-    plan_chain(table, &name, chain(before).as_ref(), chain(after).as_ref(), changes);
+    plan_chain(table, &name, before.as_ref(), after.as_ref(), changes);
 }
 
 fn plan_chain(
@@ -424,60 +431,54 @@ fn plan_chain(
     changes: &mut Vec<TableChange>,
 ) {
     if let Some(after) = after {
-        change_chain(table, chain, before, after, changes);
+        diff_chain(table, chain, before, after, changes);
     } else if before.is_some() {
         let chain = chain.to_owned();
         for operation in [Operation::FlushChain(chain.clone()), Operation::RemoveChain(chain)] {
-            let table = table.clone();
-            changes.push(TableChange { table, operation });
+            changes.push(TableChange { table: table.clone(), operation });
         }
     }
 }
 
 /// Appends the changes for one service: its backends, its map entry, and its guard: the chain
 /// that checks the incoming interface.
-fn plan_one(
+fn plan_service(
     table: &str,
     before: Option<&Compiled>,
     after: Option<&Compiled>,
     changes: &mut Vec<TableChange>,
 ) {
     let Some(any_version) = after.or(before) else { return };
-    let name = (any_version.family, table.to_owned());
-    for compiled in [before, after].into_iter().flatten() {
-        let Some(backend_chain) = compiled.backend_chain else { continue };
-        let backends_of = |other: Option<&Compiled>| {
-            other
-                .filter(|other| other.backend_chain == Some(backend_chain))
-                .map_or_else(Elements::new, |other| other.backends.clone())
+    let table_key = (any_version.family, table.to_owned());
+    let versions = [before, after].into_iter().flatten();
+    let mut backend_chains: Vec<_> = versions.filter_map(|version| version.backend_chain).collect();
+    backend_chains.dedup();
+    for backend_chain in backend_chains {
+        let backends_of = |version: Option<&Compiled>| {
+            let in_chain = version.filter(|version| version.backend_chain == Some(backend_chain));
+            in_chain.map_or_else(Elements::new, |version| version.backends.clone())
         };
         let map = backend_chain.to_string();
-        change_elements(&name, &map, &backends_of(before), &backends_of(after), changes);
-        // If both versions use the same chain, a second round would repeat these changes.
-        if before.map(|old| old.backend_chain) == after.map(|new| new.backend_chain) {
-            break;
-        }
+        diff_elements(&table_key, &map, &backends_of(before), &backends_of(after), changes);
     }
     for (map, _) in MAPS {
-        let entry = |compiled: Option<&Compiled>| {
-            let entry = compiled.map(|compiled| compiled.entry.clone());
-            entry
-                .filter(|(entry_map, ..)| *entry_map == map)
-                .map_or_else(Elements::new, |(_, key, value)| Elements::from([(key, value)]))
+        let entry_of = |version: Option<&Compiled>| {
+            let in_map = version.filter(|version| version.entry_map == map);
+            in_map.map_or_else(Elements::new, |version| version.entry.clone())
         };
-        change_elements(&name, map, &entry(before), &entry(after), changes);
+        diff_elements(&table_key, map, &entry_of(before), &entry_of(after), changes);
     }
     let old_guard = before.and_then(|compiled| compiled.guard.as_ref());
     let new_guard = after.and_then(|compiled| compiled.guard.as_ref());
     if let Some((guard_name, _)) = new_guard.or(old_guard) {
         let old_chain = old_guard.map(|(_, chain)| chain);
         let new_chain = new_guard.map(|(_, chain)| chain);
-        plan_chain(&name, guard_name, old_chain, new_chain, changes);
+        plan_chain(&table_key, guard_name, old_chain, new_chain, changes);
     }
 }
 
 /// Returns the complete desired state.
-fn desired(base: &Ruleset, services: &Services, name: &str, seed: u64) -> Ruleset {
+fn desired(base: &Ruleset, services: &Services, table_name: &str, seed: u64) -> Ruleset {
     let mut desired = base.clone();
     let mut chain_users = ChainUsers::new();
     for (frontend, service) in services {
@@ -485,10 +486,9 @@ fn desired(base: &Ruleset, services: &Services, name: &str, seed: u64) -> Rulese
         if let Some(chain) = compiled.shared_chain() {
             *chain_users.entry(chain).or_default() += 1;
         }
-        let table = desired.table(compiled.family, name);
-        let (map, key, value) = compiled.entry;
-        if let Some(map) = table.maps.get_mut(map) {
-            map.elements.insert(key, value);
+        let table = desired.table(compiled.family, table_name);
+        if let Some(map) = table.maps.get_mut(compiled.entry_map) {
+            map.elements.extend(compiled.entry);
         }
         if let Some(backend_chain) = compiled.backend_chain {
             let map = table.maps.entry(backend_chain.to_string()).or_insert_with(|| Map {
@@ -499,10 +499,9 @@ fn desired(base: &Ruleset, services: &Services, name: &str, seed: u64) -> Rulese
         }
         table.chains.extend(compiled.guard);
     }
-    for ((family, backend_chain), services) in chain_users {
-        let chain = backend_chain.chain(family, services.unsigned_abs());
-        let table = desired.table(family, name);
-        table.chains.insert(backend_chain.to_string(), chain);
+    for ((family, backend_chain), users) in chain_users {
+        let chain = backend_chain.chain(family, users);
+        desired.table(family, table_name).chains.insert(backend_chain.to_string(), chain);
     }
     desired
 }

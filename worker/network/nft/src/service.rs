@@ -8,9 +8,10 @@ use crate::error::{Error, Result};
 
 pub type Services = BTreeMap<Frontend, Service>;
 
-/// Maximum number of slots per service: the map entries that its backends share by weight. Services
-/// with more backends are rejected, and finer weights are rounded: see [`Backend::weight`].
+/// Maximum number of map entries that the backends of a service share by weight. (These *slots* are
+/// not those of tasks.) More backends are rejected, and finer weights are rounded.
 pub const SLOTS_MAX: usize = 4096;
+const _: () = assert!(SLOTS_MAX == 4096, "an error message states this number");
 
 /// A transport protocol with ports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -95,10 +96,10 @@ impl Frontend {
 
 impl fmt::Display for Frontend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (self.address.is_unspecified(), self.port) {
-            (true, Some(port)) => write!(f, "published-{port}"),
-            (_, Some(port)) => write!(f, "{}-{port}", self.address),
-            (_, None) => write!(f, "{}", self.address),
+        match self.port {
+            Some(port) if self.address.is_unspecified() => write!(f, "published-{port}"),
+            Some(port) => write!(f, "{}-{port}", self.address),
+            None => write!(f, "{}", self.address),
         }
     }
 }
@@ -175,7 +176,7 @@ impl Service {
     }
 
     /// Whether this address is a backend, regardless of its weight.
-    pub(crate) fn has(&self, address: IpAddr) -> bool {
+    pub(crate) fn has_backend(&self, address: IpAddr) -> bool {
         self.backends.iter().any(|backend| backend.address == address)
     }
 
@@ -188,10 +189,10 @@ impl Service {
 
     /// Checks for values that the kernel cannot represent.
     pub(crate) fn check(&self, frontend: &Frontend) -> Result<()> {
+        const VALID_PORTS: &str = "a port is 1 to 65535";
         let invalid = |field, value: String, allowed| Err(Error::Invalid { field, value, allowed });
         if frontend.port.is_some_and(|port| port.number == 0) {
-            let allowed = "a port is 1 to 65535";
-            return invalid("port of a frontend", "0".to_owned(), allowed);
+            return invalid("port of a frontend", "0".to_owned(), VALID_PORTS);
         }
         if self.backends.len() > SLOTS_MAX {
             let count = self.backends.len().to_string();
@@ -203,8 +204,7 @@ impl Service {
                 return invalid("address of a backend", backend.address.to_string(), allowed);
             }
             if backend.port == Some(0) {
-                let allowed = "a port is 1 to 65535";
-                return invalid("port of a backend", "0".to_owned(), allowed);
+                return invalid("port of a backend", "0".to_owned(), VALID_PORTS);
             }
             if frontend.port.is_none() && backend.port.is_some() {
                 let allowed = "only a frontend with a port can be given another one";
@@ -218,9 +218,9 @@ impl Service {
     }
 }
 
-/// Interface names have 1 to 15 bytes without slashes and spaces.
+/// Checks an interface name. It must fit into `IFNAMSIZ` bytes with its terminating zero.
 pub(crate) fn check_interface(name: &str) -> Result<()> {
-    let fits = (1..=15).contains(&name.len());
+    let fits = (1..libc::IFNAMSIZ).contains(&name.len());
     if fits && !name.contains(['/', '\0', ' ']) {
         return Ok(());
     }

@@ -8,11 +8,14 @@ use crate::table::fnv1a;
 /// Sizes of lookup tables. They are primes, so that steps of any fixed length visit every slot.
 const TABLE_SIZES: [usize; 7] = [61, 127, 251, 509, 1021, 2039, 4093];
 
-/// Desired table slots per backend; limits the inequality between backends.
+/// Desired table slots per backend. More slots distribute clients more evenly.
 const SLOTS_PER_BACKEND: usize = 16;
 
-/// Returns the backends in slot order; empty if none accepts connections. `seed` shuffles them,
-/// so that namespaces do not all start with the same backend.
+const POSITION_SEED: u64 = 1;
+const STRIDE_SEED: u64 = 2;
+
+/// Returns the backends in slot order, ignoring duplicates; empty if none accepts connections.
+/// Without affinity, `seed` shuffles them, so that namespaces start with different backends.
 pub(crate) fn slots(service: &Service, seed: u64) -> Vec<Backend> {
     let mut serving: Vec<Backend> = service.serving().into_iter().copied().collect();
     match service.affinity {
@@ -22,6 +25,7 @@ pub(crate) fn slots(service: &Service, seed: u64) -> Vec<Backend> {
             weighted_round_robin(&serving)
         }
         Affinity::SourceAddress => {
+            // All nodes must send a client to the same backend, so the seed is not used.
             serving.sort();
             serving.dedup();
             lookup_table(&serving)
@@ -29,33 +33,32 @@ pub(crate) fn slots(service: &Service, seed: u64) -> Vec<Backend> {
     }
 }
 
-/// Smooth weighted round-robin: in each step every backend gains its share, and the one with the
-/// highest credit takes the slot.
+/// Smooth weighted round-robin: in each step every backend gains its share as credit. The one with
+/// the highest credit takes the slot, and pays the total of all shares.
 fn weighted_round_robin(backends: &[Backend]) -> Vec<Backend> {
-    let shares = shares(backends, SLOTS_MAX);
+    let shares = slot_shares(backends, SLOTS_MAX);
     if shares.iter().all(|share| *share == 1) {
         return backends.to_vec();
     }
     let total: i64 = shares.iter().sum();
-    let mut credit = vec![0; shares.len()];
+    let mut credits = vec![0; shares.len()];
     let mut slots = Vec::new();
     for _ in 0..total {
-        for (credit, share) in credit.iter_mut().zip(&shares) {
+        for (credit, share) in credits.iter_mut().zip(&shares) {
             *credit += share;
         }
         // `max_by_key` returns the last maximum, so reversing selects the first backend in a tie.
-        let best = (0..credit.len()).rev().max_by_key(|index| credit[*index]);
-        if let Some(best) = best {
-            credit[best] -= total;
-            slots.push(backends[best]);
-        }
+        let best = (0..credits.len()).rev().max_by_key(|index| credits[*index]);
+        let winner = best.expect("a total above zero has a backend");
+        credits[winner] -= total;
+        slots.push(backends[winner]);
     }
     slots
 }
 
-/// Divides the weights by their greatest common divisor, and scales them down if necessary. Every
-/// backend keeps at least one slot.
-fn shares(backends: &[Backend], total_max: usize) -> Vec<i64> {
+/// The number of slots for each backend, at least one: its weight divided by the greatest common
+/// divisor, and scaled down if the sum would exceed `total_max`.
+fn slot_shares(backends: &[Backend], total_max: usize) -> Vec<i64> {
     let divisor = backends.iter().fold(0, |divisor, backend| gcd(divisor, backend.weight)).max(1);
     let weights: Vec<u64> =
         backends.iter().map(|backend| u64::from(backend.weight / divisor)).collect();
@@ -83,24 +86,24 @@ fn lookup_table(backends: &[Backend]) -> Vec<Backend> {
         return Vec::new();
     }
     let largest = TABLE_SIZES[TABLE_SIZES.len() - 1];
-    let turns = repeated_indices(&shares(backends, largest));
+    let turns = claim_order(&slot_shares(backends, largest));
     let wanted = backends.len() * SLOTS_PER_BACKEND;
     let size =
         TABLE_SIZES.into_iter().find(|size| *size >= wanted.max(turns.len())).unwrap_or(largest);
     let mut table: Vec<Option<Backend>> = vec![None; size];
-    // The next position and the stride of each backend, from two hashes with different seeds.
-    let mut walks: Vec<(usize, usize)> = backends
-        .iter()
-        .map(|backend| (hash_below(*backend, 1, size), 1 + hash_below(*backend, 2, size - 1)))
-        .collect();
+    // Each backend walks from its own position with its own stride, which two hashes determine.
+    let start_of = |backend: &Backend| hash_below(*backend, POSITION_SEED, size);
+    let mut positions: Vec<usize> = backends.iter().map(start_of).collect();
+    let stride_of = |backend: &Backend| 1 + hash_below(*backend, STRIDE_SEED, size - 1);
+    let strides: Vec<usize> = backends.iter().map(stride_of).collect();
     let mut free = size;
     for index in turns.iter().cycle() {
         if free == 0 {
             break;
         }
-        let (position, stride) = &mut walks[*index];
+        let position = &mut positions[*index];
         while table[*position].is_some() {
-            *position = (*position + *stride) % size;
+            *position = (*position + strides[*index]) % size;
         }
         table[*position] = Some(backends[*index]);
         free -= 1;
@@ -109,7 +112,7 @@ fn lookup_table(backends: &[Backend]) -> Vec<Backend> {
 }
 
 /// The order in which backends claim slots: shares of `[3, 1]` give the indices `[0, 1, 0, 0]`.
-fn repeated_indices(shares: &[i64]) -> Vec<usize> {
+fn claim_order(shares: &[i64]) -> Vec<usize> {
     let rounds = shares.iter().max().copied().unwrap_or(0);
     (0..rounds)
         .flat_map(|round| (0..shares.len()).filter(move |index| shares[*index] > round))
@@ -122,8 +125,7 @@ fn hash_below(backend: Backend, seed: u64, size: usize) -> usize {
 
 /// Returns a hash that is equal everywhere for the same backend and seed.
 fn backend_hash(backend: Backend, seed: u64) -> u64 {
-    let mut bytes = Vec::with_capacity(26);
-    bytes.extend_from_slice(&seed.to_be_bytes());
+    let mut bytes = seed.to_be_bytes().to_vec();
     bytes.extend(address_bytes(backend.address));
     bytes.extend_from_slice(&backend.port.unwrap_or(0).to_be_bytes());
     // FNV maps similar addresses to similar values; the finalizer of splitmix64 separates them.

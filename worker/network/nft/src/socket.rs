@@ -14,16 +14,24 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::error::{Error, Result};
 
-/// Size of the receive buffer; the kernel only allocates what it needs.
+const NO_GROUPS: u32 = 0;
+
+/// Size of the kernel's receive buffer for a socket; it only allocates what it needs.
 const RECEIVE_BUFFER_BYTES: usize = 16 << 20;
 
 /// Largest datagram of a dump; errors are smaller.
 const DATAGRAM_BYTES_MAX: usize = 64 << 10;
 
-/// Buffer for a response. Each operation has its own, so that long-lived sockets hold no memory.
-pub(crate) struct Buffer(Vec<u8>);
+/// Room in the send buffer for the kernel's own data about a datagram.
+const SEND_OVERHEAD_BYTES: usize = 4096;
 
-impl Buffer {
+/// As a local port ID, lets the kernel choose one. As a destination, stands for the kernel.
+const KERNEL_PORT: u32 = 0;
+
+/// Buffer for a response. Each operation has its own, so that long-lived sockets hold no memory.
+pub(crate) struct ResponseBuffer(Vec<u8>);
+
+impl ResponseBuffer {
     pub(crate) fn new() -> Self {
         Self(vec![0; DATAGRAM_BYTES_MAX])
     }
@@ -33,33 +41,34 @@ impl Buffer {
 #[derive(Debug)]
 pub(crate) struct Socket {
     fd: OwnedFd,
-    /// The largest size that was requested so far.
+    /// The largest size of the send buffer that was requested so far.
     send_buffer_bytes: usize,
 }
 
 impl Socket {
     /// Opens a socket in the calling thread's namespace.
     pub(crate) fn open() -> Result<Self> {
-        const NO_GROUPS: u32 = 0;
         Self::new(NO_GROUPS).map_err(|source| Error::Open { source })
     }
 
-    /// Opens a socket for notifications about rule changes.
-    pub(crate) fn listen() -> Result<Self> {
-        /// `NFNLGRP_NFTABLES` is group 7.
-        const CHANGES: u32 = 1 << 6;
-        Self::new(CHANGES).map_err(|source| Error::Open { source })
+    pub(crate) fn open_for_notifications() -> Result<Self> {
+        const NFNLGRP_NFTABLES: u32 = 7;
+        Self::new(1 << (NFNLGRP_NFTABLES - 1)).map_err(|source| Error::Open { source })
     }
 
     /// Opens a socket in a network namespace.
     pub(crate) fn open_in(namespace: BorrowedFd<'_>) -> Result<Self> {
-        inside(namespace, Self::open)
+        run_in_namespace(namespace, Self::open)
     }
 
     /// Runs `work` in the socket's network namespace.
-    pub(crate) fn inside<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
-        let namespace = namespace_of(self.fd.as_fd());
-        inside(namespace.map_err(|source| Error::EnterNamespace { source })?.as_fd(), work)
+    pub(crate) fn in_own_namespace<T: Send>(
+        &self,
+        work: impl FnOnce() -> Result<T> + Send,
+    ) -> Result<T> {
+        let namespace =
+            namespace_of(self.fd.as_fd()).map_err(|source| Error::EnterNamespace { source })?;
+        run_in_namespace(namespace.as_fd(), work)
     }
 
     /// `groups` has a bit for each multicast group to join, starting with group 1.
@@ -70,8 +79,8 @@ impl Socket {
             SocketFlags::CLOEXEC,
             Some(NETFILTER),
         )?;
-        rustix::net::bind(&fd, &SocketAddrNetlink::new(0, groups))?;
-        // In a user namespace, buffers cannot exceed the limits of the host.
+        rustix::net::bind(&fd, &SocketAddrNetlink::new(KERNEL_PORT, groups))?;
+        // Exceeding the host's limit needs a privilege that a user namespace lacks.
         sockopt::set_socket_recv_buffer_size_force(&fd, RECEIVE_BUFFER_BYTES)
             .or_else(|_| sockopt::set_socket_recv_buffer_size(&fd, RECEIVE_BUFFER_BYTES))?;
         // Kernels before 4.12 lack these options and only provide less detailed errors.
@@ -83,13 +92,14 @@ impl Socket {
     pub(crate) fn send(&mut self, bytes: &[u8]) -> Result<()> {
         let send_error = |source: io::Error| Error::Send { bytes: bytes.len(), source };
         // A transaction is one datagram, which must fit into the buffer with the kernel's overhead.
-        let wanted = bytes.len() + 4096;
+        let wanted = bytes.len() + SEND_OVERHEAD_BYTES;
         if wanted > self.send_buffer_bytes {
             set_send_buffer_size(&self.fd, wanted).map_err(|errno| send_error(errno.into()))?;
             self.send_buffer_bytes = wanted;
         }
+        let kernel = SocketAddrNetlink::new(KERNEL_PORT, NO_GROUPS);
         let sent = loop {
-            match sendto(&self.fd, bytes, SendFlags::empty(), &SocketAddrNetlink::new(0, 0)) {
+            match sendto(&self.fd, bytes, SendFlags::empty(), &kernel) {
                 Err(Errno::INTR) => {}
                 Err(Errno::MSGSIZE) => {
                     return Err(send_error(io::Error::other(
@@ -109,10 +119,10 @@ impl Socket {
 
     /// Returns the next datagram; `None` if there is none. The kernel responds during `send`, so a
     /// missing response never arrives later.
-    pub(crate) fn receive<'a>(&mut self, buffer: &'a mut Buffer) -> Result<Option<&'a [u8]>> {
+    pub(crate) fn receive<'a>(&mut self, into: &'a mut ResponseBuffer) -> Result<Option<&'a [u8]>> {
         loop {
-            match recv(&self.fd, buffer.0.as_mut_slice(), RecvFlags::DONTWAIT) {
-                Ok((read, _)) => return Ok(Some(&buffer.0[..read])),
+            match recv(&self.fd, into.0.as_mut_slice(), RecvFlags::DONTWAIT) {
+                Ok((read, _datagram_length)) => return Ok(Some(&into.0[..read])),
                 Err(Errno::INTR) => {}
                 Err(Errno::AGAIN) => return Ok(None),
                 Err(errno) => return Err(Error::Receive { source: errno.into() }),
@@ -122,8 +132,14 @@ impl Socket {
 
     /// Discards responses of an interrupted operation.
     pub(crate) fn drain(&mut self) {
-        // Truncated datagrams are discarded too.
+        // The rest of a datagram is discarded, so a small buffer suffices.
         while recv(&self.fd, &mut [0; 16][..], RecvFlags::DONTWAIT).is_ok() {}
+    }
+}
+
+impl AsFd for Socket {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.fd.as_fd()
     }
 }
 
@@ -134,7 +150,7 @@ pub(crate) fn set_send_buffer_size(socket: &OwnedFd, bytes: usize) -> rustix::io
 }
 
 /// Runs `work` on a new thread in a network namespace. The calling thread stays in its own.
-fn inside<T: Send>(
+fn run_in_namespace<T: Send>(
     namespace: BorrowedFd<'_>,
     work: impl FnOnce() -> Result<T> + Send,
 ) -> Result<T> {
@@ -162,12 +178,6 @@ fn namespace_of(socket: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     }
     // SAFETY: the kernel has just made this descriptor for us, and no one else knows it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
-}
-
-impl AsFd for Socket {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.fd.as_fd()
-    }
 }
 
 /// Enables a boolean option of netlink sockets.

@@ -8,29 +8,31 @@
 //! from and to nodes. Isolated bridge ports cannot express this: a tunnel leads to both nodes and
 //! tasks.
 //!
-//! The addresses are in one set per family, which grows with the networks of the node. Adding a
-//! container takes 0.1 ms. Locked bridge ports (Linux 5.18) would check only MAC addresses,
-//! `netdev` hooks need a slow new chain for each container after its interface exists, and a
-//! container with `NET_ADMIN` could remove a filter in its own namespace.
+//! The addresses are in one set per family, so adding a container is cheap. The alternatives fall
+//! short: locked bridge ports (Linux 5.18) check only MAC addresses, `netdev` hooks need a slow new
+//! chain for each container after its interface exists, and a container with `NET_ADMIN` could
+//! remove a filter in its own namespace.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::os::fd::BorrowedFd;
 
+use crate::compile::Layout;
 use crate::error::Result;
 use crate::expression::{
-    Compare, Expressions, Header, Meta, Register, Verdict, address_bytes, interface_name,
+    Expressions, Header, ICMP_V6, Meta, Register, SCRATCH, UDP, Verdict, address_bytes,
+    interface_name,
 };
 use crate::ruleset_sync::{Applied, Difference, RulesetSync};
 use crate::service::check_interface;
-use crate::table::{Elements, Family, Format, Hook, Ruleset, Shape, Value, ValueShape, print_as};
+use crate::table::{Family, Format, Hook, Ruleset, print_as};
 
 const TABLE: &str = "swarm-sources";
 
 /// Sets: bridge port, MAC address and IP address of each sender.
 const IPV4: &str = "ipv4";
 const IPV6: &str = "ipv6";
-/// Set: bridge port and MAC address of each router, a sender that may use any IP address.
+/// Set: bridge port and MAC address of each *router*: a node, which may use any IP address.
 const ROUTERS: &str = "routers";
 /// Set: ports of the ingress bridge.
 const INGRESS: &str = "ingress-ports";
@@ -43,14 +45,32 @@ const NEIGHBORS: &str = "neighbors";
 /// Before `br_netfilter` translates addresses (`NF_BR_PRI_NAT_DST_BRIDGED`).
 const PRIORITY: i32 = -300;
 
-const PROTOCOL_UDP: u8 = 17;
-const PROTOCOL_ICMPV6: u8 = 58;
+// The EtherType follows the two MAC addresses of a frame.
+const ETHER_TYPE_OFFSET: u32 = 12;
+const TYPE_IPV4: u16 = 0x0800;
+const TYPE_ARP: u16 = 0x0806;
+const TYPE_IPV6: u16 = 0x86dd;
 
-/// The UDP ports of a DHCP server and its clients.
-const DHCP_V4: (u16, u16) = (67, 68);
-const DHCP_V6: (u16, u16) = (547, 546);
+// Types of ICMPv6 messages.
+const ROUTER_ADVERTISEMENT: u8 = 134;
+const NEIGHBOR_SOLICITATION: u8 = 135;
+const NEIGHBOR_ADVERTISEMENT: u8 = 136;
+const REDIRECT: u8 = 137;
 
-/// Position of an address in a frame.
+// A key has 16 bytes of port name, a MAC address padded to 8 bytes, and perhaps an IP address.
+const NAME_BYTES: u32 = 16;
+const NAME_AND_MAC_BYTES: u32 = NAME_BYTES + 8;
+const MAC_REGISTER: Register = Register(4);
+const IP_REGISTER: Register = Register(6);
+const MAC_BYTES: u32 = 6;
+
+// UDP ports.
+const DHCP_SERVER: u16 = 67;
+const DHCP_CLIENT: u16 = 68;
+const DHCP_V6_SERVER: u16 = 547;
+const DHCP_V6_CLIENT: u16 = 546;
+
+/// Header and offset of an address in a frame.
 type AddressOffset = (Header, u32);
 
 const ETHERNET_DESTINATION: AddressOffset = (Header::Link, 0);
@@ -92,26 +112,26 @@ impl SourceGuard {
     /// Creates a guard for the calling thread's network namespace. Nothing changes there yet, and
     /// the rules of an earlier process stay in force.
     pub fn open_here() -> Result<Self> {
-        Ok(Self { sync: RulesetSync::without_services(None, TABLE)? })
+        Ok(Self { sync: RulesetSync::for_fixed_rules(None, TABLE)? })
     }
 
     /// Creates a guard for this network namespace.
     pub fn open(namespace: BorrowedFd<'_>) -> Result<Self> {
-        Ok(Self { sync: RulesetSync::without_services(Some(namespace), TABLE)? })
+        Ok(Self { sync: RulesetSync::for_fixed_rules(Some(namespace), TABLE)? })
     }
 
     /// Applies the policy to ports whose names begin with `prefix`, at most four bytes. Other ports
     /// are not affected.
     pub fn replace(&mut self, prefix: &str, policy: &PortPolicy) -> Result<Applied> {
-        check(policy)?;
-        self.sync.replace_rules(rules(prefix, policy))
+        check_port_names(policy)?;
+        self.sync.replace_rules(ruleset(prefix, policy))
     }
 
     /// Adds ports to the policy of [`Self::replace`]. The time does not depend on how many ports
     /// the policy already has.
     pub fn add(&mut self, more: &PortPolicy) -> Result<Applied> {
-        check(more)?;
-        self.sync.add_elements(sets(more))
+        check_port_names(more)?;
+        self.sync.add_elements(ruleset_of_sets(more))
     }
 
     /// Restores the last applied state. Returns the differences.
@@ -124,91 +144,80 @@ impl SourceGuard {
     }
 }
 
-fn check(policy: &PortPolicy) -> Result<()> {
+fn check_port_names(policy: &PortPolicy) -> Result<()> {
     let ports = policy.senders.iter().map(|sender| &sender.port);
     ports.chain(&policy.ingress_ports).try_for_each(|port| check_interface(port))
 }
 
-fn sets(policy: &PortPolicy) -> Ruleset {
-    let mut rules = Ruleset::default();
-    let table = rules.table(Family::Bridge, TABLE);
-    let mut ipv4 = Elements::new();
-    let mut ipv6 = Elements::new();
-    let mut routers = Elements::new();
+fn ruleset_of_sets(policy: &PortPolicy) -> Ruleset {
+    let mut ipv4 = Vec::new();
+    let mut ipv6 = Vec::new();
+    let mut routers = Vec::new();
     for Sender { port, mac, address } in &policy.senders {
-        let mut key = interface_name(port).to_vec();
-        key.extend_from_slice(mac);
-        key.extend_from_slice(&[0; 2]);
+        let mut key = [&interface_name(port)[..], &mac[..], &[0; 2][..]].concat();
         key.extend(address.map(address_bytes).unwrap_or_default());
-        let elements = match address {
-            Some(IpAddr::V4(_)) => &mut ipv4,
-            Some(IpAddr::V6(_)) => &mut ipv6,
-            None => &mut routers,
-        };
-        elements.insert(key, Value::Nothing);
+        match address {
+            Some(IpAddr::V4(_)) => ipv4.push(key),
+            Some(IpAddr::V6(_)) => ipv6.push(key),
+            None => routers.push(key),
+        }
     }
-    let port_and_mac = [print_as::INTERFACE, print_as::ETHERNET];
-    let [port, mac] = port_and_mac;
-    // Key lengths: 16 bytes of port name, 8 of padded MAC address, and 4 or 16 of IP address.
-    table.map(IPV4, shape(&[port, mac, print_as::ADDRESS_V4], 28), ipv4);
-    table.map(IPV6, shape(&[port, mac, print_as::ADDRESS_V6], 40), ipv6);
-    table.map(ROUTERS, shape(&port_and_mac, 24), routers);
-    let ingress =
-        policy.ingress_ports.iter().map(|name| (interface_name(name).to_vec(), Value::Nothing));
-    table.map(INGRESS, shape(&[port], 16), ingress.collect());
-    rules
+    let mut ruleset = Ruleset::default();
+    let table = ruleset.table(Family::Bridge, TABLE);
+    let router_key = Format {
+        print_as: print_as::joined(&[print_as::INTERFACE, print_as::ETHERNET]),
+        length: NAME_AND_MAC_BYTES,
+    };
+    let sender_key = |layout: Layout| Format {
+        print_as: print_as::joined(&[print_as::INTERFACE, print_as::ETHERNET, layout.print_as]),
+        length: NAME_AND_MAC_BYTES + layout.address_length,
+    };
+    table.add_set(IPV4, sender_key(Layout::V4), ipv4.into_iter());
+    table.add_set(IPV6, sender_key(Layout::V6), ipv6.into_iter());
+    table.add_set(ROUTERS, router_key, routers.into_iter());
+    let ingress = policy.ingress_ports.iter().map(|name| interface_name(name).to_vec());
+    table.add_set(INGRESS, Format { print_as: print_as::INTERFACE, length: NAME_BYTES }, ingress);
+    ruleset
 }
 
-fn rules(prefix: &str, policy: &PortPolicy) -> Ruleset {
-    let mut rules = sets(policy);
-    let table = rules.table(Family::Bridge, TABLE);
-    let hook = Hook::new("filter", Hook::PREROUTING, PRIORITY);
-    table.chain("arriving", Some(hook), arriving(prefix));
-    table.chain(ICMPV6, None, icmpv6());
-    table.chain(NEIGHBORS, None, neighbors());
-    let hook = Hook::new("filter", Hook::FORWARD, PRIORITY);
-    table.chain("between-ports", Some(hook), between_ports());
-    rules
-}
-
-fn shape(fields: &[u32], length: u32) -> Shape {
-    let key = Format { print_as: print_as::joined(fields), length };
-    let value = ValueShape::Nothing;
-    Shape { key, value }
+fn ruleset(prefix: &str, policy: &PortPolicy) -> Ruleset {
+    let mut ruleset = ruleset_of_sets(policy);
+    let table = ruleset.table(Family::Bridge, TABLE);
+    let hook = |number| Some(Hook::new("filter", number, PRIORITY));
+    table.add_chain("arriving", hook(Hook::PREROUTING), arriving(prefix));
+    table.add_chain(ICMPV6, None, icmpv6());
+    table.add_chain(NEIGHBORS, None, neighbors());
+    table.add_chain("between-ports", hook(Hook::FORWARD), between_ports());
+    ruleset
 }
 
 /// Rules for frames that arrive at a port. The most frequent types come first. Only IP and ARP
 /// pass; VLAN tags, for example, are dropped.
 fn arriving(prefix: &str) -> Vec<Expressions> {
-    let other_port = Expressions::default().interface_prefix(
-        Register(0),
-        Meta::InputName,
-        Compare::Different,
-        prefix,
-    );
-    let to_icmpv6 = is_ipv6().protocol_is(Register(0), PROTOCOL_ICMPV6);
-    // Also drops packets whose protocol the kernel cannot find behind extension headers.
-    let other_ipv6 = || {
-        let rule = is_ipv6().meta(Register(0), Meta::Protocol);
-        rule.compare(Register(0), Compare::Different, &[PROTOCOL_ICMPV6])
-    };
-    // ARP (EtherType 0x0806) for Ethernet and IPv4, with addresses of 6 and 4 bytes.
-    let arp = is_type([0x08, 0x06])
-        .payload(Register(0), Header::Network, 0, 6)
-        .equals(Register(0), &[0, 1, 8, 0, 6, 4]);
+    /// The start of an ARP packet for Ethernet (1) and IPv4, with addresses of 6 and 4 bytes.
+    const ARP_START: [u8; 6] = [0, 1, 8, 0, 6, 4];
+    let ipv4 = || frames_of(TYPE_IPV4);
+    let ipv6 = || frames_of(TYPE_IPV6);
+    // If the kernel cannot find the protocol behind extension headers, a packet is neither ICMPv6
+    // nor one of these, and so reaches the final drop.
+    let other_ipv6 = || ipv6().meta_lacks_prefix(Meta::Protocol, &[ICMP_V6]);
+    let arp = frames_of(TYPE_ARP).payload_is(Header::Network, 0, &ARP_START);
     // Both the source of the frame and the sender in the ARP packet are checked.
-    let arp = is_sender(arp, ETHERNET_SOURCE, ARP_SENDER_IP, IPV4);
+    let checked_arp = from_sender(arp, ETHERNET_SOURCE, ARP_SENDER_IP, Family::V4);
+    let other_port = Expressions::default().meta_lacks_prefix(Meta::InputName, prefix.as_bytes());
     vec![
         other_port.verdict(Verdict::Accept),
-        is_dhcp_answer(is_ipv4(), DHCP_V4).verdict(Verdict::Drop),
-        is_sender(is_ipv4(), ETHERNET_SOURCE, IPV4_SOURCE, IPV4).verdict(Verdict::Accept),
-        to_icmpv6.verdict(Verdict::Goto(ICMPV6)),
-        is_dhcp_answer(is_ipv6(), DHCP_V6).verdict(Verdict::Drop),
-        is_sender(other_ipv6(), ETHERNET_SOURCE, IPV6_SOURCE, IPV6).verdict(Verdict::Accept),
-        is_sender(arp, ARP_SENDER_MAC, ARP_SENDER_IP, IPV4).verdict(Verdict::Accept),
-        is_router(is_ipv4()).verdict(Verdict::Accept),
-        is_router(other_ipv6()).verdict(Verdict::Accept),
-        drop_all(),
+        // A DHCP server in a container could give its neighbors other routes and DNS servers.
+        between_udp_ports(ipv4(), DHCP_SERVER, DHCP_CLIENT).verdict(Verdict::Drop),
+        from_sender(ipv4(), ETHERNET_SOURCE, IPV4_SOURCE, Family::V4).verdict(Verdict::Accept),
+        ipv6().protocol_is(ICMP_V6).verdict(Verdict::Goto(ICMPV6)),
+        between_udp_ports(ipv6(), DHCP_V6_SERVER, DHCP_V6_CLIENT).verdict(Verdict::Drop),
+        from_ipv6_sender(other_ipv6()).verdict(Verdict::Accept),
+        from_sender(checked_arp, ARP_SENDER_MAC, ARP_SENDER_IP, Family::V4)
+            .verdict(Verdict::Accept),
+        from_router(ipv4()).verdict(Verdict::Accept),
+        from_router(other_ipv6()).verdict(Verdict::Accept),
+        Expressions::default().count_and_drop(),
     ]
 }
 
@@ -216,129 +225,100 @@ fn arriving(prefix: &str) -> Vec<Expressions> {
 /// node itself do not pass this hook. Address resolution is not needed on the ingress network,
 /// because nodes and tasks have permanent neighbor entries.
 fn between_ports() -> Vec<Expressions> {
-    let other_port =
-        Expressions::default().meta(Register(0), Meta::InputName).lacks(INGRESS, Register(0));
+    let input_port = Expressions::default().load_meta(SCRATCH, Meta::InputName);
     // The port matters too, because the bridge floods frames for unknown MAC addresses.
-    let (header, offset) = ETHERNET_DESTINATION;
-    let to_router = Expressions::default()
-        .meta(Register(0), Meta::OutputName)
-        .payload(Register(4), header, offset, 6)
-        .contains(ROUTERS, Register(0));
+    let receiver =
+        load_port_and_mac(Expressions::default(), Meta::OutputName, ETHERNET_DESTINATION);
     vec![
-        other_port.verdict(Verdict::Accept),
-        is_router(Expressions::default()).verdict(Verdict::Accept),
-        to_router.verdict(Verdict::Accept),
-        drop_all(),
+        input_port.lacks(INGRESS, SCRATCH).verdict(Verdict::Accept),
+        from_router(Expressions::default()).verdict(Verdict::Accept),
+        receiver.contains(ROUTERS, SCRATCH).verdict(Verdict::Accept),
+        Expressions::default().count_and_drop(),
     ]
 }
 
 /// Rules for ICMPv6. Containers are not routers: they neither advertise themselves nor redirect
 /// others.
 fn icmpv6() -> Vec<Expressions> {
-    const ROUTER_ADVERTISEMENT: u8 = 134;
-    const REDIRECT: u8 = 137;
-    let has_type = |kind| is_icmpv6(Expressions::default(), kind);
+    let of_type = |icmp_type| Expressions::default().icmp_type_is(ICMP_V6, icmp_type);
     vec![
-        has_type(ROUTER_ADVERTISEMENT).verdict(Verdict::Drop),
-        has_type(REDIRECT).verdict(Verdict::Drop),
-        has_type(SOLICITATION).verdict(Verdict::Goto(NEIGHBORS)),
-        has_type(ADVERTISEMENT).verdict(Verdict::Goto(NEIGHBORS)),
-        is_sender(is_ipv6(), ETHERNET_SOURCE, IPV6_SOURCE, IPV6).verdict(Verdict::Accept),
-        is_router(is_ipv6()).verdict(Verdict::Accept),
-        drop_all(),
+        of_type(ROUTER_ADVERTISEMENT).verdict(Verdict::Drop),
+        of_type(REDIRECT).verdict(Verdict::Drop),
+        of_type(NEIGHBOR_SOLICITATION).verdict(Verdict::Goto(NEIGHBORS)),
+        of_type(NEIGHBOR_ADVERTISEMENT).verdict(Verdict::Goto(NEIGHBORS)),
+        from_ipv6_sender(frames_of(TYPE_IPV6)).verdict(Verdict::Accept),
+        from_router(frames_of(TYPE_IPV6)).verdict(Verdict::Accept),
+        Expressions::default().count_and_drop(),
     ]
 }
 
-const SOLICITATION: u8 = 135;
-const ADVERTISEMENT: u8 = 136;
-
-/// Accepts neighbor messages only as Linux sends them (RFC 4861): 24 bytes, or 32 with one option,
-/// the sender's own MAC address. A longer message could hide a second, unchecked option.
+/// Accepts neighbor messages only as Linux sends them (RFC 4861): without options, or with one that
+/// has the sender's own MAC address. A longer message could hide a second, unchecked option.
 fn neighbors() -> Vec<Expressions> {
     const SOURCE_MAC: u8 = 1;
     const TARGET_MAC: u8 = 2;
+    const MESSAGE_BYTES: u8 = 24;
+    const OPTION_BYTES: u8 = 8;
     // The three bytes at offset 4 of the IPv6 header are the payload length and the next header.
-    let message = |kind, length: u16| {
-        let rule = is_ipv6()
-            .payload(Register(0), Header::Network, 4, 3)
-            .equals(Register(0), &[0, length.to_be_bytes()[1], PROTOCOL_ICMPV6]);
-        let rule = is_icmpv6(rule, kind);
-        let rule = is_sender(rule, ETHERNET_SOURCE, IPV6_SOURCE, IPV6);
-        if kind == ADVERTISEMENT {
-            is_sender(rule, ETHERNET_SOURCE, ADVERTISED, IPV6)
+    let message = |icmp_type, length: u8| {
+        let of_length = frames_of(TYPE_IPV6).payload_is(Header::Network, 4, &[0, length, ICMP_V6]);
+        let rule = from_ipv6_sender(of_length.icmp_type_is(ICMP_V6, icmp_type));
+        if icmp_type == NEIGHBOR_ADVERTISEMENT {
+            from_sender(rule, ETHERNET_SOURCE, ADVERTISED, Family::V6)
         } else {
             rule
         }
     };
     // An option starts with its type and its length in units of eight bytes.
-    let with_option = |kind, option: u8| {
-        let rule = message(kind, 32)
-            .payload(Register(0), Header::Transport, 24, 2)
-            .equals(Register(0), &[option, 1]);
-        is_sender(rule, OPTION_MAC, IPV6_SOURCE, IPV6)
+    let with_option = |icmp_type, option: u8| {
+        let of_length = message(icmp_type, MESSAGE_BYTES + OPTION_BYTES);
+        let rule = of_length.payload_is(Header::Transport, MESSAGE_BYTES.into(), &[option, 1]);
+        from_sender(rule, OPTION_MAC, IPV6_SOURCE, Family::V6)
     };
     vec![
-        with_option(SOLICITATION, SOURCE_MAC).verdict(Verdict::Accept),
-        message(SOLICITATION, 24).verdict(Verdict::Accept),
-        with_option(ADVERTISEMENT, TARGET_MAC).verdict(Verdict::Accept),
-        message(ADVERTISEMENT, 24).verdict(Verdict::Accept),
-        drop_all(),
+        with_option(NEIGHBOR_SOLICITATION, SOURCE_MAC).verdict(Verdict::Accept),
+        message(NEIGHBOR_SOLICITATION, MESSAGE_BYTES).verdict(Verdict::Accept),
+        with_option(NEIGHBOR_ADVERTISEMENT, TARGET_MAC).verdict(Verdict::Accept),
+        message(NEIGHBOR_ADVERTISEMENT, MESSAGE_BYTES).verdict(Verdict::Accept),
+        Expressions::default().count_and_drop(),
     ]
 }
 
-fn drop_all() -> Expressions {
-    Expressions::default().counter().verdict(Verdict::Drop)
+/// Starts a rule for frames of this type. One with a VLAN tag has the type of the tag.
+fn frames_of(ether_type: u16) -> Expressions {
+    Expressions::default().payload_is(Header::Link, ETHER_TYPE_OFFSET, &ether_type.to_be_bytes())
 }
 
-/// Ends the rule unless the frame is of this type. One with a VLAN tag has the type of the tag.
-fn is_type(ether_type: [u8; 2]) -> Expressions {
-    Expressions::default()
-        .payload(Register(0), Header::Link, 12, 2)
-        .equals(Register(0), &ether_type)
-}
-
-fn is_ipv4() -> Expressions {
-    is_type([0x08, 0x00])
-}
-
-fn is_ipv6() -> Expressions {
-    is_type([0x86, 0xdd])
+/// Loads the start of a key: the name of the input or output port, and a MAC address.
+fn load_port_and_mac(rule: Expressions, port: Meta, mac: AddressOffset) -> Expressions {
+    let (header, offset) = mac;
+    rule.load_meta(SCRATCH, port).payload(MAC_REGISTER, header, offset, MAC_BYTES)
 }
 
 /// Ends the rule unless the port may send from the MAC address and the IP address at these places.
-/// The key in `set` consists of the port's name (registers 0 to 3), the MAC (4, 5) and the IP.
-fn is_sender(
+fn from_sender(
     rule: Expressions,
-    (mac_header, mac_offset): AddressOffset,
+    mac: AddressOffset,
     (ip_header, ip_offset): AddressOffset,
-    set: &str,
+    family: Family,
 ) -> Expressions {
-    let length = if set == IPV4 { 4 } else { 16 };
-    rule.meta(Register(0), Meta::InputName)
-        .payload(Register(4), mac_header, mac_offset, 6)
-        .payload(Register(6), ip_header, ip_offset, length)
-        .contains(set, Register(0))
+    let set = if family == Family::V4 { IPV4 } else { IPV6 };
+    load_port_and_mac(rule, Meta::InputName, mac)
+        .payload(IP_REGISTER, ip_header, ip_offset, Layout::of(family).address_length)
+        .contains(set, SCRATCH)
+}
+
+fn from_ipv6_sender(rule: Expressions) -> Expressions {
+    from_sender(rule, ETHERNET_SOURCE, IPV6_SOURCE, Family::V6)
 }
 
 /// Ends the rule unless the port may pass on packets of others.
-fn is_router(rule: Expressions) -> Expressions {
-    let (header, offset) = ETHERNET_SOURCE;
-    rule.meta(Register(0), Meta::InputName)
-        .payload(Register(4), header, offset, 6)
-        .contains(ROUTERS, Register(0))
+fn from_router(rule: Expressions) -> Expressions {
+    load_port_and_mac(rule, Meta::InputName, ETHERNET_SOURCE).contains(ROUTERS, SCRATCH)
 }
 
-fn is_icmpv6(rule: Expressions, kind: u8) -> Expressions {
-    rule.protocol_is(Register(0), PROTOCOL_ICMPV6)
-        .payload(Register(0), Header::Transport, 0, 1)
-        .equals(Register(0), &[kind])
-}
-
-/// Ends the rule unless the packet is from the UDP port of a DHCP server to that of a client.
-fn is_dhcp_answer(rule: Expressions, (server_port, client_port): (u16, u16)) -> Expressions {
-    rule.protocol_is(Register(0), PROTOCOL_UDP)
-        .payload(Register(0), Header::Transport, 0, 2)
-        .equals(Register(0), &server_port.to_be_bytes())
-        .payload(Register(0), Header::Transport, 2, 2)
-        .equals(Register(0), &client_port.to_be_bytes())
+/// Ends the rule unless the UDP header starts with these two ports.
+fn between_udp_ports(rule: Expressions, source: u16, destination: u16) -> Expressions {
+    let from_port = rule.protocol_is(UDP).payload_is(Header::Transport, 0, &source.to_be_bytes());
+    from_port.payload_is(Header::Transport, 2, &destination.to_be_bytes())
 }

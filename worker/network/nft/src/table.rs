@@ -1,10 +1,11 @@
 //! Tables as values: the desired state, or the state read from the kernel.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use crate::expression::Expressions;
 
-/// Table families with the kernel's numbers.
+/// Table families with the kernel's numbers. `nft` calls `V4` and `V6` `ip` and `ip6`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Family {
     Inet = 1,
@@ -22,6 +23,10 @@ impl Family {
     pub(crate) fn number(self) -> u8 {
         self as u8
     }
+}
+
+pub(crate) fn family_of(address: IpAddr) -> Family {
+    if address.is_ipv4() { Family::V4 } else { Family::V6 }
 }
 
 /// Family and name of a table; names are unique within a family.
@@ -58,7 +63,9 @@ pub(crate) struct Shape {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ValueShape {
+    /// The map is a set.
     Nothing,
+    /// The values are [`Value::Goto`].
     Verdict,
     Bytes(Format),
 }
@@ -81,15 +88,10 @@ pub(crate) mod print_as {
     pub(crate) const MARK: u32 = 19;
     pub(crate) const INTERFACE: u32 = 41;
 
-    /// Combines the types of several fields as `nft` does, with six bits per field.
-    pub(crate) const fn joined(fields: &[u32]) -> u32 {
-        let mut joined = 0;
-        let mut index = 0;
-        while index < fields.len() {
-            joined = (joined << 6) | fields[index];
-            index += 1;
-        }
-        joined
+    /// Combines the types of several fields as `nft` does.
+    pub(crate) fn joined(fields: &[u32]) -> u32 {
+        const FIELD_BITS: u32 = 6;
+        fields.iter().fold(0_u32, |earlier, field| (earlier << FIELD_BITS) | field)
     }
 }
 
@@ -103,6 +105,7 @@ pub(crate) enum Value {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Chain {
+    /// `None` for a chain that is only reached from other chains.
     pub(crate) hook: Option<Hook>,
     pub(crate) rules: Vec<Rule>,
 }
@@ -119,9 +122,8 @@ pub(crate) struct Hook {
     pub(crate) device: Option<String>,
 }
 
-/// Before connection tracking, like iptables' `raw` table.
+// The priorities of iptables' tables. `raw` runs before connection tracking.
 pub(crate) const PRIORITY_RAW: i32 = -300;
-/// The priorities of iptables' `mangle` and `filter` tables, and of its source NAT.
 pub(crate) const PRIORITY_MANGLE: i32 = -150;
 pub(crate) const PRIORITY_FILTER: i32 = 0;
 pub(crate) const PRIORITY_SOURCE_NAT: i32 = 100;
@@ -132,9 +134,9 @@ impl Hook {
     pub(crate) const FORWARD: u32 = 2;
     pub(crate) const OUTPUT: u32 = 3;
     pub(crate) const POSTROUTING: u32 = 4;
-    /// In the ARP family.
+    // In the ARP family.
     pub(crate) const ARP_INPUT: u32 = 0;
-    /// In the netdev family.
+    // In the netdev family.
     pub(crate) const INGRESS: u32 = 0;
     pub(crate) const EGRESS: u32 = 1;
 
@@ -173,9 +175,9 @@ impl From<Expressions> for Rule {
 
 /// FNV-1a with 64 bits, equal on all machines and releases.
 pub(crate) fn fnv1a(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
-        (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3)
-    })
+    const OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+    const PRIME: u64 = 0x0000_0100_0000_01b3;
+    bytes.iter().fold(OFFSET_BASIS, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(PRIME))
 }
 
 impl Ruleset {
@@ -186,12 +188,17 @@ impl Ruleset {
 }
 
 impl Table {
-    pub(crate) fn chain(&mut self, name: &str, hook: Option<Hook>, rules: Vec<Expressions>) {
+    pub(crate) fn add_chain(&mut self, name: &str, hook: Option<Hook>, rules: Vec<Expressions>) {
         let rules = rules.into_iter().map(Rule::from).collect();
         self.chains.insert(name.to_owned(), Chain { hook, rules });
     }
 
-    pub(crate) fn map(&mut self, name: &str, shape: Shape, elements: Elements) {
+    pub(crate) fn add_map(&mut self, name: &str, shape: Shape, elements: Elements) {
         self.maps.insert(name.to_owned(), Map { shape, elements });
+    }
+
+    pub(crate) fn add_set(&mut self, name: &str, key: Format, keys: impl Iterator<Item = Vec<u8>>) {
+        let elements = keys.map(|bytes| (bytes, Value::Nothing)).collect();
+        self.add_map(name, Shape { key, value: ValueShape::Nothing }, elements);
     }
 }

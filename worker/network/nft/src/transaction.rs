@@ -1,11 +1,15 @@
-//! Atomic transactions of nftables messages.
+//! Netlink exchanges with netfilter: atomic transactions, dumps (listings) and single requests.
+//!
+//! A transaction is one datagram with changes between two markers. The kernel reports each rejected
+//! change, and acknowledges a message, with `NLMSG_ERROR`. Each exchange first drains the socket,
+//! because one that has failed can leave responses behind.
 
 use std::io;
 
-use crate::attribute::{Attributes, Reader};
+use crate::attribute::{Attributes, Reader, nfta};
 use crate::error::{Error, Result};
-use crate::socket::{Buffer, Socket};
-use crate::table::Family;
+use crate::socket::{ResponseBuffer, Socket};
+use crate::table::{Family, TableName};
 
 /// `NFNL_SUBSYS_NFTABLES`
 pub(crate) const NFTABLES: u16 = 10;
@@ -28,12 +32,19 @@ const NLM_F_CAPPED: u16 = 0x100;
 const NLM_F_ACK_TLVS: u16 = 0x200;
 const NLMSGERR_ATTR_MSG: u16 = 1;
 
-/// `struct nlmsghdr` and `struct nfgenmsg`.
-const HEADER_BYTES: usize = 20;
+const NETLINK_HEADER_BYTES: usize = 16;
+/// The netlink header and `struct nfgenmsg`.
+const HEADER_BYTES: usize = NETLINK_HEADER_BYTES + 4;
+const ERRNO_BYTES: usize = 4;
 const FLAGS_OFFSET: usize = 6;
 
 /// Maximum number of attempts for a dump that concurrent changes interrupt.
 const DUMP_TRIES: u32 = 20;
+
+/// The type of a netlink message, which has the subsystem in its high byte.
+pub(crate) const fn message_type(subsystem: u16, message: u16) -> u16 {
+    (subsystem << 8) | message
+}
 
 /// Messages that change objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,6 +79,8 @@ impl Message {
 #[derive(Debug)]
 pub(crate) struct Transaction {
     bytes: Vec<u8>,
+    /// The kind of each change in `bytes`.
+    messages: Vec<Message>,
     /// Number of the last change, counted from one.
     sequence: u32,
     last_message_start: usize,
@@ -78,31 +91,33 @@ impl Transaction {
     pub(crate) fn new() -> Self {
         let mut bytes = Vec::with_capacity(4096);
         write_batch_marker(&mut bytes, BATCH_BEGIN);
-        Self { bytes, sequence: 0, last_message_start: 0, last_map_id: 0 }
+        Self { bytes, messages: Vec::new(), sequence: 0, last_message_start: 0, last_map_id: 0 }
     }
 
     /// Returns an ID for a map in this transaction, which the kernel requires.
-    pub(crate) fn next_id(&mut self) -> u32 {
+    pub(crate) fn next_map_id(&mut self) -> u32 {
         self.last_map_id += 1;
         self.last_map_id
     }
 
+    /// Appends a change to a table. `write` adds the attributes that follow the table's name.
     pub(crate) fn push(
         &mut self,
         message: Message,
-        family: Family,
+        (family, table): &TableName,
         write: impl FnOnce(&mut Attributes<'_>),
     ) {
+        self.messages.push(message);
         self.sequence += 1;
         self.last_message_start = self.bytes.len();
+        let kind = message_type(NFTABLES, message as u16);
         write_message(
             &mut self.bytes,
-            (NFTABLES << 8) | message as u16,
+            kind,
             message.flags(),
             self.sequence,
             family.number(),
-            0,
-            write,
+            |attributes| write(attributes.string(nfta::TABLE_NAME, table)),
         );
     }
 
@@ -124,15 +139,15 @@ impl Transaction {
         write_batch_marker(&mut self.bytes, BATCH_END);
         socket.drain();
         socket.send(&self.bytes)?;
-        let mut buffer = Buffer::new();
+        let mut buffer = ResponseBuffer::new();
         let mut rejected = None;
-        let mut is_done = false;
+        let mut is_acknowledged = false;
         while let Some(datagram) = socket.receive(&mut buffer)? {
             for response in Responses(datagram) {
                 if response.kind != NLMSG_ERROR {
                     continue;
                 }
-                is_done |= response.sequence == self.sequence;
+                is_acknowledged |= response.sequence == self.sequence;
                 if let Some(error) = self.error_in(&response) {
                     rejected.get_or_insert(error);
                 }
@@ -140,7 +155,7 @@ impl Transaction {
         }
         match rejected {
             Some(error) => Err(error),
-            None if is_done => Ok(()),
+            None if is_acknowledged => Ok(()),
             None => Err(Error::Unanswered),
         }
     }
@@ -152,61 +167,60 @@ impl Transaction {
 
     /// Describes the change with this sequence number.
     fn describe(&self, sequence: u32) -> String {
-        let Some(message) = Responses(&self.bytes).find(|message| {
-            message.sequence == sequence && message.kind >> 8 == NFTABLES && sequence != 0
-        }) else {
+        // The sent messages have the format of responses. The first one is the batch marker.
+        let mut changes = Responses(&self.bytes).skip(1).zip(&self.messages);
+        let Some((sent, message)) = changes.find(|(sent, _)| sent.sequence == sequence) else {
             return "committing the transaction".to_owned();
         };
-        let attributes = Reader(message.body);
+        let attributes = Reader(sent.body);
         let name = |kind| attributes.string(kind).unwrap_or("?");
-        let table = name(1);
-        let describe_object = |kind: u16, what: &str| format!("{what} {table}/{}", name(kind));
-        let elements = |what: &str| {
-            let count = attributes.nested(3).map_or(0, Iterator::count);
-            format!("{what} {count} elements of map {table}/{}", name(2))
+        let table = name(nfta::TABLE_NAME);
+        let object = |action: &str, kind: u16| format!("{action} {table}/{}", name(kind));
+        let elements = |action: &str| {
+            let count = attributes.nested(nfta::SET_ELEM_LIST_ELEMENTS).map_or(0, Iterator::count);
+            format!("{action} {count} elements of map {table}/{}", name(nfta::SET_ELEM_LIST_SET))
         };
-        // Each pattern is a value of `Message`. Attribute 3 or 2 holds the name of the object.
-        match message.kind & 0xff {
-            0 => format!("adding table {table}"),
-            2 => format!("removing table {table}"),
-            3 => describe_object(3, "adding chain"),
-            5 => describe_object(3, "removing chain"),
-            6 => describe_object(2, "adding a rule to chain"),
-            8 => describe_object(2, "emptying chain"),
-            9 => describe_object(2, "adding map"),
-            11 => describe_object(2, "removing map"),
-            12 => elements("adding"),
-            14 => elements("removing"),
-            other => format!("message {other} for table {table}"),
+        match message {
+            Message::AddTable => format!("adding table {table}"),
+            Message::RemoveTable => format!("removing table {table}"),
+            Message::AddChain => object("adding chain", nfta::CHAIN_NAME),
+            Message::RemoveChain => object("removing chain", nfta::CHAIN_NAME),
+            Message::AddRule => object("adding a rule to chain", nfta::RULE_CHAIN),
+            Message::RemoveRule => object("emptying chain", nfta::RULE_CHAIN),
+            Message::AddMap => object("adding map", nfta::SET_NAME),
+            Message::RemoveMap => object("removing map", nfta::SET_NAME),
+            Message::AddElements => elements("adding"),
+            Message::RemoveElements => elements("removing"),
         }
     }
 }
 
 /// Appends the start or the end of a transaction, without flags and with the sequence number zero.
 fn write_batch_marker(bytes: &mut Vec<u8>, kind: u16) {
-    write_message(bytes, kind, 0, 0, ALL_FAMILIES, NFTABLES, |_| {});
+    write_message(bytes, kind, 0, 0, ALL_FAMILIES, |_| {});
 }
 
-/// Appends a message with its netfilter header. `resource` is zero except in a batch marker.
+/// Appends a message with its netlink and netfilter headers.
 fn write_message(
     bytes: &mut Vec<u8>,
     kind: u16,
     flags: u16,
     sequence: u32,
     family: u8,
-    resource: u16,
     write: impl FnOnce(&mut Attributes<'_>),
 ) {
+    // A batch marker names the subsystem that its transaction is for.
+    let resource = if matches!(kind, BATCH_BEGIN | BATCH_END) { NFTABLES } else { 0 };
     let start = bytes.len();
-    bytes.extend_from_slice(&[0; 4]);
+    bytes.extend_from_slice(&[0; 4]); // The length, which is set below.
     bytes.extend_from_slice(&kind.to_ne_bytes());
     bytes.extend_from_slice(&(NLM_F_REQUEST | flags).to_ne_bytes());
     bytes.extend_from_slice(&sequence.to_ne_bytes());
-    bytes.extend_from_slice(&[0; 4]);
-    bytes.extend_from_slice(&[family, 0]);
+    bytes.extend_from_slice(&[0; 4]); // The port ID, which the kernel knows.
+    bytes.extend_from_slice(&[family, 0]); // The zero is the version.
     bytes.extend_from_slice(&resource.to_be_bytes());
     write(&mut Attributes(bytes));
-    let length = u32::try_from(bytes.len() - start).expect("messages are chunked");
+    let length = u32::try_from(bytes.len() - start).expect("a message is far below 4 GiB");
     bytes[start..start + 4].copy_from_slice(&length.to_ne_bytes());
 }
 
@@ -217,7 +231,7 @@ pub(crate) struct Response<'a> {
     flags: u16,
     sequence: u32,
     family: u8,
-    /// Attributes; for errors everything after the first header.
+    /// Attributes; for errors everything after the netlink header.
     pub(crate) body: &'a [u8],
 }
 
@@ -226,19 +240,18 @@ impl Response<'_> {
         Family::ALL.into_iter().find(|family| family.number() == self.family)
     }
 
-    /// Returns the error of this message, unless it is an acknowledgment.
+    /// The error and the kernel's explanation; `None` for an acknowledgment or a truncated message.
     fn error(&self) -> Option<(io::Error, Option<String>)> {
         let errno = i32::from_ne_bytes(*self.body.first_chunk::<4>()?);
         if errno == 0 {
             return None;
         }
-        // After the error number (4 bytes) comes a copy of the request, complete or only its header
-        // (16 bytes), then optional attributes.
-        let request_length = u32::from_ne_bytes(*self.body.get(4..)?.first_chunk::<4>()?);
+        // The error number is followed by a copy of the request or its header, then by attributes.
+        let request_length = u32::from_ne_bytes(*self.body.get(ERRNO_BYTES..)?.first_chunk::<4>()?);
         let skip = if self.flags & NLM_F_CAPPED != 0 {
-            20
+            ERRNO_BYTES + NETLINK_HEADER_BYTES
         } else {
-            4 + usize::try_from(request_length).ok()?.next_multiple_of(4)
+            ERRNO_BYTES + usize::try_from(request_length).ok()?.next_multiple_of(4)
         };
         let explanation = match self.body.get(skip..) {
             Some(attributes) if self.flags & NLM_F_ACK_TLVS != 0 => {
@@ -258,7 +271,7 @@ impl<'a> Iterator for Responses<'a> {
 
     fn next(&mut self) -> Option<Response<'a>> {
         // `struct nlmsghdr`: length, type, flags, sequence number and port ID.
-        let header = *self.0.first_chunk::<16>()?;
+        let header = *self.0.first_chunk::<NETLINK_HEADER_BYTES>()?;
         let u16_at = |at: usize| u16::from_ne_bytes([header[at], header[at + 1]]);
         let u32_at = |at: usize| {
             u32::from_ne_bytes([header[at], header[at + 1], header[at + 2], header[at + 3]])
@@ -266,8 +279,9 @@ impl<'a> Iterator for Responses<'a> {
         let length = usize::try_from(u32_at(0)).ok()?;
         let message = self.0.get(..length)?;
         let kind = u16_at(4);
-        let family = message.get(16).copied().unwrap_or(0);
-        let skip = if kind == NLMSG_ERROR || kind == NLMSG_DONE { 16 } else { HEADER_BYTES };
+        let family = message.get(NETLINK_HEADER_BYTES).copied().unwrap_or(ALL_FAMILIES);
+        let is_status = kind == NLMSG_ERROR || kind == NLMSG_DONE;
+        let skip = if is_status { NETLINK_HEADER_BYTES } else { HEADER_BYTES };
         let body = message.get(skip..)?;
         self.0 = self.0.get(length.next_multiple_of(4)..).unwrap_or_default();
         Some(Response { kind, flags: u16_at(FLAGS_OFFSET), sequence: u32_at(8), family, body })
@@ -295,7 +309,7 @@ pub(crate) fn dump(
 ) -> Result<()> {
     let mut request = Vec::new();
     let RequestHeader { what, kind, family } = header;
-    write_message(&mut request, kind, NLM_F_DUMP, 1, family, 0, write);
+    write_message(&mut request, kind, NLM_F_DUMP, 1, family, write);
     for _ in 0..DUMP_TRIES {
         socket.drain();
         socket.send(&request)?;
@@ -313,11 +327,12 @@ fn read_dump(
     what: &'static str,
     each: &mut impl FnMut(Option<Response<'_>>) -> Result<()>,
 ) -> Result<bool> {
-    let mut buffer = Buffer::new();
+    let mut buffer = ResponseBuffer::new();
     let mut is_consistent = true;
     loop {
         let Some(datagram) = socket.receive(&mut buffer)? else { return Err(Error::Unanswered) };
         for response in Responses(datagram) {
+            // In an error message, the flags have other meanings.
             is_consistent &=
                 response.flags & NLM_F_DUMP_INTERRUPTED == 0 || response.kind == NLMSG_ERROR;
             match response.kind {
@@ -326,6 +341,7 @@ fn read_dump(
                     let Some((source, explanation)) = response.error() else {
                         return Ok(is_consistent);
                     };
+                    // This error also reports a concurrent change.
                     if source.raw_os_error() == Some(libc::EINTR) {
                         return Ok(false);
                     }
@@ -345,10 +361,10 @@ pub(crate) fn request(
     write: impl FnOnce(&mut Attributes<'_>),
     mut each: impl FnMut(Response<'_>),
 ) -> Result<()> {
-    let mut buffer = Buffer::new();
+    let mut buffer = ResponseBuffer::new();
     let mut bytes = Vec::new();
     let RequestHeader { what, kind, family } = header;
-    write_message(&mut bytes, kind, NLM_F_ACK, 1, family, 0, write);
+    write_message(&mut bytes, kind, NLM_F_ACK, 1, family, write);
     socket.drain();
     socket.send(&bytes)?;
     while let Some(datagram) = socket.receive(&mut buffer)? {

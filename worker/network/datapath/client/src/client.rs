@@ -30,6 +30,7 @@ pub struct Options {
 ///
 /// Settings stay in effect until they change, even if the daemon or the process is replaced. Each
 /// method returns after the process has applied the change; dropping the future does not undo it.
+/// If the process cannot be reached, the method fails, and the change is sent later.
 #[derive(Debug, Clone)]
 pub struct Datapath {
     commands: mpsc::Sender<Command>,
@@ -38,9 +39,9 @@ pub struct Datapath {
 }
 
 impl Datapath {
-    /// Creates a handle and the service behind it, which the caller must run.
+    /// Creates a handle and its background task, the [`Service`], which the caller must run.
     ///
-    /// The service connects immediately and starts the process with the first sandbox, gossip or
+    /// The task connects immediately and starts the process with the first sandbox, gossip or
     /// tunnel. It replaces a process of another release without losing DNS queries.
     #[must_use]
     pub fn new(options: Options) -> (Self, Service) {
@@ -52,8 +53,8 @@ impl Datapath {
         (handle, service)
     }
 
-    /// Answers DNS queries in a sandbox at [`crate::DNS_ADDRESS`]. For a known sandbox this
-    /// replaces its settings (`view`), and the sockets if the namespace has changed.
+    /// Answers DNS queries in a sandbox at [`crate::DNS_ADDRESS`], with the settings in `view`, and
+    /// returns the ports. A known sandbox keeps its sockets unless its namespace or port changes.
     pub async fn set_sandbox(
         &self,
         id: SandboxId,
@@ -64,39 +65,27 @@ impl Datapath {
     }
 
     /// Stops DNS in a sandbox and closes its namespace. Unknown sandboxes are ignored.
-    ///
-    /// # Errors
-    /// If the process cannot be reached. The change is sent later.
     pub async fn remove_sandbox(&self, id: SandboxId) -> Result<(), Error> {
         self.request(|reply| Command::RemoveSandbox { id, reply }).await
     }
 
     /// Sets all DNS records of a network. Only differences are sent.
-    ///
-    /// # Errors
-    /// If the process cannot be reached. The change is sent later.
     pub async fn set_network(&self, records: NetworkRecords) -> Result<(), Error> {
         self.request(|reply| Command::SetNetwork { records, reply }).await
     }
 
-    /// Adds or replaces the DNS records in `sets`, and deletes those of the services and containers
-    /// whose IDs are in `removed`. The network must be known.
-    ///
-    /// # Errors
-    /// If the process cannot be reached. The change is sent later.
+    /// Adds or replaces the `changed` DNS records of a known network, and deletes those of the
+    /// services and containers with `removed_ids`.
     pub async fn update_network(
         &self,
         network: NetworkId,
-        sets: Vec<RecordSet>,
-        removed: Vec<String>,
+        changed: Vec<RecordSet>,
+        removed_ids: Vec<String>,
     ) -> Result<(), Error> {
-        self.request(|reply| Command::UpdateNetwork { network, sets, removed, reply }).await
+        self.request(|reply| Command::UpdateNetwork { network, changed, removed_ids, reply }).await
     }
 
     /// Removes the DNS records of a network.
-    ///
-    /// # Errors
-    /// If the process cannot be reached. The change is sent later.
     pub async fn remove_network(&self, network: NetworkId) -> Result<(), Error> {
         self.request(|reply| Command::RemoveNetwork { network, reply }).await
     }
@@ -107,9 +96,6 @@ impl Datapath {
     }
 
     /// Stops gossip: the node leaves its cluster.
-    ///
-    /// # Errors
-    /// If the process cannot be reached. The change is sent later.
     pub async fn clear_gossip(&self) -> Result<(), Error> {
         self.request(Command::ClearGossip).await
     }
@@ -118,8 +104,8 @@ impl Datapath {
     /// a previous daemon continue; without networks all tunnels stop.
     ///
     /// # Errors
-    /// If the process cannot be reached, or if it fails to bind the port or to create a device. The
-    /// networks whose devices exist are served nevertheless.
+    /// Also fails if the process cannot bind the port or create a device. The networks whose
+    /// devices exist are served nevertheless.
     pub async fn set_tunnel(&self, desired: Arc<tunnel::DesiredTunnels>) -> Result<(), Error> {
         self.request(|reply| Command::SetTunnel { desired, reply }).await
     }
@@ -129,17 +115,11 @@ impl Datapath {
     ///
     /// Gossip continues until it is set or cleared, because the peers are only known after the
     /// managers were reached, and the other nodes would meanwhile consider this node dead.
-    ///
-    /// # Errors
-    /// If the process cannot be reached. The change is sent later.
     pub async fn complete(&self) -> Result<(), Error> {
         self.request(Command::Complete).await
     }
 
     /// Sends the complete configuration again, for a process whose state differs.
-    ///
-    /// # Errors
-    /// If the process cannot be reached. The configuration is sent later.
     pub async fn repeat(&self) -> Result<(), Error> {
         self.request(Command::Repeat).await
     }
@@ -159,7 +139,7 @@ impl Datapath {
         self.peers.clone()
     }
 
-    /// Number of connections made so far. A change means that the process may be a new one.
+    /// Counts the connections made to the process. After a change, the process may be a new one.
     pub fn connections(&self) -> watch::Receiver<u64> {
         self.connections.clone()
     }
@@ -169,8 +149,7 @@ impl Datapath {
         command: impl FnOnce(oneshot::Sender<Result<T, Error>>) -> Command,
     ) -> Result<T, Error> {
         let (reply, response) = oneshot::channel();
-        let sent = self.commands.send(command(reply)).await;
-        sent.map_err(|_| Error::Ended)?;
+        self.commands.send(command(reply)).await.map_err(|_| Error::Ended)?;
         response.await.map_err(|_| Error::Ended)?
     }
 }

@@ -1,4 +1,8 @@
 //! Desired configuration of the datapath process, and the requests that apply it.
+//!
+//! The process outlives the daemon, so it can have settings of a previous daemon. A new daemon
+//! first declares its networks and sandboxes (network namespaces of containers), and then calls
+//! [`Desired::complete`], whose `Retain` request removes all others.
 
 use std::collections::{BTreeMap, HashMap};
 use std::os::fd::OwnedFd;
@@ -13,18 +17,23 @@ use crate::{GossipView, NetworkRecords, RecordSet, SandboxId, SandboxView};
 /// Maximum size of the record sets in one message, unless a single set is larger.
 const SETS_BYTES_MAX: usize = 1 << 20;
 
-/// Desired configuration of the process.
 #[derive(Debug, Default)]
 pub(crate) struct Desired {
-    sandboxes: BTreeMap<SandboxId, (Arc<OwnedFd>, SandboxView)>,
+    sandboxes: BTreeMap<SandboxId, DesiredSandbox>,
     networks: BTreeMap<NetworkId, DesiredNetwork>,
+    /// `None` until set: the gossip of a previous daemon continues until then, unless cleared.
     gossip: Option<GossipView>,
-    /// Whether gossip must stop. Otherwise that of a previous daemon continues until it is set.
     is_gossip_cleared: bool,
     /// `None` until set: the tunnels of a previous daemon continue until then.
     tunnel: Option<Arc<tunnel::DesiredTunnels>>,
     /// Whether the daemon has declared everything, so that the process may remove the rest.
     is_complete: bool,
+}
+
+#[derive(Debug)]
+struct DesiredSandbox {
+    namespace: Arc<OwnedFd>,
+    view: SandboxView,
 }
 
 #[derive(Debug, Default)]
@@ -42,8 +51,8 @@ pub(crate) struct PendingRequest {
     pub(crate) descriptor: Option<Arc<OwnedFd>>,
 }
 
-/// The setting that a request changes. Of several consecutive requests with the same subject, only
-/// the last response matters.
+/// The setting that a request changes. A large change is split into several requests with the same
+/// subject, and is applied when the last of them is answered.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Subject {
     Sandbox(SandboxId),
@@ -59,7 +68,6 @@ fn pending_request(subject: Subject, kind: RequestKind) -> PendingRequest {
 }
 
 impl Desired {
-    /// Whether a process is needed.
     pub(crate) fn needs_process(&self) -> bool {
         let has_networks = |tunnel: &Arc<tunnel::DesiredTunnels>| !tunnel.networks.is_empty();
         !self.sandboxes.is_empty()
@@ -74,7 +82,7 @@ impl Desired {
         view: SandboxView,
     ) -> PendingRequest {
         let request = sandbox_request(&id, &namespace, &view);
-        self.sandboxes.insert(id, (namespace, view));
+        self.sandboxes.insert(id, DesiredSandbox { namespace, view });
         request
     }
 
@@ -97,11 +105,11 @@ impl Desired {
             }
             new_sets.insert(set.owner.clone(), set);
         }
-        let removed = old.sets.into_keys().collect();
+        let removed_owners = old.sets.into_keys().collect();
         // `complete` did not cover a network that is set afterwards, so this request must remove
         // the records that the previous daemon may have left in it.
-        let retain = (is_new && self.is_complete).then(|| owners(&new_sets));
-        let requests = network_requests(network, &name, changed, removed, retain);
+        let kept_owners = (is_new && self.is_complete).then(|| owners(&new_sets));
+        let requests = network_requests(network, &name, changed, removed_owners, kept_owners);
         self.networks.insert(network, DesiredNetwork { name, sets: new_sets });
         requests
     }
@@ -111,10 +119,10 @@ impl Desired {
         &mut self,
         network: NetworkId,
         sets: Vec<RecordSet>,
-        removed: Vec<String>,
+        removed_owners: Vec<String>,
     ) -> Vec<PendingRequest> {
         let records = self.networks.entry(network).or_default();
-        for owner in &removed {
+        for owner in &removed_owners {
             records.sets.remove(owner);
         }
         let mut changed = Vec::new();
@@ -124,7 +132,7 @@ impl Desired {
                 records.sets.insert(set.owner.clone(), set);
             }
         }
-        network_requests(network, &records.name, changed, removed, None)
+        network_requests(network, &records.name, changed, removed_owners, None)
     }
 
     pub(crate) fn remove_network(&mut self, network: NetworkId) -> PendingRequest {
@@ -157,10 +165,10 @@ impl Desired {
     /// previous daemon has configured.
     pub(crate) fn complete(&mut self) -> Vec<PendingRequest> {
         self.is_complete = true;
-        let mut requests = vec![];
+        let mut requests = Vec::new();
         for (network, records) in &self.networks {
-            let retain = Some(owners(&records.sets));
-            requests.extend(network_requests(*network, &records.name, vec![], vec![], retain));
+            let kept_owners = Some(owners(&records.sets));
+            requests.extend(network_requests(*network, &records.name, vec![], vec![], kept_owners));
         }
         requests.push(self.retain_request());
         requests
@@ -173,10 +181,10 @@ impl Desired {
         let mut all: Vec<PendingRequest> = self.tunnel.iter().map(tunnel_request).collect();
         for (network, records) in &self.networks {
             let sets = records.sets.values().map(Set::from).collect();
-            let retain = Some(owners(&records.sets));
-            all.extend(network_requests(*network, &records.name, sets, Vec::new(), retain));
+            let kept_owners = Some(owners(&records.sets));
+            all.extend(network_requests(*network, &records.name, sets, Vec::new(), kept_owners));
         }
-        for (id, (namespace, view)) in &self.sandboxes {
+        for (id, DesiredSandbox { namespace, view }) in &self.sandboxes {
             all.push(sandbox_request(id, namespace, view));
         }
         if let Some(view) = &self.gossip {
@@ -224,10 +232,10 @@ fn network_requests(
     network: NetworkId,
     name: &str,
     sets: Vec<Set>,
-    removed: Vec<String>,
-    retain: Option<Owners>,
+    removed_owners: Vec<String>,
+    kept_owners: Option<Owners>,
 ) -> Vec<PendingRequest> {
-    let message = |sets| Network {
+    let new_message = |sets| Network {
         id: network.to_string(),
         name: name.to_owned(),
         sets,
@@ -240,13 +248,13 @@ fn network_requests(
     for set in sets {
         let length = set.encoded_len();
         if bytes + length > SETS_BYTES_MAX && !batch.is_empty() {
-            messages.push(message(std::mem::take(&mut batch)));
+            messages.push(new_message(std::mem::take(&mut batch)));
             bytes = 0;
         }
         bytes += length;
         batch.push(set);
     }
-    messages.push(Network { removed, retain, ..message(batch) });
+    messages.push(Network { removed: removed_owners, retain: kept_owners, ..new_message(batch) });
     messages
         .into_iter()
         .map(|message| pending_request(Subject::Network(network), RequestKind::SetNetwork(message)))
@@ -282,34 +290,37 @@ mod tests {
             .collect()
     }
 
+    fn first_message(requests: &[PendingRequest]) -> &Network {
+        networks(requests)[0]
+    }
+
     #[test]
     fn only_differences_are_sent() {
         let mut desired = Desired::default();
         let a = set("a", 1, "web");
         let b = set("b", 1, "db");
         let requests = desired.set_network(records(vec![a.clone(), b.clone()]));
-        assert_eq!(networks(&requests)[0].sets.len(), 2);
+        assert_eq!(first_message(&requests).sets.len(), 2);
         let requests = desired.set_network(records(vec![a.clone(), set("b", 2, "db2")]));
-        assert_eq!(networks(&requests)[0].sets.len(), 1);
-        assert_eq!(networks(&requests)[0].sets[0].owner, "b");
+        assert_eq!(first_message(&requests).sets.len(), 1);
+        assert_eq!(first_message(&requests).sets[0].owner, "b");
         let requests = desired.set_network(records(vec![a.clone()]));
-        assert_eq!(networks(&requests)[0].sets, []);
-        assert_eq!(networks(&requests)[0].removed, ["b"]);
+        assert_eq!(first_message(&requests).sets, []);
+        assert_eq!(first_message(&requests).removed, ["b"]);
         let network = NetworkId::from_number(1);
         let requests = desired.update_network(network, vec![a, b], Vec::new());
-        assert_eq!(networks(&requests)[0].sets[0].owner, "b");
+        assert_eq!(first_message(&requests).sets[0].owner, "b");
         let all = desired.all_requests();
-        assert_eq!(networks(&all)[0].sets.len(), 2);
-        assert_eq!(networks(&all)[0].retain.as_ref().unwrap().owners.len(), 2);
+        assert_eq!(first_message(&all).sets.len(), 2);
+        assert_eq!(first_message(&all).retain.as_ref().unwrap().owners.len(), 2);
     }
 
     #[test]
     fn many_records_are_split_into_messages() {
         let mut desired = Desired::default();
         let long = "x".repeat(200);
-        let sets =
-            (0..10_000).map(|i| set(&format!("owner{i}"), 1, &format!("{long}{i}"))).collect();
-        let requests = desired.set_network(records(sets));
+        let long_set = |index| set(&format!("owner{index}"), 1, &format!("{long}{index}"));
+        let requests = desired.set_network(records((0..10_000).map(long_set).collect()));
         let parts = networks(&requests);
         assert!(parts.len() > 1);
         for part in &parts {
@@ -337,25 +348,25 @@ mod tests {
     fn records_of_the_previous_daemon_are_removed() {
         let mut desired = Desired::default();
         let retained = |requests: &[PendingRequest]| {
-            let retain = networks(requests)[0].retain.clone();
+            let retain = first_message(requests).retain.clone();
             retain.map(|retain| retain.owners)
         };
-        let records = |owner| records(vec![set(owner, 1, "web")]);
+        let records_of = |owner| records(vec![set(owner, 1, "web")]);
         // Until the configuration is complete, older records may still be valid.
-        assert_eq!(retained(&desired.set_network(records("a"))), None);
+        assert_eq!(retained(&desired.set_network(records_of("a"))), None);
         let mut requests = desired.complete();
         // The last request is `Retain`, which concerns no single network.
         requests.pop();
         assert_eq!(retained(&requests), Some(vec!["a".to_owned()]));
         // A network that is new after `complete` removes older records with its first request only.
         desired.remove_network(NetworkId::from_number(1));
-        let requests = desired.set_network(records("b"));
+        let requests = desired.set_network(records_of("b"));
         assert_eq!(retained(&requests), Some(vec!["b".to_owned()]));
-        assert_eq!(retained(&desired.set_network(records("b"))), None);
+        assert_eq!(retained(&desired.set_network(records_of("b"))), None);
     }
 
     #[test]
-    fn old_records_are_removed_after_complete_update() {
+    fn all_requests_end_with_retain_once_complete() {
         let mut desired = Desired::default();
         desired.set_network(records(vec![set("a", 1, "web")]));
         let is_retain = |request: &PendingRequest| matches!(request.kind, RequestKind::Retain(_));

@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
-/// Errors of the datapath client.
+/// The reason why a request to the datapath process has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
+    /// The executable could not be copied into memory, from where the process is started.
     #[error("failed to load the datapath program from {}", path.display())]
     Load {
         path: PathBuf,
@@ -17,7 +18,7 @@ pub enum Error {
     /// The process rejected the request.
     #[error("datapath: {0}")]
     Refused(String),
-    /// The client service has stopped.
+    /// The background task of this client, [`crate::Service`], has stopped.
     #[error("the datapath service has ended")]
     Ended,
 }

@@ -7,11 +7,11 @@ use std::net::SocketAddr;
 use types::NodeId;
 use zeroize::Zeroizing;
 
-/// Gossip configuration of a node.
+/// A node's view of its cluster as the managers describe it, which configures its gossip.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GossipView {
     pub node: NodeId,
-    /// Listen address: UDP port 7946 by default.
+    /// Local UDP address on which packets are received.
     pub listen: SocketAddr,
     /// Address to which other nodes send packets.
     pub advertise: SocketAddr,
@@ -40,7 +40,7 @@ impl fmt::Debug for GossipKey {
 /// Liveness of a node according to gossip.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum Liveness {
-    /// No packet received since this process started. Not a reason to consider the node dead.
+    /// The datapath process has not heard from the node yet. Not a reason to consider it dead.
     #[default]
     Unknown,
     /// At least one node reaches it.

@@ -2,17 +2,28 @@
 //!
 //! [`fd_socket`] frames each [`Request`] and [`Response`]. The protocol can grow: unknown
 //! fields are ignored, and a process rejects request kinds it does not know. A *sandbox* is the
-//! network namespace of a container, and an *owner* is a service or a container without one.
+//! network namespace of a container. A *set* has the DNS records of one *owner*, which is a service
+//! or a local container.
+//!
+//! In a *handover*, a new process replaces the running one: it sends `HandOver`, receives the state
+//! as one `Item` after the other and then `HandedOver`, and confirms with `TakenOver`.
 
 mod convert;
 mod field;
 
 pub use field::Malformed;
 
+/// The ID of an event: a [`Response`] that answers no request.
+pub const EVENT_ID: u64 = 0;
+
+const LIVENESS_UNKNOWN: u32 = 0;
+const LIVENESS_UP: u32 = 1;
+const LIVENESS_DOWN: u32 = 2;
+
 /// A request. The response has the same ID.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Request {
-    /// Chosen by the sender; not 0.
+    /// Chosen by the sender; not [`EVENT_ID`].
     #[prost(uint64, tag = "1")]
     pub id: u64,
     /// Kind of the request. A kind that this process does not know decodes as `None`.
@@ -37,6 +48,7 @@ pub enum RequestKind {
     /// Remove a network, by ID.
     #[prost(string, tag = "6")]
     RemoveNetwork(String),
+    /// Start gossip, or change its peers and keys.
     #[prost(message, tag = "7")]
     SetGossip(Gossip),
     /// Remove the sandboxes and networks that are not listed.
@@ -44,11 +56,10 @@ pub enum RequestKind {
     Retain(Retain),
     #[prost(message, tag = "9")]
     Status(Empty),
-    /// Hand over to the calling process: the state follows as requests, then
-    /// [`ResponseKind::HandedOver`].
+    /// Start a handover to the calling process.
     #[prost(message, tag = "10")]
     HandOver(Empty),
-    /// The takeover is complete: exit.
+    /// The calling process has completed the handover: exit.
     #[prost(message, tag = "11")]
     TakenOver(Empty),
     /// The process is no longer needed: exit.
@@ -62,10 +73,10 @@ pub enum RequestKind {
     AdoptDevice(String),
 }
 
-/// A response, or an event with ID 0.
+/// A response to a request, or an event.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Response {
-    /// ID of the request, or 0 for an event.
+    /// ID of the request, or [`EVENT_ID`].
     #[prost(uint64, tag = "1")]
     pub id: u64,
     #[prost(oneof = "ResponseKind", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10")]
@@ -95,25 +106,24 @@ pub enum ResponseKind {
     #[prost(string, tag = "8")]
     Warning(String),
     /// During a handover: an item to take over. A sandbox carries its namespace, UDP socket and TCP
-    /// listener; gossip carries its socket; a device its own descriptor.
+    /// listener as file descriptors; gossip carries its socket, and a tunnel device its open file.
     #[prost(message, tag = "9")]
     Item(Request),
-    /// The handover is complete.
+    /// All items of the handover were sent.
     #[prost(message, tag = "10")]
     HandedOver(Empty),
 }
 
-/// A message without fields.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Empty {}
 
 /// Version of the sender.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Hello {
-    /// `PROTOCOL` of the sender.
+    /// Version of this protocol, see [`crate::PROTOCOL`].
     #[prost(uint32, tag = "1")]
     pub protocol: u32,
-    /// Digest of the datapath program: the running one, or the one installed with the daemon.
+    /// Digest of the datapath program: a daemon sends the installed one, a process its own.
     #[prost(string, tag = "2")]
     pub release: String,
 }
@@ -129,7 +139,7 @@ pub struct Sandbox {
     /// Upstream DNS servers as `address:port`.
     #[prost(string, repeated, tag = "3")]
     pub servers: Vec<String>,
-    /// Whether queries are forwarded from the sandbox's namespace.
+    /// Whether queries are forwarded from the sandbox's namespace, where its own servers are.
     #[prost(bool, tag = "4")]
     pub queries_from_sandbox: bool,
     /// Whether unknown names without a dot fail instead of being forwarded.
@@ -167,7 +177,7 @@ pub struct Network {
     pub retain: Option<Owners>,
 }
 
-/// Owners of record sets.
+/// A list in a message of its own, so that an absent list differs from an empty one.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Owners {
     #[prost(string, repeated, tag = "1")]
@@ -210,6 +220,7 @@ pub struct Task {
     pub is_serving: bool,
 }
 
+/// Gossip configuration of a node. Addresses have the form `address:port`.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Gossip {
     #[prost(string, tag = "1")]
@@ -225,13 +236,14 @@ pub struct Gossip {
     pub keys: Vec<Vec<u8>>,
 }
 
+/// Another node in gossip, with its `address:port`.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Peer {
     #[prost(string, tag = "1")]
     pub node: String,
     #[prost(string, tag = "2")]
     pub address: String,
-    /// 0 unknown, 1 up, 2 down. Only in responses.
+    /// One of the `LIVENESS_*` constants. Only in responses.
     #[prost(uint32, tag = "3")]
     pub liveness: u32,
 }
@@ -290,6 +302,7 @@ pub struct TunnelNetwork {
     /// VXLAN network identifier.
     #[prost(uint32, tag = "1")]
     pub vni: u32,
+    /// Name of the network's tunnel device.
     #[prost(string, tag = "2")]
     pub device: String,
     #[prost(uint32, tag = "3")]
@@ -307,7 +320,7 @@ pub struct NeighborEntry {
     /// Its addresses, 4 or 16 bytes.
     #[prost(bytes = "vec", repeated, tag = "2")]
     pub addresses: Vec<Vec<u8>>,
-    /// Index of its node; 0 for this one.
+    /// The [`Tunnel::index`] of the peer that has the address; 0 if this node has it.
     #[prost(uint32, tag = "3")]
     pub peer: u32,
 }
@@ -318,10 +331,10 @@ pub struct TunnelStatus {
     /// VXLAN network identifiers of the encrypted networks.
     #[prost(uint32, repeated, tag = "1")]
     pub vnis: Vec<u32>,
-    /// Indices of the nodes with a session.
+    /// Indices of the nodes with a WireGuard session.
     #[prost(uint32, repeated, tag = "2")]
     pub ready: Vec<u32>,
-    /// Indices of the nodes without a session: unreachable, or idle for minutes.
+    /// Indices of the nodes without a WireGuard session: unreachable, or idle for minutes.
     #[prost(uint32, repeated, tag = "3")]
     pub unready: Vec<u32>,
     /// Packets encrypted and sent.
@@ -363,11 +376,13 @@ pub struct Status {
     pub networks: Vec<Network>,
     #[prost(message, optional, tag = "3")]
     pub peers: Option<Peers>,
-    /// Queries answered from local records.
+    /// DNS queries answered from local records.
     #[prost(uint64, tag = "4")]
     pub answered: u64,
+    /// DNS queries that an upstream server has answered.
     #[prost(uint64, tag = "5")]
     pub forwarded: u64,
+    /// DNS queries that could not be forwarded, and ignored packets.
     #[prost(uint64, tag = "6")]
     pub failed: u64,
     /// State of the tunnels, if there are any.

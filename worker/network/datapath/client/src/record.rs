@@ -10,7 +10,7 @@ pub struct NetworkRecords {
     pub network: NetworkId,
     /// The network's name. It is an optional suffix: `web` in network `front` is also `web.front`.
     pub name: String,
-    /// The names of its services and containers. Each owner occurs once.
+    /// One set for each service, and for each container without a service.
     pub sets: Vec<RecordSet>,
 }
 
@@ -23,12 +23,12 @@ pub struct RecordSet {
     pub owner: String,
     /// Position of the last change in the cluster's log. An older set never replaces a newer one.
     pub version: u64,
-    /// The service name and its aliases. Reverse lookups return the first one. Empty if only the
-    /// tasks have names. Case-insensitive.
+    /// The service name and its aliases, which are case-insensitive. Reverse lookups return the
+    /// first one. Empty for a container without a service.
     pub names: Vec<String>,
     /// The service's virtual IPs. Without any, its names resolve to the addresses of its tasks.
     pub virtual_ips: Vec<IpAddr>,
-    /// The service's tasks on all nodes.
+    /// The service's tasks on all nodes, or the single container.
     pub tasks: Vec<TaskRecord>,
 }
 
@@ -39,8 +39,8 @@ pub struct TaskRecord {
     pub names: Vec<String>,
     /// Its addresses in the network.
     pub addresses: Vec<IpAddr>,
-    /// Its node. While gossip considers the node dead, the service name does not resolve to this
-    /// task.
+    /// While gossip considers this node dead, the service name does not resolve to the task. `None`
+    /// for a local container, to which that does not apply.
     pub node: Option<NodeId>,
     /// Whether the service name resolves to it: the task is healthy and not about to stop. Its own
     /// names always resolve.

@@ -1,11 +1,15 @@
 //! Parsing and generating `/etc/resolv.conf` for a sandbox, the network namespace of a container.
-//! In all functions, `host` is the file of the node, and `user` has the container's DNS options.
+//! *Embedded DNS* is the server that the datapath process runs there at [`DNS_ADDRESS`]. Parameters
+//! named `host` are the file of the node, and those named `user` the container's DNS options.
 
 use std::net::{IpAddr, SocketAddr};
 
 use crate::{DNS_ADDRESS, Forwarding, QueryNamespace, SERVERS_MAX};
 
-const PORT: u16 = 53;
+const DNS_PORT: u16 = 53;
+
+/// The value of `search` that stands for an empty search list.
+const NO_DOMAIN: &str = ".";
 
 /// Content of a `resolv.conf`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -26,17 +30,17 @@ impl ResolvConf {
     pub fn parse(text: &str) -> Self {
         let mut conf = Self::default();
         for line in text.lines() {
-            let line = line.split(['#', ';']).next().unwrap_or("");
-            let mut words = line.split_whitespace();
+            let without_comment = line.split(['#', ';']).next().unwrap_or(line);
+            let mut words = without_comment.split_whitespace();
             let keyword = words.next();
-            let words = words.map(str::to_owned);
+            let values = words.map(str::to_owned);
             match keyword {
                 Some("nameserver") => {
-                    conf.servers.extend(words.flat_map(|word| word.parse::<IpAddr>()))
+                    conf.servers.extend(values.filter_map(|value| value.parse::<IpAddr>().ok()))
                 }
-                Some("search") => conf.search = words.filter(|word| word != ".").collect(),
-                Some("domain") => conf.search = words.take(1).collect(),
-                Some("options") => conf.options.extend(words),
+                Some("search") => conf.search = values.filter(|value| value != NO_DOMAIN).collect(),
+                Some("domain") => conf.search = values.take(1).collect(),
+                Some("options") => conf.options.extend(values),
                 Some(_) | None => {}
             }
         }
@@ -58,26 +62,12 @@ impl ResolvConf {
     /// The `resolv.conf` of a container without embedded DNS.
     #[must_use]
     pub fn without_embedded_dns(host: &Self, user: &Self) -> Self {
+        let search = user_or_host(&user.search, &host.search);
         Self {
-            servers: if user.servers.is_empty() {
-                host.servers.clone()
-            } else {
-                user.servers.clone()
-            },
-            search: Self::search_of(host, user),
-            options: Self::options_of(host, user).to_vec(),
+            servers: user_or_host(&user.servers, &host.servers).to_vec(),
+            search: search.iter().filter(|domain| *domain != NO_DOMAIN).cloned().collect(),
+            options: user_or_host(&user.options, &host.options).to_vec(),
         }
-    }
-
-    fn options_of<'a>(host: &'a Self, user: &'a Self) -> &'a [String] {
-        if user.options.is_empty() { &host.options } else { &user.options }
-    }
-
-    fn search_of(host: &Self, user: &Self) -> Vec<String> {
-        let search = if user.search.is_empty() { &host.search } else { &user.search };
-        // A single dot disables the search list.
-        let search = search.iter().filter(|domain| *domain != ".");
-        search.cloned().collect()
     }
 
     /// Upstream servers for names that the sandbox's networks do not know.
@@ -88,7 +78,7 @@ impl ResolvConf {
     /// would let data leave an internal network.
     #[must_use]
     pub fn forwarding(host: &Self, user: &Self, is_outward: bool) -> Forwarding {
-        let (servers, origin) = if user.servers.is_empty() && is_outward {
+        let (servers, query_namespace) = if user.servers.is_empty() && is_outward {
             (&host.servers, QueryNamespace::Node)
         } else {
             (&user.servers, QueryNamespace::Sandbox)
@@ -99,18 +89,22 @@ impl ResolvConf {
         Forwarding {
             servers: upstream
                 .take(SERVERS_MAX)
-                .map(|server| SocketAddr::new(*server, PORT))
+                .map(|server| SocketAddr::new(*server, DNS_PORT))
                 .collect(),
-            origin,
+            origin: query_namespace,
+            // With `ndots` above 0, a name without a dot is meant for the client's search list.
             keeps_single_labels: conf.ndots().is_some_and(|ndots| ndots > 0),
         }
     }
 
-    /// The option `ndots`: names with fewer dots are first tried with the search domains.
+    /// The last option `ndots`: names with fewer dots are first tried with the search domains.
     fn ndots(&self) -> Option<u32> {
-        let ndots = |option: &String| option.strip_prefix("ndots:")?.parse().ok();
-        self.options.iter().rev().find_map(ndots)
+        self.options.iter().rev().find_map(|option| option.strip_prefix("ndots:")?.parse().ok())
     }
+}
+
+fn user_or_host<'a, T>(user: &'a [T], host: &'a [T]) -> &'a [T] {
+    if user.is_empty() { host } else { user }
 }
 
 #[cfg(test)]
@@ -133,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn sandbox_uses_our_server_and_the_hosts_search_list() {
+    fn sandbox_uses_embedded_dns_and_the_hosts_search_list() {
         let host = ResolvConf::parse("nameserver 10.0.0.2\nsearch corp.example\noptions edns0");
         let unset = ResolvConf::default();
         assert_eq!(
@@ -162,22 +156,19 @@ mod tests {
         let user = ResolvConf::parse(
             "nameserver 127.0.0.1\nnameserver 127.0.0.11\nnameserver 10.1.0.9\noptions ndots:0",
         );
-        let node = QueryNamespace::Node;
-        let sandbox = QueryNamespace::Sandbox;
-        let host_servers = &["127.0.0.53", "10.0.0.2"][..];
-        let user_servers = &["127.0.0.1", "10.1.0.9"][..];
-        for (user, is_outward, servers, origin, keeps_single_labels) in [
-            (&unset, true, host_servers, node, true),
-            (&unset, false, &[], sandbox, true),
-            (&user, true, user_servers, sandbox, false),
-            (&user, false, user_servers, sandbox, false),
-        ] {
+        let check = |user: &ResolvConf, is_outward, servers: &[&str], origin: QueryNamespace| {
             let forwarding = ResolvConf::forwarding(&host, user, is_outward);
             let addresses: Vec<_> =
                 forwarding.servers.iter().map(|server| server.ip().to_string()).collect();
             assert_eq!(addresses, servers);
             assert_eq!(forwarding.origin, origin);
-            assert_eq!(forwarding.keeps_single_labels, keeps_single_labels);
-        }
+            // The host's `ndots:3` applies unless the user's `ndots:0` replaces it.
+            assert_eq!(forwarding.keeps_single_labels, user.options.is_empty());
+        };
+        let outward = true;
+        check(&unset, outward, &["127.0.0.53", "10.0.0.2"], QueryNamespace::Node);
+        check(&unset, !outward, &[], QueryNamespace::Sandbox);
+        check(&user, outward, &["127.0.0.1", "10.1.0.9"], QueryNamespace::Sandbox);
+        check(&user, !outward, &["127.0.0.1", "10.1.0.9"], QueryNamespace::Sandbox);
     }
 }

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use types::NetworkId;
 
-/// Maximum number of servers tried for a name, as in Docker.
+/// Maximum number of upstream DNS servers tried for a name, as in Docker.
 pub const SERVERS_MAX: usize = 3;
 
 /// Longest sandbox ID in bytes.
@@ -44,15 +44,15 @@ impl fmt::Display for SandboxId {
     }
 }
 
-/// DNS configuration of a sandbox.
+/// The part of DNS that a sandbox can see: the names of its networks, and its upstream servers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SandboxView {
     /// Its networks. If several networks know a name, the first one answers.
     pub networks: Vec<NetworkId>,
     /// Upstream servers for other names.
     pub forwarding: Forwarding,
-    /// DNS port for UDP and TCP; 0 lets the kernel choose, for a sandbox that redirects port 53
-    /// because its program listens there itself.
+    /// UDP and TCP port of the DNS server. With 0 the kernel chooses, which leaves port 53 to a
+    /// program in the container. The caller must then redirect queries to the [`BoundPorts`].
     pub dns_port: u16,
 }
 
@@ -74,8 +74,8 @@ pub enum QueryNamespace {
     /// The node's, for sandboxes with external access.
     #[default]
     Node,
-    /// The sandbox's own, for internal sandboxes: a server on one of its networks can answer, and
-    /// queries do not leak to other networks (CVE-2024-29018).
+    /// The sandbox's own, if it only has internal networks or has its own servers. A server on one
+    /// of its networks can answer, and queries do not leak to other networks (CVE-2024-29018).
     Sandbox,
 }
 

@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use types::NetworkId;
 
 use crate::desired::{Desired, PendingRequest, Subject};
-use crate::message::{Empty, Hello, Request, RequestKind, Response, ResponseKind};
+use crate::message::{EVENT_ID, Empty, Hello, Request, RequestKind, Response, ResponseKind};
 use crate::{
     BoundPorts, Error, GossipView, NetworkRecords, Options, PROGRAM, PROTOCOL, PeerStates,
     RecordSet, SandboxId, SandboxView, Status,
@@ -61,8 +61,8 @@ pub(crate) enum Command {
     },
     UpdateNetwork {
         network: NetworkId,
-        sets: Vec<RecordSet>,
-        removed: Vec<String>,
+        changed: Vec<RecordSet>,
+        removed_ids: Vec<String>,
         reply: Reply<()>,
     },
     RemoveNetwork {
@@ -78,9 +78,12 @@ pub(crate) enum Command {
         desired: Arc<tunnel::DesiredTunnels>,
         reply: Reply<()>,
     },
+    /// The daemon has declared everything: remove the settings of previous daemons.
     Complete(Reply<()>),
+    /// Send the whole configuration again.
     Repeat(Reply<()>),
     Status(Reply<Option<Status>>),
+    /// Stop the process.
     End(Reply<()>),
 }
 
@@ -90,6 +93,13 @@ enum Waiter {
     Done(Reply<()>),
     Bound(Reply<BoundPorts>),
     Status(Reply<Option<Status>>),
+}
+
+/// The callers that wait for a response, and the setting that they have changed.
+#[derive(Debug)]
+struct Awaited {
+    subject: Subject,
+    waiters: Vec<Waiter>,
 }
 
 /// The task that executes the commands of all [`crate::Datapath`] handles.
@@ -105,10 +115,10 @@ pub struct Service {
     desired: Desired,
     channel: Option<Channel>,
     /// Requests without a response, by ID.
-    pending: HashMap<u64, (Subject, Vec<Waiter>)>,
+    pending: HashMap<u64, Awaited>,
     last_id: u64,
     retry_at: Instant,
-    retry: Backoff,
+    backoff: Backoff,
 }
 
 impl Service {
@@ -129,7 +139,7 @@ impl Service {
             pending: HashMap::new(),
             last_id: 0,
             retry_at: Instant::now(),
-            retry: Backoff::new(RETRY_MIN, RETRY_MAX),
+            backoff: Backoff::new(RETRY_MIN, RETRY_MAX),
         }
     }
 
@@ -151,12 +161,9 @@ impl Service {
                     Some(command) => self.handle_command(command).await,
                     None => return,
                 },
-                frame = receive(&mut self.channel), if self.channel.is_some() => match frame {
+                frame = receive(&mut self.channel) => match frame {
                     Ok(response) => self.handle_message(response),
-                    Err(error) => {
-                        tracing::warn!(%error, "lost connection to datapath process");
-                        self.disconnect();
-                    }
+                    Err(error) => self.disconnect(&error),
                 },
                 () = sleep_until(self.retry_at), if must_connect => self.connect_and_resend().await,
             }
@@ -175,8 +182,8 @@ impl Service {
             Command::SetNetwork { records, reply } => {
                 (self.desired.set_network(records), Waiter::Done(reply))
             }
-            Command::UpdateNetwork { network, sets, removed, reply } => {
-                let requests = self.desired.update_network(network, sets, removed);
+            Command::UpdateNetwork { network, changed, removed_ids, reply } => {
+                let requests = self.desired.update_network(network, changed, removed_ids);
                 (requests, Waiter::Done(reply))
             }
             Command::RemoveNetwork { network, reply } => {
@@ -186,22 +193,18 @@ impl Service {
                 (vec![self.desired.set_gossip(view)], Waiter::Done(reply))
             }
             Command::ClearGossip(reply) => {
-                let requests = self.desired.clear_gossip().into_iter().collect::<Vec<_>>();
-                let waiter = Waiter::Done(reply);
-                // Until the configuration is complete, there is nothing to send.
-                if requests.is_empty() {
-                    return waiter.respond(&ResponseKind::Done(Empty {}));
-                }
-                (requests, waiter)
+                // Before `Command::Complete`, there is nothing to send.
+                let Some(request) = self.desired.clear_gossip() else {
+                    return Waiter::Done(reply).respond_done();
+                };
+                (vec![request], Waiter::Done(reply))
             }
             Command::SetTunnel { desired, reply } => {
                 (vec![self.desired.set_tunnel(desired)], Waiter::Done(reply))
             }
             Command::Complete(reply) => (self.desired.complete(), Waiter::Done(reply)),
             Command::Repeat(reply) => (self.requests_to_repeat(), Waiter::Done(reply)),
-            Command::Status(reply) => {
-                (vec![global_request(RequestKind::Status(Empty {}))], Waiter::Status(reply))
-            }
+            Command::Status(reply) => (vec![status_request()], Waiter::Status(reply)),
             Command::End(reply) => {
                 self.desired = Desired::default();
                 self.peers.send_replace(PeerStates::new());
@@ -209,18 +212,21 @@ impl Service {
             }
         };
         if self.channel.is_some() {
-            return self.send_requests(requests, waiter).await;
+            if let Err(error) = self.send_requests(requests, waiter).await {
+                self.disconnect(&error);
+            }
+            return;
         }
         if !self.desired.needs_process() {
             // No process is running and none is needed.
-            return waiter.respond(&ResponseKind::Done(Empty {}));
+            return waiter.respond_done();
         }
         // The next connection receives the complete configuration, which includes this change. The
-        // caller waits for the response about the same subject.
+        // caller waits under an ID that is never sent, until `resend_all` finds it by its subject.
         let last = requests.into_iter().next_back();
         self.last_id += 1;
         let subject = last.map_or(Subject::Whole, |request| request.subject);
-        self.pending.insert(self.last_id, (subject, vec![waiter]));
+        self.pending.insert(self.last_id, Awaited { subject, waiters: vec![waiter] });
         if self.retry_at <= Instant::now() {
             self.connect_and_resend().await;
         }
@@ -230,23 +236,21 @@ impl Service {
     /// others.
     fn requests_to_repeat(&self) -> Vec<PendingRequest> {
         let mut requests = self.desired.all_requests();
-        requests.push(global_request(RequestKind::Status(Empty {})));
+        requests.push(status_request());
         requests
     }
 
     /// Sends requests; `waiter` receives the response to the last one.
-    async fn send_requests(&mut self, requests: Vec<PendingRequest>, waiter: Waiter) {
-        let mut waiter = Some(waiter);
-        let count = requests.len();
-        for (index, request) in requests.into_iter().enumerate() {
-            let waiters =
-                if index + 1 == count { waiter.take().into_iter().collect() } else { Vec::new() };
-            if let Err(error) = self.send_request(request, waiters).await {
-                tracing::warn!(%error, "lost connection to datapath process");
-                // The next process receives everything again.
-                return self.disconnect();
-            }
+    async fn send_requests(
+        &mut self,
+        mut requests: Vec<PendingRequest>,
+        waiter: Waiter,
+    ) -> io::Result<()> {
+        let last = requests.pop().expect("each command has a request");
+        for request in requests {
+            self.send_request(request, Vec::new()).await?;
         }
+        self.send_request(last, vec![waiter]).await
     }
 
     async fn send_request(
@@ -256,7 +260,7 @@ impl Service {
     ) -> io::Result<()> {
         let Some(channel) = &mut self.channel else { return Err(ErrorKind::NotConnected.into()) };
         self.last_id += 1;
-        self.pending.insert(self.last_id, (request.subject, waiters));
+        self.pending.insert(self.last_id, Awaited { subject: request.subject, waiters });
         let message = Request { id: self.last_id, kind: Some(request.kind) };
         let descriptors: Vec<_> = request.descriptor.iter().map(|fd| fd.as_fd()).collect();
         channel.send(&message, &descriptors).await
@@ -264,8 +268,7 @@ impl Service {
 
     fn handle_message(&mut self, response: Response) {
         match (response.id, response.kind) {
-            // ID 0 marks an event, which answers no request.
-            (0, Some(ResponseKind::Peers(peers))) => match peers.parse() {
+            (EVENT_ID, Some(ResponseKind::Peers(peers))) => match peers.parse() {
                 Ok(states) => {
                     self.peers.send_if_modified(|known| {
                         let is_new = *known != states;
@@ -275,11 +278,11 @@ impl Service {
                 }
                 Err(error) => tracing::warn!(%error, "datapath process sent invalid peer list"),
             },
-            (0, Some(ResponseKind::Warning(text))) => {
+            (EVENT_ID, Some(ResponseKind::Warning(text))) => {
                 tracing::warn!(warning = text, "datapath process reported a problem")
             }
             (id, kind) => {
-                let Some((subject, waiters)) = self.pending.remove(&id) else { return };
+                let Some(Awaited { subject, waiters }) = self.pending.remove(&id) else { return };
                 let kind =
                     kind.unwrap_or_else(|| ResponseKind::Refused(String::from("empty response")));
                 if let (ResponseKind::Refused(reason), []) = (&kind, &*waiters) {
@@ -292,11 +295,12 @@ impl Service {
         }
     }
 
-    /// Drops the connection and schedules an immediate reconnect.
-    fn disconnect(&mut self) {
+    /// Drops a failed connection and schedules an immediate reconnect, which resends everything.
+    fn disconnect(&mut self, error: &io::Error) {
+        tracing::warn!(%error, "lost connection to datapath process");
         self.channel = None;
         self.retry_at = Instant::now();
-        self.retry.reset();
+        self.backoff.reset();
     }
 
     /// Connects to the process, starts it if needed, and sends the configuration.
@@ -307,7 +311,7 @@ impl Service {
                 self.channel = Some(channel);
                 match self.resend_all().await {
                     Ok(()) => {
-                        self.retry.reset();
+                        self.backoff.reset();
                         self.connections.send_modify(|count| *count += 1);
                     }
                     Err(error) => {
@@ -327,9 +331,13 @@ impl Service {
     fn fail_pending(&mut self, reason: &str) {
         self.channel = None;
         // Clear the states of the peers, which would otherwise be mistaken for current ones.
-        self.peers.send_if_modified(|known| !std::mem::take(known).is_empty());
-        self.retry_at = Instant::now() + self.retry.next_delay(failure::random());
-        for (_, (_, waiters)) in self.pending.drain() {
+        self.peers.send_if_modified(|known| {
+            let had_peers = !known.is_empty();
+            known.clear();
+            had_peers
+        });
+        self.retry_at = Instant::now() + self.backoff.next_delay(failure::random());
+        for (_, Awaited { waiters, .. }) in self.pending.drain() {
             for waiter in waiters {
                 waiter.fail(Error::Unreachable {
                     socket: self.options.socket.clone(),
@@ -343,7 +351,7 @@ impl Service {
     /// connection.
     async fn resend_all(&mut self) -> io::Result<()> {
         let mut waiting: HashMap<Subject, Vec<Waiter>> = HashMap::new();
-        for (_, (subject, waiters)) in self.pending.drain() {
+        for (_, Awaited { subject, waiters }) in self.pending.drain() {
             waiting.entry(subject).or_default().extend(waiters);
         }
         // The callers that wait for a subject must get the response to its last request. So they
@@ -362,10 +370,9 @@ impl Service {
             // waits for a setting that is no longer desired, and so has nothing left to wait for.
             match waiter {
                 Waiter::Status(_) => {
-                    self.send_request(global_request(RequestKind::Status(Empty {})), vec![waiter])
-                        .await?;
+                    self.send_request(status_request(), vec![waiter]).await?;
                 }
-                Waiter::Done(_) | Waiter::Bound(_) => waiter.respond(&ResponseKind::Done(Empty {})),
+                Waiter::Done(_) | Waiter::Bound(_) => waiter.respond_done(),
             }
         }
         Ok(())
@@ -399,11 +406,13 @@ impl Service {
         if let Some(program) = &self.program {
             return Ok(Arc::clone(program));
         }
-        let failed = |path| move |source| Error::Load { path, source };
-        let path = self.options.program.path(PROGRAM).map_err(failed("/proc/self/exe".into()))?;
-        let load = move || DetachedProgram::load(PROGRAM, &path).map_err(failed(path));
-        let program = tokio::task::spawn_blocking(load).await;
-        let program = Arc::new(program.map_err(|_| Error::Ended)??);
+        let found = self.options.program.path(PROGRAM);
+        let path = found.map_err(|source| Error::Load { path: "/proc/self/exe".into(), source })?;
+        let load = move || {
+            DetachedProgram::load(PROGRAM, &path).map_err(|source| Error::Load { path, source })
+        };
+        let loaded = tokio::task::spawn_blocking(load).await.map_err(|_| Error::Ended)?;
+        let program = Arc::new(loaded?);
         self.program = Some(Arc::clone(&program));
         Ok(program)
     }
@@ -430,10 +439,12 @@ impl Waiter {
             (waiter, ResponseKind::Refused(reason)) => waiter.fail(refused(reason)),
             (Self::Done(reply), _) => drop(reply.send(Ok(()))),
             (Self::Bound(reply), ResponseKind::Bound(bound)) => {
-                let port = |port: u32| u16::try_from(port).unwrap_or_default();
-                let ports = BoundPorts { udp: port(bound.udp), tcp: port(bound.tcp) };
+                // The process sends 16-bit ports, for which protobuf has no type.
+                let to_port = |number: u32| u16::try_from(number).unwrap_or_default();
+                let ports = BoundPorts { udp: to_port(bound.udp), tcp: to_port(bound.tcp) };
                 drop(reply.send(Ok(ports)));
             }
+            // `resend_all` has found that the sandbox is no longer desired.
             (Self::Bound(reply), _) => drop(reply.send(Err(refused("the sandbox was removed")))),
             (Self::Status(reply), ResponseKind::Status(status)) => {
                 let status = status.clone().parse().map(Some);
@@ -442,6 +453,10 @@ impl Waiter {
             // The service has answered by itself, because no process runs.
             (Self::Status(reply), _) => drop(reply.send(Ok(None))),
         }
+    }
+
+    fn respond_done(self) {
+        self.respond(&ResponseKind::Done(Empty {}));
     }
 
     fn fail(self, error: Error) {
@@ -458,6 +473,11 @@ fn global_request(kind: RequestKind) -> PendingRequest {
     PendingRequest { subject: Subject::Whole, kind, descriptor: None }
 }
 
+fn status_request() -> PendingRequest {
+    global_request(RequestKind::Status(Empty {}))
+}
+
+/// Receives the next message. Never completes without a connection.
 async fn receive(channel: &mut Option<Channel>) -> io::Result<Response> {
     match channel {
         Some(channel) => match channel.receive().await? {
@@ -473,9 +493,10 @@ async fn handshake(
     stream: std::os::unix::net::UnixStream,
     program: &DetachedProgram,
 ) -> Result<(Channel, String), String> {
-    let handshake = async {
+    let exchange = async {
         let mut channel = Channel::new(tokio::net::UnixStream::from_std(stream)?);
         let hello = Request {
+            // Any ID except `EVENT_ID` will do, because no other request is pending.
             id: 1,
             kind: Some(RequestKind::Hello(Hello {
                 protocol: PROTOCOL,
@@ -495,7 +516,7 @@ async fn handshake(
             }
         }
     };
-    match timeout(HELLO_TIMEOUT, handshake).await {
+    match timeout(HELLO_TIMEOUT, exchange).await {
         Ok(result) => result.map_err(|error| format!("handshake failed: {error}")),
         Err(_) => Err(String::from("no response to the handshake")),
     }

@@ -11,15 +11,16 @@ use crate::{PeerStates, SandboxId, TunnelStatus};
 pub struct Status {
     /// The sandboxes (network namespaces of containers) in which DNS is served, sorted by ID.
     pub sandboxes: Vec<SandboxId>,
-    /// For each network, the IDs of its services and containers, with a hash of their DNS records.
+    /// For each network, the hash of the DNS records of each service or container, by its ID.
     pub networks: BTreeMap<NetworkId, BTreeMap<String, u64>>,
+    /// Liveness of the gossip peers.
     pub peers: PeerStates,
-    /// Queries answered from local records since the start.
+    /// DNS queries answered from local records since the process started.
     pub answered: u64,
-    /// Queries forwarded since the start.
+    /// DNS queries that an upstream server has answered.
     pub forwarded: u64,
-    /// Failed queries and invalid packets.
+    /// DNS queries that could not be forwarded, and ignored packets.
     pub failed: u64,
-    /// State of the tunnels, if there are any.
+    /// State of the tunnels of encrypted networks, if there are any.
     pub tunnel: Option<TunnelStatus>,
 }

@@ -13,10 +13,9 @@ use types::network::TASK_DNS_TTL_SECS;
 use super::name;
 use super::zone::{Found, Zone};
 
-/// TTL of virtual IPs in seconds. A virtual IP lives as long as its service, so this limits how
-/// long clients miss a service that was recreated under the same name. Docker's 600 seconds leave
-/// clients with dead addresses.
-pub const VIRTUAL_TTL: u32 = 5;
+/// A virtual IP lives as long as its service, so this limits how long clients keep the old address
+/// of a service that was recreated under the same name. Docker's 600 seconds are too long for that.
+pub const VIRTUAL_TTL_SECS: u32 = 5;
 
 /// Maximum UDP response for clients that do not announce a size (RFC 1035).
 const UDP_BYTES_DEFAULT: usize = 512;
@@ -24,8 +23,14 @@ const UDP_BYTES_DEFAULT: usize = 512;
 /// Maximum UDP response. It travels over the loopback interface, so it is not fragmented.
 pub const UDP_BYTES_MAX: usize = 4096;
 
-/// Length of the header in bytes.
+/// The header starts with the ID of the query (two bytes), and two bytes of flags and codes.
 const HEADER_BYTES: usize = 12;
+// In byte 2 of the header.
+const RESPONSE_FLAG: u8 = 0x80;
+const OPCODE_AND_RECURSION_DESIRED: u8 = 0x79;
+// In byte 3 of the header.
+const RECURSION_AVAILABLE: u8 = 0x80;
+const FORMAT_ERROR: u8 = 1;
 
 /// Transport of a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,11 +46,11 @@ pub enum Outcome {
     Reply(Vec<u8>),
     /// The name is unknown here: query an upstream server.
     Forward,
-    /// The packet is not a query.
+    /// Send nothing: the packet is not a query, or its response cannot be encoded.
     Ignore,
 }
 
-/// Answers a query for the sandbox whose networks and DNS settings are in `view`.
+/// Answers a query from the records in `zone`, for a sandbox with the networks and settings `view`.
 ///
 /// Addresses are in random order, which spreads clients that use the first one.
 pub fn answer(
@@ -60,29 +65,29 @@ pub fn answer(
         return Outcome::Ignore;
     }
     if query.metadata.op_code != OpCode::Query {
-        return error_reply(&query, ResponseCode::NotImp);
+        return error_response(&query, ResponseCode::NotImp);
     }
-    let [question] = &*query.queries else { return error_reply(&query, ResponseCode::FormErr) };
+    let [question] = &*query.queries else { return error_response(&query, ResponseCode::FormErr) };
     if query.edns.as_ref().is_some_and(|edns| edns.version() != 0) {
-        return error_reply(&query, ResponseCode::BADVERS);
+        return error_response(&query, ResponseCode::BADVERS);
     }
     match records(question, view, zone, random) {
         Some(answers) => {
-            let mut reply = response(&query, ResponseCode::NoError);
-            reply.metadata.authoritative = true;
-            reply.answers = answers;
-            encode(reply, size_limit(&query, transport))
+            let mut response = new_response(&query, ResponseCode::NoError);
+            response.metadata.authoritative = true;
+            response.answers = answers;
+            encode(response, size_limit(&query, transport))
         }
-        None if is_local_only(question, view) => error_reply(&query, ResponseCode::NXDomain),
+        None if must_not_forward(question, view) => error_response(&query, ResponseCode::NXDomain),
         None => Outcome::Forward,
     }
 }
 
 /// Creates an error response for a packet that could not be forwarded.
 #[must_use]
-pub fn failure(packet: &[u8]) -> Outcome {
+pub fn server_failure(packet: &[u8]) -> Outcome {
     match Message::from_vec(packet) {
-        Ok(query) => error_reply(&query, ResponseCode::ServFail),
+        Ok(query) => error_response(&query, ResponseCode::ServFail),
         Err(_) => malformed(packet),
     }
 }
@@ -101,10 +106,11 @@ fn records(
     let queried = question.name();
     let normalized = name::normalize(queried)?;
     if let Some(address) = name::parse_reverse(&normalized) {
-        let names = zone.find_address(&view.networks, address)?;
+        let names = zone.names_of(&view.networks, address)?;
         if question.query_type() != RecordType::PTR {
             return Some(Vec::new());
         }
+        // A container can have a name that is not valid in DNS, which is left out.
         let record = |text: String| {
             let data = RData::PTR(PTR(name::parse(&text)?));
             Some(Record::from_rdata(queried.clone(), TASK_DNS_TTL_SECS, data))
@@ -122,14 +128,12 @@ fn address_records(
     random: &mut impl RngExt,
 ) -> Vec<Record> {
     let Found { mut addresses, is_virtual } = found;
-    addresses.retain(|address| match (record_type, address) {
-        (RecordType::A, IpAddr::V4(_))
-        | (RecordType::AAAA, IpAddr::V6(_))
-        | (RecordType::ANY, _) => true,
-        (_, _) => false,
+    addresses.retain(|address| match address {
+        IpAddr::V4(_) => matches!(record_type, RecordType::A | RecordType::ANY),
+        IpAddr::V6(_) => matches!(record_type, RecordType::AAAA | RecordType::ANY),
     });
     addresses.shuffle(random);
-    let ttl = if is_virtual { VIRTUAL_TTL } else { TASK_DNS_TTL_SECS };
+    let ttl = if is_virtual { VIRTUAL_TTL_SECS } else { TASK_DNS_TTL_SECS };
     let record = |address| {
         let data = match address {
             IpAddr::V4(address) => RData::A(A(address)),
@@ -141,48 +145,48 @@ fn address_records(
 }
 
 /// Whether an unknown name gets NXDOMAIN instead of being forwarded. A sandbox can request this for
-/// names without a dot (`keeps_single_labels`), so that its clients try their search list.
-fn is_local_only(question: &Query, view: &SandboxView) -> bool {
+/// address lookups of names without a dot, so that its clients continue with their search list.
+fn must_not_forward(question: &Query, view: &SandboxView) -> bool {
     view.forwarding.keeps_single_labels
         && question.name().num_labels() == 1
         && matches!(question.query_type(), RecordType::A | RecordType::AAAA)
 }
 
-fn response(query: &Message, code: ResponseCode) -> Message {
-    let mut reply = Message::response(query.metadata.id, query.metadata.op_code);
-    reply.metadata.recursion_desired = query.metadata.recursion_desired;
-    reply.metadata.recursion_available = true;
-    reply.metadata.response_code = code;
-    reply.queries.clone_from(&query.queries);
+fn new_response(query: &Message, code: ResponseCode) -> Message {
+    let mut response = Message::response(query.metadata.id, query.metadata.op_code);
+    response.metadata.recursion_desired = query.metadata.recursion_desired;
+    response.metadata.recursion_available = true;
+    response.metadata.response_code = code;
+    response.queries.clone_from(&query.queries);
     if query.edns.is_some() {
         let mut edns = Edns::new();
-        edns.set_max_payload(u16::try_from(UDP_BYTES_MAX).unwrap_or(u16::MAX));
+        edns.set_max_payload(u16::try_from(UDP_BYTES_MAX).expect("the limit is below 64 KiB"));
+        // The header has only four bits for the code, which is not enough for BADVERS.
         edns.set_rcode_high(code.high());
-        reply.set_edns(edns);
+        response.set_edns(edns);
     }
-    reply
+    response
 }
 
-fn error_reply(query: &Message, code: ResponseCode) -> Outcome {
+fn error_response(query: &Message, code: ResponseCode) -> Outcome {
     // Repeats at most one question, so that a flood of rejected queries costs little.
-    let mut reply = response(query, code);
-    reply.queries.truncate(1);
-    encode(reply, UDP_BYTES_DEFAULT)
+    let mut response = new_response(query, code);
+    response.queries.truncate(1);
+    encode(response, UDP_BYTES_DEFAULT)
 }
 
 /// Answers an unparsable packet with FORMERR, provided that it has the header of a query.
 fn malformed(packet: &[u8]) -> Outcome {
     let Some(header) = packet.first_chunk::<HEADER_BYTES>() else { return Outcome::Ignore };
-    let is_response = header[2] & 0x80 != 0;
+    let is_response = header[2] & RESPONSE_FLAG != 0;
     if is_response {
         return Outcome::Ignore;
     }
-    let mut reply = [0; HEADER_BYTES];
-    reply[..2].copy_from_slice(&header[..2]);
-    // Byte 2: QR (response), with the opcode and RD of the query. Byte 3: RA, and code 1 (FORMERR).
-    reply[2] = 0x80 | header[2] & 0x79;
-    reply[3] = 0x80 | 1;
-    Outcome::Reply(reply.to_vec())
+    let mut response = [0; HEADER_BYTES];
+    response[..2].copy_from_slice(&header[..2]);
+    response[2] = RESPONSE_FLAG | (header[2] & OPCODE_AND_RECURSION_DESIRED);
+    response[3] = RECURSION_AVAILABLE | FORMAT_ERROR;
+    Outcome::Reply(response.to_vec())
 }
 
 fn size_limit(query: &Message, transport: Transport) -> usize {
@@ -197,17 +201,17 @@ fn size_limit(query: &Message, transport: Transport) -> usize {
 
 /// Encodes a response. If it is too long, records are dropped and the truncation flag is set: the
 /// client can repeat the query over TCP or use the remaining addresses.
-fn encode(mut reply: Message, limit: usize) -> Outcome {
+fn encode(mut response: Message, limit: usize) -> Outcome {
     loop {
-        match reply.to_vec() {
+        match response.to_vec() {
             Ok(bytes) if bytes.len() <= limit => return Outcome::Reply(bytes),
-            Ok(bytes) if !reply.answers.is_empty() => {
+            Ok(bytes) if !response.answers.is_empty() => {
                 // Estimate how many records to drop, assuming that all have about the same length.
-                let count = reply.answers.len();
-                let surplus = (bytes.len() - limit) * count / (bytes.len() - HEADER_BYTES);
-                let kept_count = count.saturating_sub(surplus.max(1));
-                reply.answers.truncate(kept_count);
-                reply.metadata.truncation = true;
+                let count = response.answers.len();
+                let surplus_count = (bytes.len() - limit) * count / (bytes.len() - HEADER_BYTES);
+                let kept_count = count.saturating_sub(surplus_count.max(1));
+                response.answers.truncate(kept_count);
+                response.metadata.truncation = true;
             }
             // The response cannot be encoded, or is too long even without records.
             Ok(_) | Err(_) => return Outcome::Ignore,

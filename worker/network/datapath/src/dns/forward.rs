@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use rand::RngExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout};
 
 use super::answer::{Transport, UDP_BYTES_MAX};
 use crate::namespace;
@@ -21,20 +22,25 @@ use crate::namespace;
 /// Time limit for each server, as in Docker.
 pub const SERVER_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Maximum number of concurrent queries, as in Docker, in total and per sandbox.
+/// Maximum number of concurrent queries of all sandboxes, as in Docker.
 const QUERIES_MAX: usize = 1024;
+/// Maximum number of concurrent queries of one sandbox.
 const SANDBOX_QUERIES_MAX: usize = 256;
 
 /// How long a server is demoted after a timeout: queries then try all other servers first.
 const DEMOTION: Duration = Duration::from_secs(5);
 
-/// Length of a DNS header. Its first two bytes are the ID of the query.
 const HEADER_BYTES: usize = 12;
-/// The truncation flag, in byte 2 of the header.
+/// Position of the query's ID in the header.
+const ID: Range<usize> = 0..2;
+/// Position of the counts of answer, authority and additional records in the header.
+const RECORD_COUNTS: Range<usize> = 6..HEADER_BYTES;
+
+// Flags in byte 2 of the header.
+const RESPONSE: u8 = 0x80;
 const TRUNCATED: u8 = 0x02;
 
-/// Response codes after which the next server is tried. They are the low half of byte 3 of the
-/// header.
+// Response codes, which are the low half of byte 3 of the header.
 const SERVER_FAILURE: u8 = 2;
 const REFUSED: u8 = 5;
 
@@ -104,69 +110,73 @@ impl Forwarder {
         })
     }
 
-    /// Queries one server after the other. `None` if none responds.
+    /// Queries one server after the other, until one neither fails nor refuses; otherwise returns
+    /// the last such response. `None` if no server responds or the query is malformed.
     ///
     /// Except for the ID, queries and responses are forwarded unchanged, so that the client and the
     /// server can use options unknown here.
     pub async fn forward(
         &self,
-        packet: &[u8],
+        query: &[u8],
         transport: Transport,
         random: &mut impl RngExt,
         _permit: &Permit,
     ) -> Option<Vec<u8>> {
-        let question = question(packet)?;
+        let question = question(query)?;
         let mut last_failure = None;
         for server in self.ordered(Instant::now()) {
-            let mut upstream_query = packet.to_vec();
-            upstream_query[..2].copy_from_slice(&random.random::<[u8; 2]>());
-            // Renew a demotion first, so that concurrent queries do not also wait for this server.
+            let mut upstream_query = query.to_vec();
+            upstream_query[ID].copy_from_slice(&random.random::<[u8; 2]>());
+            // A server that has timed out before is tried again here. Demote it for the duration of
+            // this attempt, so that concurrent queries do not also wait for it.
             if server.demoted_until.get().is_some() {
                 server.demote(Instant::now());
             }
             let exchange = self.query_server(server.address, &upstream_query, question, transport);
-            let mut reply = match timeout_at(Instant::now() + SERVER_TIMEOUT, exchange).await {
-                Ok(Ok(reply)) => reply,
-                Ok(Err(_)) => continue,
-                Err(_) => {
+            let mut response = match timeout(SERVER_TIMEOUT, exchange).await {
+                Ok(Ok(response)) => response,
+                // Such an error usually arrives at once, so trying this server first costs little.
+                Ok(Err(_io_error)) => continue,
+                Err(_elapsed) => {
                     server.demote(Instant::now());
                     continue;
                 }
             };
             server.demoted_until.set(None);
-            reply[..2].copy_from_slice(&packet[..2]);
-            if !matches!(reply[3] & 0xf, SERVER_FAILURE | REFUSED) {
-                return Some(reply);
+            response[ID].copy_from_slice(&query[ID]);
+            let response_code = response[3] & 0xf;
+            if !matches!(response_code, SERVER_FAILURE | REFUSED) {
+                return Some(response);
             }
-            last_failure = Some(reply);
+            last_failure = Some(response);
         }
         last_failure
     }
 
-    /// The servers in the order in which a new query tries them.
+    /// The servers in their configured order, except that the demoted ones come last.
     fn ordered(&self, now: Instant) -> Vec<&Server> {
         let mut servers: Vec<&Server> = self.servers.iter().collect();
-        servers.sort_by_key(|server| server.demoted_until.get().is_some_and(|until| until > now));
+        servers.sort_by_key(|server| server.is_demoted(now));
         servers
     }
 
     async fn query_server(
         &self,
         server: SocketAddr,
-        packet: &[u8],
+        query: &[u8],
         question: &[u8],
         transport: Transport,
     ) -> io::Result<Vec<u8>> {
         match transport {
-            Transport::Udp => self.query_udp(server, packet, question).await,
-            Transport::Tcp => self.query_tcp(server, packet, question).await,
+            Transport::Udp => self.query_udp(server, query, question).await,
+            Transport::Tcp => self.query_tcp(server, query, question).await,
         }
     }
 
     async fn query_udp(
         &self,
         server: SocketAddr,
-        packet: &[u8],
+        query: &[u8],
         question: &[u8],
     ) -> io::Result<Vec<u8>> {
         // A separate socket per query: its random port makes spoofed responses harder.
@@ -175,37 +185,32 @@ impl Forwarder {
             socket.set_nonblocking(true)?;
             Ok(socket)
         };
-        let socket = match &self.namespace {
-            None => open()?,
-            Some(namespace) => namespace::within(namespace, open)?,
-        };
-        let socket = UdpSocket::from_std(socket)?;
+        let socket = UdpSocket::from_std(self.in_namespace(open)?)?;
         socket.connect(server).await?;
-        socket.send(packet).await?;
+        socket.send(query).await?;
         // The additional byte reveals a response that exceeds the limit.
-        let mut reply = vec![0; UDP_BYTES_MAX + 1];
+        let mut response = vec![0; UDP_BYTES_MAX + 1];
         loop {
-            let count = socket.recv(&mut reply).await?;
-            if !is_answer(&reply[..count], packet, question) {
+            let count = socket.recv(&mut response).await?;
+            if !is_response_to(&response[..count], query, question) {
                 continue;
             }
             if count > UDP_BYTES_MAX {
                 // Keep only header and question, and let the client repeat the query over TCP.
-                reply.truncate(HEADER_BYTES + question.len());
-                reply[2] |= TRUNCATED;
-                // The counts of answer, authority and additional records.
-                reply[6..HEADER_BYTES].fill(0);
+                response.truncate(HEADER_BYTES + question.len());
+                response[2] |= TRUNCATED;
+                response[RECORD_COUNTS].fill(0);
             } else {
-                reply.truncate(count);
+                response.truncate(count);
             }
-            return Ok(reply);
+            return Ok(response);
         }
     }
 
     async fn query_tcp(
         &self,
         server: SocketAddr,
-        packet: &[u8],
+        query: &[u8],
         question: &[u8],
     ) -> io::Result<Vec<u8>> {
         let open = move || -> io::Result<std::net::TcpStream> {
@@ -214,22 +219,27 @@ impl Forwarder {
             socket.set_nonblocking(true)?;
             Ok(socket.into())
         };
-        let socket = match &self.namespace {
-            None => open()?,
-            Some(namespace) => namespace::within(namespace, open)?,
-        };
+        let socket = self.in_namespace(open)?;
         let mut stream: TcpStream =
             tokio::net::TcpSocket::from_std_stream(socket).connect(server).await?;
-        let length = u16::try_from(packet.len()).map_err(|_| ErrorKind::InvalidInput)?;
-        stream.write_all(&length.to_be_bytes()).await?;
-        stream.write_all(packet).await?;
-        let length = stream.read_u16().await?;
-        let mut reply = vec![0; usize::from(length)];
-        stream.read_exact(&mut reply).await?;
-        if is_answer(&reply, packet, question) {
-            Ok(reply)
+        let query_length = u16::try_from(query.len()).map_err(|_| ErrorKind::InvalidInput)?;
+        stream.write_all(&query_length.to_be_bytes()).await?;
+        stream.write_all(query).await?;
+        let response_length = stream.read_u16().await?;
+        let mut response = vec![0; usize::from(response_length)];
+        stream.read_exact(&mut response).await?;
+        if is_response_to(&response, query, question) {
+            Ok(response)
         } else {
             Err(ErrorKind::InvalidData.into())
+        }
+    }
+
+    /// Opens a socket in the namespace from which queries are sent.
+    fn in_namespace<T: Send>(&self, open: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+        match &self.namespace {
+            None => open(),
+            Some(namespace) => namespace::within(namespace, open),
         }
     }
 }
@@ -237,6 +247,10 @@ impl Forwarder {
 impl Server {
     fn demote(&self, now: Instant) {
         self.demoted_until.set(Some(now + DEMOTION));
+    }
+
+    fn is_demoted(&self, now: Instant) -> bool {
+        self.demoted_until.get().is_some_and(|until| until > now)
     }
 }
 
@@ -249,25 +263,25 @@ fn wildcard_address(server: SocketAddr) -> IpAddr {
 
 /// Returns the bytes of a packet's first question.
 fn question(packet: &[u8]) -> Option<&[u8]> {
-    let mut at = HEADER_BYTES;
+    let mut offset = HEADER_BYTES;
     loop {
-        match *packet.get(at)? {
+        match *packet.get(offset)? {
             0 => break,
-            length @ 1..=63 => at += 1 + usize::from(length),
+            length @ 1..=63 => offset += 1 + usize::from(length),
             // The first name cannot contain a compression pointer.
             64.. => return None,
         }
     }
     // The zero byte that ends the name is followed by type and class, of two bytes each.
-    packet.get(HEADER_BYTES..at + 5)
+    packet.get(HEADER_BYTES..offset + 5)
 }
 
-/// Whether `reply` has the ID of `packet`, the response flag (0x80) and the expected question.
-fn is_answer(reply: &[u8], packet: &[u8], expected: &[u8]) -> bool {
-    reply.len() >= HEADER_BYTES
-        && reply[..2] == packet[..2]
-        && reply[2] & 0x80 != 0
-        && question(reply).is_some_and(|question| question.eq_ignore_ascii_case(expected))
+/// Whether `response` has the ID of `query`, the response flag and the expected question.
+fn is_response_to(response: &[u8], query: &[u8], expected: &[u8]) -> bool {
+    response.len() >= HEADER_BYTES
+        && response[ID] == query[ID]
+        && response[2] & RESPONSE != 0
+        && question(response).is_some_and(|question| question.eq_ignore_ascii_case(expected))
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! Normalized names: lower case, with dots between the labels.
 
-use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use hickory_proto::rr::Name;
@@ -8,7 +7,11 @@ use hickory_proto::rr::Name;
 /// Longest name in bytes, as text without the final dot (RFC 1035).
 pub const BYTES_MAX: usize = 253;
 
-/// Converts a DNS name to lower-case text; `None` for the root and for labels that contain a dot.
+const REVERSE_SUFFIX_V4: &str = ".in-addr.arpa";
+const REVERSE_SUFFIX_V6: &str = ".ip6.arpa";
+
+/// Converts a DNS name to lower-case text; `None` for the root, and for labels that contain a dot
+/// or are not UTF-8.
 #[must_use]
 pub fn normalize(name: &Name) -> Option<String> {
     let mut text = Vec::with_capacity(name.len());
@@ -33,15 +36,22 @@ pub fn parse(text: &str) -> Option<Name> {
 /// Parses a reverse lookup name, such as `2.0.0.10.in-addr.arpa`. The inverse of [`reverse_name`].
 #[must_use]
 pub fn parse_reverse(name: &str) -> Option<IpAddr> {
-    if let Some(digits) = name.strip_suffix(".in-addr.arpa") {
-        let mut octets = [0; 4];
-        let mut labels = digits.split('.');
-        for octet in octets.iter_mut().rev() {
-            *octet = labels.next()?.parse().ok()?;
-        }
-        return labels.next().is_none().then(|| Ipv4Addr::from(octets).into());
+    match name.strip_suffix(REVERSE_SUFFIX_V4) {
+        Some(octet_labels) => parse_reverse_v4(octet_labels),
+        None => parse_reverse_v6(name.strip_suffix(REVERSE_SUFFIX_V6)?),
     }
-    let digits = name.strip_suffix(".ip6.arpa")?;
+}
+
+fn parse_reverse_v4(octet_labels: &str) -> Option<IpAddr> {
+    let mut octets = [0; 4];
+    let mut labels = octet_labels.split('.');
+    for octet in octets.iter_mut().rev() {
+        *octet = labels.next()?.parse().ok()?;
+    }
+    labels.next().is_none().then(|| Ipv4Addr::from(octets).into())
+}
+
+fn parse_reverse_v6(digits: &str) -> Option<IpAddr> {
     let mut value = 0_u128;
     let mut labels = digits.rsplit('.');
     // Each of the 32 hex digits of the address is a label of its own.
@@ -58,22 +68,18 @@ pub fn parse_reverse(name: &str) -> Option<IpAddr> {
 /// Returns the reverse lookup name of an address.
 #[must_use]
 pub fn reverse_name(address: IpAddr) -> String {
-    let mut text = String::new();
     match address {
         IpAddr::V4(address) => {
-            for octet in address.octets().iter().rev() {
-                let _ = write!(text, "{octet}.");
-            }
-            text.push_str("in-addr.arpa");
+            let labels = address.octets().map(|octet| octet.to_string());
+            labels.into_iter().rev().collect::<Vec<_>>().join(".") + REVERSE_SUFFIX_V4
         }
         IpAddr::V6(address) => {
-            for octet in address.octets().iter().rev() {
-                let _ = write!(text, "{:x}.{:x}.", octet & 0xf, octet >> 4);
-            }
-            text.push_str("ip6.arpa");
+            // The digits are reversed too, so the low digit of each octet comes first.
+            let labels =
+                address.octets().map(|octet| format!("{:x}.{:x}", octet & 0xf, octet >> 4));
+            labels.into_iter().rev().collect::<Vec<_>>().join(".") + REVERSE_SUFFIX_V6
         }
     }
-    text
 }
 
 #[cfg(test)]
@@ -99,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn names_ignore_case() {
+    fn names_are_lower_case_and_have_no_empty_labels() {
         assert_eq!(normalize(&parse("Web_1.FRONT").unwrap()).unwrap(), "web_1.front");
         assert_eq!(normalize(&Name::root()), None);
         assert!(parse("a..b").is_none());

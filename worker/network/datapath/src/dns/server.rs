@@ -3,7 +3,8 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::net::SocketAddr;
+use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
 
 use datapath_client::{BoundPorts, SandboxId, SandboxView};
@@ -16,7 +17,7 @@ use tokio_util::task::TaskTracker;
 use super::answer::{self, Outcome, Transport};
 use super::forward::{Forwarder, Limits};
 use super::{Sockets, Zone, tcp};
-use crate::namespace::Identity;
+use crate::namespace::NamespaceId;
 
 /// Maximum number of packets handled for one sandbox before others get their turn.
 const BATCH_MAX: usize = 32;
@@ -24,7 +25,7 @@ const BATCH_MAX: usize = 32;
 /// Longest query in bytes; longer packets are invalid.
 const QUERY_BYTES_MAX: usize = 4096;
 
-/// DNS server for all sandboxes of the node. Clones share all state.
+/// Handle of the server, which runs on one thread in a `LocalSet`. Clones share all state.
 #[derive(Clone)]
 pub struct Server {
     shared: Rc<Shared>,
@@ -32,21 +33,24 @@ pub struct Server {
 
 /// State shared by all sandboxes.
 pub(super) struct Shared {
-    pub(super) zone: RefCell<Zone>,
+    zone: RefCell<Zone>,
     random: RefCell<StdRng>,
     receive_buffer: RefCell<Vec<u8>>,
     sandboxes: RefCell<BTreeMap<SandboxId, Rc<Sandbox>>>,
-    limits: Limits,
-    tasks: TaskTracker,
-    pub(super) counts: Counts,
+    forwarding_limits: Limits,
+    pub(super) tasks: TaskTracker,
+    counts: Counts,
 }
 
 /// Query counters since the start.
 #[derive(Debug, Default)]
-pub(super) struct Counts {
-    pub(super) answered: Cell<u64>,
-    pub(super) forwarded: Cell<u64>,
-    pub(super) failed: Cell<u64>,
+pub struct Counts {
+    /// Queries answered without an upstream server.
+    pub answered: Cell<u64>,
+    /// Queries that an upstream server has answered.
+    pub forwarded: Cell<u64>,
+    /// Queries that could not be forwarded, and ignored packets.
+    pub failed: Cell<u64>,
 }
 
 /// A sandbox in which the server listens.
@@ -55,20 +59,20 @@ pub(super) struct Sandbox {
     view: RefCell<SandboxView>,
     forwarder: RefCell<Rc<Forwarder>>,
     namespace: Rc<OwnedFd>,
-    namespace_identity: Identity,
+    namespace_id: NamespaceId,
     ports: BoundPorts,
     udp: UdpSocket,
     pub(super) tcp: TcpListener,
     pub(super) tcp_connection_count: Cell<usize>,
     /// Stops listening. Received queries are still answered.
-    pub(super) end: CancellationToken,
+    pub(super) stop: CancellationToken,
 }
 
 /// State for continuing to serve a sandbox in another process.
 pub struct SandboxHandover {
     pub id: SandboxId,
     pub view: SandboxView,
-    /// Its namespace, its UDP socket and its TCP listener.
+    /// Its namespace, its UDP socket and its TCP listener, in the order of the handover message.
     pub descriptors: [OwnedFd; 3],
 }
 
@@ -77,7 +81,7 @@ fn increment(counter: &Cell<u64>) {
 }
 
 impl Server {
-    /// Creates a server without sandboxes. The seed determines the order of addresses.
+    /// Creates a server without sandboxes. The seed is for shuffling answers and for query IDs.
     #[must_use]
     pub fn new(seed: [u8; 32]) -> Self {
         Self {
@@ -86,42 +90,43 @@ impl Server {
                 random: RefCell::new(StdRng::from_seed(seed)),
                 receive_buffer: RefCell::new(vec![0; QUERY_BYTES_MAX]),
                 sandboxes: RefCell::default(),
-                limits: Limits::default(),
+                forwarding_limits: Limits::default(),
                 tasks: TaskTracker::new(),
                 counts: Counts::default(),
             }),
         }
     }
 
+    /// The DNS records of all networks.
     pub fn zone(&self) -> &RefCell<Zone> {
         &self.shared.zone
     }
 
-    /// Serves a sandbox. A known sandbox keeps its sockets unless its namespace or port has
-    /// changed. A `dns_port` of 0 means that any port will do.
-    pub fn set(
+    /// Serves a sandbox. A known one keeps its sockets unless its namespace or port has changed.
+    pub fn serve(
         &self,
         id: SandboxId,
         view: SandboxView,
         namespace: OwnedFd,
     ) -> io::Result<BoundPorts> {
-        let identity = Identity::of(&namespace)?;
+        let namespace_id = NamespaceId::of(&namespace)?;
+        let accepts_any_port = view.dns_port == 0;
         let known = self.shared.sandboxes.borrow().get(&id).cloned();
         if let Some(known) = known
-            && known.namespace_identity == identity
-            && (view.dns_port == 0 || known.has_port(view.dns_port))
+            && known.namespace_id == namespace_id
+            && (accepts_any_port || known.has_port(view.dns_port))
         {
-            known.set_view(view, &self.shared.limits);
+            known.set_view(view, &self.shared.forwarding_limits);
             return Ok(known.ports);
         }
-        // The new sockets may need the port of the old ones, so stop those first.
+        // The old sockets, if any, close when their tasks notice that they are stopped.
         self.remove(&id);
         let sockets = Sockets::open(&namespace, view.dns_port)?;
-        self.add(id, view, namespace, sockets)
+        self.serve_with_sockets(id, view, namespace, sockets)
     }
 
     /// Serves a sandbox with sockets that are already bound, such as those of a previous process.
-    pub fn add(
+    pub fn serve_with_sockets(
         &self,
         id: SandboxId,
         view: SandboxView,
@@ -129,9 +134,10 @@ impl Server {
         sockets: Sockets,
     ) -> io::Result<BoundPorts> {
         let namespace = Rc::new(namespace);
-        let forwarder = Forwarder::new(&view.forwarding, &namespace, &self.shared.limits);
+        let forwarder =
+            Forwarder::new(&view.forwarding, &namespace, &self.shared.forwarding_limits);
         let sandbox = Rc::new(Sandbox {
-            namespace_identity: Identity::of(&namespace)?,
+            namespace_id: NamespaceId::of(&namespace)?,
             forwarder: RefCell::new(Rc::new(forwarder)),
             view: RefCell::new(view),
             namespace,
@@ -139,30 +145,16 @@ impl Server {
             udp: UdpSocket::from_std(sockets.udp)?,
             tcp: TcpListener::from_std(sockets.tcp)?,
             tcp_connection_count: Cell::new(0),
-            end: CancellationToken::new(),
+            stop: CancellationToken::new(),
         });
         let ports = sandbox.ports;
         for transport in [Transport::Udp, Transport::Tcp] {
-            let shared = Rc::clone(&self.shared);
-            let sandbox = Rc::clone(&sandbox);
-            self.shared.tasks.spawn_local(async move {
-                let end = sandbox.end.clone();
-                let serve = async {
-                    match transport {
-                        Transport::Udp => shared.serve_udp(&sandbox).await,
-                        Transport::Tcp => tcp::serve(&shared, &sandbox).await,
-                    }
-                };
-                tokio::select! {
-                    biased;
-                    () = end.cancelled() => {}
-                    () = serve => {}
-                }
-            });
+            let listen = Rc::clone(&self.shared).listen(Rc::clone(&sandbox), transport);
+            self.shared.tasks.spawn_local(listen);
         }
         let replaced = self.shared.sandboxes.borrow_mut().insert(id, sandbox);
         if let Some(replaced) = replaced {
-            replaced.end.cancel();
+            replaced.stop.cancel();
         }
         Ok(ports)
     }
@@ -170,7 +162,7 @@ impl Server {
     /// Stops serving a sandbox.
     pub fn remove(&self, id: &SandboxId) {
         if let Some(sandbox) = self.shared.sandboxes.borrow_mut().remove(id) {
-            sandbox.end.cancel();
+            sandbox.stop.cancel();
         }
     }
 
@@ -183,21 +175,7 @@ impl Server {
     /// queries that still wait in the sockets, and this process those that it has already read.
     pub fn hand_over(&self) -> io::Result<Vec<SandboxHandover>> {
         let sandboxes = self.shared.sandboxes.borrow();
-        let hand_over = |(id, sandbox): (&SandboxId, &Rc<Sandbox>)| {
-            sandbox.end.cancel();
-            let copy = |fd: BorrowedFd<'_>| fd.try_clone_to_owned();
-            let view = sandbox.view.borrow().clone();
-            Ok(SandboxHandover {
-                id: id.clone(),
-                view,
-                descriptors: [
-                    copy(sandbox.namespace.as_fd())?,
-                    copy(sandbox.udp.as_fd())?,
-                    copy(sandbox.tcp.as_fd())?,
-                ],
-            })
-        };
-        sandboxes.iter().map(hand_over).collect()
+        sandboxes.iter().map(|(id, sandbox)| sandbox.hand_over(id)).collect()
     }
 
     /// Waits until all received queries are answered, after [`Self::hand_over`].
@@ -207,16 +185,30 @@ impl Server {
         self.shared.tasks.wait().await;
     }
 
-    /// Queries answered, forwarded and failed since the start.
-    pub fn counts(&self) -> (u64, u64, u64) {
-        let Counts { answered, forwarded, failed } = &self.shared.counts;
-        (answered.get(), forwarded.get(), failed.get())
+    pub fn counts(&self) -> &Counts {
+        &self.shared.counts
     }
 }
 
 impl Sandbox {
     pub(super) fn forwarder(&self) -> Rc<Forwarder> {
         Rc::clone(&self.forwarder.borrow())
+    }
+
+    /// Stops listening, and duplicates the descriptors for a successor process.
+    fn hand_over(&self, id: &SandboxId) -> io::Result<SandboxHandover> {
+        self.stop.cancel();
+        let descriptors = [
+            self.namespace.as_fd().try_clone_to_owned()?,
+            self.udp.as_fd().try_clone_to_owned()?,
+            self.tcp.as_fd().try_clone_to_owned()?,
+        ];
+        Ok(SandboxHandover { id: id.clone(), view: self.view.borrow().clone(), descriptors })
+    }
+
+    /// Sends a UDP response. Errors are ignored: a client that does not read loses its responses.
+    fn send(&self, response: &[u8], client: SocketAddr) {
+        let _ = self.udp.try_send_to(response, client);
     }
 
     fn has_port(&self, port: u16) -> bool {
@@ -233,7 +225,7 @@ impl Sandbox {
 }
 
 impl Shared {
-    /// Decides how to continue with a packet of a sandbox.
+    /// Decides how to continue with a packet of a sandbox, and counts it unless it is forwarded.
     pub(super) fn answer(&self, sandbox: &Sandbox, packet: &[u8], transport: Transport) -> Outcome {
         let outcome = answer::answer(
             packet,
@@ -250,7 +242,8 @@ impl Shared {
         outcome
     }
 
-    /// Returns the response of an upstream server, or a failure response.
+    /// Returns the response of an upstream server. Returns a failure response if none answers, or
+    /// if too many queries are in flight.
     pub(super) async fn forward(
         &self,
         forwarder: &Forwarder,
@@ -267,11 +260,17 @@ impl Shared {
             }
         }
         increment(&self.counts.failed);
-        answer::failure(packet)
+        answer::server_failure(packet)
     }
 
-    pub(super) fn tasks(&self) -> &TaskTracker {
-        &self.tasks
+    /// Serves one socket of a sandbox. Stopping has priority, so nothing is read after a handover.
+    async fn listen(self: Rc<Self>, sandbox: Rc<Sandbox>, transport: Transport) {
+        tokio::select! {
+            biased;
+            () = sandbox.stop.cancelled() => {}
+            () = self.serve_udp(&sandbox), if transport == Transport::Udp => {}
+            () = tcp::serve(&self, &sandbox), if transport == Transport::Tcp => {}
+        }
     }
 
     async fn serve_udp(self: &Rc<Self>, sandbox: &Rc<Sandbox>) {
@@ -290,12 +289,11 @@ impl Shared {
         let mut buffer = self.receive_buffer.borrow_mut();
         let (length, from) = match sandbox.udp.try_recv_from(&mut buffer) {
             Ok(received) => received,
-            // `ConnectionRefused` only concerns an earlier response, so reading can continue.
+            // Usually `WouldBlock`. `ConnectionRefused` only concerns an earlier response.
             Err(error) => return error.kind() == ErrorKind::ConnectionRefused,
         };
         match self.answer(sandbox, &buffer[..length], Transport::Udp) {
-            // A client that does not read its responses loses them.
-            Outcome::Reply(reply) => drop(sandbox.udp.try_send_to(&reply, from)),
+            Outcome::Reply(reply) => sandbox.send(&reply, from),
             Outcome::Ignore => {}
             Outcome::Forward => {
                 let packet = buffer[..length].to_vec();
@@ -305,7 +303,7 @@ impl Shared {
                 self.tasks.spawn_local(async move {
                     let outcome = shared.forward(&forwarder, &packet, Transport::Udp).await;
                     if let Outcome::Reply(reply) = outcome {
-                        let _ = sandbox.udp.try_send_to(&reply, from);
+                        sandbox.send(&reply, from);
                     }
                 });
             }

@@ -14,8 +14,8 @@ use super::server::{Sandbox, Shared};
 /// Maximum number of connections from one container's network namespace; further ones are closed.
 const CONNECTIONS_MAX: usize = 64;
 
-/// Idle timeout of a connection (RFC 7766 recommends a few seconds).
-const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time limit for receiving a query and for sending a response (RFC 7766 recommends a few seconds).
+const IO_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Delay after `accept` has failed, usually at the limit of open files.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -28,16 +28,16 @@ pub(super) async fn serve(shared: &Rc<Shared>, sandbox: &Rc<Sandbox>) {
             continue;
         };
         if sandbox.tcp_connection_count.get() >= CONNECTIONS_MAX {
-            drop(stream);
             continue;
         }
-        sandbox.tcp_connection_count.set(sandbox.tcp_connection_count.get() + 1);
+        sandbox.tcp_connection_count.update(|count| count + 1);
+        let tasks = &shared.tasks;
         let shared = Rc::clone(shared);
         let sandbox = Rc::clone(sandbox);
-        shared.tasks().clone().spawn_local(async move {
+        tasks.spawn_local(async move {
             // After a timeout or an I/O error, closing the connection is all that remains to do.
             let _ = serve_connection(&shared, &sandbox, stream).await;
-            sandbox.tcp_connection_count.set(sandbox.tcp_connection_count.get() - 1);
+            sandbox.tcp_connection_count.update(|count| count - 1);
         });
     }
 }
@@ -50,8 +50,8 @@ async fn serve_connection(
 ) -> io::Result<()> {
     loop {
         let query = tokio::select! {
-            query = timeout(IDLE_TIMEOUT, receive(&mut stream)) => query??,
-            () = sandbox.end.cancelled() => return Ok(()),
+            query = timeout(IO_TIMEOUT, receive(&mut stream)) => query??,
+            () = sandbox.stop.cancelled() => return Ok(()),
         };
         let outcome = match shared.answer(sandbox, &query, Transport::Tcp) {
             Outcome::Forward => {
@@ -60,12 +60,11 @@ async fn serve_connection(
             }
             outcome @ (Outcome::Reply(_) | Outcome::Ignore) => outcome,
         };
+        // Without a response, closing the connection keeps the client from waiting for one.
         let Outcome::Reply(reply) = outcome else { return Ok(()) };
         let length = u16::try_from(reply.len()).map_err(|_| io::ErrorKind::InvalidData)?;
-        let mut framed = Vec::with_capacity(2 + reply.len());
-        framed.extend_from_slice(&length.to_be_bytes());
-        framed.extend_from_slice(&reply);
-        timeout(IDLE_TIMEOUT, stream.write_all(&framed)).await??;
+        let framed = [&length.to_be_bytes()[..], &reply[..]].concat();
+        timeout(IO_TIMEOUT, stream.write_all(&framed)).await??;
     }
 }
 

@@ -1,7 +1,9 @@
 //! DNS records of all networks. They come in *sets*: all records of one *owner*, which is a service
-//! or a container without a service. A *sandbox* is the network namespace of a container.
+//! or a container without a service.
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::hash::Hash;
 use std::net::IpAddr;
 use std::rc::Rc;
 
@@ -16,7 +18,7 @@ const TASKS_PREFIX: &str = "tasks.";
 pub struct Zone {
     networks: HashMap<NetworkId, NetworkZone>,
     /// Nodes that the failure detection considers down.
-    down: HashSet<NodeId>,
+    down_nodes: HashSet<NodeId>,
 }
 
 /// DNS records of one network, with an index that is updated set by set.
@@ -24,8 +26,9 @@ pub struct Zone {
 struct NetworkZone {
     /// Name of the network, in lower case.
     name: String,
-    /// By the ID of their owner.
-    sets: HashMap<Rc<str>, Rc<RecordSet>>,
+    /// The sets, by the ID of their owner.
+    sets: HashMap<Rc<str>, RecordSet>,
+    /// Index of the names in `sets`, in lower case.
     by_name: HashMap<Box<str>, Vec<RecordRef>>,
     by_address: HashMap<IpAddr, Vec<RecordRef>>,
 }
@@ -34,7 +37,7 @@ struct NetworkZone {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct RecordRef {
     owner: Rc<str>,
-    /// Index of the task; `None` for the service.
+    /// Index of the task or container; `None` for a name or virtual IP of the service itself.
     task: Option<usize>,
 }
 
@@ -49,26 +52,26 @@ enum ServiceAnswer {
 /// Result of a lookup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Found {
-    /// Its addresses, of both families. Can be empty for an existing name.
+    /// The addresses of the name, of both families. Can be empty for an existing name.
     pub addresses: Vec<IpAddr>,
-    /// Whether they are virtual IPs, which rarely change.
+    /// Whether they are virtual IPs, which rarely change and so get a TTL of their own.
     pub is_virtual: bool,
 }
 
 impl Zone {
     /// Adds or replaces record sets of a network. Sets of other owners stay, and older versions are
     /// ignored.
-    pub fn set(&mut self, records: NetworkRecords) {
+    pub fn insert_records(&mut self, records: NetworkRecords) {
         let network = self.networks.entry(records.network).or_default();
         network.name = records.name.to_lowercase();
         for set in records.sets {
-            network.set(set);
+            network.insert(set);
         }
     }
 
     /// Removes the sets of some owners.
-    pub fn remove_owners(&mut self, network: NetworkId, owners: &[String]) {
-        if let Some(network) = self.networks.get_mut(&network) {
+    pub fn remove_owners(&mut self, id: NetworkId, owners: &[String]) {
+        if let Some(network) = self.networks.get_mut(&id) {
             for owner in owners {
                 network.remove(owner);
             }
@@ -76,10 +79,10 @@ impl Zone {
     }
 
     /// Removes the sets whose owners are not in `owners`.
-    pub fn retain_owners(&mut self, network: NetworkId, owners: &HashSet<String>) {
-        if let Some(network) = self.networks.get_mut(&network) {
-            let is_gone = |owner: &&Rc<str>| !owners.contains(&***owner);
-            let gone: Vec<_> = network.sets.keys().filter(is_gone).cloned().collect();
+    pub fn retain_owners(&mut self, id: NetworkId, owners: &HashSet<String>) {
+        if let Some(network) = self.networks.get_mut(&id) {
+            let known = network.sets.keys().map(ToString::to_string);
+            let gone: Vec<_> = known.filter(|owner| !owners.contains(owner)).collect();
             for owner in gone {
                 network.remove(&owner);
             }
@@ -97,56 +100,58 @@ impl Zone {
 
     /// Sets the nodes that are down, whose tasks the names of services then omit.
     pub fn set_down(&mut self, down: HashSet<NodeId>) {
-        self.down = down;
+        self.down_nodes = down;
     }
 
-    /// Resolves a lower-case name, with or without the suffix `.NETWORK`, for a sandbox on
+    /// Resolves a lower-case name, with or without the suffix `.NETWORK`, for a container on
     /// `networks`. The first network that knows the name answers; `None` if none does.
     pub fn find(&self, networks: &[NetworkId], name: &str) -> Option<Found> {
         let mut known = networks.iter().filter_map(|id| self.networks.get(id));
         known.find_map(|network| {
-            let found = network.find(name, &self.down);
+            let found = network.find(name, &self.down_nodes);
             found.or_else(|| {
                 let unqualified = name.strip_suffix(&*network.name)?.strip_suffix('.')?;
-                network.find(unqualified, &self.down)
+                network.find(unqualified, &self.down_nodes)
             })
         })
     }
 
     /// The names of an address in the first of `networks` that knows it; `None` if none does.
-    pub fn find_address(&self, networks: &[NetworkId], address: IpAddr) -> Option<Vec<String>> {
+    pub fn names_of(&self, networks: &[NetworkId], address: IpAddr) -> Option<Vec<String>> {
         let mut known = networks.iter().filter_map(|id| self.networks.get(id));
-        known.find_map(|network| network.find_address(address))
+        known.find_map(|network| network.names_of(address))
     }
 
-    /// For each network, the owners of its sets, each with a hash of the set's content.
-    pub fn status(&self) -> BTreeMap<NetworkId, BTreeMap<String, u64>> {
-        let set = |(owner, set): (&Rc<str>, &Rc<RecordSet>)| (owner.to_string(), set.fingerprint());
-        let networks = self.networks.iter();
-        networks.map(|(id, network)| (*id, network.sets.iter().map(set).collect())).collect()
+    /// For each network, a hash of each owner's set. The daemon compares them with its own records.
+    pub fn fingerprints(&self) -> BTreeMap<NetworkId, BTreeMap<String, u64>> {
+        let fingerprints_of = |network: &NetworkZone| -> BTreeMap<String, u64> {
+            network.sets.iter().map(|(owner, set)| (owner.to_string(), set.fingerprint())).collect()
+        };
+        self.networks.iter().map(|(id, network)| (*id, fingerprints_of(network))).collect()
     }
 
     /// All records, for the handover to a successor process.
     pub fn records(&self) -> Vec<NetworkRecords> {
-        let records = |(id, network): (&NetworkId, &NetworkZone)| NetworkRecords {
+        let records_of = |(id, network): (&NetworkId, &NetworkZone)| NetworkRecords {
             network: *id,
             name: network.name.clone(),
-            sets: network.sets.values().map(|set| (**set).clone()).collect(),
+            sets: network.sets.values().cloned().collect(),
         };
-        self.networks.iter().map(records).collect()
+        self.networks.iter().map(records_of).collect()
     }
 }
 
 impl NetworkZone {
-    fn set(&mut self, set: RecordSet) {
+    fn insert(&mut self, set: RecordSet) {
         let known = self.sets.get(&*set.owner);
-        if known.is_some_and(|known| known.version > set.version || **known == set) {
+        if known.is_some_and(|known| known.version > set.version || *known == set) {
             return;
         }
         self.remove(&set.owner);
         let owner: Rc<str> = set.owner.as_str().into();
         for (name, record_ref) in names(&owner, &set) {
             let refs = self.by_name.entry(name.into()).or_default();
+            // A name can occur twice, for example as the name of a container and as its hostname.
             if !refs.contains(&record_ref) {
                 refs.push(record_ref);
             }
@@ -154,26 +159,16 @@ impl NetworkZone {
         for (address, record_ref) in addresses(&owner, &set) {
             self.by_address.entry(address).or_default().push(record_ref);
         }
-        self.sets.insert(owner, Rc::new(set));
+        self.sets.insert(owner, set);
     }
 
     fn remove(&mut self, owner: &str) {
         let Some((owner, set)) = self.sets.remove_entry(owner) else { return };
         for (name, _) in names(&owner, &set) {
-            if let Some(refs) = self.by_name.get_mut(&*name) {
-                refs.retain(|record_ref| record_ref.owner != owner);
-                if refs.is_empty() {
-                    self.by_name.remove(&*name);
-                }
-            }
+            remove_from_index(&mut self.by_name, name.into_boxed_str(), &owner);
         }
         for (address, _) in addresses(&owner, &set) {
-            if let Some(refs) = self.by_address.get_mut(&address) {
-                refs.retain(|record_ref| record_ref.owner != owner);
-                if refs.is_empty() {
-                    self.by_address.remove(&address);
-                }
-            }
+            remove_from_index(&mut self.by_address, address, &owner);
         }
     }
 
@@ -183,8 +178,7 @@ impl NetworkZone {
         }
         let service = name.strip_prefix(TASKS_PREFIX)?;
         let is_service = |record_ref: &&RecordRef| record_ref.task.is_none();
-        let refs = self.by_name.get(service)?;
-        let refs: Vec<_> = refs.iter().filter(is_service).cloned().collect();
+        let refs: Vec<_> = self.by_name.get(service)?.iter().filter(is_service).cloned().collect();
         (!refs.is_empty()).then(|| self.collect_addresses(&refs, ServiceAnswer::Tasks, down))
     }
 
@@ -195,9 +189,9 @@ impl NetworkZone {
         answer: ServiceAnswer,
         down: &HashSet<NodeId>,
     ) -> Found {
-        let mut found = Found { is_virtual: !refs.is_empty(), ..Found::default() };
+        let mut found = Found { addresses: Vec::new(), is_virtual: true };
         for record_ref in refs {
-            let Some(set) = self.sets.get(&record_ref.owner) else { continue };
+            let set = &self.sets[&record_ref.owner];
             match record_ref.task {
                 Some(index) => {
                     found.is_virtual = false;
@@ -213,17 +207,28 @@ impl NetworkZone {
         found
     }
 
-    fn find_address(&self, address: IpAddr) -> Option<Vec<String>> {
+    fn names_of(&self, address: IpAddr) -> Option<Vec<String>> {
         let refs = self.by_address.get(&address)?;
-        let name = |record_ref: &RecordRef| {
-            let set = self.sets.get(&record_ref.owner)?;
-            let names = match record_ref.task {
+        // The first name of a task or service is its canonical one.
+        let canonical_name = |record_ref: &RecordRef| {
+            let set = &self.sets[&record_ref.owner];
+            let all_names = match record_ref.task {
                 Some(index) => &set.tasks[index].names,
                 None => &set.names,
             };
-            Some(format!("{}.{}", names.first()?, self.name))
+            Some(format!("{}.{}", all_names.first()?, self.name))
         };
-        Some(refs.iter().filter_map(name).collect())
+        Some(refs.iter().filter_map(canonical_name).collect())
+    }
+}
+
+/// Removes the references to `owner` under `key`, and the key if no others remain.
+fn remove_from_index<K: Eq + Hash>(index: &mut HashMap<K, Vec<RecordRef>>, key: K, owner: &str) {
+    if let Entry::Occupied(mut entry) = index.entry(key) {
+        entry.get_mut().retain(|record_ref| *record_ref.owner != *owner);
+        if entry.get().is_empty() {
+            entry.remove();
+        }
     }
 }
 

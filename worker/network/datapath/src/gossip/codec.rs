@@ -1,12 +1,12 @@
 //! Encoding of the packets of foca, the crate for SWIM failure detection, before encryption.
 //!
 //! Numbers are big-endian. An identity consists of the node ID (25 characters), its generation (8
-//! bytes) and its address (family 4 or 6, address, port). A message consists of a tag byte for its
-//! kind, and then its probe number and the identity of a third node, if it has them.
+//! bytes, greater after each rejoin) and its address (family 4 or 6, address, port). The header of
+//! a packet ends with a tag for the kind of message, and the fields of that message.
 
 use std::net::{IpAddr, SocketAddr};
 
-use bytes::{Buf, BufMut};
+use bytes::{Buf, BufMut, TryGetError};
 use foca::{Header, Member, Message, State};
 use types::id::ID_LEN;
 
@@ -18,7 +18,27 @@ pub const IDENTITY_BYTES_MAX: usize = ID_LEN + 8 + 1 + 16 + 2;
 /// Longest member in bytes: identity, incarnation (foca's counter of refutations) and state.
 const MEMBER_BYTES_MAX: usize = IDENTITY_BYTES_MAX + 2 + 1;
 
-/// Encoding and decoding errors.
+/// Longest header in bytes: sender, its incarnation, receiver, tag, probe number and a third node.
+const HEADER_BYTES_MAX: usize = 3 * IDENTITY_BYTES_MAX + 2 + 1 + 1;
+
+// Tags of messages.
+const PING: u8 = 1;
+const ACK: u8 = 2;
+const PING_REQ: u8 = 3;
+const INDIRECT_PING: u8 = 4;
+const INDIRECT_ACK: u8 = 5;
+const FORWARDED_ACK: u8 = 6;
+const ANNOUNCE: u8 = 7;
+const FEED: u8 = 8;
+const GOSSIP: u8 = 9;
+const BROADCAST: u8 = 10;
+const TURN_UNDEAD: u8 = 11;
+
+// States of members.
+const ALIVE: u8 = 1;
+const SUSPECT: u8 = 2;
+const DOWN: u8 = 3;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("the packet ends too early")]
@@ -30,7 +50,12 @@ pub enum Error {
     Full,
 }
 
-/// Encodes and decodes packets.
+impl From<TryGetError> for Error {
+    fn from(_: TryGetError) -> Self {
+        Self::Truncated
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 pub struct Codec;
 
@@ -39,58 +64,67 @@ impl foca::Codec<Identity> for Codec {
 
     fn encode_header(&mut self, header: &Header<Identity>, buf: impl BufMut) -> Result<(), Error> {
         let Header { src, src_incarnation, dst, message } = header;
-        let mut bytes = Vec::with_capacity(3 * IDENTITY_BYTES_MAX + 4);
+        let mut bytes = Vec::with_capacity(HEADER_BYTES_MAX);
         put_identity(src, &mut bytes);
         bytes.put_u16(*src_incarnation);
         put_identity(dst, &mut bytes);
-        let (tag, probe, identity) = match message {
-            Message::Ping(probe) => (1, Some(*probe), None),
-            Message::Ack(probe) => (2, Some(*probe), None),
-            Message::PingReq { target, probe_number } => (3, Some(*probe_number), Some(target)),
+        let (tag, probe_number, third_node) = match *message {
+            Message::Ping(number) => (PING, Some(number), None),
+            Message::Ack(number) => (ACK, Some(number), None),
+            Message::PingReq { target, probe_number } => {
+                (PING_REQ, Some(probe_number), Some(target))
+            }
             Message::IndirectPing { origin, probe_number } => {
-                (4, Some(*probe_number), Some(origin))
+                (INDIRECT_PING, Some(probe_number), Some(origin))
             }
-            Message::IndirectAck { target, probe_number } => (5, Some(*probe_number), Some(target)),
+            Message::IndirectAck { target, probe_number } => {
+                (INDIRECT_ACK, Some(probe_number), Some(target))
+            }
             Message::ForwardedAck { origin, probe_number } => {
-                (6, Some(*probe_number), Some(origin))
+                (FORWARDED_ACK, Some(probe_number), Some(origin))
             }
-            Message::Announce => (7, None, None),
-            Message::Feed => (8, None, None),
-            Message::Gossip => (9, None, None),
-            Message::Broadcast => (10, None, None),
-            Message::TurnUndead => (11, None, None),
+            Message::Announce => (ANNOUNCE, None, None),
+            Message::Feed => (FEED, None, None),
+            Message::Gossip => (GOSSIP, None, None),
+            Message::Broadcast => (BROADCAST, None, None),
+            Message::TurnUndead => (TURN_UNDEAD, None, None),
         };
         bytes.put_u8(tag);
-        bytes.extend(probe);
-        if let Some(identity) = identity {
-            put_identity(identity, &mut bytes);
+        bytes.put_slice(probe_number.as_slice());
+        if let Some(third_node) = &third_node {
+            put_identity(third_node, &mut bytes);
         }
-        put(&bytes, buf)
+        put_all(&bytes, buf)
     }
 
     fn decode_header(&mut self, mut buf: impl Buf) -> Result<Header<Identity>, Error> {
         let src = take_identity(&mut buf)?;
-        let src_incarnation = buf.try_get_u16().map_err(|_| Error::Truncated)?;
+        let src_incarnation = buf.try_get_u16()?;
         let dst = take_identity(&mut buf)?;
-        let tag = byte(&mut buf)?;
-        let message = match tag {
-            1 => Message::Ping(byte(&mut buf)?),
-            2 => Message::Ack(byte(&mut buf)?),
-            3..=6 => {
-                let probe_number = byte(&mut buf)?;
-                let identity = take_identity(&mut buf)?;
-                match tag {
-                    3 => Message::PingReq { target: identity, probe_number },
-                    4 => Message::IndirectPing { origin: identity, probe_number },
-                    5 => Message::IndirectAck { target: identity, probe_number },
-                    _ => Message::ForwardedAck { origin: identity, probe_number },
-                }
-            }
-            7 => Message::Announce,
-            8 => Message::Feed,
-            9 => Message::Gossip,
-            10 => Message::Broadcast,
-            11 => Message::TurnUndead,
+        let message = match buf.try_get_u8()? {
+            PING => Message::Ping(buf.try_get_u8()?),
+            ACK => Message::Ack(buf.try_get_u8()?),
+            PING_REQ => Message::PingReq {
+                probe_number: buf.try_get_u8()?,
+                target: take_identity(&mut buf)?,
+            },
+            INDIRECT_PING => Message::IndirectPing {
+                probe_number: buf.try_get_u8()?,
+                origin: take_identity(&mut buf)?,
+            },
+            INDIRECT_ACK => Message::IndirectAck {
+                probe_number: buf.try_get_u8()?,
+                target: take_identity(&mut buf)?,
+            },
+            FORWARDED_ACK => Message::ForwardedAck {
+                probe_number: buf.try_get_u8()?,
+                origin: take_identity(&mut buf)?,
+            },
+            ANNOUNCE => Message::Announce,
+            FEED => Message::Feed,
+            GOSSIP => Message::Gossip,
+            BROADCAST => Message::Broadcast,
+            TURN_UNDEAD => Message::TurnUndead,
             _ => return Err(Error::Invalid("message")),
         };
         Ok(Header { src, src_incarnation, dst, message })
@@ -101,20 +135,20 @@ impl foca::Codec<Identity> for Codec {
         put_identity(member.id(), &mut bytes);
         bytes.put_u16(member.incarnation());
         bytes.put_u8(match member.state() {
-            State::Alive => 1,
-            State::Suspect => 2,
-            State::Down => 3,
+            State::Alive => ALIVE,
+            State::Suspect => SUSPECT,
+            State::Down => DOWN,
         });
-        put(&bytes, buf)
+        put_all(&bytes, buf)
     }
 
     fn decode_member(&mut self, mut buf: impl Buf) -> Result<Member<Identity>, Error> {
         let identity = take_identity(&mut buf)?;
-        let incarnation = buf.try_get_u16().map_err(|_| Error::Truncated)?;
-        let state = match byte(&mut buf)? {
-            1 => State::Alive,
-            2 => State::Suspect,
-            3 => State::Down,
+        let incarnation = buf.try_get_u16()?;
+        let state = match buf.try_get_u8()? {
+            ALIVE => State::Alive,
+            SUSPECT => State::Suspect,
+            DOWN => State::Down,
             _ => return Err(Error::Invalid("state")),
         };
         Ok(Member::new(identity, incarnation, state))
@@ -122,7 +156,7 @@ impl foca::Codec<Identity> for Codec {
 }
 
 /// Writes all bytes or none: [`foca::Codec`] requires that a failed write changes nothing.
-fn put(bytes: &[u8], mut buf: impl BufMut) -> Result<(), Error> {
+fn put_all(bytes: &[u8], mut buf: impl BufMut) -> Result<(), Error> {
     if buf.remaining_mut() < bytes.len() {
         return Err(Error::Full);
     }
@@ -147,30 +181,25 @@ fn put_identity(identity: &Identity, bytes: &mut Vec<u8>) {
 }
 
 fn take_identity(buf: &mut impl Buf) -> Result<Identity, Error> {
-    let mut id = [0; ID_LEN];
-    buf.try_copy_to_slice(&mut id).map_err(|_| Error::Truncated)?;
+    let id = take_bytes::<ID_LEN>(buf)?;
     let node = std::str::from_utf8(&id)
         .ok()
         .and_then(|id| id.parse().ok())
         .ok_or(Error::Invalid("node id"))?;
-    let generation = buf.try_get_u64().map_err(|_| Error::Truncated)?;
-    let address: IpAddr = match byte(buf)? {
-        4 => octets::<4>(buf)?.into(),
-        6 => octets::<16>(buf)?.into(),
+    let generation = buf.try_get_u64()?;
+    let address: IpAddr = match buf.try_get_u8()? {
+        4 => take_bytes::<4>(buf)?.into(),
+        6 => take_bytes::<16>(buf)?.into(),
         _ => return Err(Error::Invalid("address family")),
     };
-    let port = buf.try_get_u16().map_err(|_| Error::Truncated)?;
+    let port = buf.try_get_u16()?;
     Ok(Identity::new(node, generation, SocketAddr::new(address, port)))
 }
 
-fn octets<const N: usize>(buf: &mut impl Buf) -> Result<[u8; N], Error> {
-    let mut octets = [0; N];
-    buf.try_copy_to_slice(&mut octets).map_err(|_| Error::Truncated)?;
-    Ok(octets)
-}
-
-fn byte(buf: &mut impl Buf) -> Result<u8, Error> {
-    buf.try_get_u8().map_err(|_| Error::Truncated)
+fn take_bytes<const N: usize>(buf: &mut impl Buf) -> Result<[u8; N], Error> {
+    let mut bytes = [0; N];
+    buf.try_copy_to_slice(&mut bytes)?;
+    Ok(bytes)
 }
 
 #[cfg(test)]
@@ -191,18 +220,20 @@ mod tests {
     }
 
     fn message() -> impl Strategy<Value = Message<Identity>> {
-        (0..11_u8, any::<u8>(), identity()).prop_map(|(kind, probe_number, identity)| match kind {
-            0 => Message::Ping(probe_number),
-            1 => Message::Ack(probe_number),
-            2 => Message::PingReq { target: identity, probe_number },
-            3 => Message::IndirectPing { origin: identity, probe_number },
-            4 => Message::IndirectAck { target: identity, probe_number },
-            5 => Message::ForwardedAck { origin: identity, probe_number },
-            6 => Message::Announce,
-            7 => Message::Feed,
-            8 => Message::Gossip,
-            9 => Message::Broadcast,
-            _ => Message::TurnUndead,
+        (any::<u8>(), identity()).prop_flat_map(|(probe_number, identity)| {
+            prop::sample::select(vec![
+                Message::Ping(probe_number),
+                Message::Ack(probe_number),
+                Message::PingReq { target: identity, probe_number },
+                Message::IndirectPing { origin: identity, probe_number },
+                Message::IndirectAck { target: identity, probe_number },
+                Message::ForwardedAck { origin: identity, probe_number },
+                Message::Announce,
+                Message::Feed,
+                Message::Gossip,
+                Message::Broadcast,
+                Message::TurnUndead,
+            ])
         })
     }
 
@@ -223,15 +254,15 @@ mod tests {
         }
 
         #[test]
-        fn members_roundtrip(id in identity(), incarnation: u16, state in 0..3) {
-            let state = [State::Alive, State::Suspect, State::Down][state as usize];
+        fn members_roundtrip(id in identity(), incarnation: u16, state_index in 0..3_usize) {
+            let state = [State::Alive, State::Suspect, State::Down][state_index];
             let member = Member::new(id, incarnation, state);
             let mut bytes = Vec::new();
             Codec.encode_member(&member, &mut bytes).unwrap();
             prop_assert_eq!(Codec.decode_member(&bytes[..]).unwrap(), member.clone());
-            let mut too_small = [0; 20];
+            let mut too_small = [0; ID_LEN];
             prop_assert_eq!(Codec.encode_member(&member, &mut too_small[..]), Err(Error::Full));
-            prop_assert_eq!(too_small, [0; 20]);
+            prop_assert_eq!(too_small, [0; ID_LEN]);
         }
 
         #[test]

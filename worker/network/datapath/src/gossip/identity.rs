@@ -1,15 +1,17 @@
-//! Identity of a node in gossip.
+//! Identity of a node in gossip: its ID, its address and a number, its *generation*.
+//!
+//! An identity that was declared dead stays dead. A node that was declared dead by mistake rejoins
+//! with a *renewal*, which increases its generation by a *step*: 1000, then 2000, 4000 and so on.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use types::NodeId;
 
-/// First increase of the generation when a node was declared dead by mistake, in milliseconds like
-/// the initial generation.
-const GENERATION_STEP: u64 = 1000;
+/// The step of a first renewal, in milliseconds like the initial generation.
+const FIRST_STEP: u64 = 1000;
 
-/// After this time without a renewal, the step falls back to [`GENERATION_STEP`]. A node whose
+/// After this time without a renewal, the step falls back to [`FIRST_STEP`]. A node whose
 /// generation is still too low renews much sooner, because peers reject it at every contact.
 const STEP_RESET_AFTER: Duration = Duration::from_secs(10);
 
@@ -18,9 +20,6 @@ const STEP_RESET_AFTER: Duration = Duration::from_secs(10);
 const STEP_DIVISOR: u64 = 1 << 16;
 
 /// A node in one of its generations.
-///
-/// An identity that was declared dead stays dead. A node that returns, or was declared dead by
-/// mistake, uses a later generation. A *renewal* increases the generation by a *step*.
 #[derive(Clone, Copy, Debug)]
 pub struct Identity {
     pub node: NodeId,
@@ -28,8 +27,14 @@ pub struct Identity {
     /// milliseconds, so a restarted process is ahead of its predecessor.
     pub generation: u64,
     pub address: SocketAddr,
-    /// Time and step of the last renewal. Only known to the node itself.
-    last_renewal: Option<(Instant, u64)>,
+    /// Only known to the node itself, so it does not count when identities are compared.
+    last_renewal: Option<Renewal>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Renewal {
+    at: Instant,
+    step: u64,
 }
 
 impl Identity {
@@ -39,15 +44,17 @@ impl Identity {
     }
 
     /// The next identity. The step doubles while renewals follow each other closely, because
-    /// other nodes may remember a generation far in the future after a clock was set back.
+    /// other nodes may remember a generation far in the future after a clock was set back. `None`
+    /// if the generations are exhausted.
     fn renew_at(&self, now: Instant) -> Option<Self> {
-        let step = match self.last_renewal {
-            Some((at, step)) if now.duration_since(at) < STEP_RESET_AFTER => step * 2,
-            Some(_) | None => GENERATION_STEP,
+        let wanted_step = match self.last_renewal {
+            Some(last) if now.duration_since(last.at) < STEP_RESET_AFTER => last.step * 2,
+            Some(_) | None => FIRST_STEP,
         };
-        let step = step.min((u64::MAX - self.generation) / STEP_DIVISOR).max(1);
+        let step_max = (u64::MAX - self.generation) / STEP_DIVISOR;
+        let step = wanted_step.min(step_max).max(1);
         let generation = self.generation.checked_add(step)?;
-        Some(Self { generation, last_renewal: Some((now, step)), ..*self })
+        Some(Self { generation, last_renewal: Some(Renewal { at: now, step }), ..*self })
     }
 }
 
@@ -60,6 +67,7 @@ impl PartialEq for Identity {
 impl Eq for Identity {}
 
 impl foca::Identity for Identity {
+    // foca keeps one member for each `Addr`. Using the ID lets a node change its address.
     type Addr = NodeId;
 
     fn renew(&self) -> Option<Self> {
@@ -80,11 +88,14 @@ mod tests {
     use super::*;
     use foca::Identity as _;
 
+    fn identity_at(generation: u64) -> Identity {
+        Identity::new(NodeId::from_number(1), generation, ([10, 0, 0, 1], 7946).into())
+    }
+
     #[test]
     fn node_rejoins_after_its_clock_was_set_back() {
-        let address = "10.0.0.1:7946".parse().unwrap();
-        let remembered = Identity::new(NodeId::from_number(1), 1_800_000_000_000, address);
-        let mut set_back = Identity::new(NodeId::from_number(1), 1_000_000, address);
+        let remembered = identity_at(1_800_000_000_000);
+        let mut set_back = identity_at(1_000_000);
         let mut renewals = 0;
         while !set_back.win_addr_conflict(&remembered) {
             set_back = set_back.renew().unwrap();
@@ -97,7 +108,7 @@ mod tests {
     #[test]
     fn step_starts_again_after_a_pause() {
         let start = Instant::now();
-        let mut identity = Identity::new(NodeId::from_number(1), 0, ([10, 0, 0, 1], 7946).into());
+        let mut identity = identity_at(0);
         let generations = [0, 1, 2, 60, 61].map(|second| {
             identity = identity.renew_at(start + Duration::from_secs(second)).unwrap();
             identity.generation
@@ -109,7 +120,7 @@ mod tests {
     #[test]
     fn renewals_without_a_pause_do_not_exhaust_the_generations() {
         let now = Instant::now();
-        let mut identity = Identity::new(NodeId::from_number(1), 0, ([10, 0, 0, 1], 7946).into());
+        let mut identity = identity_at(0);
         for _ in 0..1_000_000 {
             let next = identity.renew_at(now).unwrap();
             assert!(next.win_addr_conflict(&identity));

@@ -1,8 +1,8 @@
 //! Packet encryption: the first of the managers' keys encrypts, all of them decrypt.
 //!
-//! A packet consists of the version (1 byte), a key hint (4 bytes), a random nonce (24 bytes) and
-//! the XChaCha20-Poly1305 ciphertext. Keys overlap during a rotation: the next key decrypts before
-//! it encrypts, and the previous one decrypts for some time afterwards.
+//! A packet consists of a header (1 byte version, 4 bytes key hint), a random nonce (24 bytes) and
+//! the XChaCha20-Poly1305 ciphertext, which also authenticates the header. Keys overlap during a
+//! rotation: the next key decrypts before it encrypts, and the previous one for some time after.
 
 use chacha20poly1305::aead::{Aead, KeyInit, Payload};
 use chacha20poly1305::{XChaCha20Poly1305, XNonce};
@@ -23,6 +23,10 @@ const HEADER_BYTES: usize = 1 + HINT_BYTES;
 const NONCE_BYTES: usize = 24;
 const TAG_BYTES: usize = 16;
 
+// These labels are part of the protocol: all nodes must derive the same values with them.
+const HINT_LABEL: &[u8] = b"swarm gossip 1: hint ";
+const CIPHER_LABEL: &[u8] = b"swarm gossip 1: key ";
+
 #[derive(Default)]
 pub struct Keyring {
     keys: Vec<Key>,
@@ -39,29 +43,29 @@ struct Key {
 #[error("a gossip key has {0} bytes, at least {KEY_BYTES_MIN} are needed")]
 pub struct ShortKeyError(usize);
 
+impl Key {
+    /// Derives hint and cipher, because the managers' key can have any length and other uses.
+    fn derive(key: &GossipKey) -> Result<Self, ShortKeyError> {
+        if key.0.len() < KEY_BYTES_MIN {
+            return Err(ShortKeyError(key.0.len()));
+        }
+        let digest = |label: &[u8]| -> Zeroizing<[u8; 32]> {
+            let hasher = Sha256::new().chain_update(label).chain_update(&*key.0);
+            Zeroizing::new(hasher.finalize().into())
+        };
+        let hint = *digest(HINT_LABEL).first_chunk().expect("a digest is longer than a hint");
+        let cipher_key = digest(CIPHER_LABEL);
+        Ok(Self { hint, cipher: XChaCha20Poly1305::new((&*cipher_key).into()) })
+    }
+}
+
 impl Keyring {
     /// Creates a keyring. The first key encrypts.
     pub fn new(keys: &[GossipKey]) -> Result<Self, ShortKeyError> {
-        let derive_key = |key: &GossipKey| {
-            if key.0.len() < KEY_BYTES_MIN {
-                return Err(ShortKeyError(key.0.len()));
-            }
-            // The cipher's key is derived, because the managers' key can have any length and other
-            // uses.
-            let derived = |purpose: &[u8]| -> Zeroizing<[u8; 32]> {
-                let digest = Sha256::new().chain_update(purpose).chain_update(&*key.0);
-                Zeroizing::new(digest.finalize().into())
-            };
-            let hint = derived(b"swarm gossip 1: hint ");
-            let hint = *hint.first_chunk().expect("a digest is longer than a hint");
-            let cipher = XChaCha20Poly1305::new((&*derived(b"swarm gossip 1: key ")).into());
-            Ok(Key { hint, cipher })
-        };
-        let keys = keys.iter().map(derive_key).collect::<Result<_, _>>()?;
-        Ok(Self { keys })
+        Ok(Self { keys: keys.iter().map(Key::derive).collect::<Result<_, _>>()? })
     }
 
-    /// Encrypts a message; `None` without a key.
+    /// Encrypts a message; `None` without a key, or if the message is too long for the cipher.
     pub fn seal(&self, content: &[u8], random: &mut impl RngExt) -> Option<Vec<u8>> {
         let key = self.keys.first()?;
         let mut packet = Vec::with_capacity(content.len() + OVERHEAD_BYTES);
@@ -83,11 +87,11 @@ impl Keyring {
             return None;
         }
         let has_hint = |key: &&Key| key.hint == header[1..];
-        let open = |key: &Key| {
+        let decrypt = |key: &Key| {
             let payload = Payload { msg: sealed, aad: header };
             key.cipher.decrypt(&XNonce::from(*nonce), payload).ok()
         };
-        self.keys.iter().filter(has_hint).find_map(open)
+        self.keys.iter().filter(has_hint).find_map(decrypt)
     }
 }
 
@@ -97,10 +101,10 @@ mod tests {
     use rand::SeedableRng;
     use rand::rngs::StdRng;
 
-    /// A keyring with one key for each number.
-    fn ring(keys: &[u8]) -> Keyring {
-        let key = |byte: &u8| GossipKey(Zeroizing::new(vec![*byte; 16]));
-        Keyring::new(&keys.iter().map(key).collect::<Vec<_>>()).unwrap()
+    /// A keyring with one key for each byte, which fills that key.
+    fn ring(fill_bytes: &[u8]) -> Keyring {
+        let key = |byte: &u8| GossipKey(Zeroizing::new(vec![*byte; KEY_BYTES_MIN]));
+        Keyring::new(&fill_bytes.iter().map(key).collect::<Vec<_>>()).unwrap()
     }
 
     #[test]
@@ -122,13 +126,17 @@ mod tests {
         let mut random = StdRng::seed_from_u64(1);
         let packet = ring(&[1]).seal(b"hello", &mut random).unwrap();
         assert_eq!(ring(&[2, 3]).open(&packet), None);
-        assert_eq!(Keyring::default().seal(b"hello", &mut random), None);
         for at in 0..packet.len() {
             let mut changed = packet.clone();
             changed[at] ^= 1;
             assert_eq!(ring(&[1]).open(&changed), None, "{at}");
             assert_eq!(ring(&[1]).open(&packet[..at]), None, "{at}");
         }
+    }
+
+    #[test]
+    fn missing_and_short_keys_are_rejected() {
+        assert_eq!(Keyring::default().seal(b"hello", &mut StdRng::seed_from_u64(1)), None);
         assert!(Keyring::new(&[GossipKey(Zeroizing::new(vec![1; KEY_BYTES_MIN - 1]))]).is_err());
     }
 }

@@ -25,7 +25,7 @@ const BATCH_MAX: usize = 32;
 /// Size of the receive buffer; longer packets are invalid.
 const BUFFER_BYTES: usize = 2048;
 
-/// Maximum number of queued changes; each one replaces all earlier ones.
+/// Maximum number of changes that wait for the loop; further ones fail with [`Error::Busy`].
 const CHANGES_MAX: usize = 8;
 
 /// Errors when starting or changing gossip.
@@ -33,7 +33,7 @@ const CHANGES_MAX: usize = 8;
 pub enum Error {
     #[error(transparent)]
     Key(#[from] ShortKeyError),
-    /// The socket cannot be bound.
+    /// The socket or the timer cannot be set up.
     #[error("failed to listen for gossip on {address}")]
     Listen {
         address: SocketAddr,
@@ -46,17 +46,22 @@ pub enum Error {
 
 /// Runs gossip until dropped.
 pub struct Gossip {
-    /// Sends new peers and keys to the [`Service`].
-    changes: mpsc::Sender<(Vec<Peer>, Keyring)>,
+    /// Sends new peers and keys to the [`GossipLoop`].
+    changes: mpsc::Sender<Change>,
     /// The current configuration.
     view: GossipView,
-    /// A duplicate of the service's socket, for the handover to a successor process.
+    /// A duplicate of the loop's socket, for the handover to a successor process.
     socket: OwnedFd,
-    _end: DropGuard,
+    _stop_on_drop: DropGuard,
 }
 
-/// The task that connects the state machine [`Swim`] to the socket and the timers.
-struct Service {
+struct Change {
+    peers: Vec<Peer>,
+    keys: Keyring,
+}
+
+/// The task that connects the state machine [`Swim`] to the socket and the alarms.
+struct GossipLoop {
     swim: Swim,
     keys: Keyring,
     socket: UdpSocket,
@@ -67,7 +72,7 @@ struct Service {
 
 impl Gossip {
     /// Starts gossip and sends the state of the peers to `states`. `socket` is an already bound
-    /// socket to reuse; without one, `view.listen` is bound.
+    /// socket to reuse; without one, `view.listen` is bound. `seed` is for nonces and probe order.
     pub fn start(
         view: GossipView,
         socket: Option<OwnedFd>,
@@ -77,33 +82,34 @@ impl Gossip {
     ) -> Result<Self, Error> {
         let keys = Keyring::new(&view.keys)?;
         let listen_error = |source| Error::Listen { address: view.listen, source };
-        let socket = match socket {
-            Some(socket) => std::net::UdpSocket::from(socket),
+        let std_socket = match socket {
+            Some(descriptor) => std::net::UdpSocket::from(descriptor),
             None => std::net::UdpSocket::bind(view.listen).map_err(listen_error)?,
         };
-        socket.set_nonblocking(true).map_err(listen_error)?;
-        let socket_copy = socket.as_fd().try_clone_to_owned().map_err(listen_error)?;
-        let socket = UdpSocket::from_std(socket).map_err(listen_error)?;
+        std_socket.set_nonblocking(true).map_err(listen_error)?;
+        let socket_copy = std_socket.as_fd().try_clone_to_owned().map_err(listen_error)?;
+        let socket = UdpSocket::from_std(std_socket).map_err(listen_error)?;
         // Peers only accept a restarted node with a greater generation number than its earlier
         // processes had, so the number is the time in milliseconds since 1970.
-        let unix_time = Timestamp::now().since(Timestamp::default());
+        let unix_epoch = Timestamp::default();
+        let unix_time = Timestamp::now().since(unix_epoch);
         let generation = u64::try_from(unix_time.as_millis()).unwrap_or_default();
         let identity = Identity::new(view.node, generation, view.advertise);
         let mut random = StdRng::from_seed(seed);
         let mut swim = Swim::new(identity, random.random());
         swim.set_peers(&view.peers);
         let (changes, queue) = mpsc::channel(CHANGES_MAX);
-        let end = CancellationToken::new();
         let alarms = Alarms::new().map_err(listen_error)?;
-        let service = Service { swim, keys, socket, random, alarms, states };
-        let token = end.clone();
+        let gossip_loop = GossipLoop { swim, keys, socket, random, alarms, states };
+        let stop = CancellationToken::new();
+        let stop_on_drop = stop.clone().drop_guard();
         tasks.spawn_local(async move {
             tokio::select! {
-                () = token.cancelled() => {}
-                () = service.run(queue) => {}
+                () = stop.cancelled() => {}
+                () = gossip_loop.run(queue) => {}
             }
         });
-        Ok(Self { changes, view, socket: socket_copy, _end: end.drop_guard() })
+        Ok(Self { changes, view, socket: socket_copy, _stop_on_drop: stop_on_drop })
     }
 
     /// Whether `view` differs from the current one only in peers and keys, so no restart is needed.
@@ -116,7 +122,7 @@ impl Gossip {
     /// Changes peers and keys.
     pub fn change(&mut self, view: GossipView) -> Result<(), Error> {
         let keys = Keyring::new(&view.keys)?;
-        let change = (view.peers.clone(), keys);
+        let change = Change { peers: view.peers.clone(), keys };
         self.changes.try_send(change).map_err(|_| Error::Busy)?;
         self.view = view;
         Ok(())
@@ -132,13 +138,14 @@ impl Gossip {
     }
 }
 
-impl Service {
-    async fn run(mut self, mut changes: mpsc::Receiver<(Vec<Peer>, Keyring)>) {
+impl GossipLoop {
+    /// Runs until the [`Gossip`] is dropped, or waiting fails, which a retry would not repair.
+    async fn run(mut self, mut changes: mpsc::Receiver<Change>) {
         self.execute_effects();
         loop {
             tokio::select! {
                 change = changes.recv() => {
-                    let Some((peers, keys)) = change else { return };
+                    let Some(Change { peers, keys }) = change else { return };
                     self.keys = keys;
                     self.swim.set_peers(&peers);
                 }
@@ -148,6 +155,7 @@ impl Service {
                     }
                     self.receive_packets();
                 }
+                // Alarms that would send nothing cause no wake-up of their own.
                 due = self.alarms.wait(|alarm| self.swim.can_wait(alarm)) => {
                     if due.is_err() {
                         return;
@@ -157,11 +165,12 @@ impl Service {
                     self.receive_packets();
                 }
             }
-            self.handle_timers();
+            self.handle_alarms();
             self.execute_effects();
         }
     }
 
+    /// Handles the waiting packets. Those that no key decrypts are dropped: anyone can send them.
     fn receive_packets(&mut self) {
         let mut buffer = [0; BUFFER_BYTES];
         for _ in 0..BATCH_MAX {
@@ -173,12 +182,13 @@ impl Service {
                 }
                 // This error only concerns a packet sent earlier, so reading can continue.
                 Err(error) if error.kind() == ErrorKind::ConnectionRefused => {}
+                // Usually `WouldBlock`: no more packets are waiting.
                 Err(_) => return,
             }
         }
     }
 
-    fn handle_timers(&mut self) {
+    fn handle_alarms(&mut self) {
         let now = Instant::now();
         while let Some(alarm) = self.alarms.take_due(now) {
             self.swim.on_timer(alarm);
@@ -191,7 +201,7 @@ impl Service {
             match effect {
                 Effect::Send(to, content) => {
                     if let Some(packet) = self.keys.seal(&content, &mut self.random) {
-                        // A failed send equals a lost packet.
+                        // A failed send equals a lost packet, as does a missing key.
                         let _ = self.socket.try_send_to(&packet, to);
                     }
                 }

@@ -6,9 +6,12 @@
 //!
 //! ```text
 //! set_peers([B])            B is silent
-//! on_timer(ContactSilent)   take_effects: Send(B, announcement), Schedule(500 ms, ContactSilent)
+//! on_timer(ContactSilent)   take_effects: Send(B, Announce), Schedule(500 ms, ContactSilent)
 //! receive(B's reply)        take_changes: B is up
 //! ```
+//!
+//! Errors of foca are ignored: they mean an invalid packet, a late timer event or a rejected
+//! setting, and none of these changes the state.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -29,10 +32,10 @@ use super::seal::OVERHEAD_BYTES;
 pub const PROBE_PERIOD: Duration = Duration::from_millis(200);
 
 /// Time limit for a direct response before other nodes probe as well.
-const PROBE_RTT: Duration = Duration::from_millis(70);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(70);
 
 /// Time for a suspected node to refute the suspicion.
-pub const SUSPICION: Duration = Duration::from_millis(400);
+pub const SUSPICION_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// Interval for spreading news, while there is any.
 const SPREAD_PERIOD: Duration = Duration::from_millis(50);
@@ -48,6 +51,9 @@ const PACKET_BYTES_MAX: usize = 1200;
 
 /// How long foca remembers an identity that was declared dead.
 const DEAD_MEMBER_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// Stands in for the generation of a silent peer, the number that grows with each of its rejoins.
+const UNKNOWN_GENERATION: u64 = 0;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TimerEvent {
@@ -75,13 +81,13 @@ pub struct Swim {
     effects: Vec<Effect>,
     /// Whether a [`TimerEvent::SpreadNews`] is scheduled.
     is_spread_scheduled: bool,
-    /// Whether a node came or went since the last [`Self::take_changes`].
+    /// Whether [`Self::take_changes`] has something to report: the first states, or a change.
     has_changed: bool,
     /// Position in `silent` of the peer that is contacted next.
     next_contact: usize,
     /// Peers that are dead or have not answered yet.
     silent: Vec<Identity>,
-    /// The target and the number of the last probe, until the target has answered.
+    /// Target and number of the last probe, until it is answered. Only for [`Self::can_wait`].
     pending_probe: Option<(NodeId, u8)>,
 }
 
@@ -90,9 +96,10 @@ impl Swim {
     #[must_use]
     pub fn new(identity: Identity, seed: [u8; 32]) -> Self {
         let random = StdRng::from_seed(seed);
+        let node_count = 1;
         let mut swim = Self {
             node: identity.node,
-            foca: Foca::new(identity, config(1), random, Codec),
+            foca: Foca::new(identity, config(node_count), random, Codec),
             runtime: AccumulatingRuntime::new(),
             peers: BTreeMap::new(),
             effects: Vec::new(),
@@ -114,15 +121,13 @@ impl Swim {
             .filter(|peer| peer.node != self.node)
             .map(|peer| (peer.node, peer.address))
             .collect();
-        // In this file, errors of foca are ignored: they mean an invalid packet or a late timer
-        // event, and neither changes the state.
         let _ = self.foca.set_config(config(peers.len() + 1));
         self.peers = peers;
         self.note_change();
         self.collect_effects();
     }
 
-    /// Handles a received message.
+    /// Handles a received message. One that cannot be decoded is dropped.
     pub fn receive(&mut self, content: &[u8]) {
         let Ok(header) = Codec.decode_header(content) else { return };
         if let Message::Ack(number) = header.message
@@ -131,14 +136,13 @@ impl Swim {
             self.pending_probe = None;
         }
         let is_valid = self.foca.handle_data(content, &mut self.runtime).is_ok();
-        // A node that was declared dead rejoins with a greater generation number in its identity.
-        // Then foca ignores packets addressed to the old identity, and sends no probes until it
-        // applies an update. Nodes that rejoin at the same time would thus never find each other,
-        // or notice a failure. So record the sender as alive here.
+        // A node that was declared dead rejoins with a new identity. Its foca then ignores packets
+        // to the old identity, and does not probe until it learns of a live member. Nodes that
+        // rejoin together would thus never find each other. So record the sender as alive here.
         let sender = foca::Member::new(header.src, header.src_incarnation, foca::State::Alive);
-        let updates = (is_valid && header.dst.node == self.node).then_some(sender);
-        let broadcast = true;
-        let _ = self.foca.apply_many(updates.into_iter(), broadcast, &mut self.runtime);
+        let alive_sender = (is_valid && header.dst.node == self.node).then_some(sender);
+        let do_broadcast = true;
+        let _ = self.foca.apply_many(alive_sender.into_iter(), do_broadcast, &mut self.runtime);
         self.collect_effects();
     }
 
@@ -184,12 +188,12 @@ impl Swim {
     /// The state of each peer.
     pub fn states(&self) -> PeerStates {
         let known = self.liveness();
-        let state = |node| (node, known.get(&node).copied().unwrap_or_default());
-        self.peers.keys().copied().map(state).collect()
+        let with_liveness = |node| (node, known.get(&node).copied().unwrap_or_default());
+        self.peers.keys().copied().map(with_liveness).collect()
     }
 
     fn liveness(&self) -> HashMap<NodeId, Liveness> {
-        let member = |member: &foca::Member<Identity>| {
+        let liveness_of = |member: &foca::Member<Identity>| {
             let liveness = match member.state() {
                 // A suspected node counts as up, because it can still refute the suspicion.
                 foca::State::Alive | foca::State::Suspect => Liveness::Up,
@@ -197,7 +201,7 @@ impl Swim {
             };
             (member.id().node, liveness)
         };
-        self.foca.iter_membership_state().map(member).collect()
+        self.foca.iter_membership_state().map(liveness_of).collect()
     }
 
     /// Marks the states as changed, and determines the silent peers again.
@@ -209,8 +213,7 @@ impl Swim {
             .peers
             .iter()
             .filter(|(node, _)| is_silent(node))
-            // The generation of a silent peer is unknown, so 0 stands in for it.
-            .map(|(node, address)| Identity::new(*node, 0, *address))
+            .map(|(node, address)| Identity::new(*node, UNKNOWN_GENERATION, *address))
             .collect();
     }
 
@@ -226,14 +229,14 @@ impl Swim {
 
     /// Converts foca's pending notifications, packets and timers to effects.
     fn collect_effects(&mut self) {
-        // Counting drains the notifications. Their content is not needed.
-        if std::iter::from_fn(|| self.runtime.to_notify()).count() > 0 {
+        // Each notification means that a node came or went. Its content is not needed.
+        let notification_count = std::iter::from_fn(|| self.runtime.to_notify()).count();
+        if notification_count > 0 {
             self.note_change();
         }
         while let Some((to, content)) = self.runtime.to_send() {
-            if let Ok(Message::Ping(number)) =
-                Codec.decode_header(&*content).map(|header| header.message)
-            {
+            let message = Codec.decode_header(&*content).map(|header| header.message);
+            if let Ok(Message::Ping(number)) = message {
                 self.pending_probe = Some((to.node, number));
             }
             // Prefer the address from the managers, which can be newer than the one from gossip.
@@ -253,17 +256,18 @@ impl Swim {
 /// Settings for a cluster of this size.
 fn config(node_count: usize) -> Config {
     // News spreads exponentially, so the number of transmissions that reaches all nodes grows with
-    // the logarithm.
-    let transmissions = 6 + 2 * node_count.max(2).ilog2();
-    let transmissions = u8::try_from(transmissions).unwrap_or(u8::MAX);
+    // the logarithm: 8 for two nodes, and 2 more each time the cluster doubles.
+    let doublings = node_count.max(2).ilog2();
+    let transmissions = u8::try_from(6 + 2 * doublings).unwrap_or(u8::MAX);
     let packet_bytes = PACKET_BYTES_MAX - OVERHEAD_BYTES;
     Config {
         probe_period: PROBE_PERIOD,
-        probe_rtt: PROBE_RTT,
-        suspect_to_down_after: SUSPICION,
-        max_transmissions: NonZeroU8::new(transmissions).unwrap_or(NonZeroU8::MAX),
+        probe_rtt: PROBE_TIMEOUT,
+        suspect_to_down_after: SUSPICION_TIMEOUT,
+        max_transmissions: NonZeroU8::new(transmissions).expect("the number is at least 8"),
         max_packet_size: NonZeroUsize::new(packet_bytes).expect("the overhead is less"),
         remove_down_after: Some(DEAD_MEMBER_RETENTION),
+        // Otherwise a node that was declared dead by mistake would not learn that it must rejoin.
         notify_down_members: true,
         ..Config::simple()
     }

@@ -1,21 +1,21 @@
 //! A connection to a daemon that sends requests, or to a newer process that takes over this one.
 
 use std::io;
+use std::os::fd::OwnedFd;
 use std::rc::Rc;
 
 use datapath_client::PROTOCOL;
-use datapath_client::message::{Hello, Peers, Request, RequestKind, Response, ResponseKind};
-use fd_socket::{Channel, Frame};
+use datapath_client::message::{
+    EVENT_ID, Hello, Peers, Request, RequestKind, Response, ResponseKind,
+};
+use fd_socket::Channel;
 
 use super::state::ProcessState;
 use super::take_over;
 
-/// ID of a response that answers no request.
-const EVENT_ID: u64 = 0;
-
 /// Serves a connection until it closes.
 pub(super) async fn serve(state: Rc<ProcessState>, mut channel: Channel) {
-    // After an error or an invalid message the client must reconnect.
+    // An error only ends this connection, which the daemon notices and logs itself.
     let _ = serve_requests(&state, &mut channel).await;
 }
 
@@ -40,38 +40,39 @@ async fn serve_requests(state: &Rc<ProcessState>, channel: &mut Channel) -> io::
         tokio::select! {
             frame = channel.receive() => {
                 let Some(frame) = frame? else { return Ok(()) };
-                let response = handle_request(state, connection_number, frame).await?;
-                channel.send(&response, &[]).await?;
+                let Request { id, kind } = frame.decode()?;
+                let response = handle_request(state, connection_number, kind, frame.descriptors);
+                send_response(channel, id, response).await?;
             }
             changed = peers.changed() => {
                 if changed.is_err() {
+                    // The sender of the states is gone, so the process is exiting.
                     return Ok(());
                 }
                 let states = Peers::from(&*peers.borrow_and_update());
                 send_response(channel, EVENT_ID, ResponseKind::Peers(states)).await?;
             }
-            () = state.ended() => return Ok(()),
+            () = state.exit_requested() => return Ok(()),
         }
     }
 }
 
-async fn handle_request(
+fn handle_request(
     state: &ProcessState,
     connection_number: u64,
-    frame: Frame,
-) -> io::Result<Response> {
-    let Request { id, kind } = frame.decode()?;
-    let response = match kind {
+    request: Option<RequestKind>,
+    descriptors: Vec<OwnedFd>,
+) -> ResponseKind {
+    match request {
         None => ResponseKind::Refused(String::from("this release does not support the request")),
         // A later daemon has connected, and the earlier daemon must not undo its changes.
         Some(_) if !state.is_latest_daemon(connection_number) => {
             ResponseKind::Refused(String::from("another daemon controls this process"))
         }
         Some(kind) => state
-            .handle_request(kind, frame.descriptors)
+            .handle_request(kind, descriptors)
             .unwrap_or_else(|error| ResponseKind::Refused(format!("{error:#}"))),
-    };
-    Ok(Response { id, kind: Some(response) })
+    }
 }
 
 async fn send_response(channel: &mut Channel, id: u64, kind: ResponseKind) -> io::Result<()> {

@@ -1,5 +1,6 @@
-//! State of the process, and the requests that change it. A *sandbox* is the network namespace of a
-//! container, and a *set* has the DNS records of one *owner*: a service or a single container.
+//! State of the datapath process, and the requests that change it. A *sandbox* is the network
+//! namespace of a container, and its *view* is its DNS settings. A *set* has the DNS records of one
+//! *owner*: a service or a single container.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashSet};
@@ -20,19 +21,23 @@ use crate::dns::{Server, Sockets};
 use crate::encryption::Encryption;
 use crate::gossip::Gossip;
 
-/// State of the process, and the connection that may change it.
+/// A request that recreates a part of the state in a successor process, with its descriptors.
+pub(super) type HandoverItem = (Request, Vec<OwnedFd>);
+
 pub(super) struct ProcessState {
     dns: Server,
     gossip: RefCell<Option<Gossip>>,
     encryption: Encryption,
     gossip_tasks: TaskTracker,
-    /// Digest of the executable.
+    /// Digest of the executable, by which a daemon recognizes a process of another release.
     release: String,
+    /// Liveness of the other nodes, which gossip updates.
     peers: watch::Sender<PeerStates>,
     /// Number of the latest connection of a daemon, the only one that may change the state.
-    latest_daemon: Cell<u64>,
+    latest_connection: Cell<u64>,
+    /// Whether a successor process has taken over, and so owns the socket.
     is_replaced: Cell<bool>,
-    end: CancellationToken,
+    exit: CancellationToken,
 }
 
 impl ProcessState {
@@ -44,9 +49,9 @@ impl ProcessState {
             gossip_tasks: TaskTracker::new(),
             release,
             peers: watch::Sender::new(PeerStates::new()),
-            latest_daemon: Cell::new(0),
+            latest_connection: Cell::new(0),
             is_replaced: Cell::new(false),
-            end: CancellationToken::new(),
+            exit: CancellationToken::new(),
         }
     }
 
@@ -56,12 +61,12 @@ impl ProcessState {
 
     /// Makes the caller the only connection that may change the state, and returns its number.
     pub(super) fn register_daemon(&self) -> u64 {
-        self.latest_daemon.set(self.latest_daemon.get() + 1);
-        self.latest_daemon.get()
+        self.latest_connection.set(self.latest_connection.get() + 1);
+        self.latest_connection.get()
     }
 
     pub(super) fn is_latest_daemon(&self, connection_number: u64) -> bool {
-        self.latest_daemon.get() == connection_number
+        self.latest_connection.get() == connection_number
     }
 
     pub(super) fn peers(&self) -> watch::Receiver<PeerStates> {
@@ -73,25 +78,24 @@ impl ProcessState {
         !self.dns.sandboxes().is_empty() || self.encryption.is_running()
     }
 
-    /// Requests the exit of the process, which completes [`Self::ended`].
-    pub(super) fn end(&self) {
-        self.end.cancel();
+    pub(super) fn request_exit(&self) {
+        self.exit.cancel();
     }
 
-    pub(super) fn end_as_replaced(&self) {
+    pub(super) fn exit_as_replaced(&self) {
         self.is_replaced.set(true);
-        self.end();
+        self.request_exit();
     }
 
     pub(super) fn is_replaced(&self) -> bool {
         self.is_replaced.get()
     }
 
-    pub(super) async fn ended(&self) {
-        self.end.cancelled().await;
+    pub(super) async fn exit_requested(&self) {
+        self.exit.cancelled().await;
     }
 
-    /// Keeps DNS informed about the nodes that gossip considers dead.
+    /// Passes the nodes that are down to DNS, which leaves their tasks out of its answers.
     pub(super) async fn watch_peers(&self) {
         let mut peers = self.peers.subscribe();
         while peers.changed().await.is_ok() {
@@ -105,9 +109,10 @@ impl ProcessState {
         }
     }
 
-    /// Stops gossip, the tunnel and DNS, and waits until the received queries are answered.
+    /// Stops gossip, encryption and DNS, and waits until the received queries are answered.
     pub(super) async fn finish(&self) {
         drop(self.gossip.take());
+        // This stops the tunnel of the encrypted networks. The drop closes its devices.
         drop(self.encryption.take());
         for id in self.dns.sandboxes() {
             self.dns.remove(&id);
@@ -129,7 +134,8 @@ impl ProcessState {
                 self.dns.zone().borrow_mut().remove_network(network);
             }
             RequestKind::SetGossip(gossip) => {
-                self.set_gossip(gossip.parse()?, descriptors.into_iter().next())?;
+                let inherited_socket = descriptors.into_iter().next();
+                self.set_gossip(gossip.parse()?, inherited_socket)?;
             }
             RequestKind::SetTunnel(tunnel) => self.encryption.set(tunnel.parse()?)?,
             RequestKind::AdoptDevice(name) => {
@@ -139,7 +145,7 @@ impl ProcessState {
             }
             RequestKind::Retain(retain) => self.retain(&retain)?,
             RequestKind::Status(_) => return Ok(ResponseKind::Status(self.status())),
-            RequestKind::End(_) => self.end(),
+            RequestKind::End(_) => self.request_exit(),
             RequestKind::Hello(_) | RequestKind::HandOver(_) | RequestKind::TakenOver(_) => {
                 bail!("this message is only valid at the start of a connection")
             }
@@ -155,21 +161,23 @@ impl ProcessState {
         let bound = match (descriptors.next(), descriptors.next()) {
             (Some(udp), Some(tcp)) => {
                 let sockets = Sockets { udp: udp.into(), tcp: tcp.into() };
-                self.dns.add(id.clone(), view, namespace, sockets)
+                self.dns.serve_with_sockets(id.clone(), view, namespace, sockets)
             }
-            (None, _) | (_, None) => self.dns.set(id.clone(), view, namespace),
+            (None, _) | (_, None) => self.dns.serve(id.clone(), view, namespace),
         };
         let ports = bound.with_context(|| format!("failed to start DNS in sandbox {id}"))?;
         Ok(ResponseKind::Bound(Bound { udp: u32::from(ports.udp), tcp: u32::from(ports.tcp) }))
     }
 
+    /// Applies a change: adds its sets, and removes those of the owners that it names in `removed`
+    /// or omits from `retain`.
     fn set_network(&self, mut message: Network) -> Result<()> {
         let removed = std::mem::take(&mut message.removed);
         let retain = message.retain.take();
         let records = message.parse()?;
         let network = records.network;
         let mut zone = self.dns.zone().borrow_mut();
-        zone.set(records);
+        zone.insert_records(records);
         zone.remove_owners(network, &removed);
         if let Some(Owners { owners }) = retain {
             zone.retain_owners(network, &owners.into_iter().collect());
@@ -190,16 +198,16 @@ impl ProcessState {
             Some(running) if running.view().listen == view.listen => Some(running.socket()?),
             Some(_) | None => None,
         };
-        let mut seed = [0; 32];
-        getrandom::fill(&mut seed)?;
-        let states = self.peers.clone();
-        let started =
-            Gossip::start(view, socket.or(current_socket), seed, states, &self.gossip_tasks)?;
+        let mut gossip_seed = [0; 32];
+        getrandom::fill(&mut gossip_seed)?;
+        let peer_states = self.peers.clone();
+        let socket = socket.or(current_socket);
+        let started = Gossip::start(view, socket, gossip_seed, peer_states, &self.gossip_tasks)?;
         *gossip = Some(started);
         Ok(())
     }
 
-    /// Removes the sandboxes and networks that are not listed, and stops gossip if requested.
+    /// Removes the sandboxes and networks that are not listed, and stops gossip unless it is kept.
     fn retain(&self, retain: &Retain) -> Result<()> {
         let sandboxes: HashSet<SandboxId> = parse_all(&retain.sandboxes)?;
         let networks: HashSet<NetworkId> = parse_all(&retain.networks)?;
@@ -218,61 +226,61 @@ impl ProcessState {
     }
 
     fn status(&self) -> Status {
-        let (answered, forwarded, failed) = self.dns.counts();
-        let networks = self.dns.zone().borrow().status();
-        let set = |(owner, fingerprint)| Set { owner, fingerprint, ..Set::default() };
-        let network = |(id, sets): (NetworkId, BTreeMap<String, u64>)| Network {
+        let counts = self.dns.counts();
+        let networks = self.dns.zone().borrow().fingerprints();
+        let set_status = |(owner, fingerprint)| Set { owner, fingerprint, ..Set::default() };
+        let network_status = |(id, sets): (NetworkId, BTreeMap<String, u64>)| Network {
             id: id.to_string(),
-            sets: sets.into_iter().map(set).collect(),
+            sets: sets.into_iter().map(set_status).collect(),
             ..Network::default()
         };
         let peers = Peers::from(&*self.peers.borrow());
         Status {
             sandboxes: self.dns.sandboxes().iter().map(ToString::to_string).collect(),
-            networks: networks.into_iter().map(network).collect(),
+            networks: networks.into_iter().map(network_status).collect(),
             peers: Some(peers),
-            answered,
-            forwarded,
-            failed,
+            answered: counts.answered.get(),
+            forwarded: counts.forwarded.get(),
+            failed: counts.failed.get(),
             tunnel: self.encryption.status(),
         }
     }
 
     /// Stops serving, and returns the requests and descriptors that recreate this state elsewhere.
-    pub(super) fn hand_over(&self) -> Result<Vec<(Request, Vec<OwnedFd>)>> {
-        // The ID is unused, because the successor does not respond to these requests.
-        let request = |kind| Request { id: 0, kind: Some(kind) };
+    pub(super) fn hand_over(&self) -> Result<Vec<HandoverItem>> {
         let mut items = Vec::new();
+        let mut add = |kind: RequestKind, descriptors: Vec<OwnedFd>| {
+            // The ID is unused, because the successor does not respond to these requests.
+            items.push((Request { id: 0, kind: Some(kind) }, descriptors));
+        };
         for records in self.dns.zone().borrow().records() {
             // Each set gets its own message, because a whole network could exceed the size limit.
-            let NetworkRecords { network, name, sets } = records;
+            let NetworkRecords { network: id, name, sets } = records;
             let message = |sets| Network {
-                id: network.to_string(),
+                id: id.to_string(),
                 name: name.clone(),
                 sets,
                 ..Network::default()
             };
             // The first message creates the network, even if it has no sets.
-            items.push((request(RequestKind::SetNetwork(message(Vec::new()))), Vec::new()));
+            add(RequestKind::SetNetwork(message(Vec::new())), Vec::new());
             for set in &sets {
-                let kind = RequestKind::SetNetwork(message(vec![Set::from(set)]));
-                items.push((request(kind), Vec::new()));
+                add(RequestKind::SetNetwork(message(vec![Set::from(set)])), Vec::new());
             }
         }
         for sandbox in self.dns.hand_over()? {
             let kind = RequestKind::SetSandbox(Sandbox::new(&sandbox.id, &sandbox.view));
-            items.push((request(kind), sandbox.descriptors.into()));
+            add(kind, sandbox.descriptors.into());
         }
         if let Some((desired, devices)) = self.encryption.take() {
+            // The devices come first, so that `SetTunnel` uses them instead of creating new ones.
             for (name, device) in devices {
-                items.push((request(RequestKind::AdoptDevice(name)), vec![device]));
+                add(RequestKind::AdoptDevice(name), vec![device]);
             }
-            let kind = RequestKind::SetTunnel(Tunnel::from(&desired));
-            items.push((request(kind), Vec::new()));
+            add(RequestKind::SetTunnel(Tunnel::from(&desired)), Vec::new());
         }
         if let Some(gossip) = self.gossip.take() {
-            let kind = RequestKind::SetGossip(gossip.view().into());
-            items.push((request(kind), vec![gossip.socket()?]));
+            add(RequestKind::SetGossip(gossip.view().into()), vec![gossip.socket()?]);
         }
         Ok(items)
     }
@@ -282,6 +290,5 @@ fn parse_all<T: std::str::FromStr + Eq + std::hash::Hash>(texts: &[String]) -> R
 where
     T::Err: std::error::Error + Send + Sync + 'static,
 {
-    let parsed: Result<_, _> = texts.iter().map(|text| text.parse()).collect();
-    Ok(parsed?)
+    texts.iter().map(|text| Ok(text.parse::<T>()?)).collect()
 }

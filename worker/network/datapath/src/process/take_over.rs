@@ -16,7 +16,7 @@
 //! continues. Messages are not matched by ID here, so their IDs have no meaning.
 
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::AsFd;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ use fd_socket::Channel;
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 
-use super::state::ProcessState;
+use super::state::{HandoverItem, ProcessState};
 
 /// Time limit for the handover; after it the predecessor continues.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -66,7 +66,7 @@ pub(super) async fn take_over(socket: &Path, state: &Rc<ProcessState>) -> Result
 }
 
 impl Predecessor {
-    /// Lets the predecessor exit. It may already have exited.
+    /// Lets the predecessor exit. Errors are ignored, because it may already have exited.
     pub(super) async fn dismiss(mut self) {
         let _ = send(&mut self.channel, RequestKind::TakenOver(Empty {})).await;
         // The predecessor closes the connection after it has received the message.
@@ -85,7 +85,7 @@ pub(super) async fn hand_over(state: &Rc<ProcessState>, channel: &mut Channel) -
     let items = state.hand_over().map_err(io::Error::other)?;
     let result = timeout(TIMEOUT, send_items(&items, channel)).await;
     if matches!(result, Ok(Ok(()))) {
-        state.end_as_replaced();
+        state.exit_as_replaced();
         return Ok(());
     }
     for (request, descriptors) in items {
@@ -98,7 +98,7 @@ pub(super) async fn hand_over(state: &Rc<ProcessState>, channel: &mut Channel) -
 }
 
 /// Sends all items and `HandedOver`, and waits for `TakenOver` from the successor.
-async fn send_items(items: &[(Request, Vec<OwnedFd>)], channel: &mut Channel) -> io::Result<()> {
+async fn send_items(items: &[HandoverItem], channel: &mut Channel) -> io::Result<()> {
     let response = |kind| Response { id: 0, kind: Some(kind) };
     for (request, descriptors) in items {
         let descriptors: Vec<_> = descriptors.iter().map(AsFd::as_fd).collect();

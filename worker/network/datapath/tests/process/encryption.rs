@@ -1,8 +1,7 @@
-//! Encrypted networks survive a replacement of the daemon or its datapath process, and can end.
+//! Encrypted networks: replacing the daemon or its datapath process, and failures of their setup.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::io::Write;
 use std::sync::Arc;
 
 use datapath_client::TunnelStatus;
@@ -11,11 +10,16 @@ use test_machine::network::Subnet;
 use test_machine::{Namespace, Network, has_namespaces, until};
 use tunnel::{DesiredTunnels, EncryptedNetwork, NeighborEntry, PeerNode, PrivateKey, Tunnel};
 
-use crate::machine::{Daemon, Machine, PROGRAM};
+use crate::machine::{Daemon, Machine};
 
+const VNI: u32 = 4097;
 const DEVICE: &str = "sw-t4097";
 
-/// Two connected nodes: node 1 runs the datapath process under test, and node 2 is its peer.
+// Numbers of the node that runs the datapath process under test, and of its peer.
+const TESTED: u8 = 1;
+const PEER: u8 = 2;
+
+/// Two connected nodes.
 struct NodePair {
     tested: Namespace,
     peer: Namespace,
@@ -26,8 +30,8 @@ impl NodePair {
     fn new() -> Self {
         let network = Network::new().unwrap();
         Self {
-            tested: network.machine(1).unwrap(),
-            peer: network.machine(2).unwrap(),
+            tested: network.machine(TESTED).unwrap(),
+            peer: network.machine(PEER).unwrap(),
             _network: network,
         }
     }
@@ -36,7 +40,7 @@ impl NodePair {
         self.device().is_some()
     }
 
-    /// Interface index and name of the tunnel's device, if it exists. Recreating changes the index.
+    /// Index and name of the tunnel's device. Equal results prove that it was not recreated.
     fn device(&self) -> Option<String> {
         let link = self.tested.ip(&format!("-o link show dev {DEVICE}")).ok()?;
         let (index_and_name, _flags) = link.split_once('<')?;
@@ -54,41 +58,53 @@ fn run_in(namespace: &Namespace, work: impl AsyncFnOnce() + Send) {
     namespace.inside(inside).unwrap();
 }
 
-/// Desired tunnels of node 1 or 2, with the other node as its only peer.
-fn desired(index: u32, keys: &[PrivateKey; 2]) -> DesiredTunnels {
-    let other = 3 - index;
-    let last_octet = |index| u8::try_from(index).unwrap();
-    let key = |index: u32| &keys[usize::from(last_octet(index)) - 1];
-    let neighbor = |owner: u32| NeighborEntry {
-        mac: [2, 0x42, 10, 0, 1, last_octet(owner)],
-        addresses: vec![[10, 0, 1, last_octet(owner)].into()],
-        peer: (owner != index).then_some(owner),
+/// Desired tunnels of `node`, with the other node as its only peer.
+fn desired(node: u8, keys: &[PrivateKey; 2]) -> DesiredTunnels {
+    let other = if node == TESTED { PEER } else { TESTED };
+    let key = |owner: u8| if owner == TESTED { &keys[0] } else { &keys[1] };
+    let neighbor = |owner: u8| NeighborEntry {
+        mac: [2, 0x42, 10, 0, 1, owner],
+        addresses: vec![[10, 0, 1, owner].into()],
+        // The node's own addresses are not behind a peer.
+        peer: (owner != node).then_some(u32::from(owner)),
     };
     DesiredTunnels {
-        index,
-        keys: vec![key(index).clone()],
+        index: node.into(),
+        keys: vec![key(node).clone()],
         peers: vec![PeerNode {
-            index: other,
-            address: Subnet::NODES.address(last_octet(other)).into(),
+            index: other.into(),
+            address: Subnet::NODES.address(other).into(),
             port: tunnel::PORT,
             keys: vec![key(other).public()],
         }],
         networks: vec![EncryptedNetwork {
-            vni: 4097,
+            vni: VNI,
             device: DEVICE.to_owned(),
             mtu: 1390,
-            neighbors: vec![neighbor(1), neighbor(2)],
+            neighbors: vec![neighbor(TESTED), neighbor(PEER)],
         }],
     }
 }
 
+/// The status of the tunnels; `None` while the process is unreachable or has no tunnels.
 async fn status(daemon: &Daemon) -> Option<TunnelStatus> {
     daemon.handle.status().await.ok()??.tunnel
 }
 
-/// Whether a session with node 2 exists.
+/// Whether a WireGuard session with the peer exists.
 async fn is_ready(daemon: &Daemon) -> bool {
-    status(daemon).await.is_some_and(|status| status.ready == [2])
+    status(daemon).await.is_some_and(|status| status.ready == [u32::from(PEER)])
+}
+
+/// Starts the tunnel of the other node.
+fn start_peer(nodes: &NodePair, keys: &[PrivateKey; 2]) -> Tunnel {
+    let start = || {
+        let tunnel = Tunnel::start(tunnel::PORT)?;
+        let errors = tunnel.update(&desired(PEER, keys));
+        assert!(errors.is_empty());
+        Ok(tunnel)
+    };
+    nodes.peer.inside(start).unwrap()
 }
 
 #[test]
@@ -100,59 +116,45 @@ fn encrypted_networks_survive_process_replacement() {
     run_in(&nodes.tested, async || replace_each_process(&nodes).await);
 }
 
-/// Starts the tunnel of the other node.
-fn start_peer(nodes: &NodePair, keys: &[PrivateKey; 2]) -> Tunnel {
-    let start = || {
-        let tunnel = Tunnel::start(tunnel::PORT)?;
-        let errors = tunnel.update(&desired(2, keys));
-        assert!(errors.is_empty());
-        Ok(tunnel)
-    };
-    nodes.peer.inside(start).unwrap()
-}
-
 async fn replace_each_process(nodes: &NodePair) {
     let keys = [PrivateKey::generate(), PrivateKey::generate()];
-    let peer_tunnel = start_peer(nodes, &keys);
+    let _peer_tunnel = start_peer(nodes, &keys);
     let machine = Machine::new();
     let daemon = machine.daemon();
-    daemon.handle.set_tunnel(Arc::new(desired(1, &keys))).await.unwrap();
+    daemon.handle.set_tunnel(Arc::new(desired(TESTED, &keys))).await.unwrap();
     until("a session", async || is_ready(&daemon).await).await;
     assert!(nodes.has_device());
-    assert_eq!(status(&daemon).await.unwrap().vnis, [4097]);
-    let pid = machine.process().unwrap();
+    assert_eq!(status(&daemon).await.unwrap().vnis, [VNI]);
+    let pid = machine.datapath_pid().unwrap();
     daemon.stop().await;
-    // `complete` removes the settings that a new daemon has not repeated. The tunnels must stay,
-    // because a daemon learns them only later.
+    // A new daemon finds the running process, and removes unknown settings with `complete`. The
+    // tunnels must stay, because a daemon learns them only later.
     let daemon = machine.daemon();
     daemon.handle.complete().await.unwrap();
-    assert!(is_ready(&daemon).await && nodes.has_device());
-    daemon.handle.set_tunnel(Arc::new(desired(1, &keys))).await.unwrap();
     assert!(is_ready(&daemon).await);
-    assert_eq!(machine.process(), Some(pid));
+    assert!(nodes.has_device());
+    daemon.handle.set_tunnel(Arc::new(desired(TESTED, &keys))).await.unwrap();
+    assert!(is_ready(&daemon).await);
+    assert_eq!(machine.datapath_pid(), Some(pid));
 
     // A killed process leaves nothing behind, and its successor starts from scratch.
     kill_process(pid, Signal::KILL).unwrap();
     until("the next process", async || {
-        machine.process().is_some_and(|now| now != pid) && is_ready(&daemon).await
+        machine.datapath_pid().is_some_and(|current| current != pid) && is_ready(&daemon).await
     })
     .await;
     assert!(nodes.has_device());
     daemon.stop().await;
 
     // A changed program counts as a new release, whose process takes over the device.
-    let old_pid = machine.process().unwrap();
+    let old_pid = machine.datapath_pid().unwrap();
     let device = nodes.device();
-    let program = machine.path("next");
-    std::fs::copy(PROGRAM, &program).unwrap();
-    let mut file = std::fs::File::options().append(true).open(&program).unwrap();
-    writeln!(file, "next release").unwrap();
-    drop(file);
-    let daemon = machine.daemon_with(&program);
+    let daemon = machine.daemon_with_program(&machine.write_release("next"));
     until("the successor", async || {
-        machine.process().is_some_and(|now| now != old_pid) && is_ready(&daemon).await
+        machine.datapath_pid().is_some_and(|current| current != old_pid) && is_ready(&daemon).await
     })
     .await;
+    // `test_kill_process` sends no signal, and only checks that the process exists.
     until("the previous process to exit", async || test_kill_process(old_pid).is_err()).await;
     assert_eq!(nodes.device(), device, "the same device in its namespace");
 
@@ -160,11 +162,10 @@ async fn replace_each_process(nodes: &NodePair) {
     daemon.handle.set_tunnel(Arc::new(DesiredTunnels::default())).await.unwrap();
     assert_eq!(status(&daemon).await, None);
     assert!(!nodes.has_device());
-    drop(peer_tunnel);
 }
 
 #[test]
-fn failed_encrypted_network_does_not_affect_others() {
+fn invalid_device_fails_one_network_and_occupied_port_all() {
     if !has_namespaces() {
         return;
     }
@@ -173,20 +174,20 @@ fn failed_encrypted_network_does_not_affect_others() {
         let keys = [PrivateKey::generate(), PrivateKey::generate()];
         let machine = Machine::new();
         let daemon = machine.daemon();
-        let mut two_networks = desired(1, &keys);
+        let mut two_networks = desired(TESTED, &keys);
         let mut invalid = two_networks.networks[0].clone();
-        invalid.vni = 4098;
+        invalid.vni = VNI + 1;
         invalid.device = "name-with-more-than-15-bytes".to_owned();
         two_networks.networks.push(invalid);
-        let set = |desired| daemon.handle.set_tunnel(Arc::new(desired));
-        let error = set(two_networks).await.unwrap_err();
+        let set_tunnel = |tunnels| daemon.handle.set_tunnel(Arc::new(tunnels));
+        let error = set_tunnel(two_networks).await.unwrap_err();
         assert!(error.to_string().contains("name-with-more-than-15-bytes"), "{error}");
         assert!(nodes.has_device());
         // Stop the tunnel, and occupy its port.
-        set(DesiredTunnels::default()).await.unwrap();
+        set_tunnel(DesiredTunnels::default()).await.unwrap();
         let _taken = std::net::UdpSocket::bind(("0.0.0.0", tunnel::PORT)).unwrap();
-        let error = set(desired(1, &keys)).await.unwrap_err();
-        assert!(error.to_string().contains("UDP port 51820"), "{error}");
+        let error = set_tunnel(desired(TESTED, &keys)).await.unwrap_err();
+        assert!(error.to_string().contains(&format!("UDP port {}", tunnel::PORT)), "{error}");
         assert!(!nodes.has_device());
     });
 }

@@ -1,4 +1,4 @@
-//! Order of changes, and rejected transactions.
+//! The changes between two rulesets, their transactions, and the fingerprints of rules.
 
 use std::fs::File;
 use std::os::fd::AsFd;
@@ -9,7 +9,7 @@ use crate::dump;
 use crate::error::Error;
 use crate::expression::{Expressions, Verdict};
 use crate::socket::Socket;
-use crate::table::{Format, print_as};
+use crate::table::{Family, PRIORITY_FILTER, print_as};
 
 const TABLE: &str = "swarm-test";
 
@@ -22,12 +22,10 @@ fn ruleset(ports: &[u16]) -> Ruleset {
     let mut ruleset = Ruleset::default();
     let table = ruleset.table(Family::V4, TABLE);
     let format = Format { print_as: print_as::PORT, length: 2 };
-    let value = ValueShape::Nothing;
-    let elements = ports.iter().map(|port| (key(*port), Value::Nothing)).collect();
-    table.map("ports", Shape { key: format, value }, elements);
+    table.add_set("ports", format, ports.iter().copied().map(key));
     let rule = Expressions::default().verdict(Verdict::Accept);
-    let hook = Hook::new("filter", Hook::OUTPUT, 0);
-    table.chain("output", Some(hook), vec![rule]);
+    let hook = Hook::new("filter", Hook::OUTPUT, PRIORITY_FILTER);
+    table.add_chain("output", Some(hook), vec![rule]);
     ruleset
 }
 
@@ -37,54 +35,62 @@ fn fingerprints_roundtrip_as_comment() {
         let comment = fingerprint_comment(fingerprint);
         assert_eq!(fingerprint_in(&comment), fingerprint);
     }
-    assert_eq!(fingerprint_in(b"\0\x05hand"), 0, "a foreign comment has no fingerprint");
+    // The bytes are the type, length and text of a user's comment. Zero stands for no fingerprint.
+    assert_eq!(fingerprint_in(b"\0\x05hand"), 0);
 }
 
 #[test]
 fn only_differences_are_changed() {
     assert_eq!(difference(&ruleset(&[1, 2]), &ruleset(&[1, 2])), []);
     let table = (Family::V4, TABLE.to_owned());
-    let map = || "ports".to_owned();
+    let set_name = || "ports".to_owned();
     let change = |operation| TableChange { table: table.clone(), operation };
     assert_eq!(
         difference(&ruleset(&[1, 2]), &ruleset(&[2, 3])),
         [
-            change(Operation::RemoveElements(map(), vec![key(1)])),
-            change(Operation::AddElements(map(), vec![(key(3), Value::Nothing)])),
+            change(Operation::RemoveElements(set_name(), vec![key(1)])),
+            change(Operation::AddElements(set_name(), vec![(key(3), Value::Nothing)])),
         ]
     );
-    // The hook of a chain is immutable: the table is recreated.
+}
+
+#[test]
+fn changed_hook_recreates_the_table() {
     let mut other_priority = ruleset(&[]);
     let chain = other_priority.table(Family::V4, TABLE).chains.get_mut("output");
-    chain.and_then(|chain| chain.hook.as_mut()).expect("a hook").priority = 7;
+    let hook = chain.and_then(|chain| chain.hook.as_mut()).expect("a hook");
+    hook.priority += 1;
     let changes = difference(&ruleset(&[]), &other_priority);
     assert_eq!(changes[0].operation, Operation::RemoveTable);
     assert_eq!(changes[1].operation, Operation::AddTable);
 }
 
 /// A network namespace created by `ip`, deleted on drop.
-struct Namespace(String);
+struct Namespace {
+    name: String,
+}
 
 impl Namespace {
     fn new() -> Option<Self> {
         let name = format!("nft{}-change", std::process::id());
         let created = Command::new("ip").args(["netns", "add", &name]).output();
         if created.is_ok_and(|output| output.status.success()) {
-            return Some(Self(name));
+            return Some(Self { name });
         }
         println!("skipped: ip cannot make a network namespace here");
         None
     }
 
     fn socket(&self) -> Socket {
-        let file = File::open(format!("/run/netns/{}", self.0)).expect("the namespace exists");
+        let file = File::open(format!("/run/netns/{}", self.name)).expect("the namespace exists");
         Socket::open_in(file.as_fd()).expect("the test runs as root")
     }
 }
 
 impl Drop for Namespace {
     fn drop(&mut self) {
-        let _ = Command::new("ip").args(["netns", "del", &self.0]).output();
+        // A leftover namespace does no harm, because its name contains the PID.
+        let _ = Command::new("ip").args(["netns", "del", &self.name]).output();
     }
 }
 
@@ -117,6 +123,5 @@ fn failed_step_reverts_transaction_and_is_reported() {
     // The socket still works.
     let changes = difference(&before, &ruleset(&[7]));
     encode(&changes).commit(&mut socket).expect("a good transaction");
-    let found = dump::read(&mut socket, &[TABLE]).expect("readable");
-    assert_eq!(found, ruleset(&[7]));
+    assert_eq!(dump::read(&mut socket, &[TABLE]).expect("readable"), ruleset(&[7]));
 }

@@ -1,142 +1,22 @@
 //! The rules that enforce a [`HostPolicy`], in one table for each address family.
+//!
+//! Containers on a *gateway* bridge may open connections, those on an *answering* bridge may only
+//! reply, and all others stay in their network. A *named* bridge lacks the usual prefix.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use super::{Forwarding, HostPolicy, TABLE};
-use crate::compile::{Layout, family_of};
+use crate::compile::Layout;
 use crate::expression::{
-    Compare, Connection, Expressions, Header, Meta, Register, STATE_ESTABLISHED, STATE_RELATED,
-    Verdict, address_bytes,
+    Connection, Expressions, ICMP, ICMP_V6, Meta, SCRATCH, STATE_ESTABLISHED, STATE_RELATED, TCP,
+    UDP, Verdict, address_bytes, arriving_on, interface_name,
 };
+use crate::plaintext_guard::{VNI_FORMAT, load_vni, vni_key};
 use crate::table::{
     Elements, Family, Format, Hook, PRIORITY_FILTER, Ruleset, Shape, Table, Value, ValueShape,
-    print_as,
+    family_of,
 };
-
-const ICMP: u8 = 1;
-const TCP: u8 = 6;
-const UDP: u8 = 17;
-const ICMP_V6: u8 = 58;
-
-/// Ports of mDNS and LLMNR. They are closed, or a container could answer the node's name queries.
-const NAME_PORTS: [u16; 2] = [5353, 5355];
-
-/// Multicast groups of mDNS and LLMNR.
-const NAME_GROUPS: [&str; 4] = ["224.0.0.251", "224.0.0.252", "ff02::fb", "ff02::1:3"];
-
-// Names of chains and sets.
-const VXLAN_NETWORKS: &str = "vxlan-networks";
-const NODES: &str = "nodes";
-const FROM_CONTAINERS: &str = "from-containers";
-const CONTAINERS_OUT: &str = "containers-out";
-const WITHOUT_CONTAINERS: &str = "foreign";
-
-pub(super) fn of(policy: &HostPolicy) -> Ruleset {
-    let mut rules = Ruleset::default();
-    for layout in [Layout::V4, Layout::V6] {
-        let table = rules.table(layout.family, TABLE);
-        input(layout, policy, table);
-        forward(layout, policy, table);
-        let hook = Hook::new("filter", Hook::OUTPUT, PRIORITY_FILTER);
-        table.chain("output", Some(hook), output(layout, policy));
-    }
-    rules
-}
-
-/// Packets to the node itself. VXLAN packets are checked by their network identifier, which is in
-/// the three bytes at offset 12 of the UDP packet.
-fn input(layout: Layout, policy: &HostPolicy, table: &mut Table) {
-    let vxlan = Expressions::default()
-        .destination_port_is(Register(0), UDP, policy.vxlan_port)
-        .payload(Register(0), Header::Transport, 12, 3)
-        .lookup_verdict(VXLAN_NETWORKS, Register(0));
-    let mut rules: Vec<Expressions> = container_interfaces(Meta::InputName, policy)
-        .map(|rule| rule.verdict(Verdict::Goto(FROM_CONTAINERS)))
-        .collect();
-    rules.push(vxlan);
-    let hook = Hook::new("filter", Hook::INPUT, PRIORITY_FILTER);
-    table.chain("input", Some(hook), rules);
-    table.chain(FROM_CONTAINERS, None, from_containers_rules(layout, policy));
-    let mut networks = Elements::new();
-    for (identifier, peers) in &policy.vxlan_peers {
-        let name = format!("vxlan-{identifier}");
-        add_addresses(layout, table, &name, peers);
-        let from_peer = |rule| {
-            let rule = layout.load_source(rule, Register(0));
-            let rule = rule.contains(&name, Register(0));
-            rule.verdict(Verdict::Accept)
-        };
-        let interfaces = policy.vxlan_interfaces.iter();
-        let mut rules: Vec<_> =
-            interfaces.map(|interface| from_peer(coming_from(interface))).collect();
-        if rules.is_empty() {
-            // Without a list of interfaces, peers may use any.
-            rules.push(from_peer(Expressions::default()));
-        }
-        rules.push(Expressions::default().counter().verdict(Verdict::Drop));
-        table.chain(&name, None, rules);
-        let key = identifier.to_be_bytes()[1..].to_vec();
-        networks.insert(key, Value::Goto(name));
-    }
-    let shape = Shape {
-        key: Format { print_as: print_as::INTEGER, length: 3 },
-        value: ValueShape::Verdict,
-    };
-    table.map(VXLAN_NETWORKS, shape, networks);
-}
-
-/// Packets from containers to the node. Some ports and ICMP types are always dropped. Otherwise
-/// [`accept_outward`] decides.
-fn from_containers_rules(layout: Layout, policy: &HostPolicy) -> Vec<Expressions> {
-    let mut closed_ports = vec![(UDP, policy.vxlan_port)];
-    closed_ports.extend(NAME_PORTS.map(|port| (UDP, port)));
-    closed_ports.extend(cluster_ports(policy));
-    let mut rules: Vec<Expressions> = closed_ports
-        .into_iter()
-        .map(|(protocol, port)| {
-            Expressions::default()
-                .destination_port_is(Register(0), protocol, port)
-                .counter()
-                .verdict(Verdict::Drop)
-        })
-        .collect();
-    // Messages that would change the routes of the node.
-    let (protocol, types): (u8, &[u8]) = match layout.family {
-        Family::V6 => (ICMP_V6, &[ROUTER_ADVERTISEMENT, REDIRECT_V6]),
-        _ => (ICMP, &[REDIRECT]),
-    };
-    for kind in types {
-        let rule = icmp_type_is(protocol, *kind);
-        rules.push(rule.counter().verdict(Verdict::Drop));
-    }
-    rules.extend(accept_outward(policy));
-    if layout.family == Family::V6 {
-        // Containers ask for the MAC address of the node before they can answer it.
-        for bridge in &policy.answering_bridges {
-            rules.extend([NEIGHBOR_SOLICITATION, NEIGHBOR_ADVERTISEMENT].map(|kind| {
-                let rule = coming_from(bridge).then(icmp_type_is(ICMP_V6, kind));
-                rule.verdict(Verdict::Accept)
-            }));
-        }
-    }
-    rules.push(Expressions::default().counter().verdict(Verdict::Drop));
-    rules
-}
-
-/// Accepts packets that containers may send out of their networks: all from `gateway_bridges`, and
-/// only replies from `answering_bridges`.
-fn accept_outward(policy: &HostPolicy) -> impl Iterator<Item = Expressions> {
-    let gateways =
-        policy.gateway_bridges.iter().map(|bridge| coming_from(bridge).verdict(Verdict::Accept));
-    let responses = policy.answering_bridges.iter().map(|bridge| {
-        coming_from(bridge)
-            .connection(Register(0), Connection::State)
-            .any_bit(Register(0), STATE_ESTABLISHED | STATE_RELATED)
-            .verdict(Verdict::Accept)
-    });
-    gateways.chain(responses)
-}
 
 // Types of ICMP and ICMPv6 messages.
 const REDIRECT: u8 = 5;
@@ -145,76 +25,165 @@ const NEIGHBOR_SOLICITATION: u8 = 135;
 const NEIGHBOR_ADVERTISEMENT: u8 = 136;
 const REDIRECT_V6: u8 = 137;
 
-/// Packets that the node forwards.
-fn forward(layout: Layout, policy: &HostPolicy, table: &mut Table) {
-    let prefix = &policy.container_prefix;
-    let to_outside = |rule: Expressions| {
-        rule.interface_prefix(Register(0), Meta::OutputName, Compare::Different, prefix)
+/// Ports of mDNS and LLMNR. They are closed, or a container could answer the node's name queries.
+const NAME_QUERY_PORTS: [u16; 2] = [5353, 5355];
+
+/// Multicast groups of mDNS and LLMNR.
+const NAME_QUERY_GROUPS: [&str; 4] = ["224.0.0.251", "224.0.0.252", "ff02::fb", "ff02::1:3"];
+
+// Names of chains and sets.
+const VXLAN_NETWORKS: &str = "vxlan-networks";
+const NODES: &str = "nodes";
+const FROM_CONTAINERS: &str = "from-containers";
+const CONTAINERS_OUT: &str = "containers-out";
+const FOREIGN: &str = "foreign";
+
+pub(super) fn ruleset(policy: &HostPolicy) -> Ruleset {
+    let mut ruleset = Ruleset::default();
+    for layout in [Layout::V4, Layout::V6] {
+        let table = ruleset.table(layout.family, TABLE);
+        add_input_chains(layout, policy, table);
+        add_vxlan_chains(layout, policy, table);
+        add_forward_chains(layout, policy, table);
+        let hook = Hook::new("filter", Hook::OUTPUT, PRIORITY_FILTER);
+        table.add_chain("output", Some(hook), output_rules(layout, policy));
+    }
+    ruleset
+}
+
+/// Filters packets to the node itself: those from containers, and VXLAN packets by their network.
+fn add_input_chains(layout: Layout, policy: &HostPolicy, table: &mut Table) {
+    let mut rules: Vec<Expressions> = container_interfaces(Meta::InputName, policy)
+        .map(|rule| rule.verdict(Verdict::Goto(FROM_CONTAINERS)))
+        .collect();
+    rules.push(load_vni(policy.vxlan_port).lookup_verdict(VXLAN_NETWORKS, SCRATCH));
+    let hook = Hook::new("filter", Hook::INPUT, PRIORITY_FILTER);
+    table.add_chain("input", Some(hook), rules);
+    table.add_chain(FROM_CONTAINERS, None, from_containers_rules(layout, policy));
+}
+
+/// Adds a chain for each VXLAN network, which accepts only the packets of its peers.
+fn add_vxlan_chains(layout: Layout, policy: &HostPolicy, table: &mut Table) {
+    let mut networks = Elements::new();
+    for (vni, peers) in &policy.vxlan_peers {
+        let name = format!("vxlan-{vni}");
+        add_address_set(layout, table, &name, peers);
+        let accept_peer = |rule| {
+            layout.load_source(rule, SCRATCH).contains(&name, SCRATCH).verdict(Verdict::Accept)
+        };
+        let interfaces = policy.vxlan_interfaces.iter();
+        let mut rules: Vec<_> = interfaces.map(|link| accept_peer(arriving_on(link))).collect();
+        if rules.is_empty() {
+            // Without a list of interfaces, peers may use any.
+            rules.push(accept_peer(Expressions::default()));
+        }
+        rules.push(Expressions::default().count_and_drop());
+        table.add_chain(&name, None, rules);
+        networks.insert(vni_key(*vni), Value::Goto(name));
+    }
+    table.add_map(VXLAN_NETWORKS, Shape { key: VNI_FORMAT, value: ValueShape::Verdict }, networks);
+}
+
+/// Packets from containers to the node. Some ports and ICMP types are always dropped. Otherwise
+/// [`accept_outward`] decides.
+fn from_containers_rules(layout: Layout, policy: &HostPolicy) -> Vec<Expressions> {
+    let mut closed_ports = vec![(UDP, policy.vxlan_port)];
+    closed_ports.extend(NAME_QUERY_PORTS.map(|port| (UDP, port)));
+    closed_ports.extend(cluster_ports(policy));
+    let mut rules = Vec::new();
+    for (protocol, port) in closed_ports {
+        rules.push(Expressions::default().destination_port_is(protocol, port).count_and_drop());
+    }
+    // These messages are dropped because they would change the routes of the node.
+    let drop_icmp = |protocol, icmp_type| {
+        Expressions::default().icmp_type_is(protocol, icmp_type).count_and_drop()
     };
-    // The table of the routing mesh decides about packets to containers.
-    let to_named = policy.named_bridges.iter().map(|bridge| interface_is(Meta::OutputName, bridge));
+    if layout.family == Family::V6 {
+        rules.extend([drop_icmp(ICMP_V6, ROUTER_ADVERTISEMENT), drop_icmp(ICMP_V6, REDIRECT_V6)]);
+    } else {
+        rules.push(drop_icmp(ICMP, REDIRECT));
+    }
+    rules.extend(accept_outward(policy));
+    if layout.family == Family::V6 {
+        // Containers ask for the MAC address of the node before they can answer it.
+        for bridge in &policy.answering_bridges {
+            rules.extend([NEIGHBOR_SOLICITATION, NEIGHBOR_ADVERTISEMENT].map(|icmp_type| {
+                arriving_on(bridge).icmp_type_is(ICMP_V6, icmp_type).verdict(Verdict::Accept)
+            }));
+        }
+    }
+    rules.push(Expressions::default().count_and_drop());
+    rules
+}
+
+/// Accepts packets that containers may send out of their networks: all from `gateway_bridges`, and
+/// only replies from `answering_bridges`.
+fn accept_outward(policy: &HostPolicy) -> impl Iterator<Item = Expressions> {
+    let gateways =
+        policy.gateway_bridges.iter().map(|bridge| arriving_on(bridge).verdict(Verdict::Accept));
+    let replies = policy.answering_bridges.iter().map(|bridge| {
+        arriving_on(bridge)
+            .connection_has(Connection::State, STATE_ESTABLISHED | STATE_RELATED)
+            .verdict(Verdict::Accept)
+    });
+    gateways.chain(replies)
+}
+
+/// Filters the packets that the node forwards.
+fn add_forward_chains(layout: Layout, policy: &HostPolicy, table: &mut Table) {
+    let prefix = policy.container_prefix.as_bytes();
+    let to_outside = |rule: Expressions| rule.meta_lacks_prefix(Meta::OutputName, prefix);
+    // The table of the routing mesh decides about packets to containers. Named bridges lack the
+    // prefix, so they are accepted before they could count as outside.
+    let to_named = policy.named_bridges.iter().map(|name| Expressions::default().output_is(name));
     let mut rules: Vec<Expressions> = to_named.map(|rule| rule.verdict(Verdict::Accept)).collect();
-    let from_containers = container_interfaces(Meta::InputName, policy);
-    rules.extend(
-        from_containers.map(|rule| to_outside(rule).verdict(Verdict::Goto(CONTAINERS_OUT))),
-    );
-    add_addresses(layout, table, NODES, &policy.nodes);
-    table.chain(CONTAINERS_OUT, None, containers_out(layout, policy));
-    let forwarding = match layout.family {
-        Family::V6 => &policy.forwarding_v6,
-        _ => &policy.forwarding_v4,
-    };
+    for from_container in container_interfaces(Meta::InputName, policy) {
+        rules.push(to_outside(from_container).verdict(Verdict::Goto(CONTAINERS_OUT)));
+    }
+    add_address_set(layout, table, NODES, &policy.nodes);
+    table.add_chain(CONTAINERS_OUT, None, containers_out_rules(layout, policy));
+    let forwarding =
+        if layout.family == Family::V6 { &policy.forwarding_v6 } else { &policy.forwarding_v4 };
+    // If forwarding is only on for containers, other packets must come from an interface for which
+    // the administrator has enabled it, or stay within a bridge of another program.
     if let Forwarding::Only { from, bridges } = forwarding {
-        let from_outside = interface_begins(Meta::InputName, Compare::Different, prefix);
-        rules.push(to_outside(from_outside).verdict(Verdict::Goto(WITHOUT_CONTAINERS)));
-        let mut foreign: Vec<_> =
-            from.iter().map(|interface| coming_from(interface).verdict(Verdict::Accept)).collect();
-        foreign.extend(bridges.iter().map(|bridge| {
-            coming_from(bridge)
-                .interface(Register(0), Meta::OutputName, Compare::Equal, bridge)
-                .verdict(Verdict::Accept)
-        }));
-        foreign.push(Expressions::default().counter().verdict(Verdict::Drop));
-        table.chain(WITHOUT_CONTAINERS, None, foreign);
+        let from_outside = Expressions::default().meta_lacks_prefix(Meta::InputName, prefix);
+        rules.push(to_outside(from_outside).verdict(Verdict::Goto(FOREIGN)));
+        let enabled = from.iter().map(|interface| arriving_on(interface));
+        let bridged = bridges.iter().map(|bridge| arriving_on(bridge).output_is(bridge));
+        let accepted = enabled.chain(bridged).map(|rule| rule.verdict(Verdict::Accept));
+        let drop_rest = Expressions::default().count_and_drop();
+        table.add_chain(FOREIGN, None, accepted.chain([drop_rest]).collect());
     }
     let hook = Hook::new("filter", Hook::FORWARD, PRIORITY_FILTER);
-    table.chain("forward", Some(hook), rules);
+    table.add_chain("forward", Some(hook), rules);
 }
 
 /// Packets of containers that leave the node. Masquerading gives them the node's address, so other
 /// nodes would trust them: VXLAN and the cluster's ports are therefore blocked.
-fn containers_out(layout: Layout, policy: &HostPolicy) -> Vec<Expressions> {
-    let vxlan = Expressions::default().destination_port_is(Register(0), UDP, policy.vxlan_port);
-    let mut rules = vec![vxlan.counter().verdict(Verdict::Drop)];
-    rules.extend(cluster_ports(policy).map(|(protocol, port)| {
-        layout
-            .load_destination(Expressions::default(), Register(0))
-            .contains(NODES, Register(0))
-            .destination_port_is(Register(0), protocol, port)
-            .counter()
-            .verdict(Verdict::Drop)
-    }));
+fn containers_out_rules(layout: Layout, policy: &HostPolicy) -> Vec<Expressions> {
+    let vxlan = Expressions::default().destination_port_is(UDP, policy.vxlan_port);
+    let mut rules = vec![vxlan.count_and_drop()];
+    let to_node = layout.load_destination(Expressions::default(), SCRATCH).contains(NODES, SCRATCH);
+    for (protocol, port) in cluster_ports(policy) {
+        rules.push(to_node.clone().destination_port_is(protocol, port).count_and_drop());
+    }
     rules.extend(accept_outward(policy));
-    rules.push(Expressions::default().counter().verdict(Verdict::Drop));
+    rules.push(Expressions::default().count_and_drop());
     rules
 }
 
 /// Packets from the node. It does not send name queries to containers.
-fn output(layout: Layout, policy: &HostPolicy) -> Vec<Expressions> {
-    let groups = NAME_GROUPS.map(|group| group.parse::<IpAddr>().expect("groups are addresses"));
-    groups
-        .into_iter()
-        .filter(|group| family_of(*group) == layout.family)
-        .flat_map(|group| {
-            container_interfaces(Meta::OutputName, policy).map(move |to_containers| {
-                layout
-                    .load_destination(to_containers, Register(0))
-                    .equals(Register(0), &address_bytes(group))
-                    .counter()
-                    .verdict(Verdict::Drop)
-            })
-        })
-        .collect()
+fn output_rules(layout: Layout, policy: &HostPolicy) -> Vec<Expressions> {
+    let groups = NAME_QUERY_GROUPS.map(|text| text.parse::<IpAddr>().expect("a valid address"));
+    let mut rules = Vec::new();
+    for group in groups.into_iter().filter(|group| family_of(*group) == layout.family) {
+        for to_containers in container_interfaces(Meta::OutputName, policy) {
+            let loaded = layout.load_destination(to_containers, SCRATCH);
+            rules.push(loaded.equals(SCRATCH, &address_bytes(group)).count_and_drop());
+        }
+    }
+    rules
 }
 
 fn cluster_ports(policy: &HostPolicy) -> impl Iterator<Item = (u8, u16)> {
@@ -223,40 +192,17 @@ fn cluster_ports(policy: &HostPolicy) -> impl Iterator<Item = (u8, u16)> {
     tcp.chain(udp)
 }
 
-fn interface_begins(which: Meta, how: Compare, prefix: &str) -> Expressions {
-    Expressions::default().interface_prefix(Register(0), which, how, prefix)
+/// The starts of rules that together match all interfaces of containers, as input or output.
+fn container_interfaces(side: Meta, policy: &HostPolicy) -> impl Iterator<Item = Expressions> {
+    let prefixed =
+        Expressions::default().meta_starts_with(side, policy.container_prefix.as_bytes());
+    let names = policy.named_bridges.iter().map(|bridge| interface_name(bridge));
+    let named = names.map(move |name| Expressions::default().meta_starts_with(side, &name));
+    std::iter::once(prefixed).chain(named)
 }
 
-fn coming_from(interface: &str) -> Expressions {
-    interface_is(Meta::InputName, interface)
-}
-
-fn interface_is(which: Meta, interface: &str) -> Expressions {
-    Expressions::default().interface(Register(0), which, Compare::Equal, interface)
-}
-
-/// The starts of rules that together match all interfaces of containers.
-fn container_interfaces(which: Meta, policy: &HostPolicy) -> impl Iterator<Item = Expressions> {
-    let prefixed = interface_begins(which, Compare::Equal, &policy.container_prefix);
-    let bridges = policy.named_bridges.iter();
-    std::iter::once(prefixed).chain(bridges.map(move |bridge| interface_is(which, bridge)))
-}
-
-fn icmp_type_is(protocol: u8, kind: u8) -> Expressions {
-    Expressions::default()
-        .protocol_is(Register(0), protocol)
-        .payload(Register(0), Header::Transport, 0, 1)
-        .equals(Register(0), &[kind])
-}
-
-fn add_addresses(layout: Layout, table: &mut Table, name: &str, addresses: &BTreeSet<IpAddr>) {
-    let elements = addresses
-        .iter()
-        .filter(|address| family_of(**address) == layout.family)
-        .map(|address| (address_bytes(*address), Value::Nothing));
-    let shape = Shape {
-        key: Format { print_as: layout.print_as, length: layout.address_length },
-        value: ValueShape::Nothing,
-    };
-    table.map(name, shape, elements.collect());
+fn add_address_set(layout: Layout, table: &mut Table, name: &str, addresses: &BTreeSet<IpAddr>) {
+    let of_family = addresses.iter().filter(|address| family_of(**address) == layout.family);
+    let key = Format { print_as: layout.print_as, length: layout.address_length };
+    table.add_set(name, key, of_family.copied().map(address_bytes));
 }

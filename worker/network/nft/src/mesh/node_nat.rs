@@ -1,26 +1,28 @@
 //! NAT of a node: published ports, and outbound connections of containers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::BorrowedFd;
 
 use super::{ETHERNET_DESTINATION, ETHERNET_SOURCE, NODE_MAC_PREFIX, clamp_handshake};
 use crate::balancer::{PRIORITY_REFUSE, add_translation};
-use crate::compile::{Layout, Site, address_and_mask, family_of, is_translated};
-use crate::conntrack::Flow;
+use crate::compile::{Layout, NamespaceKind, address_and_mask};
 use crate::error::{Error, Result};
 use crate::expression::{
-    Compare, Connection, Expressions, Header, Meta, Register, STATE_ESTABLISHED, STATE_RELATED,
-    Verdict, address_bytes,
+    Connection, Expressions, Header, Meta, SCRATCH, STATE_ESTABLISHED, STATE_RELATED,
+    STATUS_TRANSLATED, Verdict, arriving_on, interface_name,
 };
 use crate::ruleset_sync::{Applied, Difference, RulesetSync, Size};
 use crate::service::{Frontend, Service, Services, check_interface};
 use crate::table::{
     Family, Hook, PRIORITY_FILTER, PRIORITY_MANGLE, PRIORITY_RAW, PRIORITY_SOURCE_NAT, Ruleset,
+    family_of,
 };
 
 /// Name of the tables in the families `ip` and `ip6`.
 const TABLE: &str = "swarm-mesh";
+
+const LOOPBACK: Subnet = Subnet { address: IpAddr::V4(Ipv4Addr::LOCALHOST), prefix_bits: 8 };
 
 /// The bridges of a node that the rules refer to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -42,8 +44,7 @@ impl NodeBridges {
         outbound.chain(&self.ingress).map(String::as_str)
     }
 
-    /// The MAC address of the ingress bridge.
-    fn own_mac(&self) -> Vec<u8> {
+    fn ingress_mac(&self) -> Vec<u8> {
         [&NODE_MAC_PREFIX[..], &self.index.to_be_bytes()].concat()
     }
 }
@@ -87,7 +88,7 @@ pub struct NodeNat {
 
 impl NodeNat {
     /// Creates the NAT of a network namespace. Nothing changes before the first [`Self::replace`],
-    /// which adopts the rules of an earlier process. For `seed` see [`crate::Balancer::open`].
+    /// which adopts the rules of an earlier process. `seed` shuffles the backends of each port.
     pub fn open(namespace: BorrowedFd<'_>, seed: u64) -> Result<Self> {
         Self::open_at(Some(namespace), seed)
     }
@@ -108,7 +109,7 @@ impl NodeNat {
     pub fn replace(&mut self, bridges: NodeBridges, ports: Services) -> Result<Applied> {
         check_bridges(&bridges)?;
         check_ports(ports.keys())?;
-        let applied = self.sync.replace(base(&bridges), ports)?;
+        let applied = self.sync.replace(base_ruleset(&bridges), ports)?;
         self.bridges = bridges;
         Ok(applied)
     }
@@ -117,7 +118,7 @@ impl NodeNat {
     pub fn change(&mut self, changed: BTreeMap<Frontend, Option<Service>>) -> Result<Applied> {
         check_ports(changed.keys())?;
         let bridges = &self.bridges;
-        self.sync.change_services(|| base(bridges), changed)
+        self.sync.change_services(|| base_ruleset(bridges), changed)
     }
 
     /// The bridges as last applied.
@@ -133,32 +134,30 @@ impl NodeNat {
     /// Whether deleting the stale connections of an earlier change has failed. The next
     /// [`Self::replace`] tries again.
     pub fn is_unfinished(&self) -> bool {
-        self.sync.is_unfinished()
+        self.sync.has_stale_flows()
     }
 
     /// Returns a conflicting published port: the same protocol and number, on the same address or
     /// with one of them on all addresses.
     pub fn conflict(&self, wanted: &Frontend) -> Option<Frontend> {
-        let clashes = |published: &Frontend| {
-            published != wanted
-                && published.port == wanted.port
-                && published.address.is_ipv4() == wanted.address.is_ipv4()
-                && (published.address.is_unspecified() || wanted.address.is_unspecified())
-        };
         let ports = self.ports();
         if ports.contains_key(wanted) {
             return Some(*wanted);
         }
-        ports.keys().copied().find(clashes)
+        ports.keys().copied().find(|published| {
+            published.port == wanted.port
+                && published.address.is_ipv4() == wanted.address.is_ipv4()
+                && (published.address.is_unspecified() || wanted.address.is_unspecified())
+        })
     }
 
     /// Deletes all connections to backends that no longer exist and returns their number. TCP
     /// clients receive a reset, even if they only wait for data.
     pub fn forget_backends(&mut self, gone: &BTreeSet<IpAddr>) -> Result<usize> {
-        // Only translated connections count: their destination is not the backend itself.
-        let is_over =
-            |flow: &Flow| gone.contains(&flow.responder) && flow.destination != flow.responder;
-        self.sync.forget(is_over)
+        // The replies of a translated connection come from its backend, not from its destination.
+        self.sync.delete_flows(|flow| {
+            gone.contains(&flow.responder) && flow.destination != flow.responder
+        })
     }
 
     /// Compares the kernel with the last applied state.
@@ -183,12 +182,12 @@ impl NodeNat {
 }
 
 fn check_bridges(bridges: &NodeBridges) -> Result<()> {
-    let outbound = bridges.outbound.iter().map(|bridge| &bridge.bridge);
+    let outbound = bridges.outbound.iter().map(|outbound| &outbound.bridge);
     let names = outbound.chain(&bridges.internal).chain(&bridges.ingress);
     for name in names {
         check_interface(name)?;
     }
-    for subnet in bridges.outbound.iter().flat_map(|bridge| &bridge.subnets) {
+    for subnet in bridges.outbound.iter().flat_map(|outbound| &outbound.subnets) {
         let bits = if subnet.address.is_ipv4() { 32 } else { 128 };
         if subnet.prefix_bits > bits {
             return Err(Error::Invalid {
@@ -213,56 +212,52 @@ fn check_ports<'a>(mut frontends: impl Iterator<Item = &'a Frontend>) -> Result<
 }
 
 /// Tables without services.
-fn base(bridges: &NodeBridges) -> Ruleset {
-    let mut base = Ruleset::default();
+fn base_ruleset(bridges: &NodeBridges) -> Ruleset {
+    let mut ruleset = Ruleset::default();
+    let filter = |hook_number, priority| Some(Hook::new("filter", hook_number, priority));
     for layout in [Layout::V4, Layout::V6] {
-        let table = base.table(layout.family, TABLE);
-        layout.add_skeleton(table, Site::Node);
-        for (name, number) in [("prerouting", Hook::PREROUTING), ("output", Hook::OUTPUT)] {
-            let exempt = || exempt_ipv6_loopback(layout, number);
-            let refuse = Hook::new("filter", number, PRIORITY_REFUSE);
-            let refusal = [exempt(), layout.jumps_to_refusal(Site::Node)].concat();
-            table.chain(&format!("refuse-{name}"), Some(refuse), refusal);
-            let translation = [exempt(), layout.jumps_to_backends(Site::Node)].concat();
-            add_translation(table, name, number, translation);
+        let table = ruleset.table(layout.family, TABLE);
+        layout.add_skeleton(table, NamespaceKind::Node);
+        for (name, hook_number) in [("prerouting", Hook::PREROUTING), ("output", Hook::OUTPUT)] {
+            let exempt = || exempt_ipv6_loopback(layout, hook_number);
+            let refusal = [exempt(), layout.jumps_to_refusal(NamespaceKind::Node)].concat();
+            let refuse = filter(hook_number, PRIORITY_REFUSE);
+            table.add_chain(&format!("refuse-{name}"), refuse, refusal);
+            let translation = [exempt(), layout.jumps_to_backends(NamespaceKind::Node)].concat();
+            add_translation(table, name, hook_number, translation);
         }
-        let hook = Hook::new("filter", Hook::PREROUTING, PRIORITY_RAW);
-        table.chain("guard", Some(hook), guard(layout, bridges));
-        let hook = Hook::new("filter", Hook::FORWARD, PRIORITY_FILTER);
-        table.chain("forward", Some(hook), forward(bridges));
-        let hook = Hook::new("filter", Hook::POSTROUTING, PRIORITY_MANGLE);
-        table.chain("clamp", Some(hook), vec![clamp()]);
-        let hook = Hook::new("nat", Hook::POSTROUTING, PRIORITY_SOURCE_NAT);
-        table.chain("postrouting", Some(hook), masquerade(layout, bridges));
+        table.add_chain("guard", filter(Hook::PREROUTING, PRIORITY_RAW), guard(layout, bridges));
+        table.add_chain("forward", filter(Hook::FORWARD, PRIORITY_FILTER), forward(bridges));
+        // Clamping keeps translated connections from depending on ICMP reaching the client.
+        let clamp = clamp_handshake(translated());
+        table.add_chain("clamp", filter(Hook::POSTROUTING, PRIORITY_MANGLE), vec![clamp]);
+        let source_nat = Hook::new("nat", Hook::POSTROUTING, PRIORITY_SOURCE_NAT);
+        table.add_chain("postrouting", Some(source_nat), masquerade(layout, bridges));
     }
-    base
+    ruleset
 }
 
 /// Excludes packets from the node to ::1, so that they are rejected immediately or answered by a
 /// local program: the kernel accepts no replies to ::1 from elsewhere (RFC 4291, 2.5.3), and IPv6
 /// has no `route_localnet`.
-fn exempt_ipv6_loopback(layout: Layout, hook: u32) -> Vec<Expressions> {
-    if layout.family != Family::V6 || hook != Hook::OUTPUT {
+fn exempt_ipv6_loopback(layout: Layout, hook_number: u32) -> Vec<Expressions> {
+    if layout.family != Family::V6 || hook_number != Hook::OUTPUT {
         return vec![];
     }
     let loopback = std::net::Ipv6Addr::LOCALHOST.octets();
-    let rule = layout.load_destination(Expressions::default(), Register(0));
-    vec![rule.equals(Register(0), &loopback).verdict(Verdict::Accept)]
+    let rule = layout.load_destination(Expressions::default(), SCRATCH);
+    vec![rule.equals(SCRATCH, &loopback).verdict(Verdict::Accept)]
 }
 
-fn match_input(name: &str) -> Expressions {
-    Expressions::default().interface(Register(0), Meta::InputName, Compare::Equal, name)
-}
-
-fn match_output(rule: Expressions, how: Compare, name: &str) -> Expressions {
-    rule.interface(Register(0), Meta::OutputName, how, name)
+/// Starts a rule for the connections whose destination was translated.
+fn translated() -> Expressions {
+    Expressions::default().connection_has(Connection::Status, STATUS_TRANSLATED)
 }
 
 /// Matches packets that enter a bridge from elsewhere. With `br_netfilter`, bridged packets arrive
 /// and leave on the same bridge.
 fn entering_bridge(name: &str) -> Expressions {
-    let to_bridge = match_output(Expressions::default(), Compare::Equal, name);
-    to_bridge.interface(Register(0), Meta::InputName, Compare::Different, name)
+    Expressions::default().output_is(name).meta_lacks_prefix(Meta::InputName, &interface_name(name))
 }
 
 /// Rules before connection tracking: they drop packets from bridges to 127.0.0.0/8, and include
@@ -272,18 +267,15 @@ fn entering_bridge(name: &str) -> Expressions {
 /// itself may use this address. (Replies still have the node's address here; it is translated back
 /// later.)
 fn guard(layout: Layout, bridges: &NodeBridges) -> Vec<Expressions> {
-    let bridged = untrack_bridged_ingress(bridges);
+    let untrack_rule = untrack_bridged_ingress(bridges);
     if layout.family != Family::V4 {
-        return bridged.into_iter().collect();
+        return untrack_rule.into_iter().collect();
     }
     let to_loopback = bridges.translated_bridges().map(|name| {
-        layout
-            .load_destination(match_input(name), Register(0))
-            .bits(Register(0), &[255, 0, 0, 0], &[0; 4])
-            .equals(Register(0), &[127, 0, 0, 0])
-            .verdict(Verdict::Drop)
+        let loaded = layout.load_destination(arriving_on(name), SCRATCH);
+        loaded_address_in(loaded, LOOPBACK).verdict(Verdict::Drop)
     });
-    to_loopback.chain(bridged).collect()
+    to_loopback.chain(untrack_rule).collect()
 }
 
 /// Exempts packets between other nodes and tasks, which the ingress bridge only forwards, from
@@ -294,92 +286,64 @@ fn untrack_bridged_ingress(bridges: &NodeBridges) -> Option<Expressions> {
     if bridges.index == 0 {
         return None; // The bridge's own MAC address is not known yet.
     }
-    let to_others = match_input(ingress)
-        .payload(Register(0), Header::Link, ETHERNET_DESTINATION, 6)
-        .compare(Register(0), Compare::Different, &bridges.own_mac());
-    Some(to_others.untracked())
+    let own_mac = bridges.ingress_mac();
+    let bridged = arriving_on(ingress).payload_is_not(Header::Link, ETHERNET_DESTINATION, &own_mac);
+    Some(bridged.untracked())
 }
 
 /// Containers only receive translated packets and replies.
 fn forward(bridges: &NodeBridges) -> Vec<Expressions> {
     let mut rules = vec![];
     for name in &bridges.internal {
-        let out_of = match_output(match_input(name), Compare::Different, name);
-        rules.push(out_of.verdict(Verdict::Drop));
+        rules.push(arriving_on(name).output_is_not(name).verdict(Verdict::Drop));
         rules.push(entering_bridge(name).verdict(Verdict::Drop));
     }
-    rules.push(
-        Expressions::default()
-            .connection(Register(0), Connection::State)
-            .any_bit(Register(0), STATE_ESTABLISHED | STATE_RELATED)
-            .verdict(Verdict::Accept),
-    );
-    rules.push(is_translated(Expressions::default(), Register(0)).verdict(Verdict::Accept));
+    let replies =
+        Expressions::default().connection_has(Connection::State, STATE_ESTABLISHED | STATE_RELATED);
+    rules.extend([replies, translated()].map(|rule| rule.verdict(Verdict::Accept)));
     for Outbound { bridge, isolated, .. } in &bridges.outbound {
         if *isolated {
-            let within = match_output(match_input(bridge), Compare::Equal, bridge);
-            rules.push(within.verdict(Verdict::Drop));
+            rules.push(arriving_on(bridge).output_is(bridge).verdict(Verdict::Drop));
         }
         rules.push(entering_bridge(bridge).verdict(Verdict::Drop));
     }
     if let Some(ingress) = &bridges.ingress {
         rules.push(entering_bridge(ingress).verdict(Verdict::Drop));
-        rules.extend(routed_between_tasks(ingress, &bridges.own_mac()));
+        rules.extend(routed_between_tasks(ingress, &bridges.ingress_mac()));
     }
     rules
 }
 
 /// Drops packets that a task asks the node to route to another task, where they would arrive with
 /// the node's MAC address. With `br_netfilter`, bridged packets from and to other nodes have the
-/// same interfaces, and must pass.
-fn routed_between_tasks(ingress: &str, own_mac: &[u8]) -> [Expressions; 2] {
-    let from_task = || {
-        match_output(match_input(ingress), Compare::Equal, ingress)
-            .payload(Register(0), Header::Link, ETHERNET_SOURCE, 2)
-            .compare(Register(0), Compare::Different, &NODE_MAC_PREFIX)
-    };
-    let to_bridge = from_task()
-        .payload(Register(0), Header::Link, ETHERNET_DESTINATION, 6)
-        .equals(Register(0), own_mac);
+/// same interfaces, and must pass. Only the MAC addresses of nodes start with [`NODE_MAC_PREFIX`].
+fn routed_between_tasks(ingress: &str, ingress_mac: &[u8]) -> [Expressions; 2] {
+    let within = arriving_on(ingress).output_is(ingress);
+    let from_task = within.payload_is_not(Header::Link, ETHERNET_SOURCE, &NODE_MAC_PREFIX);
+    let to_bridge = from_task.clone().payload_is(Header::Link, ETHERNET_DESTINATION, ingress_mac);
     // The node also receives frames for the MAC addresses of the bridge's ports.
-    let mac_prefix = from_task().payload(Register(0), Header::Link, ETHERNET_DESTINATION, 2);
-    let to_port = mac_prefix.compare(Register(0), Compare::Different, &NODE_MAC_PREFIX);
-    [to_bridge, to_port].map(|rule| rule.counter().verdict(Verdict::Drop))
+    let to_port = from_task.payload_is_not(Header::Link, ETHERNET_DESTINATION, &NODE_MAC_PREFIX);
+    [to_bridge.count_and_drop(), to_port.count_and_drop()]
 }
 
-/// Limits the segment size of translated connections in both directions, so that they do not depend
-/// on ICMP reaching the client.
-fn clamp() -> Expressions {
-    clamp_handshake(is_translated(Expressions::default(), Register(0)))
-}
-
+/// Rules that replace the source address of connections whose replies would otherwise get lost.
 fn masquerade(layout: Layout, bridges: &NodeBridges) -> Vec<Expressions> {
+    let source_in = |rule, subnet| loaded_address_in(layout.load_source(rule, SCRATCH), subnet);
     let mut rules = vec![];
-    let translated = is_translated(Expressions::default(), Register(0));
     if layout.family == Family::V4 {
-        // Connections from the node to its own port at 127.0.0.1, to which containers could not
-        // reply.
-        let loopback = Subnet { address: [127, 0, 0, 0].into(), prefix_bits: 8 };
-        let rule = source_in(layout, translated.clone(), loopback);
-        rules.push(match_output(rule, Compare::Different, "lo").masquerade());
+        // Containers could not reply to connections from the node to its own port at 127.0.0.1.
+        rules.push(source_in(translated(), LOOPBACK).output_is_not("lo").masquerade());
     }
-    for outbound in &bridges.outbound {
-        let bridge = &outbound.bridge;
-        for subnet in &outbound.subnets {
-            if family_of(subnet.address) != layout.family {
-                continue;
-            }
+    let is_of_family = |address| family_of(address) == layout.family;
+    for Outbound { bridge, subnets, masquerades, source, .. } in &bridges.outbound {
+        for subnet in subnets.iter().filter(|subnet| is_of_family(subnet.address)) {
             // Connections from a container to a published port of a container on the same bridge:
             // the reply must return through this node.
-            let hairpin = source_in(layout, translated.clone(), *subnet);
-            rules.push(match_output(hairpin, Compare::Equal, bridge).masquerade());
-            if outbound.masquerades {
-                let from_subnet = source_in(layout, Expressions::default(), *subnet);
-                let leaving = match_output(from_subnet, Compare::Different, bridge);
-                rules.push(match outbound.source {
-                    Some(source) if family_of(source) == layout.family => leaving
-                        .constant(Register(0), &address_bytes(source))
-                        .translate_source(layout.family.number().into(), Register(0)),
+            rules.push(source_in(translated(), *subnet).output_is(bridge).masquerade());
+            if *masquerades {
+                let leaving = source_in(Expressions::default(), *subnet).output_is_not(bridge);
+                rules.push(match *source {
+                    Some(address) if is_of_family(address) => leaving.translate_source(address),
                     Some(_) | None => leaving.masquerade(),
                 });
             }
@@ -388,12 +352,8 @@ fn masquerade(layout: Layout, bridges: &NodeBridges) -> Vec<Expressions> {
     rules
 }
 
-/// Ends the rule unless the source is in the subnet.
-fn source_in(layout: Layout, rule: Expressions, subnet: Subnet) -> Expressions {
+/// Ends the rule unless the address that it has loaded into [`SCRATCH`] is in the subnet.
+fn loaded_address_in(rule: Expressions, subnet: Subnet) -> Expressions {
     let (address, mask) = address_and_mask(subnet.address, subnet.prefix_bits);
-    let no_flip = vec![0; mask.len()];
-    layout
-        .load_source(rule, Register(0))
-        .bits(Register(0), &mask, &no_flip)
-        .equals(Register(0), &address)
+    rule.mask(SCRATCH, &mask).equals(SCRATCH, &address)
 }

@@ -6,6 +6,8 @@
 //! reply of the task                chain `lead`: the packet gets that mark, which selects a route
 //! the reply leaves                 chain `address`: its destination becomes 02:4e:00:00:00:07
 //! ```
+//!
+//! [`MARK`] is the highest bit of a mark, and the other bits are the *index* of the node, here 7.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::BorrowedFd;
@@ -15,21 +17,27 @@ use super::{
     clamp_handshake,
 };
 use crate::balancer::PRIORITY_TRANSLATE;
-use crate::compile::family_of;
+use crate::compile::Layout;
 use crate::error::Result;
-use crate::expression::{Compare, Connection, Expressions, Header, Meta, Register, address_bytes};
+use crate::expression::{
+    Connection, DIRECTION_ORIGINAL, Expressions, Header, Meta, Register, SCRATCH, TCP, UDP,
+    address_bytes, arriving_on,
+};
 use crate::ruleset_sync::{Applied, Difference, RulesetSync};
 use crate::service::check_interface;
 use crate::table::{
     Family, Hook, PRIORITY_FILTER, PRIORITY_MANGLE, PRIORITY_RAW, PRIORITY_SOURCE_NAT, Ruleset,
+    family_of,
 };
 
 /// Name of the tables in the families `inet` and `netdev`.
 const TABLE: &str = "swarm-way-back";
 
-const TCP: u8 = 6;
+/// A node's MAC address has a prefix of two bytes, and then its index in four bytes.
+const INDEX_OFFSET: u32 = 2;
+const INDEX_BYTES: u32 = 4;
 
-/// The address under which the program of a task sees the HTTP proxies that run on the nodes.
+/// The real and the visible source address of the HTTP proxies that run on the nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProxyAddress {
     /// The source address of the proxies: all nodes share it on the ingress network.
@@ -58,7 +66,7 @@ pub enum ReplyHook {
     },
 }
 
-/// First four bytes of the addresses in [`ReplyHook::neighbors`], without the index of the node.
+/// Start of the addresses in [`ReplyHook::neighbors`]. For IPv4, it is in a reserved range.
 const NEIGHBOR_PREFIX: u32 = 0xf000_0000;
 
 impl ReplyHook {
@@ -66,13 +74,13 @@ impl ReplyHook {
     /// the node. The addresses have the family of `same_family`, and no packet carries them. Nodes
     /// get the lowest free index, so these entries serve a cluster of 255 nodes.
     pub fn neighbors(same_family: IpAddr) -> impl Iterator<Item = (IpAddr, u32)> {
-        (1..=255).map(move |node| {
-            let start = NEIGHBOR_PREFIX | node;
+        (1..=255).map(move |node_index| {
+            let first_bytes = NEIGHBOR_PREFIX | node_index;
             let address = match same_family {
-                IpAddr::V4(_) => IpAddr::V4(start.into()),
-                IpAddr::V6(_) => IpAddr::V6((u128::from(start) << 96).into()),
+                IpAddr::V4(_) => IpAddr::V4(first_bytes.into()),
+                IpAddr::V6(_) => IpAddr::V6((u128::from(first_bytes) << (128 - u32::BITS)).into()),
             };
-            (address, node)
+            (address, node_index)
         })
     }
 }
@@ -86,31 +94,30 @@ pub struct ReturnPath {
 impl ReturnPath {
     /// Creates the return path of a network namespace. Nothing changes yet.
     pub fn open(namespace: BorrowedFd<'_>) -> Result<Self> {
-        let sync = RulesetSync::without_services(Some(namespace), TABLE)?;
+        let sync = RulesetSync::for_fixed_rules(Some(namespace), TABLE)?;
         Ok(Self { sync })
     }
 
-    /// Installs the rules for the interface on the ingress network.
+    /// Installs the rules for the interface on the ingress network, with `proxy` if there is one.
     ///
-    /// `sends_from` contains the source addresses, at most one per family, that the namespace uses
-    /// by default: those of the interface with the default route. A UDP server that listens on all
-    /// addresses replies from there, and its replies would not match their connections. Requests
-    /// are therefore translated to this address.
+    /// `default_sources` has the source addresses, at most one per family, of the interface with
+    /// the default route. A UDP server that listens on all addresses replies from there, and its
+    /// replies would not match their connections. So requests are translated to this address.
     pub fn install(
         &mut self,
         interface: &str,
-        sends_from: &[IpAddr],
+        default_sources: &[IpAddr],
         proxy: Option<ProxyAddress>,
         hook: ReplyHook,
     ) -> Result<Applied> {
         check_interface(interface)?;
-        let mut rules = rules(interface, sends_from, hook);
+        let mut ruleset = ruleset(interface, default_sources, hook);
         if let Some(proxy) = proxy {
             let input = Hook::new("nat", Hook::INPUT, PRIORITY_SOURCE_NAT);
-            let inet = rules.table(Family::Inet, TABLE);
-            inet.chain("proxy", Some(input), vec![translate_proxy_source(interface, proxy)]);
+            let inet = ruleset.table(Family::Inet, TABLE);
+            inet.add_chain("proxy", Some(input), vec![translate_proxy_source(interface, proxy)]);
         }
-        self.sync.replace_rules(rules)
+        self.sync.replace_rules(ruleset)
     }
 
     /// Compares the kernel with the last applied state.
@@ -128,69 +135,60 @@ impl ReturnPath {
     }
 }
 
-fn rules(interface: &str, sends_from: &[IpAddr], reply_hook: ReplyHook) -> Ruleset {
-    let mut rules = Ruleset::default();
-    let inet = rules.table(Family::Inet, TABLE);
+fn ruleset(interface: &str, default_sources: &[IpAddr], reply_hook: ReplyHook) -> Ruleset {
+    let mut ruleset = Ruleset::default();
+    let inet = ruleset.table(Family::Inet, TABLE);
     let hook = |kind, number, priority| Some(Hook::new(kind, number, priority));
-    // A conntrack zone per node separates clients with equal addresses and ports that use different
-    // nodes. If the replies would be ambiguous, the kernel changes the port of the second client,
-    // as in every namespace with NAT. The zone is the last two bytes of the node's MAC address.
+    // A conntrack zone per node keeps clients apart that have equal addresses and ports but use
+    // different nodes. If the replies would be ambiguous, the kernel changes the port of the second
+    // client, as always with NAT. The zone is the last two bytes of the node's MAC address.
     let zone = from_node(interface)
-        .payload(Register(0), Header::Link, ETHERNET_SOURCE + 4, 2)
-        .swap_short(Register(0))
-        .set_original_zone(Register(0));
-    let raw = hook("filter", Hook::PREROUTING, PRIORITY_RAW);
-    inet.chain("apart", raw, vec![zone]);
+        .payload(SCRATCH, Header::Link, ETHERNET_SOURCE + 4, 2)
+        .swap_short_to_native(SCRATCH)
+        .set_original_zone(SCRATCH);
+    inet.add_chain("apart", hook("filter", Hook::PREROUTING, PRIORITY_RAW), vec![zone]);
 
-    // Stores the node in the mark of the connection. This happens for each packet of the original
-    // direction (0), because a UDP client can continue through another node.
+    // Stores the node in the mark of the connection. This happens for each packet of the client,
+    // because a UDP client can continue through another node.
     let remember = from_node(interface)
-        .connection(Register(0), Connection::Direction)
-        .equals(Register(0), &[0])
-        .payload(Register(0), Header::Link, ETHERNET_SOURCE + 2, 4)
-        .swap_to_native(Register(0))
-        .bits(Register(0), &(!MARK).to_ne_bytes(), &MARK.to_ne_bytes())
-        .set_connection(Connection::Mark, Register(0));
-    let mangle = hook("filter", Hook::PREROUTING, PRIORITY_MANGLE);
-    inet.chain("remember", mangle, vec![remember]);
+        .load_connection(SCRATCH, Connection::Direction)
+        .equals(SCRATCH, &[DIRECTION_ORIGINAL])
+        .payload(SCRATCH, Header::Link, ETHERNET_SOURCE + INDEX_OFFSET, INDEX_BYTES)
+        .swap_to_native(SCRATCH)
+        .and_xor(SCRATCH, &(!MARK).to_ne_bytes(), &MARK.to_ne_bytes())
+        .set_connection(Connection::Mark, SCRATCH);
+    inet.add_chain("remember", hook("filter", Hook::PREROUTING, PRIORITY_MANGLE), vec![remember]);
 
     let mut translations: Vec<_> =
-        sends_from.iter().map(|address| translate_udp_to(interface, *address)).collect();
+        default_sources.iter().map(|address| translate_udp_to(interface, *address)).collect();
     translations.extend(NODE_ADDRESSES.map(|subnet| translate_tcp_by_node(interface, subnet)));
-    let translate = hook("nat", Hook::PREROUTING, PRIORITY_TRANSLATE);
-    inet.chain("call", translate, translations);
+    inet.add_chain("call", hook("nat", Hook::PREROUTING, PRIORITY_TRANSLATE), translations);
 
-    let mark_reply = Expressions::default()
-        .connection(Register(0), Connection::Mark)
-        .any_bit(Register(0), MARK)
-        .connection(Register(0), Connection::Mark)
-        .set_meta(Meta::Mark, Register(0));
-    let route = hook("route", Hook::OUTPUT, PRIORITY_MANGLE);
-    inet.chain("lead", route, vec![mark_reply]);
+    // The test overwrites the register, so the mark is loaded again to copy it to the reply.
+    let of_mesh = || Expressions::default().connection_has(Connection::Mark, MARK);
+    let mark = of_mesh().load_connection(SCRATCH, Connection::Mark).set_meta(Meta::Mark, SCRATCH);
+    inet.add_chain("lead", hook("route", Hook::OUTPUT, PRIORITY_MANGLE), vec![mark]);
 
     // The reply to a handshake uses another route than later packets, whose MTU may be larger than
-    // that between the nodes.
-    let is_from_mesh =
-        Expressions::default().connection(Register(0), Connection::Mark).any_bit(Register(0), MARK);
-    let mangle = hook("filter", Hook::POSTROUTING, PRIORITY_MANGLE);
-    inet.chain("fit", mangle, vec![clamp_handshake(is_from_mesh)]);
+    // that between the nodes. So its maximum segment size is lowered to fit.
+    let clamp = clamp_handshake(of_mesh());
+    inet.add_chain("fit", hook("filter", Hook::POSTROUTING, PRIORITY_MANGLE), vec![clamp]);
 
     let (device_hook, reply_rules) = reply_chain(interface, reply_hook);
-    let netdev = rules.table(Family::Netdev, TABLE);
-    netdev.chain("address", Some(device_hook), reply_rules);
-    rules
+    ruleset.table(Family::Netdev, TABLE).add_chain("address", Some(device_hook), reply_rules);
+    ruleset
 }
 
 /// The hook and the rules that address replies to their node.
 fn reply_chain(interface: &str, reply_hook: ReplyHook) -> (Hook, Vec<Expressions>) {
-    let (device, number, rules) = match reply_hook {
+    let (device, hook_number, rules) = match reply_hook {
         ReplyHook::Egress => (interface, Hook::EGRESS, vec![set_node_mac()]),
         ReplyHook::Loopback { index, mac } => {
             let rule = set_node_mac()
-                .constant(Register(0), &mac)
-                .set_link_payload(Register(0), ETHERNET_SOURCE, 6)
-                .constant(Register(0), &index.to_ne_bytes())
-                .forward_to(Register(0));
+                .constant(SCRATCH, &mac)
+                .set_link_payload(SCRATCH, ETHERNET_SOURCE, INDEX_OFFSET + INDEX_BYTES)
+                .constant(SCRATCH, &index.to_ne_bytes())
+                .forward_to(SCRATCH);
             ("lo", Hook::INGRESS, vec![rule])
         }
         ReplyHook::Neighbors { index } => {
@@ -198,95 +196,85 @@ fn reply_chain(interface: &str, reply_hook: ReplyHook) -> (Hook, Vec<Expressions
             ("lo", Hook::INGRESS, rules.to_vec())
         }
     };
-    let hook =
-        Hook { device: Some(device.to_owned()), ..Hook::new("filter", number, PRIORITY_FILTER) };
-    (hook, rules)
+    let hook = Hook::new("filter", hook_number, PRIORITY_FILTER);
+    (Hook { device: Some(device.to_owned()), ..hook }, rules)
+}
+
+/// Starts a rule for packets that have [`MARK`]. The test overwrites the mark in the register.
+fn marked() -> Expressions {
+    Expressions::default().load_meta(SCRATCH, Meta::Mark).any_bit(SCRATCH, MARK)
 }
 
 /// Sends a packet of one family to the neighbor that represents the node in its mark. Registers 0
 /// to 3 hold that neighbor's address: prefix and index of the node, then zeros for IPv6.
 fn forward_to_node(interface_index: u32, same_family: IpAddr) -> Expressions {
-    Expressions::default()
-        .meta(Register(0), Meta::Mark)
-        .any_bit(Register(0), MARK)
-        .constant(Register(0), &[0; 16])
-        .meta(Register(0), Meta::Mark)
-        .bits(Register(0), &(!MARK).to_ne_bytes(), &NEIGHBOR_PREFIX.to_ne_bytes())
-        .swap_to_network(Register(0))
-        .constant(Register(4), &interface_index.to_ne_bytes())
-        .forward_to_neighbor(Register(4), Register(0), family_of(same_family).number())
+    let neighbor = Register(0);
+    let interface = Register(4);
+    marked()
+        .constant(neighbor, &[0; 16])
+        .load_meta(neighbor, Meta::Mark)
+        .and_xor(neighbor, &(!MARK).to_ne_bytes(), &NEIGHBOR_PREFIX.to_ne_bytes())
+        .swap_to_network(neighbor)
+        .constant(interface, &interface_index.to_ne_bytes())
+        .forward_to_neighbor(interface, neighbor, family_of(same_family))
 }
 
 /// Addresses a frame to the node in its mark. Ends the rule if there is none.
 fn set_node_mac() -> Expressions {
-    Expressions::default()
-        .meta(Register(0), Meta::Mark)
-        .any_bit(Register(0), MARK)
-        .meta(Register(0), Meta::Mark)
-        .bits(Register(0), &(!MARK).to_ne_bytes(), &[0; 4])
-        .swap_to_network(Register(0))
-        .set_link_payload(Register(0), ETHERNET_DESTINATION + 2, 4)
-        .constant(Register(0), &NODE_MAC_PREFIX)
-        .set_link_payload(Register(0), ETHERNET_DESTINATION, 2)
+    marked()
+        .load_meta(SCRATCH, Meta::Mark)
+        .mask(SCRATCH, &(!MARK).to_ne_bytes())
+        .swap_to_network(SCRATCH)
+        .set_link_payload(SCRATCH, ETHERNET_DESTINATION + INDEX_OFFSET, INDEX_BYTES)
+        .constant(SCRATCH, &NODE_MAC_PREFIX)
+        .set_link_payload(SCRATCH, ETHERNET_DESTINATION, INDEX_OFFSET)
 }
 
 /// Ends the rule unless a node forwarded the packet over the ingress network.
 fn from_node(interface: &str) -> Expressions {
-    Expressions::default()
-        .interface(Register(0), Meta::InputName, Compare::Equal, interface)
-        .payload(Register(0), Header::Link, ETHERNET_SOURCE, 2)
-        .equals(Register(0), &NODE_MAC_PREFIX)
+    arriving_on(interface).payload_is(Header::Link, ETHERNET_SOURCE, &NODE_MAC_PREFIX)
 }
 
-/// Translates the destination of a TCP connection to the address of `subnet` with its node's index.
+/// Translates a TCP connection to the address in `subnet` for its node: 240.0.0.7 for index 7.
 ///
 /// A client can use the same port for connections through several nodes. Without this rule,
 /// conntrack changes the port of the later connection to a random one, which often belongs to a
 /// socket in TIME_WAIT. That socket rejects the SYN because of its timestamp, and the client waits
 /// for a second. Connections to servers that listen on a single address are not changed.
 fn translate_tcp_by_node(interface: &str, subnet: Subnet) -> Expressions {
-    let family = family_of(subnet.address).number();
-    // The last four bytes of the source MAC address are the index of the node. An IPv6 address
-    // includes the surrounding bytes, which the mask clears.
+    let family = family_of(subnet.address);
+    // The rule loads as many bytes of the Ethernet header as an address has. The mask keeps the
+    // index of the node: its last three bytes for IPv4, and all four for IPv6.
     let (offset, mask) = match subnet.address {
-        IpAddr::V4(_) => (ETHERNET_SOURCE + 2, vec![0, 255, 255, 255]),
-        IpAddr::V6(_) => (0, [[0; 4], [0; 4], [255; 4], [0; 4]].concat()),
+        IpAddr::V4(_) => (ETHERNET_SOURCE + INDEX_OFFSET, vec![0, 255, 255, 255]),
+        IpAddr::V6(_) => (ETHERNET_DESTINATION, [[0; 4], [0; 4], [255; 4], [0; 4]].concat()),
     };
     let length = u32::try_from(mask.len()).expect("an address is short");
     from_node(interface)
-        .meta(Register(0), Meta::Family)
-        .equals(Register(0), &[family])
-        .protocol_is(Register(0), TCP)
-        .listens_everywhere(Register(0))
-        .payload(Register(0), Header::Link, offset, length)
-        .bits(Register(0), &mask, &address_bytes(subnet.address))
-        .translate_destination(u32::from(family), Register(0), None)
+        .meta_starts_with(Meta::Family, &[family.number()])
+        .protocol_is(TCP)
+        .socket_is_wildcard()
+        .payload(SCRATCH, Header::Link, offset, length)
+        .and_xor(SCRATCH, &mask, &address_bytes(subnet.address))
+        .translate_destination(family, SCRATCH, None)
 }
 
 /// Translates the source of TCP connections from the nodes themselves. Their replies have the mark
 /// of the mesh, so the address needs no route, and can also exist on another network.
 fn translate_proxy_source(interface: &str, proxy: ProxyAddress) -> Expressions {
-    const IPV4_SOURCE: u32 = 12;
-    let family = family_of(proxy.real.into()).number();
-    Expressions::default()
-        .interface(Register(0), Meta::InputName, Compare::Equal, interface)
-        .meta(Register(0), Meta::Family)
-        .equals(Register(0), &[family])
-        .protocol_is(Register(0), TCP)
-        .payload(Register(0), Header::Network, IPV4_SOURCE, 4)
-        .equals(Register(0), &proxy.real.octets())
-        .constant(Register(0), &proxy.shown.octets())
-        .translate_source(u32::from(family), Register(0))
+    arriving_on(interface)
+        .meta_starts_with(Meta::Family, &[Family::V4.number()])
+        .protocol_is(TCP)
+        .payload_is(Header::Network, Layout::V4.source_offset, &proxy.real.octets())
+        .translate_source(proxy.shown.into())
 }
 
 /// Translates UDP packets of the mesh to this address of the namespace.
 fn translate_udp_to(interface: &str, address: IpAddr) -> Expressions {
-    const UDP: u8 = 17;
-    let family = family_of(address).number();
+    let family = family_of(address);
     from_node(interface)
-        .meta(Register(0), Meta::Family)
-        .equals(Register(0), &[family])
-        .protocol_is(Register(0), UDP)
-        .constant(Register(0), &address_bytes(address))
-        .translate_destination(u32::from(family), Register(0), None)
+        .meta_starts_with(Meta::Family, &[family.number()])
+        .protocol_is(UDP)
+        .constant(SCRATCH, &address_bytes(address))
+        .translate_destination(family, SCRATCH, None)
 }

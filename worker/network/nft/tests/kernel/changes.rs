@@ -10,40 +10,42 @@ use swarm_nft::{Backend, Balancer, Frontend, Protocol, Service, Services};
 use test_machine::network::Subnet;
 use test_machine::{Network, has_namespaces};
 
-use crate::lab::{Namespace, SEED};
+use crate::lab::{Namespace, SHUFFLE_SEED};
 
-/// Number of the machine that sends, which determines its address.
-const CLIENT: u8 = 10;
+/// Number of the machine that sends to a service at its own address.
+const SENDER: u8 = 10;
 const PORT: u16 = 80;
-const FLOWS: u16 = 20_000;
+/// Each connection is one UDP packet from a new source port, counted from `FIRST_SOURCE_PORT`.
+const CONNECTIONS: u16 = 20_000;
+const FIRST_SOURCE_PORT: u16 = 1024;
 
-fn own_address() -> Ipv4Addr {
-    Subnet::NODES.address(CLIENT)
+fn sender_address() -> Ipv4Addr {
+    Subnet::NODES.address(SENDER)
 }
 
-/// Three backends, of which the first `1 + round % 3` have weight one, and the others zero.
+/// A service whose rules differ in each round: one, two or three of its backends have a weight.
 fn service(round: u8) -> Service {
-    Service::new((0..3).map(|number| {
-        let weight = u32::from(number <= round % 3);
-        Backend::new(Subnet::NODES.address(1 + number).into()).with_weight(weight)
+    Service::new((1..=3).map(|machine| {
+        let weight = u32::from(machine <= 1 + round % 3);
+        Backend::new(Subnet::NODES.address(machine).into()).with_weight(weight)
     }))
 }
 
-/// Begins flows to a service at the client's own address while `change` replaces its backends.
-/// Returns the number of flows that were not translated, and thus arrived at the client.
+/// Begins connections to a service at the client's address while `change` replaces its backends.
+/// Returns how many were not translated, and thus wait as packets in the client's own socket.
 fn count_untranslated(
     client: &Namespace,
     mut change: impl FnMut(Service) -> Result<()>,
 ) -> Result<usize> {
-    let receiver = client.inside(|| Ok(UdpSocket::bind((own_address(), PORT))?))?;
+    let receiver = client.inside(|| Ok(UdpSocket::bind((sender_address(), PORT))?))?;
     let sent = AtomicU16::new(0);
     change(service(0))?;
     std::thread::scope(|scope| {
         let sender = scope.spawn(|| {
             client.inside(|| {
-                for flow in 0..FLOWS {
-                    let socket = UdpSocket::bind((own_address(), 1024 + flow))?;
-                    socket.send_to(b"?", (own_address(), PORT))?;
+                for index in 0..CONNECTIONS {
+                    let socket = UdpSocket::bind((sender_address(), FIRST_SOURCE_PORT + index))?;
+                    socket.send_to(b"?", (sender_address(), PORT))?;
                     sent.fetch_add(1, Ordering::SeqCst);
                 }
                 Ok(())
@@ -73,9 +75,9 @@ fn no_connection_to_a_virtual_ip_misses_the_backends() -> Result<()> {
         return Ok(());
     }
     let network = Network::new()?;
-    let client = Namespace::on(&network, CLIENT)?;
-    let mut balancer = Balancer::open(client.fd(), SEED)?;
-    let frontend = Frontend::address(IpAddr::V4(own_address()));
+    let client = Namespace::on(&network, SENDER)?;
+    let mut balancer = Balancer::open(client.fd(), SHUFFLE_SEED)?;
+    let frontend = Frontend::address(IpAddr::V4(sender_address()));
     let missed = count_untranslated(&client, |service| {
         balancer.change(BTreeMap::from([(frontend, Some(service))]))?;
         Ok(())
@@ -90,9 +92,9 @@ fn no_connection_to_a_published_port_misses_the_backends() -> Result<()> {
         return Ok(());
     }
     let network = Network::new()?;
-    let node = Namespace::on(&network, CLIENT)?;
-    let mut rules = NodeNat::open(node.fd(), SEED)?;
-    rules.replace(NodeBridges::default(), Services::new())?;
+    let node = Namespace::on(&network, SENDER)?;
+    let mut rules = NodeNat::open(node.fd(), SHUFFLE_SEED)?;
+    rules.replace(NodeBridges::default(), Services::new())?; // Creates the tables.
     let [ipv4_port, _] = Frontend::published(Protocol::Udp, PORT);
     let missed = count_untranslated(&node, |service| {
         rules.change(BTreeMap::from([(ipv4_port, Some(service))]))?;

@@ -1,8 +1,7 @@
-//! Network namespaces on one bridge, with small servers and clients. A server answers `?` with its
-//! label and the client's address and port. Over TCP, `!` gets [`BULK_BYTES`] and then a close.
+//! Network namespaces on one bridge, with small servers and clients.
 
-use std::io::{ErrorKind, Read, Write};
-use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::ops::Deref;
 use std::process::Command;
 use std::sync::Arc;
@@ -12,15 +11,20 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use test_machine::{Network, has_program, uninterrupted};
 
-/// A request for a large response, and the size of that response.
+/// Requests an [`Answer`].
+const LABEL_REQUEST: &[u8] = b"?";
+/// Over TCP, requests a response of [`BULK_BYTES`], after which the server closes the connection.
 pub(crate) const BULK_REQUEST: &[u8] = b"!";
 pub(crate) const BULK_BYTES: usize = 300_000;
 
-/// Determines the order of backends, which no test depends on.
-pub(crate) const SEED: u64 = 1;
+/// The seed with which the load balancer orders backends, which no test depends on.
+pub(crate) const SHUFFLE_SEED: u64 = 1;
 
 /// Time limit for expected events.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
+/// Shorter limits, because some tests expect a request to fail.
+pub(crate) const TCP_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const UDP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A network namespace with servers and clients.
 #[derive(Debug)]
@@ -35,7 +39,7 @@ impl Deref for Namespace {
 }
 
 impl Namespace {
-    /// Creates a namespace whose IPv6 addresses are usable at once.
+    /// Creates a namespace whose IPv6 addresses are usable at once, and that looks for no routers.
     pub(crate) fn new() -> Result<Self> {
         let namespace = Self(test_machine::Namespace::new()?);
         namespace.set("net/ipv6/conf/all/accept_dad", "0")?;
@@ -53,19 +57,19 @@ impl Namespace {
 
     /// Every rule of the namespace as `nft` prints it. Fails if `nft` reports a problem.
     pub(crate) fn list_rules(&self) -> Result<String> {
-        let mut text = String::new();
-        // The JSON listing only has to succeed. The text of the second run is returned.
-        for arguments in [&["-j"][..], &[]] {
-            let mut list = Command::new("nft");
-            list.args(arguments).args(["list", "ruleset"]);
-            let output = self.inside(|| Ok(list.output()?))?;
+        let list = |format_flags: &[&str]| -> Result<String> {
+            let mut command = Command::new("nft");
+            command.args(format_flags).args(["list", "ruleset"]);
+            let output = self.inside(|| Ok(command.output()?))?;
             let errors = String::from_utf8_lossy(&output.stderr);
             if !output.status.success() || !errors.is_empty() {
                 bail!("nft list ruleset: {}: {}", output.status, errors.trim());
             }
-            text = String::from_utf8_lossy(&output.stdout).into_owned();
-        }
-        Ok(text)
+            Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+        };
+        // The JSON listing only has to succeed.
+        list(&["-j"])?;
+        list(&[])
     }
 
     /// Starts a server that responds to connections and datagrams with its label and the client's
@@ -74,6 +78,7 @@ impl Namespace {
         let address: SocketAddr = format!("[::]:{port}").parse()?;
         let (tcp, udp) = self.inside(|| {
             let udp = UdpSocket::bind(address).context("binding udp")?;
+            // The timeout lets the server notice that it should stop.
             udp.set_read_timeout(Some(Duration::from_millis(50)))?;
             let tcp = TcpListener::bind(address).context("binding tcp")?;
             Ok((tcp, udp))
@@ -94,20 +99,20 @@ impl Namespace {
     }
 
     /// Opens a connection from the namespace.
-    pub(crate) fn connect(&self, to: &str) -> Result<Conversation> {
-        let to: SocketAddr = to.parse().with_context(|| to.to_owned())?;
+    pub(crate) fn connect(&self, address: &str) -> Result<Connection> {
+        let to: SocketAddr = address.parse().with_context(|| address.to_owned())?;
         let stream = self.inside(move || {
-            TcpStream::connect_timeout(&to, Duration::from_secs(3))
+            TcpStream::connect_timeout(&to, TCP_TIMEOUT)
                 .with_context(|| format!("connecting to {to}"))
         })?;
-        stream.set_read_timeout(Some(Duration::from_secs(3)))?;
-        Ok(Conversation(stream))
+        stream.set_read_timeout(Some(TCP_TIMEOUT))?;
+        Ok(Connection { stream })
     }
 
-    /// Starts a connection from the namespace without waiting for the handshake.
-    pub(crate) fn start_connecting(&self, to: &str) -> Result<Conversation> {
+    /// Starts an IPv4 connection from the namespace without waiting for the handshake.
+    pub(crate) fn start_connecting(&self, address: &str) -> Result<Connection> {
         use rustix::net::{AddressFamily, SocketFlags, SocketType, connect, socket_with};
-        let to: SocketAddr = to.parse().with_context(|| to.to_owned())?;
+        let to: SocketAddr = address.parse().with_context(|| address.to_owned())?;
         let socket = self.inside(move || {
             let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
             let socket = socket_with(AddressFamily::INET, SocketType::STREAM, flags, None)?;
@@ -120,24 +125,24 @@ impl Namespace {
         stream.set_nonblocking(false)?;
         stream.set_write_timeout(Some(TIMEOUT))?;
         stream.set_read_timeout(Some(TIMEOUT))?;
-        Ok(Conversation(stream))
+        Ok(Connection { stream })
     }
 
-    /// Opens a connection and returns the label and the client's address as seen by the server.
-    pub(crate) fn request(&self, to: &str) -> Result<(String, IpAddr)> {
-        self.connect(to)?.request()
+    /// Opens a connection and sends one request.
+    pub(crate) fn request(&self, address: &str) -> Result<Answer> {
+        self.connect(address)?.request()
     }
 
     /// Opens a connected UDP socket in the namespace.
-    pub(crate) fn udp(&self, to: &str) -> Result<UdpSocket> {
-        let to: SocketAddr = to.parse().with_context(|| to.to_owned())?;
+    pub(crate) fn udp(&self, address: &str) -> Result<UdpSocket> {
+        let to: SocketAddr = address.parse().with_context(|| address.to_owned())?;
         let any = if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
         let socket = self.inside(move || {
             let socket = UdpSocket::bind(any)?;
             socket.connect(to)?;
             Ok(socket)
         })?;
-        socket.set_read_timeout(Some(Duration::from_secs(1)))?;
+        socket.set_read_timeout(Some(UDP_TIMEOUT))?;
         Ok(socket)
     }
 }
@@ -160,6 +165,7 @@ pub(crate) struct Server {
 impl Drop for Server {
     fn drop(&mut self) {
         self.should_stop.store(true, Ordering::Relaxed);
+        // A panic of a server is not repeated here: its clients have already failed the test.
         for thread in self.threads.drain(..) {
             let _ = thread.join();
         }
@@ -170,6 +176,7 @@ fn response(label: &str, peer: SocketAddr) -> String {
     format!("{label} {} {}\n", peer.ip().to_canonical(), peer.port())
 }
 
+/// Errors of a connection are ignored: tests cut connections, and clients notice other failures.
 fn serve_tcp(listener: &TcpListener, label: &str, should_stop: &AtomicBool) {
     let mut open: Vec<(TcpStream, SocketAddr)> = Vec::new();
     let mut buffer = vec![0; 64 << 10];
@@ -188,7 +195,7 @@ fn serve_tcp(listener: &TcpListener, label: &str, should_stop: &AtomicBool) {
                 let _ = stream.write_all(&vec![0; BULK_BYTES]);
                 false
             }
-            Ok(read) if buffer[..read].starts_with(b"?") => {
+            Ok(read) if buffer[..read].starts_with(LABEL_REQUEST) => {
                 stream.write_all(response(label, *peer).as_bytes()).is_ok()
             }
             Ok(_) => true,
@@ -207,53 +214,42 @@ fn serve_udp(socket: &UdpSocket, label: &str, should_stop: &AtomicBool) {
     }
 }
 
+/// The response of a server: its label, and the client's address as the server saw it.
+#[derive(Debug)]
+pub(crate) struct Answer {
+    pub(crate) label: String,
+    pub(crate) client: SocketAddr,
+}
+
 /// An open connection to a server.
-pub(crate) struct Conversation(pub(crate) TcpStream);
+pub(crate) struct Connection {
+    pub(crate) stream: TcpStream,
+}
 
-impl Conversation {
-    pub(crate) fn request(&mut self) -> Result<(String, IpAddr)> {
-        parse(&self.exchange()?)
-    }
-
-    /// The client's address and port as seen by the server.
-    pub(crate) fn seen_from(&mut self) -> Result<SocketAddr> {
-        let line = String::from_utf8(self.exchange()?)?;
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let [_, address, port] = words[..] else {
-            bail!("no address and port in {line:?}");
-        };
-        Ok(SocketAddr::new(address.parse()?, port.parse()?))
-    }
-
-    fn exchange(&mut self) -> Result<Vec<u8>> {
-        self.0.write_all(b"?")?;
-        let mut line = Vec::new();
-        let mut byte = [0];
-        while uninterrupted(|| self.0.read(&mut byte)).context("reading the answer")? == 1
-            && byte[0] != b'\n'
-        {
-            line.push(byte[0]);
-        }
-        Ok(line)
+impl Connection {
+    pub(crate) fn request(&mut self) -> Result<Answer> {
+        self.stream.write_all(LABEL_REQUEST)?;
+        // The server sends nothing after this line, so the reader's buffer loses nothing.
+        let mut line = String::new();
+        BufReader::new(&self.stream).read_line(&mut line).context("reading the answer")?;
+        parse(&line)
     }
 }
 
-/// Sends a datagram and returns the label and address in the response.
-pub(crate) fn request_udp(socket: &UdpSocket) -> Result<(String, IpAddr)> {
-    socket.send(b"?")?;
+pub(crate) fn request_udp(socket: &UdpSocket) -> Result<Answer> {
+    socket.send(LABEL_REQUEST)?;
     let mut buffer = [0; 256];
     let read = uninterrupted(|| socket.recv(&mut buffer)).context("receiving a datagram")?;
-    parse(&buffer[..read])
+    parse(&String::from_utf8_lossy(&buffer[..read]))
 }
 
-fn parse(line: &[u8]) -> Result<(String, IpAddr)> {
-    let line = String::from_utf8_lossy(line);
-    let mut words = line.split_whitespace();
-    let label = words.next().context("an empty answer")?.to_owned();
-    let address = words.next().context("no address")?.parse()?;
-    Ok((label, address))
+fn parse(line: &str) -> Result<Answer> {
+    let words: Vec<&str> = line.split_whitespace().collect();
+    let [label, address, port] = words[..] else { bail!("no label, address and port in {line:?}") };
+    Ok(Answer { label: label.to_owned(), client: SocketAddr::new(address.parse()?, port.parse()?) })
 }
 
+/// The kind of the first I/O error among the causes.
 pub(crate) fn error_kind(error: &anyhow::Error) -> Option<ErrorKind> {
     error.chain().find_map(|cause| cause.downcast_ref::<std::io::Error>()).map(std::io::Error::kind)
 }

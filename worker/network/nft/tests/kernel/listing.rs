@@ -1,6 +1,5 @@
-//! `nft` prints every table, so that operators can read and save the rules of a node with it.
-//!
-//! nft 1.0.2 to 1.0.6 (Ubuntu 22.04, Debian 12) abort on expressions that newer versions print.
+//! Tests that `nft` can print every table, so that operators can read and save the rules of a node.
+//! nft 1.0.2 to 1.0.6 (Ubuntu 22.04, Debian 12) abort on some expressions, which rules must avoid.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -8,12 +7,15 @@ use std::net::IpAddr;
 use anyhow::Result;
 use swarm_nft::host_firewall::{ClusterPorts, Forwarding, HostFirewall, HostPolicy};
 use swarm_nft::mesh::{NodeBridges, NodeNat, Outbound, ReplyHook, ReturnPath, Subnet};
-use swarm_nft::plaintext_guard::{EncryptedNetworks, PlaintextGuard, TunnelDevice};
+use swarm_nft::plaintext_guard::{EncryptedNetworks, PlaintextGuard, TunnelDevice, TunnelSender};
 use swarm_nft::source_guard::{PortPolicy, Sender, SourceGuard};
 use swarm_nft::{Backend, Balancer, Frontend, Protocol, Service, Services};
 use test_machine::{has_namespaces, has_package};
 
-use crate::lab::{Namespace, SEED};
+use crate::lab::{Namespace, SHUFFLE_SEED};
+
+/// The identifier of a VXLAN network.
+const VNI: u32 = 4097;
 
 #[derive(Clone, Copy)]
 enum Family {
@@ -26,10 +28,10 @@ enum Family {
 fn services(frontend: impl Fn(u8, Family) -> Frontend, backend_port: Option<u16>) -> Services {
     let mut services = Services::new();
     for family in [Family::V4, Family::V6] {
-        let backend = |last: u8| {
+        let backend = |host_number: u8| {
             let address: IpAddr = match family {
-                Family::V4 => [10, 97, 0, last].into(),
-                Family::V6 => [0xfd97, 0, 0, 0, 0, 0, 0, u16::from(last)].into(),
+                Family::V4 => [10, 97, 0, host_number].into(),
+                Family::V6 => [0xfd97, 0, 0, 0, 0, 0, 0, u16::from(host_number)].into(),
             };
             Backend { port: backend_port, ..Backend::new(address) }
         };
@@ -60,26 +62,20 @@ fn nft_lists_the_rules_of_a_task() -> Result<()> {
         return Ok(());
     }
     let namespace = Namespace::new()?;
-    let mut all = services(|number, family| Frontend::address(virtual_ip(number, family)), None);
-    all.extend(services(virtual_port, Some(8080)));
-    Balancer::open(namespace.fd(), SEED)?.replace(all)?;
+    let mut all_services =
+        services(|number, family| Frontend::address(virtual_ip(number, family)), None);
+    all_services.extend(services(virtual_port, Some(8080)));
+    Balancer::open(namespace.fd(), SHUFFLE_SEED)?.replace(all_services)?;
     namespace.ip("link add ing0 type veth peer name ing1")?;
-    let sends_from = ["172.30.0.2".parse()?, "fd30::2".parse()?];
-    ReturnPath::open(namespace.fd())?.install("ing0", &sends_from, None, ReplyHook::Egress)?;
-    let listed = namespace.list_rules()?;
-    for expected in [
-        "table ip swarm-balancer",
-        "table ip6 swarm-balancer",
-        "table inet swarm-way-back",
-        "table netdev swarm-way-back",
-    ] {
-        assert!(listed.contains(expected), "{expected} is missing: {listed}");
-    }
-    assert!(!listed.contains("invalid"), "{listed}");
-    Ok(())
+    let sources = ["172.30.0.2".parse()?, "fd30::2".parse()?];
+    let proxy = None;
+    ReturnPath::open(namespace.fd())?.install("ing0", &sources, proxy, ReplyHook::Egress)?;
+    assert_listed(&namespace, &["table ip swarm-balancer", "table ip6 swarm-balancer"])?;
+    // These are the tables of `ReturnPath`.
+    assert_listed(&namespace, &["table inet swarm-way-back", "table netdev swarm-way-back"])
 }
 
-/// A policy with an IPv4 sender, an IPv6 sender, a router (without address) and an ingress port.
+/// A policy with an IPv4 sender, an IPv6 sender, a router (any address) and an ingress bridge port.
 fn port_policy() -> Result<PortPolicy> {
     let sender = |address| Sender {
         port: "sw-0abcdefghij".to_owned(),
@@ -95,7 +91,7 @@ fn port_policy() -> Result<PortPolicy> {
 
 fn host_policy() -> Result<HostPolicy> {
     let nodes = BTreeSet::from(["192.0.2.1".parse()?, "2001:db8::1".parse()?]);
-    let names = |names: &[&str]| names.iter().copied().map(str::to_owned).collect();
+    let names = |texts: &[&str]| texts.iter().copied().map(str::to_owned).collect();
     let forwarding = Forwarding::Only { from: names(&["eth0"]), bridges: names(&["br0"]) };
     Ok(HostPolicy {
         container_prefix: "sw-".to_owned(),
@@ -104,7 +100,7 @@ fn host_policy() -> Result<HostPolicy> {
         answering_bridges: names(&["sw-in"]),
         vxlan_port: 4789,
         vxlan_interfaces: names(&["eth0", "eth1"]),
-        vxlan_peers: [(4097, nodes.clone())].into(),
+        vxlan_peers: [(VNI, nodes.clone())].into(),
         cluster_ports: ClusterPorts { tcp: [2377].into(), udp: [7946].into() },
         nodes,
         forwarding_v4: forwarding.clone(),
@@ -120,13 +116,14 @@ fn nft_lists_the_rules_of_a_node() -> Result<()> {
     let namespace = Namespace::new()?;
     let published = |number: u8, family: Family| {
         let [v4, v6] = Frontend::published(Protocol::Udp, 80 + u16::from(number));
-        if matches!(family, Family::V4) { v4 } else { v6 }
+        match family {
+            Family::V4 => v4,
+            Family::V6 => v6,
+        }
     };
-    let mut ports = services(published, Some(8080));
+    let mut port_services = services(published, Some(8080));
     for (frontend, service) in services(virtual_port, Some(8080)) {
-        let interfaces = vec!["eth0".to_owned()];
-        let limited = Service { interfaces, ..service };
-        ports.insert(frontend, limited);
+        port_services.insert(frontend, Service { interfaces: vec!["eth0".to_owned()], ..service });
     }
     let subnet = |address: &str, prefix_bits| {
         Ok::<_, anyhow::Error>(Subnet { address: address.parse()?, prefix_bits })
@@ -143,23 +140,19 @@ fn nft_lists_the_rules_of_a_node() -> Result<()> {
         }],
         internal: vec!["internal".to_owned()],
     };
-    NodeNat::open(namespace.fd(), SEED)?.replace(bridges, ports)?;
+    NodeNat::open(namespace.fd(), SHUFFLE_SEED)?.replace(bridges, port_services)?;
+    let tunnel_sender: TunnelSender = ([240, 0, 0, 2].into(), [2; 6]);
     PlaintextGuard::open(namespace.fd())?.replace(&EncryptedNetworks {
-        networks: BTreeSet::from([4097, 70_000]),
+        networks: BTreeSet::from([VNI, 70_000]),
         port: 4789,
         device: Some(TunnelDevice {
             interface: "wg0".to_owned(),
-            senders: [(4097, BTreeSet::from([([240, 0, 0, 2].into(), [2; 6])]))].into(),
+            senders: [(VNI, BTreeSet::from([tunnel_sender]))].into(),
         }),
     })?;
     SourceGuard::open(namespace.fd())?.replace("sw-", &port_policy()?)?;
     HostFirewall::open(namespace.fd())?.replace(&host_policy()?)?;
-    check_listing(&namespace.list_rules()?);
-    Ok(())
-}
-
-fn check_listing(listed: &str) {
-    for expected in [
+    let expected = [
         "table bridge swarm-sources",
         "iifname != \"sw-*\" accept",
         "sw-0abcdefghij",
@@ -169,10 +162,17 @@ fn check_listing(listed: &str) {
         "iifname \"sw-*\" oifname != \"sw-*\" goto containers-out",
         "table ip swarm-mesh",
         "table ip6 swarm-mesh",
-        "table inet swarm-sealed",
+        "table inet swarm-sealed", // The table of `PlaintextGuard`.
         "240.0.0.2 . 02:02:02:02:02:02",
-    ] {
-        assert!(listed.contains(expected), "{expected} is missing: {listed}");
+    ];
+    assert_listed(&namespace, &expected)
+}
+
+fn assert_listed(namespace: &Namespace, expected: &[&str]) -> Result<()> {
+    let listed = namespace.list_rules()?;
+    for text in expected {
+        assert!(listed.contains(text), "{text} is missing: {listed}");
     }
-    assert!(!listed.contains("invalid"), "{listed}");
+    assert!(!listed.contains("invalid"), "nft cannot decode something: {listed}");
+    Ok(())
 }

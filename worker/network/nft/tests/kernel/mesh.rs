@@ -1,9 +1,10 @@
 //! Routing mesh with two nodes: the client's address is preserved on every path, for both address
 //! families.
 //!
-//! The nodes have 10.0.0.1 (fd00::1) and 10.0.0.3 (fd00::2), the client 10.0.0.101 (fd00::64). A
-//! request returns the label of the task, and the client's address as that task saw it. Task 0 runs
-//! on node 1 (`nodes[0]`), and task 1 on node 2.
+//! Machine N has the addresses fd00::N (in hex) and 10.0.0.(N+1), except that machine 1 has
+//! 10.0.0.1. The nodes are the machines 1 and 2, and the client is machine 100. Task 0 runs on node
+//! 1 (`nodes[0]`), and task 1 on node 2. Replies return through the node that has forwarded the
+//! request, which the `ReturnPath` of each task ensures.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{ErrorKind, Read, Write};
@@ -17,7 +18,7 @@ use test_machine::network::Subnet;
 use test_machine::{Network, has_namespaces};
 
 use crate::lab::{
-    BULK_BYTES, BULK_REQUEST, Conversation, Namespace, Server, error_kind, request_udp,
+    Answer, BULK_BYTES, BULK_REQUEST, Connection, Namespace, Server, error_kind, request_udp,
 };
 
 mod backends;
@@ -25,12 +26,14 @@ mod clients;
 mod outbound;
 
 const CLIENT: &str = "10.0.0.101";
+/// The last byte of the addresses of task 0.
+const FIRST_TASK: u8 = 5;
 
 /// Two nodes with an ingress network, a client, and a task on each node.
 struct Mesh {
     client: Namespace,
     nodes: [Namespace; 2],
-    rules: [NodeNat; 2],
+    nats: [NodeNat; 2],
     tasks: [Namespace; 2],
     return_paths: [ReturnPath; 2],
     _servers: [Server; 2],
@@ -38,11 +41,11 @@ struct Mesh {
 }
 
 fn task_v4(task: u8) -> IpAddr {
-    IpAddr::from([10, 255, 0, 5 + task])
+    IpAddr::from([10, 255, 0, FIRST_TASK + task])
 }
 
 fn task_v6(task: u8) -> IpAddr {
-    IpAddr::from([0xfd55, 0, 0, 0, 0, 0, 0, 5 + u16::from(task)])
+    IpAddr::from([0xfd55, 0, 0, 0, 0, 0, 0, u16::from(FIRST_TASK + task)])
 }
 
 /// A service with these tasks as backends on port 80.
@@ -61,6 +64,7 @@ fn published(tasks: &[u8]) -> Services {
     ports
 }
 
+/// The bridges of node 1 or 2, whose number determines the MAC address of its ingress bridge.
 fn bridges(node: u32) -> NodeBridges {
     NodeBridges { ingress: Some("ingress".to_owned()), index: node, ..NodeBridges::default() }
 }
@@ -75,26 +79,27 @@ impl Mesh {
         let client = Namespace::on(&network, 100)?;
         let nodes = [Namespace::on(&network, 1)?, Namespace::on(&network, 2)?];
         for (node, number) in nodes.iter().zip(1..) {
-            ingress_network(node, number)?;
+            create_ingress_network(node, number)?;
         }
-        let tasks = [task(&nodes, 0)?, task(&nodes, 1)?];
+        let tasks = [create_task(&nodes, 0)?, create_task(&nodes, 1)?];
         let mut return_paths = [ReturnPath::open(tasks[0].fd())?, ReturnPath::open(tasks[1].fd())?];
         let outbound_addresses: [IpAddr; 2] = ["172.30.0.2".parse()?, "fd30::2".parse()?];
         for return_path in &mut return_paths {
             return_path.install("ing0", &outbound_addresses, None, ReplyHook::Egress)?;
         }
         // The numbers are seeds, which determine the order of the backends.
-        let mut rules = [NodeNat::open(nodes[0].fd(), 1)?, NodeNat::open(nodes[1].fd(), 2)?];
-        for (rules, index) in rules.iter_mut().zip(1..) {
-            rules.replace(bridges(index), published(backends))?;
+        let mut nats = [NodeNat::open(nodes[0].fd(), 1)?, NodeNat::open(nodes[1].fd(), 2)?];
+        for (nat, node_number) in nats.iter_mut().zip(1..) {
+            nat.replace(bridges(node_number), published(backends))?;
         }
         let servers = [tasks[0].serve("task0", 80)?, tasks[1].serve("task1", 80)?];
-        Ok(Some(Self { client, nodes, rules, tasks, return_paths, _servers: servers, network }))
+        Ok(Some(Self { client, nodes, nats, tasks, return_paths, _servers: servers, network }))
     }
 }
 
-/// Creates the ingress bridge of node `own` (1 or 2) and its VXLAN device to the other node.
-fn ingress_network(node: &Namespace, own: usize) -> Result<()> {
+/// Creates the ingress bridge of node `own` (1 or 2) and its VXLAN device to the other node, as
+/// `swarm_nft::mesh` requires. The node has the address 10.255.0.241 or .242 on that bridge.
+fn create_ingress_network(node: &Namespace, own: usize) -> Result<()> {
     let other = if own == 1 { 2 } else { 1 };
     let local = node_address(own);
     node.set("net/ipv4/ip_forward", "1")?;
@@ -120,7 +125,7 @@ fn node_address(number: usize) -> IpAddr {
     Subnet::NODES.address(number).into()
 }
 
-/// Adds an FDB entry for a MAC address on the other node.
+/// Leads frames for a MAC address to the other node: in the VXLAN device, and in the bridge.
 fn add_remote_mac(node: &Namespace, mac: &str, other: usize) -> Result<()> {
     let other = node_address(other);
     for to in [format!("dst {other} self"), "master static".to_owned()] {
@@ -130,11 +135,12 @@ fn add_remote_mac(node: &Namespace, mac: &str, other: usize) -> Result<()> {
 }
 
 /// Creates the namespace of task 0 or 1, on the node with the same position in `nodes`.
-fn task(nodes: &[Namespace; 2], index: u8) -> Result<Namespace> {
+fn create_task(nodes: &[Namespace; 2], index: u8) -> Result<Namespace> {
     let task = Namespace::new()?;
-    let number = 5 + index;
+    let number = FIRST_TASK + index;
     let mac = format!("02:42:0a:ff:00:0{number}");
-    let (home, away) = if index == 0 { (0, 1) } else { (1, 0) };
+    let home = usize::from(index);
+    let away = 1 - home;
     let path = task.path();
     nodes[home].ip(&format!("link add vt type veth peer name ing0 netns {path}"))?;
     nodes[home].ip("link set vt master ingress up mtu 1450")?;
@@ -154,7 +160,8 @@ fn task(nodes: &[Namespace; 2], index: u8) -> Result<Namespace> {
         "addr add fd30::2/64 dev out0 nodad".to_owned(),
         "route add default via 172.30.0.1 dev out0".to_owned(),
         "-6 route add default via fd30::1 dev out0".to_owned(),
-        // The return path.
+        // The return path: replies with `mesh::MARK` use table 100, which leads to a gateway whose
+        // MAC address the rules replace. The local routes are for `mesh::NODE_ADDRESSES`.
         "route add default via 10.255.0.254 dev ing0 table 100".to_owned(),
         "-6 route add default via fd55::fffe dev ing0 table 100".to_owned(),
         "neigh add 10.255.0.254 lladdr 02:4e:00:00:00:00 dev ing0".to_owned(),
@@ -180,20 +187,18 @@ fn client_address_is_preserved_through_every_node() -> Result<()> {
         ("[fd00::1]:8080", "fd00::64"),
         ("[fd00::2]:8080", "fd00::64"),
     ] {
-        let mut tasks = BTreeSet::new();
-        for _ in 0..4 {
-            let (task, seen) = mesh.client.request(address)?;
-            assert_eq!(seen, client.parse::<IpAddr>()?, "{task} by {address}");
-            tasks.insert(task);
+        let over_udp = || request_udp(&mesh.client.udp(address)?);
+        let over_tcp = || mesh.client.request(address);
+        let requests: [&dyn Fn() -> Result<Answer>; 2] = [&over_tcp, &over_udp];
+        for (protocol, request) in ["TCP", "UDP"].into_iter().zip(requests) {
+            let mut tasks = BTreeSet::new();
+            for _ in 0..4 {
+                let answer = request()?;
+                assert_eq!(answer.client.ip(), client.parse::<IpAddr>()?, "{protocol} {address}");
+                tasks.insert(answer.label);
+            }
+            assert_eq!(tasks.len(), 2, "both tasks respond at {protocol} {address}");
         }
-        assert_eq!(tasks.len(), 2, "both tasks respond at {address}");
-        let mut tasks = BTreeSet::new();
-        for _ in 0..4 {
-            let (task, seen) = request_udp(&mesh.client.udp(address)?)?;
-            assert_eq!(seen, client.parse::<IpAddr>()?, "{task} by udp {address}");
-            tasks.insert(task);
-        }
-        assert_eq!(tasks.len(), 2, "both tasks respond at UDP {address}");
     }
     Ok(())
 }
@@ -205,16 +210,15 @@ fn node_reaches_its_own_published_ports() -> Result<()> {
         let mut tasks = BTreeSet::new();
         for address in ["10.0.0.1:8080", "127.0.0.1:8080", "[fd00::1]:8080"] {
             for _ in 0..2 {
-                let (task, _) = node.request(address).with_context(|| address.to_owned())?;
-                tasks.insert(task);
+                tasks.insert(node.request(address).with_context(|| address.to_owned())?.label);
             }
         }
         assert_eq!(tasks.len(), 2);
     }
     let refused = mesh.nodes[0].request("[::1]:8080").expect_err("the address is not translated");
     assert_eq!(error_kind(&refused), Some(ErrorKind::ConnectionRefused));
-    // The server sees the client's own address.
-    assert_eq!(mesh.nodes[0].request("10.0.0.1:8080")?.1, "10.0.0.1".parse::<IpAddr>()?);
+    // The task sees the address of the node, which is the client here.
+    assert_eq!(mesh.nodes[0].request("10.0.0.1:8080")?.client.ip(), node_address(1));
     Ok(())
 }
 
@@ -223,19 +227,20 @@ fn ports_are_limited_to_address_and_interface() -> Result<()> {
     let Some(mut mesh) = Mesh::new(&[0])? else { return Ok(()) };
     mesh.nodes[0].ip("addr add 10.0.0.52/24 dev eth0")?;
     let bound = Frontend::port("10.0.0.52".parse()?, Protocol::Tcp, 9000);
-    let [limited, _] = Frontend::published(Protocol::Tcp, 9001);
-    let [elsewhere, _] = Frontend::published(Protocol::Tcp, 9002);
+    let [limited, _ipv6] = Frontend::published(Protocol::Tcp, 9001);
+    let [elsewhere, _ipv6] = Frontend::published(Protocol::Tcp, 9002);
     let only_on =
         |name: &str| Service { interfaces: vec![name.to_owned()], ..service(&[0], task_v4) };
-    let node = &mut mesh.rules[0];
-    node.change(BTreeMap::from([
+    let nat = &mut mesh.nats[0];
+    nat.change(BTreeMap::from([
         (bound, Some(service(&[0], task_v4))),
         (limited, Some(only_on("eth0"))),
         (elsewhere, Some(only_on("eth9"))),
     ]))?;
-    let [everywhere, _] = Frontend::published(Protocol::Tcp, 9000);
-    assert_eq!(node.conflict(&everywhere), Some(bound));
-    assert_eq!(node.conflict(&Frontend::port(task_v4(0), Protocol::Tcp, 9000)), None);
+    // A port of one address conflicts with that port on all addresses, but not on another one.
+    let [everywhere, _ipv6] = Frontend::published(Protocol::Tcp, 9000);
+    assert_eq!(nat.conflict(&everywhere), Some(bound));
+    assert_eq!(nat.conflict(&Frontend::port(task_v4(0), Protocol::Tcp, 9000)), None);
     for (address, is_open) in [
         ("10.0.0.52:9000", true),
         ("10.0.0.1:9000", false),
@@ -279,13 +284,12 @@ fn path_mtu_to_the_client_is_discovered() -> Result<()> {
         node.ip("-6 route add fd88::/64 via fd00::3c")?;
     }
     for to in ["10.0.0.1:8080", "10.0.0.3:8080", "[fd00::1]:8080", "[fd00::2]:8080"] {
-        let mut conversation = client.connect(to)?;
-        conversation.0.write_all(BULK_REQUEST)?;
+        let mut connection = client.connect(to)?;
+        // The response is far larger than the MTU.
+        connection.stream.write_all(BULK_REQUEST)?;
         let mut received = Vec::new();
-        conversation
-            .0
-            .read_to_end(&mut received)
-            .with_context(|| format!("by {to}, after {} bytes", received.len()))?;
+        let result = connection.stream.read_to_end(&mut received);
+        result.with_context(|| format!("by {to}, after {} bytes", received.len()))?;
         assert_eq!(received.len(), BULK_BYTES, "{to}");
     }
     Ok(())

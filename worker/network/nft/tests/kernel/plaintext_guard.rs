@@ -1,5 +1,4 @@
-//! VXLAN packets of encrypted networks only pass through the tunnel. The networks 4097 and 70000
-//! are encrypted, 4096 is not. The receiver has 10.0.0.3, fd00::2 and, in the tunnel, 10.99.0.2.
+//! VXLAN packets of encrypted networks only pass through the tunnel.
 
 use std::collections::BTreeSet;
 use std::net::UdpSocket;
@@ -11,38 +10,41 @@ use test_machine::{Network, has_namespaces, uninterrupted};
 
 use crate::lab::Namespace;
 
-/// The MAC address of the known endpoint.
+// VXLAN network identifiers. One needs more than 16 bits, so that all three bytes matter.
+const ENCRYPTED: u32 = 4097;
+const ENCRYPTED_EMPTY: u32 = 70_000;
+const PLAIN: u32 = 4096;
+
+// The VXLAN port of the receiver, on the physical network and in the tunnel.
+const DIRECT_V4: &str = "10.0.0.3:4789";
+const DIRECT_V6: &str = "[fd00::2]:4789";
+const TUNNELED: &str = "10.99.0.2:4789";
+
+/// The MAC address of the sender's only endpoint.
 const MAC: [u8; 6] = [2, 0x42, 10, 0, 0, 1];
+const OTHER_MAC: [u8; 6] = [2; 6];
 
-/// A VXLAN packet with this network identifier and source address.
-fn packet(network: u32, mac: [u8; 6]) -> Vec<u8> {
-    let header = [[8, 0, 0, 0], (network << 8).to_be_bytes()].concat();
-    [&header[..], &[2; 6], &mac, b"inside"].concat()
+/// A VXLAN header (flags, then the identifier in three bytes) and a frame from `source_mac`.
+fn vxlan(vni: u32, source_mac: [u8; 6]) -> Vec<u8> {
+    let header = [[8, 0, 0, 0], (vni << 8).to_be_bytes()].concat();
+    [&header[..], &OTHER_MAC, &source_mac, b"inside"].concat()
 }
 
-/// Whether a VXLAN packet reaches the receiver.
-fn passes(from: &Namespace, to: &str, socket: &UdpSocket, network: u32) -> Result<bool> {
-    arrives(from, to, socket, &packet(network, MAC))
-}
-
+/// Whether a datagram reaches `socket`. A drop shows as `EPERM` in the sender, or as a timeout.
 fn arrives(from: &Namespace, to: &str, socket: &UdpSocket, packet: &[u8]) -> Result<bool> {
     let any = if to.starts_with('[') { "[::]:0" } else { "0.0.0.0:0" };
-    let sending = from.inside(|| Ok(UdpSocket::bind(any)?))?;
-    if sending.send_to(packet, to).is_err() {
+    let sending_socket = from.inside(|| Ok(UdpSocket::bind(any)?))?;
+    if sending_socket.send_to(packet, to).is_err() {
         return Ok(false);
     }
     let mut buffer = [0; 64];
-    match uninterrupted(|| socket.recv(&mut buffer)) {
-        Ok(read) => {
-            assert_eq!(buffer[..read], *packet, "the packet that arrives is the one that was sent");
-            Ok(true)
-        }
-        Err(_) => Ok(false),
-    }
+    let Ok(read) = uninterrupted(|| socket.recv(&mut buffer)) else { return Ok(false) };
+    assert_eq!(buffer[..read], *packet, "the packet that arrives is the one that was sent");
+    Ok(true)
 }
 
 /// A sender and a receiver, with a second link that represents a tunnel.
-fn connected(network: &Network) -> Result<(Namespace, Namespace)> {
+fn connected_pair(network: &Network) -> Result<(Namespace, Namespace)> {
     let sender = Namespace::on(network, 1)?;
     let receiver = Namespace::on(network, 2)?;
     let path = receiver.path();
@@ -54,14 +56,14 @@ fn connected(network: &Network) -> Result<(Namespace, Namespace)> {
     Ok((sender, receiver))
 }
 
-/// Two encrypted networks. Only on 4097 does the sending node have an endpoint, with [`MAC`].
-fn encrypted() -> EncryptedNetworks {
+/// Two encrypted networks. Only on [`ENCRYPTED`] does the sending node have an endpoint.
+fn encrypted_networks() -> EncryptedNetworks {
     EncryptedNetworks {
-        networks: BTreeSet::from([4097, 70_000]),
+        networks: BTreeSet::from([ENCRYPTED, ENCRYPTED_EMPTY]),
         port: 4789,
         device: Some(TunnelDevice {
             interface: "wg0".to_owned(),
-            senders: [(4097, BTreeSet::from([([10, 99, 0, 1].into(), MAC)]))].into(),
+            senders: [(ENCRYPTED, BTreeSet::from([([10, 99, 0, 1].into(), MAC)]))].into(),
         }),
     }
 }
@@ -72,33 +74,35 @@ fn packets_of_encrypted_networks_use_only_the_tunnel() -> Result<()> {
         return Ok(());
     }
     let network = Network::new()?;
-    let (sender, receiver) = connected(&network)?;
+    let (sender, receiver) = connected_pair(&network)?;
     let socket = receiver.inside(|| Ok(UdpSocket::bind("[::]:4789")?))?;
     socket.set_read_timeout(Some(Duration::from_millis(200)))?;
-    let policy = encrypted();
+    let policy = encrypted_networks();
+    let passes = |to: &str, vni| arrives(&sender, to, &socket, &vxlan(vni, MAC));
     // The rules work on the sender and on the receiver independently.
     for end in [&sender, &receiver] {
         let mut guard = PlaintextGuard::open(end.fd())?;
-        for to in ["10.0.0.3:4789", "[fd00::2]:4789"] {
-            assert!(passes(&sender, to, &socket, 4097)?, "not encrypted yet");
+        for to in [DIRECT_V4, DIRECT_V6] {
+            assert!(passes(to, ENCRYPTED)?, "not encrypted yet");
         }
         guard.replace(&policy)?;
-        for to in ["10.0.0.3:4789", "[fd00::2]:4789"] {
-            assert!(!passes(&sender, to, &socket, 4097)?, "{to}");
-            assert!(!passes(&sender, to, &socket, 70_000)?, "{to}");
-            assert!(passes(&sender, to, &socket, 4096)?, "another network");
+        for to in [DIRECT_V4, DIRECT_V6] {
+            assert!(!passes(to, ENCRYPTED)?, "{to}");
+            assert!(!passes(to, ENCRYPTED_EMPTY)?, "{to}");
+            assert!(passes(to, PLAIN)?, "another network");
         }
-        assert!(passes(&sender, "10.99.0.2:4789", &socket, 4097)?, "through the tunnel");
-        assert!(guard.verify()?.is_empty());
+        assert!(passes(TUNNELED, ENCRYPTED)?, "through the tunnel");
+        assert!(guard.verify()?.is_empty(), "the kernel has no other rules");
         // Another process adopts the rules without a gap.
         let mut successor = PlaintextGuard::open(end.fd())?;
         assert_eq!(successor.replace(&policy)?.changes, 0);
-        let fewer = EncryptedNetworks { networks: BTreeSet::from([70_000]), ..policy.clone() };
+        let fewer =
+            EncryptedNetworks { networks: BTreeSet::from([ENCRYPTED_EMPTY]), ..policy.clone() };
         successor.replace(&fewer)?;
-        assert!(passes(&sender, "10.0.0.3:4789", &socket, 4097)?);
-        assert!(!passes(&sender, "10.0.0.3:4789", &socket, 70_000)?);
+        assert!(passes(DIRECT_V4, ENCRYPTED)?);
+        assert!(!passes(DIRECT_V4, ENCRYPTED_EMPTY)?);
         successor.clear()?;
-        assert!(passes(&sender, "10.0.0.3:4789", &socket, 70_000)?);
+        assert!(passes(DIRECT_V4, ENCRYPTED_EMPTY)?);
     }
     Ok(())
 }
@@ -109,26 +113,28 @@ fn tunnel_carries_only_frames_of_known_endpoints() -> Result<()> {
         return Ok(());
     }
     let network = Network::new()?;
-    let (sender, receiver) = connected(&network)?;
+    let (sender, receiver) = connected_pair(&network)?;
     let bind = |port: u16| receiver.inside(|| Ok(UdpSocket::bind(("0.0.0.0", port))?));
-    let vxlan = bind(4789)?;
-    let other = bind(4790)?;
-    for socket in [&vxlan, &other] {
+    let vxlan_socket = bind(4789)?;
+    let other_socket = bind(4790)?;
+    for socket in [&vxlan_socket, &other_socket] {
         socket.set_read_timeout(Some(Duration::from_millis(200)))?;
     }
-    let to = "10.99.0.2:4789";
-    PlaintextGuard::open(receiver.fd())?.replace(&encrypted())?;
-    assert!(arrives(&sender, to, &vxlan, &packet(4097, MAC))?);
-    assert!(!arrives(&sender, to, &vxlan, &packet(4097, [2; 6]))?, "an endpoint of another node");
-    assert!(!arrives(&sender, to, &vxlan, &packet(70_000, MAC))?, "not on this network");
-    assert!(!arrives(&sender, to, &vxlan, &packet(4096, MAC))?, "not an encrypted network");
-    assert!(!arrives(&sender, "10.99.0.2:4790", &other, b"another service")?);
+    let passes = |vni, mac| arrives(&sender, TUNNELED, &vxlan_socket, &vxlan(vni, mac));
+    let other_port_passes =
+        || arrives(&sender, "10.99.0.2:4790", &other_socket, b"another service");
+    PlaintextGuard::open(receiver.fd())?.replace(&encrypted_networks())?;
+    assert!(passes(ENCRYPTED, MAC)?);
+    assert!(!passes(ENCRYPTED, OTHER_MAC)?, "an endpoint of another node");
+    assert!(!passes(ENCRYPTED_EMPTY, MAC)?, "not on this network");
+    assert!(!passes(PLAIN, MAC)?, "not an encrypted network");
+    assert!(!other_port_passes()?);
 
     // A program on the sending node cannot use the tunnel for other packets either.
     PlaintextGuard::open(receiver.fd())?.clear()?;
-    PlaintextGuard::open(sender.fd())?.replace(&encrypted())?;
-    assert!(arrives(&sender, to, &vxlan, &packet(4097, [2; 6]))?, "only receivers check the MAC");
-    assert!(!arrives(&sender, to, &vxlan, &packet(4096, MAC))?);
-    assert!(!arrives(&sender, "10.99.0.2:4790", &other, b"another service")?);
+    PlaintextGuard::open(sender.fd())?.replace(&encrypted_networks())?;
+    assert!(passes(ENCRYPTED, OTHER_MAC)?, "only receivers check the MAC");
+    assert!(!passes(PLAIN, MAC)?);
+    assert!(!other_port_passes()?);
     Ok(())
 }

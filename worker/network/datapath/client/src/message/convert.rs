@@ -2,10 +2,10 @@
 
 use types::NodeId;
 
-use super::field::{Field, Malformed, decode, messages};
+use super::field::{Field, Malformed, convert_messages, decode};
 use super::{
-    Gossip, NeighborEntry, Network, Peer, Peers, Sandbox, Set, Status, Task, Tunnel, TunnelNetwork,
-    TunnelPeer,
+    Gossip, LIVENESS_DOWN, LIVENESS_UNKNOWN, LIVENESS_UP, NeighborEntry, Network, Peer, Peers,
+    Sandbox, Set, Status, Task, Tunnel, TunnelNetwork, TunnelPeer,
 };
 use crate::{
     Forwarding, GossipView, Liveness, NetworkRecords, PeerStates, RecordSet, SandboxId,
@@ -13,7 +13,7 @@ use crate::{
 };
 
 // Each line is `domain type = message { common fields; fields that only the message has }`.
-messages! {
+convert_messages! {
     RecordSet = Set { owner, version, names, virtual_ips, tasks; fingerprint }
     TaskRecord = Task { names, addresses, node, is_serving }
     GossipView = Gossip { node, listen, advertise, peers, keys }
@@ -56,6 +56,7 @@ impl Sandbox {
             networks: decode("networks", self.networks)?,
             forwarding: Forwarding {
                 servers: decode("servers", self.servers)?,
+                // In the message, a boolean selects the namespace from which queries are sent.
                 origin: Field::decode(self.queries_from_sandbox)?,
                 keeps_single_labels: self.keeps_single_labels,
             },
@@ -78,7 +79,7 @@ impl RecordSet {
 }
 
 impl Network {
-    /// Converts the added and changed records.
+    /// Converts the added and changed records. The caller must handle `removed` and `retain`.
     pub fn parse(self) -> Result<NetworkRecords, Malformed> {
         Ok(NetworkRecords {
             network: decode("network", self.id)?,
@@ -94,9 +95,9 @@ impl From<&PeerStates> for Peers {
             node: node.to_string(),
             address: String::new(),
             liveness: match liveness {
-                Liveness::Unknown => 0,
-                Liveness::Up => 1,
-                Liveness::Down => 2,
+                Liveness::Unknown => LIVENESS_UNKNOWN,
+                Liveness::Up => LIVENESS_UP,
+                Liveness::Down => LIVENESS_DOWN,
             },
         };
         Self { peers: states.iter().map(peer).collect() }
@@ -107,10 +108,10 @@ impl Peers {
     pub fn parse(self) -> Result<PeerStates, Malformed> {
         let peer = |peer: Peer| {
             let liveness = match peer.liveness {
-                1 => Liveness::Up,
-                2 => Liveness::Down,
-                // Values of newer releases have no meaning here.
-                0 | 3.. => Liveness::Unknown,
+                LIVENESS_UP => Liveness::Up,
+                LIVENESS_DOWN => Liveness::Down,
+                // This includes values that only newer releases know.
+                _ => Liveness::Unknown,
             };
             Ok((decode("peer", peer.node)?, liveness))
         };

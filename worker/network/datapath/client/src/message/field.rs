@@ -23,14 +23,14 @@ pub(super) trait Field<W>: Sized {
     fn decode(wire: W) -> Result<Self, Malformed>;
 }
 
-/// Decodes the field `name`.
+/// Decodes a field, and puts its name in front of an error.
 pub(super) fn decode<T: Field<W>, W>(name: &str, wire: W) -> Result<T, Malformed> {
     T::decode(wire).map_err(|problem| Malformed(format!("{name}: {problem}")))
 }
 
-/// Implements both directions between structs and their messages. After a semicolon follow the
-/// fields that only the message has, which keep their default values.
-macro_rules! messages {
+/// Converts between structs and their messages. In `Peer = wire::Peer { node, address; liveness }`,
+/// both types have `node` and `address`. Only the message has `liveness`, which keeps its default.
+macro_rules! convert_messages {
     ($($domain:ty = $wire:ty { $($field:ident),+ $(; $($wire_only:ident),+)? })+) => {$(
         impl From<&$domain> for $wire {
             fn from(value: &$domain) -> Self {
@@ -52,10 +52,10 @@ macro_rules! messages {
         }
     )+};
 }
-pub(super) use messages;
+pub(super) use convert_messages;
 
 /// Implements [`Field`] for each line `domain type = wire type: encoder, decoder;`.
-macro_rules! fields {
+macro_rules! convert_fields {
     ($($domain:ty = $wire:ty: |$value:ident| $encode:expr, |$encoded:ident| $decode:expr;)+) => {$(
         impl Field<$wire> for $domain {
             fn encode(&self) -> $wire {
@@ -70,14 +70,16 @@ macro_rules! fields {
     )+};
 }
 
-fields! {
+// For the options, zero and the empty text stand for `None`.
+convert_fields! {
     bool = bool: |value| *value, |wire| Ok(wire);
     u32 = u32: |value| *value, |wire| Ok(wire);
     u64 = u64: |value| *value, |wire| Ok(wire);
     String = String: |value| value.clone(), |wire| Ok(wire);
-    u16 = u32: |port| u32::from(*port), |wire| wire.try_into().map_err(|error| invalid(&wire, error));
-    // Zero and the empty text stand for `None`.
-    Option<u32> = u32: |index| index.unwrap_or(0), |wire| Ok((wire != 0).then_some(wire));
+    u16 = u32:
+        |value| u32::from(*value),
+        |wire| wire.try_into().map_err(|error| malformed(&wire, error));
+    Option<u32> = u32: |value| value.unwrap_or(0), |wire| Ok((wire != 0).then_some(wire));
     Option<NodeId> = String:
         |node| node.as_ref().map(Field::encode).unwrap_or_default(),
         |wire| if wire.is_empty() { Ok(None) } else { parse(&wire).map(Some) };
@@ -86,14 +88,14 @@ fields! {
     SandboxId = String: |id| id.to_string(), |wire| parse(&wire);
     SocketAddr = String: |address| address.to_string(), |wire| parse(&wire);
     QueryNamespace = bool:
-        |origin| *origin == Self::Sandbox,
+        |namespace| *namespace == Self::Sandbox,
         |wire| Ok(if wire { Self::Sandbox } else { Self::Node });
-    [u8; 6] = Vec<u8>: |mac| mac.to_vec(), |wire| bytes(&wire);
+    [u8; 6] = Vec<u8>: |mac| mac.to_vec(), |wire| to_array(&wire);
     GossipKey = Vec<u8>: |key| key.0.to_vec(), |wire| Ok(Self(Zeroizing::new(wire)));
-    tunnel::PublicKey = Vec<u8>: |key| key.0.to_vec(), |wire| bytes(&wire).map(Self);
+    tunnel::PublicKey = Vec<u8>: |key| key.0.to_vec(), |wire| to_array(&wire).map(Self);
     tunnel::PrivateKey = Vec<u8>:
         |key| key.to_bytes().to_vec(),
-        |wire| bytes(&wire).map(|key| Self::from_bytes(&key));
+        |wire| to_array(&wire).map(|key| Self::from_bytes(&key));
 }
 
 impl Field<Vec<u8>> for IpAddr {
@@ -106,9 +108,9 @@ impl Field<Vec<u8>> for IpAddr {
 
     fn decode(wire: Vec<u8>) -> Result<Self, Malformed> {
         match wire.len() {
-            4 => bytes::<4>(&wire).map(Self::from),
-            16 => bytes::<16>(&wire).map(Self::from),
-            _ => Err(invalid(&wire, "an address has 4 or 16 bytes")),
+            4 => to_array::<4>(&wire).map(Self::from),
+            16 => to_array::<16>(&wire).map(Self::from),
+            _ => Err(malformed(&wire, "an address has 4 or 16 bytes")),
         }
     }
 }
@@ -123,15 +125,15 @@ impl<T: Field<W>, W> Field<Vec<W>> for Vec<T> {
     }
 }
 
-fn invalid(value: &impl std::fmt::Debug, reason: impl Display) -> Malformed {
+fn malformed(value: &impl std::fmt::Debug, reason: impl Display) -> Malformed {
     Malformed(format!("{value:?}: {reason}"))
 }
 
 fn parse<T: std::str::FromStr<Err: Display>>(text: &str) -> Result<T, Malformed> {
-    text.parse().map_err(|error| invalid(&text, error))
+    text.parse().map_err(|error| malformed(&text, error))
 }
 
 /// Converts to an array of `N` bytes. The error omits the bytes, which can be a private key.
-fn bytes<const N: usize>(wire: &[u8]) -> Result<[u8; N], Malformed> {
+fn to_array<const N: usize>(wire: &[u8]) -> Result<[u8; N], Malformed> {
     wire.try_into().map_err(|_| Malformed(format!("it must have {N} bytes, not {}", wire.len())))
 }

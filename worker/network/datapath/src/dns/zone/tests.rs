@@ -1,7 +1,10 @@
-//! Name resolution, and the isolation of changes to one set. Addresses are written as their last
-//! octet: 11 stands for 10.0.0.11.
+//! Name resolution, and changes to the record set of one owner (a service or a container).
+//! Addresses are written as their last octet: 11 stands for 10.0.0.11.
 
 use super::*;
+
+const NODE_1: u128 = 1;
+const NODE_2: u128 = 2;
 
 fn ip(last_octet: u8) -> IpAddr {
     IpAddr::from([10, 0, 0, last_octet])
@@ -16,12 +19,12 @@ fn task(names: &[&str], last_octet: u8, node: u128) -> TaskRecord {
     }
 }
 
-fn set(owner: &str, names: &[&str], virtual_ips: &[u8], tasks: Vec<TaskRecord>) -> RecordSet {
+fn record_set(owner: &str, names: &[&str], vips: &[u8], tasks: Vec<TaskRecord>) -> RecordSet {
     RecordSet {
         owner: owner.to_owned(),
         version: 1,
         names: names.iter().map(ToString::to_string).collect(),
-        virtual_ips: virtual_ips.iter().copied().map(ip).collect(),
+        virtual_ips: vips.iter().copied().map(ip).collect(),
         tasks,
     }
 }
@@ -35,26 +38,32 @@ fn back() -> NetworkId {
 }
 
 /// `web` (alias `www`) has a virtual IP on both networks, `db` has none, and `lone` is a container
-/// without a service. The owners `s1`, `s2` and `c9` stand for their IDs.
+/// without a service. The owners `s1`, `s2` and `lone-id` stand for their IDs, and `c1` is the
+/// container name of a task. Upper case in names tests that lookups ignore case.
 fn zone() -> Zone {
     let mut zone = Zone::default();
-    let web = vec![task(&["web.1.abc", "c1"], 11, 1), task(&["web.2.def"], 12, 2)];
-    let db = vec![task(&["db.1.ghi"], 21, 1), task(&["db.2.jkl"], 22, 2)];
-    zone.set(NetworkRecords {
+    let web = vec![task(&["web.1.abc", "c1"], 11, NODE_1), task(&["web.2.def"], 12, NODE_2)];
+    let db = vec![task(&["db.1.ghi"], 21, NODE_1), task(&["db.2.jkl"], 22, NODE_2)];
+    zone.insert_records(NetworkRecords {
         network: front(),
         name: String::from("Front.Net"),
         sets: vec![
-            set("s1", &["Web", "www"], &[1], web),
-            set("s2", &["db"], &[], db),
-            set("c9", &[], &[], vec![task(&["lone"], 31, 1)]),
+            record_set("s1", &["Web", "www"], &[1], web),
+            record_set("s2", &["db"], &[], db),
+            record_set("lone-id", &[], &[], vec![task(&["lone"], 31, NODE_1)]),
         ],
     });
-    zone.set(NetworkRecords {
+    zone.insert_records(NetworkRecords {
         network: back(),
         name: String::from("back"),
-        sets: vec![set("s1", &["web"], &[101], vec![task(&["web.1.abc"], 111, 1)])],
+        sets: vec![record_set("s1", &["web"], &[101], vec![task(&["web.1.abc"], 111, NODE_1)])],
     });
     zone
+}
+
+fn update_front(zone: &mut Zone, set: RecordSet) {
+    let name = String::from("front.net");
+    zone.insert_records(NetworkRecords { network: front(), name, sets: vec![set] });
 }
 
 fn resolve(zone: &Zone, networks: &[NetworkId], name: &str) -> Option<Vec<u8>> {
@@ -104,8 +113,9 @@ fn names_resolve_like_docker_swarm() {
 #[test]
 fn addresses_resolve_to_names() {
     let zone = zone();
-    let names = |networks: &[NetworkId], last_octet| zone.find_address(networks, ip(last_octet));
+    let names = |networks: &[NetworkId], last_octet| zone.names_of(networks, ip(last_octet));
     let both = [front(), back()];
+    // Only the name of the network is stored in lower case.
     assert_eq!(names(&both, 1).unwrap(), ["Web.front.net"]);
     assert_eq!(names(&both, 11).unwrap(), ["web.1.abc.front.net"]);
     assert_eq!(names(&both, 101).unwrap(), ["web.back"]);
@@ -113,32 +123,25 @@ fn addresses_resolve_to_names() {
 }
 
 #[test]
-fn record_sets_are_updated_independently() {
+fn record_sets_are_replaced_and_removed_independently() {
     let mut zone = zone();
-    let change = |zone: &mut Zone, set| {
-        zone.set(NetworkRecords {
-            network: front(),
-            name: String::from("front.net"),
-            sets: vec![set],
-        });
-    };
-    let mut db = set("s2", &["db2"], &[2], Vec::new());
+    let mut db = record_set("s2", &["db2"], &[2], Vec::new());
     db.version = 5;
-    change(&mut zone, db.clone());
+    update_front(&mut zone, db.clone());
     assert_eq!(resolve(&zone, &[front()], "db2"), Some(vec![2]));
     assert_eq!(resolve(&zone, &[front()], "db"), None);
     assert_eq!(resolve(&zone, &[front()], "db.1.ghi"), None);
-    assert_eq!(zone.find_address(&[front()], ip(21)), None);
+    assert_eq!(zone.names_of(&[front()], ip(21)), None);
     assert_eq!(resolve(&zone, &[front()], "web"), Some(vec![1]));
     // This set has version 1, so it must not replace version 5.
-    change(&mut zone, set("s2", &["old"], &[3], Vec::new()));
+    update_front(&mut zone, record_set("s2", &["old"], &[3], Vec::new()));
     assert_eq!(resolve(&zone, &[front()], "old"), None);
     zone.remove_owners(front(), &[String::from("s2"), String::from("unknown")]);
     assert_eq!(resolve(&zone, &[front()], "db2"), None);
-    zone.retain_owners(front(), &HashSet::from([String::from("c9")]));
+    zone.retain_owners(front(), &HashSet::from([String::from("lone-id")]));
     assert_eq!(resolve(&zone, &[front()], "web"), None);
     assert_eq!(resolve(&zone, &[front()], "lone"), Some(vec![31]));
-    zone.remove_owners(front(), &[String::from("c9")]);
+    zone.remove_owners(front(), &[String::from("lone-id")]);
     // With the last owner, all entries of the indexes are gone.
     let network = &zone.networks[&front()];
     assert!(network.by_name.is_empty() && network.by_address.is_empty());
@@ -147,9 +150,7 @@ fn record_sets_are_updated_independently() {
 #[test]
 fn two_services_may_share_an_alias() {
     let mut zone = zone();
-    let mut api = set("s3", &["api", "www"], &[3], Vec::new());
-    api.version = 2;
-    zone.set(NetworkRecords { network: front(), name: String::from("front.net"), sets: vec![api] });
+    update_front(&mut zone, record_set("s3", &["api", "www"], &[3], Vec::new()));
     assert_eq!(resolve(&zone, &[front()], "www"), Some(vec![1, 3]));
     zone.remove_owners(front(), &[String::from("s1")]);
     assert_eq!(resolve(&zone, &[front()], "www"), Some(vec![3]));
@@ -158,30 +159,28 @@ fn two_services_may_share_an_alias() {
 #[test]
 fn stopping_tasks_keep_only_their_own_names() {
     let mut zone = zone();
-    let mut tasks = vec![task(&["db.1"], 21, 1), task(&["db.2"], 22, 2)];
+    let mut tasks = vec![task(&["db.1"], 21, NODE_1), task(&["db.2"], 22, NODE_2)];
     tasks[0].is_serving = false;
-    let mut db = set("s2", &["db"], &[], tasks.clone());
+    let mut db = record_set("s2", &["db"], &[], tasks.clone());
     db.version = 2;
-    let records =
-        |set| NetworkRecords { network: front(), name: String::from("front.net"), sets: vec![set] };
-    zone.set(records(db.clone()));
+    update_front(&mut zone, db.clone());
     assert_eq!(resolve(&zone, &[front()], "db"), Some(vec![22]));
     assert_eq!(resolve(&zone, &[front()], "tasks.db"), Some(vec![22]));
     assert_eq!(resolve(&zone, &[front()], "db.1"), Some(vec![21]));
     db.version = 3;
     db.tasks[1].is_serving = false;
-    zone.set(records(db));
-    // The name still exists, so it is not forwarded.
+    update_front(&mut zone, db);
+    // The name still exists, so it is not forwarded to external DNS servers like an unknown one.
     assert_eq!(resolve(&zone, &[front()], "db"), Some(vec![]));
 }
 
 #[test]
 fn tasks_on_dead_nodes_are_omitted_unless_all_are_dead() {
     let mut zone = zone();
-    zone.set_down(HashSet::from([NodeId::from_number(2)]));
+    zone.set_down(HashSet::from([NodeId::from_number(NODE_2)]));
     assert_eq!(resolve(&zone, &[front()], "db"), Some(vec![21]));
     assert_eq!(resolve(&zone, &[front()], "db.2.jkl"), Some(vec![22]));
-    zone.set_down([1, 2].map(NodeId::from_number).into());
+    zone.set_down([NODE_1, NODE_2].map(NodeId::from_number).into());
     assert_eq!(resolve(&zone, &[front()], "db"), Some(vec![21, 22]));
     zone.set_down(HashSet::new());
     assert_eq!(resolve(&zone, &[front()], "tasks.web"), Some(vec![11, 12]));

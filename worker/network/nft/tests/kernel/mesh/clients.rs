@@ -1,10 +1,12 @@
-//! The addresses and ports of clients in the mesh. `Mesh::new` takes the tasks (0, 1) behind port
-//! 8080 of the two nodes, which have 10.0.0.1 (fd00::1) and 10.0.0.3 (fd00::2).
+//! The addresses and ports of clients in the mesh, and rejections that must reach them. Node 1 has
+//! 10.0.0.1 (fd00::1) and runs task 0; node 2 has 10.0.0.3 (fd00::2) and runs task 1. `Mesh::new`
+//! takes the numbers of the tasks that serve port 8080 of both nodes.
 
 use super::*;
+use crate::lab::{TCP_TIMEOUT, UDP_TIMEOUT};
 
 /// Opens a connection from this address and port, which another connection can share.
-fn connect_from(namespace: &Namespace, from: &str, to: &str) -> Result<Conversation> {
+fn connect_from(namespace: &Namespace, from: &str, to: &str) -> Result<Connection> {
     let from: SocketAddr = from.parse()?;
     let to: SocketAddr = to.parse()?;
     let fd = namespace.inside(|| {
@@ -15,11 +17,12 @@ fn connect_from(namespace: &Namespace, from: &str, to: &str) -> Result<Conversat
         Ok(fd)
     })?;
     let stream = std::net::TcpStream::from(fd);
-    stream.set_read_timeout(Some(std::time::Duration::from_secs(3)))?;
-    Ok(Conversation(stream))
+    stream.set_read_timeout(Some(TCP_TIMEOUT))?;
+    Ok(Connection { stream })
 }
 
-/// A changed port could belong to a socket in TIME_WAIT, which delays the connection by a second.
+/// If NAT rewrote the client's port, the new one could belong to a socket in TIME_WAIT, which would
+/// delay the connection by a second.
 #[test]
 fn client_port_is_kept_through_several_nodes() -> Result<()> {
     let Some(mesh) = Mesh::new(&[0])? else { return Ok(()) };
@@ -35,33 +38,33 @@ fn client_port_is_kept_through_several_nodes() -> Result<()> {
         ];
         // The first connection still works after the second one was used.
         for index in [0, 1, 0] {
-            assert_eq!(connections[index].seen_from()?, from.parse()?);
+            assert_eq!(connections[index].request()?.client, from.parse()?);
         }
     }
     Ok(())
 }
 
 #[test]
-fn server_on_one_address_is_reached() -> Result<()> {
+fn server_bound_to_its_ingress_address_sees_the_client() -> Result<()> {
     let Some(mut mesh) = Mesh::new(&[])? else { return Ok(()) };
-    let listener = mesh.tasks[0].inside(|| Ok(std::net::TcpListener::bind("10.255.0.5:81")?))?;
-    let [frontend, _] = Frontend::published(Protocol::Tcp, 8080);
+    let listener = mesh.tasks[0].inside(|| Ok(std::net::TcpListener::bind((task_v4(0), 81))?))?;
+    let [frontend, _ipv6] = Frontend::published(Protocol::Tcp, 8080);
     let service = Service::new([Backend::new(task_v4(0)).with_port(81)]);
-    mesh.rules[1].change(BTreeMap::from([(frontend, Some(service))]))?;
+    mesh.nats[1].change(BTreeMap::from([(frontend, Some(service))]))?;
     let client = mesh.client.connect("10.0.0.3:8080")?;
     let (_, peer) = listener.accept()?;
-    assert_eq!(peer, client.0.local_addr()?);
+    assert_eq!(peer, client.stream.local_addr()?);
     Ok(())
 }
 
 #[test]
 fn udp_client_can_switch_nodes() -> Result<()> {
     let Some(mesh) = Mesh::new(&[0])? else { return Ok(()) };
-    let socket = mesh.client.inside(|| Ok(std::net::UdpSocket::bind("10.0.0.101:45001")?))?;
-    socket.set_read_timeout(Some(std::time::Duration::from_secs(1)))?;
+    let socket = mesh.client.inside(|| Ok(std::net::UdpSocket::bind((CLIENT, 45001))?))?;
+    socket.set_read_timeout(Some(UDP_TIMEOUT))?;
     for to in ["10.0.0.1:8080", "10.0.0.3:8080", "10.0.0.1:8080"] {
         socket.connect(to)?;
-        assert_eq!(request_udp(&socket)?.1, CLIENT.parse::<IpAddr>()?, "{to}");
+        assert_eq!(request_udp(&socket)?.client.ip(), CLIENT.parse::<IpAddr>()?, "{to}");
     }
     Ok(())
 }
@@ -77,8 +80,8 @@ fn rejections_by_the_task_reach_the_client() -> Result<()> {
         ports.insert(v4, closed(task_v4(0)));
         ports.insert(v6, closed(task_v6(0)));
     }
-    for (rules, index) in mesh.rules.iter_mut().zip(1..) {
-        rules.replace(bridges(index), ports.clone())?;
+    for (nat, node_number) in mesh.nats.iter_mut().zip(1..) {
+        nat.replace(bridges(node_number), ports.clone())?;
     }
     for to in ["10.0.0.1:8081", "10.0.0.3:8081", "[fd00::1]:8081", "[fd00::2]:8081"] {
         let refused = mesh.client.request(to).expect_err("no server");

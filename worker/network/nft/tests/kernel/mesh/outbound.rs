@@ -1,5 +1,6 @@
 //! Connections from and to containers behind an outbound bridge, which leads to external networks.
-//! Their node has 10.0.0.1 (fd00::1), an outside client 10.0.0.101 (fd00::64), task 0 10.255.0.5.
+//! Their node is node 1 of the mesh, at 10.0.0.1 (fd00::1). The mesh's client is outside, at
+//! 10.0.0.101 (fd00::64), and its task 0 (10.255.0.5) serves port 8080 with the label `task0`.
 
 use swarm_nft::mesh::{Outbound, Subnet};
 
@@ -9,14 +10,14 @@ use super::*;
 fn containers_have_outbound_access_only() -> Result<()> {
     let Some(mut mesh) = Mesh::new(&[0])? else { return Ok(()) };
     let node = &mesh.nodes[0];
-    let on_outbound = container(node, "outbound", 30)?;
-    let on_internal = container(node, "inner", 31)?;
-    let _outside = mesh.client.serve("outside", 7000)?;
-    let _inside = on_outbound.serve("inside", 80)?;
+    let on_outbound = add_container(node, "outbound", 30)?;
+    let on_internal = add_container(node, "internal", 31)?;
+    let _outside_server = mesh.client.serve("outside", 7000)?;
+    let _inside_server = on_outbound.serve("inside", 80)?;
     let mut ports = published(&[0]);
-    let [v4, _] = Frontend::published(Protocol::Tcp, 9100);
+    let [frontend, _ipv6] = Frontend::published(Protocol::Tcp, 9100);
     let backend = Backend::new([172, 30, 0, 5].into()).with_port(80).local();
-    ports.insert(v4, Service::new([backend]));
+    ports.insert(frontend, Service::new([backend]));
     let subnet = |address: &str, prefix_bits| Subnet {
         address: address.parse().expect("an address"),
         prefix_bits,
@@ -29,23 +30,22 @@ fn containers_have_outbound_access_only() -> Result<()> {
             subnets: vec![subnet("172.30.0.0", 24), subnet("fd30:1e::", 64)],
             isolated: true,
         }],
-        internal: vec!["inner".to_owned()],
+        internal: vec!["internal".to_owned()],
         ..bridges(1)
     };
-    mesh.rules[0].replace(node_bridges, ports)?;
+    mesh.nats[0].replace(node_bridges, ports)?;
     // Outbound connections have the node's address.
-    let (label, seen) = on_outbound.request("10.0.0.101:7000")?;
-    assert_eq!((label.as_str(), seen), ("outside", "10.0.0.1".parse()?));
-    let (_, seen) = on_outbound.request("[fd00::64]:7000")?;
-    assert_eq!(seen, "fd00::1".parse::<IpAddr>()?);
+    let outbound = on_outbound.request("10.0.0.101:7000")?;
+    assert_eq!((outbound.label.as_str(), outbound.client.ip()), ("outside", node_address(1)));
+    assert_eq!(on_outbound.request("[fd00::64]:7000")?.client.ip(), "fd00::1".parse::<IpAddr>()?);
     assert!(on_internal.request("10.0.0.101:7000").is_err(), "an internal bridge has no way out");
-    // Inbound connections only reach published ports and keep the client's address, also from the
-    // container itself.
-    let (label, seen) = mesh.client.request("10.0.0.1:9100")?;
-    assert_eq!((label.as_str(), seen), ("inside", CLIENT.parse()?));
-    assert_eq!(on_outbound.request("10.0.0.1:9100")?.0, "inside");
-    assert_eq!(mesh.nodes[0].request("127.0.0.1:9100")?.0, "inside");
-    assert_eq!(on_outbound.request("10.0.0.1:8080")?.0, "task0");
+    // Published ports keep the address of an outside client, and also work from inside the node.
+    let inbound = mesh.client.request("10.0.0.1:9100")?;
+    assert_eq!((inbound.label.as_str(), inbound.client.ip()), ("inside", CLIENT.parse()?));
+    assert_eq!(on_outbound.request("10.0.0.1:9100")?.label, "inside");
+    assert_eq!(mesh.nodes[0].request("127.0.0.1:9100")?.label, "inside");
+    assert_eq!(on_outbound.request("10.0.0.1:8080")?.label, "task0");
+    // With these routes, only the rules can keep the client from connecting directly.
     mesh.client.ip("route add 172.30.0.0/24 via 10.0.0.1")?;
     mesh.client.ip("route add 10.255.0.0/24 via 10.0.0.1")?;
     for direct in ["172.30.0.5:80", "10.255.0.5:80"] {
@@ -54,8 +54,9 @@ fn containers_have_outbound_access_only() -> Result<()> {
     Ok(())
 }
 
-/// Creates the bridge, and a container on it with the address 172.`number`.0.5.
-fn container(node: &Namespace, bridge: &str, number: u8) -> Result<Namespace> {
+/// Creates a bridge with the settings that `swarm_nft::mesh` requires, and a container on it. For
+/// `number` 30 (hex 1e), the container has the addresses 172.30.0.5 and fd30:1e::5.
+fn add_container(node: &Namespace, bridge: &str, number: u8) -> Result<Namespace> {
     let namespace = Namespace::new()?;
     let path = namespace.path();
     for arguments in [

@@ -39,8 +39,8 @@ impl Agent {
     pub async fn run(self, shutdown: CancellationToken) -> Result<(), FileError> {
         let Options {
             node_id,
-            state,
-            records,
+            state: state_dir,
+            records: record_dir,
             dialer,
             managers,
             announcements,
@@ -51,34 +51,36 @@ impl Agent {
             events,
             connected,
             activity,
-            mut tls,
+            tls,
             system,
         } = self.options;
-        state.create_dir().map_err(failed_to("create the directory", state.path()))?;
-        let (record_files, records) = TaskRecords::open(records)?;
+        state_dir.create_dir().map_err(failed_to("create the directory", state_dir.path()))?;
+        let (records, recorded) = TaskRecords::open(record_dir)?;
         // The endpoints are restored before any task resumes, because tasks need their networks.
-        let endpoints = EndpointStore::open(state, networks.clone());
-        let recorded_ids: BTreeSet<_> = records.keys().copied().collect();
+        let endpoints = EndpointStore::open(state_dir, networks.clone());
+        let recorded_ids: BTreeSet<_> = recorded.keys().copied().collect();
+        // Containers without a record are removed, because no runner would ever stop them.
         if let Err(error) = executor.retain(&recorded_ids).await {
             tracing::error!(%error, "failed to remove unknown containers");
         }
         tracing::info!(tasks = recorded_ids.len(), node = %node_id, "agent started");
-        let mut description = match session::describe(&*executor, &*networks).await {
+        // A failure does not keep the tasks from running: sessions describe the node periodically.
+        let description = match session::describe(&*executor, &*networks).await {
             Ok(description) => (&description).into(),
             Err(error) => {
                 tracing::error!(%error, "failed to collect node description");
                 proto::objects::NodeDescription::default()
             }
         };
-        description.tls = Some((&*tls.borrow_and_update()).into());
-        let table = endpoints.watch();
-        let tasks = Tasks::resume(executor.clone(), record_files, records, table, system.clone());
-        let (sources, images) = images::channel(tasks.shared.contents.clone(), notices.subscribe());
+        let table_watch = endpoints.watch();
+        let tasks = Tasks::resume(executor.clone(), records, recorded, table_watch, system.clone());
+        let (sources, requests) =
+            images::channel(tasks.shared.contents.clone(), notices.subscribe());
         executor.set_image_sources(Arc::new(sources));
         let mut context = Context {
             node_id,
             tasks,
-            images,
+            images: requests,
             dead_peers: networks.dead_peers(),
             executor,
             announcements,
@@ -87,7 +89,7 @@ impl Agent {
             endpoints,
             notices,
             permissions,
-            events: events.open().await,
+            event_outbox: events.lock_outbox().await,
             leaving: self.leaving,
             activity,
             description,
@@ -96,55 +98,57 @@ impl Agent {
         };
         keep_session(&mut context, &dialer, &connected, &shutdown).await;
         context.tasks.stop().await;
-        context.endpoints.save();
+        context.endpoints.compact();
         tracing::info!(node = %node_id, "agent stopped, containers keep running");
         Ok(())
     }
 }
 
-/// Opens sessions until `shutdown`. In a recovery, one manager replaces all others after a loss of
-/// quorum. The node remembers the time of the last one, so that it can skip the replaced managers.
+/// Opens one session after another until `shutdown`.
 async fn keep_session(
     context: &mut Context,
     dialer: &Arc<dyn ManagerDialer>,
     connected: &watch::Sender<bool>,
     shutdown: &CancellationToken,
 ) {
-    let mut announced = context.announcements.subscribe();
+    let mut announcements = context.announcements.subscribe();
     loop {
+        // In a recovery, one manager replaces all others after a loss of quorum. The node remembers
+        // the time of the last one, so that its search can refuse the replaced managers.
         let recovered_at = {
-            let announced = announced.borrow_and_update();
-            context.managers.add(announced.managers.values());
-            announced.recovered_at
+            let announcement = announcements.borrow_and_update();
+            context.managers.prefer(announcement.managers.values());
+            announcement.recovered_at
         };
         context.description.tls = Some((&*context.tls.borrow_and_update()).into());
         let register = proto::dispatcher::Register {
             description: Some(context.description.clone()),
+            // Managers encrypt the secrets of this node's tasks for this public key.
             seal_key: context.tasks.shared.contents.seal_key().to_bytes(),
             own_addresses: dialer.own_addresses().iter().map(ToString::to_string).collect(),
         };
         let addrs = context.managers.addrs();
         let search =
             leader_discovery::search(dialer, addrs, &register, recovered_at, &context.system);
-        let established = tokio::select! {
+        let connection = tokio::select! {
             biased;
             () = shutdown.cancelled() => return,
-            established = search => established,
+            connection = search => connection,
             // Managers have announced themselves, so the search restarts with their addresses too.
-            Ok(()) = announced.changed() => continue,
+            Ok(()) = announcements.changed() => continue,
         };
-        let manager_recovered_at = Timestamp(established.started.recovered_at);
+        let manager_recovered_at = Timestamp(connection.started.recovered_at);
         context.announcements.send_if_modified(|known| known.record_recovery(manager_recovered_at));
-        let addr = established.addr.clone();
-        tracing::info!(manager = addr, session = established.started.session_id, "session opened");
+        let addr = connection.addr.clone();
+        tracing::info!(manager = addr, session = connection.started.session_id, "session opened");
         connected.send_replace(true);
-        let ended = session::run(context, established, shutdown).await;
+        let ended = session::run(context, connection, shutdown).await;
         connected.send_replace(false);
         match ended {
             Ended::Stopped => return,
             ended @ (Ended::Closed(_) | Ended::Silent | Ended::Obsolete | Ended::Mismatch(_)) => {
                 tracing::warn!(manager = addr, reason = %ended, "session lost");
-                context.managers.demote(&addr);
+                context.managers.try_last(&addr);
             }
         }
     }

@@ -15,7 +15,7 @@ const MANAGERS_MAX: usize = 64;
 /// knows.
 ///
 /// In a recovery, a single manager replaces all others after a loss of quorum or from a backup. The
-/// replaced managers may still run, so the node ignores managers that lack its last known recovery.
+/// replaced managers may still run, so the node ignores those that report an earlier recovery.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Announcement {
     /// Time of the recovery; zero without one.
@@ -26,9 +26,7 @@ pub struct Announcement {
 
 impl Announcement {
     /// Replaces the announcement, unless `new` is from managers that a recovery has replaced.
-    /// Returns whether it was accepted. An agent without a session then searches for the leader
-    /// again, also if it knows these managers already: they announce themselves because one of them
-    /// has become the leader.
+    /// Returns whether it was accepted.
     fn update(&mut self, new: Self) -> bool {
         let is_current = new.recovered_at >= self.recovered_at;
         if is_current {
@@ -37,8 +35,8 @@ impl Announcement {
         is_current
     }
 
-    /// Records the recovery that a manager reports, if it is later than the known one, and then
-    /// forgets the announced managers, which it has replaced. Returns whether it was later.
+    /// Records the recovery that a manager reports, if it is later than the known one, and forgets
+    /// the announced managers, which that recovery has replaced. Returns whether it was later.
     pub(crate) fn record_recovery(&mut self, recovered_at: Timestamp) -> bool {
         let is_later = recovered_at > self.recovered_at;
         if is_later {
@@ -49,13 +47,15 @@ impl Announcement {
 }
 
 /// The service that receives announcements. The caller must authorize requests.
-pub struct AnnouncementService(watch::Sender<Announcement>);
+pub struct AnnouncementService {
+    known: watch::Sender<Announcement>,
+}
 
 impl AnnouncementService {
     /// Creates the gRPC server, which publishes each accepted announcement in `announcements`.
     #[must_use]
     pub fn server(announcements: watch::Sender<Announcement>) -> NodeServer {
-        NodeServer::new(Self(announcements))
+        NodeServer::new(Self { known: announcements })
     }
 }
 
@@ -74,21 +74,22 @@ impl Node for AnnouncementService {
             recovered_at: Timestamp(request.recovered_at),
             managers: managers.map(|manager| (manager.raft_id, manager.addr)).collect(),
         };
-        if *self.0.borrow() != new {
+        // Managers repeat their announcement, and repetitions are not logged.
+        if *self.known.borrow() != new {
             tracing::info!(managers = ?new.managers.values(), "managers announced themselves");
         }
-        self.0.send_if_modified(|known| known.update(new));
+        // A repetition also wakes the agent, because it can mean that there is a new leader.
+        self.known.send_if_modified(|known| known.update(new));
         Ok(Response::new(AnnounceManagersResponse {}))
     }
 }
 
-/// Waits until the node knows a later recovery than `recovered_at`.
-pub(crate) async fn later_recovery(
-    known: &mut watch::Receiver<Announcement>,
+/// Waits until the node knows a later recovery than `recovered_at`; forever if the sender is gone.
+pub(crate) async fn wait_for_later_recovery(
+    announcements: &mut watch::Receiver<Announcement>,
     recovered_at: Timestamp,
 ) {
-    let is_closed = known.wait_for(|known| known.recovered_at > recovered_at).await.is_err();
-    if is_closed {
+    if announcements.wait_for(|known| known.recovered_at > recovered_at).await.is_err() {
         std::future::pending::<()>().await;
     }
 }

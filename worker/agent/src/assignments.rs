@@ -21,7 +21,7 @@ use crate::content;
 
 /// How an assignment set changes the tasks, endpoints, secrets and configs of the node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Effect {
+pub(crate) enum ApplyMode {
     /// Everything that the set does not mention stays.
     #[default]
     Merge,
@@ -29,30 +29,28 @@ pub(crate) enum Effect {
     Replace,
 }
 
-/// Content of an assignment set.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
-    /// Whether `updates` contains all tasks that the managers have assigned to the node.
+    /// Whether `updated_tasks` contains all tasks that the managers have assigned to the node.
     pub(crate) is_complete: bool,
-    /// `Replace` for a complete set. The session changes it if the managers' state is outdated.
-    pub(crate) effect: Effect,
+    /// `Replace` for a complete set, but `Merge` if it is from an old state, to remove nothing.
+    pub(crate) mode: ApplyMode,
     /// Store index of the managers' state; zero if unknown.
     pub(crate) version: u64,
-    /// New and changed tasks.
-    pub(crate) updates: Vec<Task>,
+    pub(crate) updated_tasks: Vec<Task>,
     /// Traces of new tasks.
     pub(crate) traces: BTreeMap<TaskId, TraceContext>,
     /// Tasks to stop and remove.
-    pub(crate) removals: Vec<TaskId>,
+    pub(crate) removed_tasks: Vec<TaskId>,
     /// Changes of the endpoint table: networks, endpoints of tasks and services, peers, settings.
-    pub(crate) networks: Vec<Change>,
-    /// Changes of secrets and configs.
+    pub(crate) endpoint_changes: Vec<Change>,
     pub(crate) contents: content::Changes,
     /// Tasks that this daemon cannot decode, with the reason.
     pub(crate) unreadable: Vec<(TaskId, ConvertError)>,
 }
 
-/// A set that does not follow the previous one: the session must be reopened.
+/// A set that does not follow the previous one: the session must be reopened. The "versions" in the
+/// message are sequence numbers of sets, not store indexes.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("received an assignment set for version {applies_to}, but the current version is {last:?}")]
 pub(crate) struct Mismatch {
@@ -64,25 +62,25 @@ pub(crate) struct Mismatch {
 #[derive(Debug, Default)]
 pub(crate) struct Cursor {
     /// The `results_in` of the last accepted set; `None` before the first one.
-    position: Option<u64>,
+    last: Option<u64>,
 }
 
 impl Cursor {
-    /// Decodes the next set.
+    /// Checks that `set` follows the previous one, advances the cursor, and decodes the set.
     pub(crate) fn accept(&mut self, set: wire::Assignments) -> Result<Changes, Mismatch> {
         let is_complete = set.kind() == Kind::Complete;
-        if !is_complete && self.position != Some(set.applies_to) {
-            return Err(Mismatch { applies_to: set.applies_to, last: self.position });
+        if !is_complete && self.last != Some(set.applies_to) {
+            return Err(Mismatch { applies_to: set.applies_to, last: self.last });
         }
-        self.position = Some(set.results_in);
+        self.last = Some(set.results_in);
         // An invalid trace is not a reason to reject a task.
-        let traces = set.traces.iter().filter_map(|(task, trace)| {
-            let trace = TraceContext::from_bytes(trace).ok()?;
-            Some((task.parse().ok()?, trace))
+        let traces = set.traces.iter().filter_map(|(task_id, bytes)| {
+            let trace = TraceContext::from_bytes(bytes).ok()?;
+            Some((task_id.parse().ok()?, trace))
         });
         let mut changes = Changes {
             is_complete,
-            effect: if is_complete { Effect::Replace } else { Effect::Merge },
+            mode: if is_complete { ApplyMode::Replace } else { ApplyMode::Merge },
             version: set.version,
             traces: traces.collect(),
             ..Changes::default()
@@ -91,11 +89,11 @@ impl Cursor {
             match change.change {
                 Some(Change::UpdateTask(task)) => changes.add_task(*task),
                 Some(Change::UpdateSecret(content)) => changes.contents.update_secret(content),
-                Some(Change::RemoveSecret(key)) => changes.contents.remove_secret(key),
+                Some(Change::RemoveSecret(content)) => changes.contents.remove_secret(content),
                 Some(Change::UpdateConfig(content)) => changes.contents.update_config(content),
-                Some(Change::RemoveConfig(key)) => changes.contents.remove_config(key),
+                Some(Change::RemoveConfig(content)) => changes.contents.remove_config(content),
                 Some(Change::RemoveTask(id)) => match id.parse() {
-                    Ok(id) => changes.removals.push(id),
+                    Ok(id) => changes.removed_tasks.push(id),
                     Err(error) => {
                         tracing::error!(%error, "ignored task removal with invalid task ID")
                     }
@@ -110,7 +108,7 @@ impl Cursor {
                     | Change::UpdatePeer(_)
                     | Change::RemovePeer(_)
                     | Change::NetworkSettings(_)),
-                ) => changes.networks.push(change),
+                ) => changes.endpoint_changes.push(change),
                 // Protobuf decodes a kind of change that only a newer daemon knows as `None`.
                 None => tracing::warn!("ignored an assignment of an unknown kind"),
             }
@@ -123,7 +121,7 @@ impl Changes {
     fn add_task(&mut self, task: proto::objects::Task) {
         let id = task.id.parse();
         match (Task::try_from(task), id) {
-            (Ok(task), _) => self.updates.push(task),
+            (Ok(task), _) => self.updated_tasks.push(task),
             (Err(error), Ok(id)) => self.unreadable.push((id, error)),
             (Err(error), Err(_)) => tracing::error!(%error, "ignored task with invalid ID"),
         }
@@ -155,18 +153,18 @@ mod tests {
     }
 
     #[test]
-    fn unsupported_task_keeps_its_id() {
-        let mut message = set(Kind::Complete, 0, 1);
+    fn unreadable_task_keeps_its_id_and_invalid_removal_is_ignored() {
+        let mut complete_set = set(Kind::Complete, 0, 1);
         let task = proto::objects::Task {
             id: TaskId::from_number(3).to_string(),
             service_id: "no id".to_owned(),
             ..Default::default()
         };
         let invalid = [Change::UpdateTask(Box::new(task)), Change::RemoveTask("no id".to_owned())];
-        message.changes =
+        complete_set.changes =
             invalid.map(|change| wire::AssignmentChange { change: Some(change) }).into();
-        let changes = Cursor::default().accept(message).unwrap();
+        let changes = Cursor::default().accept(complete_set).unwrap();
         assert_eq!(changes.unreadable[0].0, TaskId::from_number(3));
-        assert!(changes.updates.is_empty() && changes.removals.is_empty());
+        assert!(changes.updated_tasks.is_empty() && changes.removed_tasks.is_empty());
     }
 }

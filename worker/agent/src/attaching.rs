@@ -13,7 +13,10 @@ use types::local::ContainerAttachments;
 /// Time after which a leader that has ignored a request without containers counts as too old.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
-/// The state of these requests in one session.
+/// The problem of each container if the leader is too old.
+const TOO_OLD: &str = "the leader does not attach containers without a service to networks of the \
+                       swarm: upgrade managers of earlier versions";
+
 #[derive(Debug, Default)]
 pub(crate) struct Attaching {
     /// The request to which the leader has not responded yet.
@@ -48,19 +51,15 @@ impl Attaching {
         containers: &ConnectedContainers,
         now: Instant,
     ) -> Result<(), Vec<ContainerAttachments>> {
-        let mut ids = containers.iter().flat_map(|by_id| by_id.keys().copied());
+        // `containers` is `None` until the daemon has restored them, which counts as empty.
+        let mut ids = containers.as_deref().into_iter().flat_map(|by_id| by_id.keys().copied());
         if self.support == Support::Missing {
-            let refusal = |id| ContainerAttachments {
-                id,
-                attachments: vec![],
-                problem:
-                    "the leader does not attach containers without a service to networks of the \
-                          swarm: upgrade managers of earlier versions"
-                        .to_owned(),
-            };
+            let refusal =
+                |id| ContainerAttachments { id, attachments: vec![], problem: TOO_OLD.into() };
             return Err(ids.map(refusal).collect());
         }
-        if self.support == Support::Unknown && ids.next().is_none() {
+        let is_empty = ids.next().is_none();
+        if self.support == Support::Unknown && is_empty {
             self.support = Support::ExpectedUntil(now + SILENCE_MAX);
         }
         self.pending = Some(containers.clone());
@@ -68,17 +67,17 @@ impl Attaching {
     }
 
     /// Records that the leader has responded, and returns the request that the response answers.
-    pub(crate) fn respond(&mut self) -> Option<ConnectedContainers> {
-        self.confirm();
+    pub(crate) fn record_response(&mut self) -> Option<ConnectedContainers> {
+        self.confirm_support();
         self.pending.take()
     }
 
-    /// Records that the leader supports the requests. Any message that old leaders lack proves it.
-    pub(crate) fn confirm(&mut self) {
+    /// Records that the leader supports the requests, as a message that old ones never send proves.
+    pub(crate) fn confirm_support(&mut self) {
         self.support = Support::Confirmed;
     }
 
-    /// Waits for the deadline of an empty request, if any, and then marks the leader as too old.
+    /// Marks the leader as too old at the deadline of an empty request. Waits forever without one.
     pub(crate) async fn expired(&mut self) {
         let Support::ExpectedUntil(end) = self.support else { return std::future::pending().await };
         tokio::time::sleep_until(end).await;
@@ -96,12 +95,9 @@ mod tests {
     use super::*;
 
     fn containers(count: u128) -> ConnectedContainers {
-        let all = (1..=count).map(TaskId::from_number).map(|id| {
-            let name = String::new();
-            let networks = vec![];
-            (id, ConnectedContainer { id, name, networks })
-        });
-        Some(Arc::new(all.collect()))
+        let container = |id| ConnectedContainer { id, name: String::new(), networks: vec![] };
+        let ids = (1..=count).map(TaskId::from_number);
+        Some(Arc::new(ids.map(|id| (id, container(id))).collect()))
     }
 
     async fn expires(attaching: &mut Attaching) -> bool {
@@ -114,11 +110,12 @@ mod tests {
         let mut attaching = Attaching::default();
         attaching.request(&containers(0), Instant::now()).unwrap();
         assert!(!attaching.is_ready(), "the next request waits for the response");
-        assert!(expires(&mut attaching).await && attaching.is_ready());
+        assert!(expires(&mut attaching).await);
+        assert!(attaching.is_ready());
         let refused = attaching.request(&containers(1), Instant::now());
         assert!(refused.unwrap_err()[0].problem.contains("upgrade managers"));
         // A late response shows that the leader was only slow, so requests are accepted again.
-        assert_eq!(attaching.respond(), Some(containers(0)));
+        assert_eq!(attaching.record_response(), Some(containers(0)));
         attaching.request(&containers(1), Instant::now()).unwrap();
     }
 
@@ -130,7 +127,7 @@ mod tests {
             let request = containers(count);
             attaching.request(&request, Instant::now()).unwrap();
             if is_confirmed {
-                attaching.confirm();
+                attaching.confirm_support();
             }
             assert!(!expires(&mut attaching).await, "{count} containers");
         }

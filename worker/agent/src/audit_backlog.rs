@@ -1,4 +1,4 @@
-//! Audit events of this node that the leader has not confirmed, and their file.
+//! Audit events of this node that the leader has not acknowledged, and their file.
 //!
 //! The file is written in the background, and not synced. Its name shows whether it is complete: a
 //! daemon renames it when it starts, and again when it has stopped and saved everything. Renaming
@@ -16,23 +16,24 @@ use types::{Event, EventIndex, EventKind, Timestamp};
 /// Version of the file's format.
 const VERSION: u32 = 1;
 /// Name of the file after a clean stop of the daemon.
-const CLOSED: &str = "audit";
+const CLOSED_FILE: &str = "audit";
 /// Name of the file while a daemon runs, and after a crash.
-const OPEN: &str = "audit.open";
+const OPEN_FILE: &str = "audit.open";
 /// Maximum size of the encoded events. Beyond it, the oldest are only counted.
 const BYTES_MAX: usize = 2 << 20;
 
-/// This text and the next are causes for [`missed`], the event that reports lost events.
-const NOT_CLOSED: &str =
+// The causes that a `loss_event` states.
+const CAUSE_NOT_CLOSED: &str =
     "the daemon crashed or could not write to its disk, so its last events may be missing";
-pub(crate) const NO_MANAGER: &str = "the node could not send them to a manager in time";
+pub(crate) const CAUSE_NO_MANAGER: &str = "the node could not send them to a manager in time";
+const CAUSE_OVERFLOW: &str = "the node had more events than it could keep";
 
-/// The content of the file.
 #[derive(Clone, PartialEq, Message)]
 struct Stored {
     #[prost(uint32, tag = "1")]
     version: u32,
-    /// The first part of an event index, which is the same for all events of one run of a daemon.
+    /// An event index is a pair (`entry`, `number`). All events of one run of a daemon have the
+    /// same `entry`, usually its start time in seconds, and `number` counts them.
     #[prost(uint64, tag = "2")]
     entry: u64,
     #[prost(uint64, tag = "3")]
@@ -41,18 +42,21 @@ struct Stored {
     events: Vec<Vec<u8>>,
 }
 
-/// Identifies the contents of a backlog, so that an unchanged one is not saved again: the first and
-/// last index (`None` without events), and the number of dropped events.
-pub(crate) type Extent = (Option<(EventIndex, EventIndex)>, u64);
+/// Identifies the contents of a backlog, so that an unchanged one is not saved again.
+/// The default is that of an empty backlog.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Extent {
+    first_and_last: Option<(EventIndex, EventIndex)>,
+    dropped: u64,
+}
 
 /// Copies of the audit events in the journal, the daemon's buffer in memory of its recent events.
 #[derive(Debug)]
 pub(crate) struct Backlog {
     journal: Journal,
-    follower: Follower,
+    journal_reader: Follower,
     /// The index before the first event of this daemon.
     start: EventIndex,
-    /// Encoded events in order.
     events: VecDeque<(EventIndex, Vec<u8>)>,
     bytes: usize,
     /// Number of events that exceeded the limit, and were not reported yet.
@@ -64,7 +68,7 @@ impl Backlog {
         let start = EventIndex { number: 0, ..journal.last() };
         Self {
             journal: journal.clone(),
-            follower: journal.follow_all(),
+            journal_reader: journal.follow_all(),
             start,
             events: VecDeque::new(),
             bytes: 0,
@@ -77,10 +81,10 @@ impl Backlog {
     /// # Errors
     /// The file cannot be used, and remains as it is.
     pub(crate) fn restore(dir: &Path, now: Timestamp) -> io::Result<Self> {
-        let (bytes, is_closed) = match (read(&dir.join(CLOSED))?, read(&dir.join(OPEN))?) {
-            (Some(bytes), _) => (bytes, true),
-            (None, Some(bytes)) => (bytes, false),
-            (None, None) => return Ok(Self::new(&Journal::starting_at(now))),
+        let closed_content = read(&dir.join(CLOSED_FILE))?;
+        let is_closed = closed_content.is_some();
+        let Some(bytes) = closed_content.or(read(&dir.join(OPEN_FILE))?) else {
+            return Ok(Self::new(&Journal::starting_at(now)));
         };
         // A power failure can leave an empty or incomplete file.
         let stored = Stored::decode(&bytes[..]).unwrap_or_default();
@@ -88,21 +92,23 @@ impl Backlog {
             return Err(io::Error::other("a newer version of swarmd has written it"));
         }
         if is_closed {
-            std::fs::rename(dir.join(CLOSED), dir.join(OPEN))?;
+            std::fs::rename(dir.join(CLOSED_FILE), dir.join(OPEN_FILE))?;
             files::sync_dir(dir)?;
         }
-        // The leader recognizes repeated events by their index, so indexes rise even if the clock
-        // does not.
-        let entry = Journal::starting_at(now).last().entry.max(stored.entry.saturating_add(1));
+        // The leader recognizes repeats by their index, so indexes rise even if the clock does not.
+        let entry_by_clock = Journal::starting_at(now).last().entry;
+        let entry = entry_by_clock.max(stored.entry.saturating_add(1));
         let mut backlog = Self::new(&Journal::after(EventIndex { entry, number: 0 }));
         backlog.dropped = stored.dropped;
+        // A damaged event is skipped, so that it does not cost the others.
         for event in stored.events.iter().filter_map(|event| decode_event(event).ok()) {
             backlog.push(&event);
         }
-        // The version is 0 if the file was empty or could not be decoded.
-        if !is_closed || stored.version == 0 {
+        let was_unreadable = stored.version == 0;
+        if !is_closed || was_unreadable {
+            // Not every user may see audit events, so the loss is reported as both kinds.
             for kind in [EventKind::Daemon, EventKind::Audit] {
-                backlog.journal.report(missed(kind, now, NOT_CLOSED));
+                backlog.journal.report(loss_event(kind, now, CAUSE_NOT_CLOSED));
             }
         }
         Ok(backlog)
@@ -117,21 +123,20 @@ impl Backlog {
     }
 
     /// Discards all events so far.
-    pub(crate) fn forget(&mut self) {
-        self.follower = self.journal.follow();
+    pub(crate) fn clear(&mut self) {
+        self.journal_reader = self.journal.follow();
         self.events.clear();
         self.bytes = 0;
         self.dropped = 0;
     }
 
-    /// Copies the new audit events of the journal, and reports a gap if it has dropped some first.
+    /// Copies the journal's new audit events. Reports a loss if it overflowed since the last call.
     fn copy_new_events(&mut self) {
-        while let Some(batch) = self.follower.take() {
+        while let Some(batch) = self.journal_reader.take() {
             if batch.missed > 0
                 && let Some(next) = batch.events.first()
             {
-                let cause = "the node had more events than it could keep";
-                self.journal.report(missed(EventKind::Audit, next.time, cause));
+                self.journal.report(loss_event(EventKind::Audit, next.time, CAUSE_OVERFLOW));
             }
             for event in batch.events.iter().filter(|event| event.kind == EventKind::Audit) {
                 self.push(event);
@@ -162,9 +167,9 @@ impl Backlog {
     }
 
     /// Removes the events that the leader has stored, and reports the number of dropped events.
-    pub(crate) fn confirm(&mut self, stored: &[Event]) {
+    pub(crate) fn acknowledge(&mut self, delivered: &[Event]) {
         self.copy_new_events();
-        for event in stored.iter().filter(|event| event.kind == EventKind::Audit) {
+        for event in delivered.iter().filter(|event| event.kind == EventKind::Audit) {
             match self.events.front() {
                 Some((first, _)) if *first == event.index => self.pop(),
                 // The backlog has dropped this event while it was on its way, so it is not lost
@@ -173,21 +178,22 @@ impl Backlog {
             }
         }
         if self.dropped > 0
-            && let Some(next) = stored.first()
+            && let Some(first_delivered) = delivered.first()
         {
-            let event = missed(EventKind::Audit, next.time, NO_MANAGER);
+            let event = loss_event(EventKind::Audit, first_delivered.time, CAUSE_NO_MANAGER);
             let count = std::mem::take(&mut self.dropped);
             self.journal.report(event.with("events", count));
         }
     }
 
+    /// Copies the journal's new audit events, and returns the resulting extent.
     pub(crate) fn extent(&mut self) -> Extent {
         self.copy_new_events();
-        let ends = self.events.front().zip(self.events.back());
-        (ends.map(|((first, _), (last, _))| (*first, *last)), self.dropped)
+        let first = self.events.front().map(|(index, _)| *index);
+        let last = self.events.back().map(|(index, _)| *index);
+        Extent { first_and_last: first.zip(last), dropped: self.dropped }
     }
 
-    /// The content of the file.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let events = self.events.iter().map(|(_, encoded)| encoded.clone());
         let stored = Stored {
@@ -202,13 +208,13 @@ impl Backlog {
 
 /// Replaces the file. Blocks.
 pub(crate) fn write(dir: &Path, content: &[u8]) -> io::Result<()> {
-    files::replace_volatile(&dir.join(OPEN), content)
+    files::replace_volatile(&dir.join(OPEN_FILE), content)
 }
 
 /// Marks the file as complete. Blocks.
 pub(crate) fn close(dir: &Path) -> io::Result<()> {
-    std::fs::File::open(dir.join(OPEN))?.sync_data()?;
-    std::fs::rename(dir.join(OPEN), dir.join(CLOSED))
+    std::fs::File::open(dir.join(OPEN_FILE))?.sync_data()?;
+    std::fs::rename(dir.join(OPEN_FILE), dir.join(CLOSED_FILE))
 }
 
 fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
@@ -219,6 +225,6 @@ fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
 }
 
 /// An event that reports lost events. It concerns no object, so its object ID is empty.
-pub(crate) fn missed(kind: EventKind, time: Timestamp, cause: &str) -> Event {
+pub(crate) fn loss_event(kind: EventKind, time: Timestamp, cause: &str) -> Event {
     Event::local(time, kind, "missed", "").with("cause", cause)
 }

@@ -1,4 +1,4 @@
-//! Secrets and configs in assignment sets.
+//! Secrets and configs in assignment sets, the leader's messages with what a node must run.
 
 use std::collections::BTreeSet;
 
@@ -7,9 +7,8 @@ use proto::dispatcher as wire;
 use types::SecretBytes;
 use types::secret::{ContentId, ContentKey};
 
-use crate::assignments::Effect;
+use crate::assignments::ApplyMode;
 
-/// Changes of secrets and configs.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
     updates: Vec<(ContentKey, Content)>,
@@ -18,6 +17,7 @@ pub(crate) struct Changes {
 
 impl Changes {
     pub(crate) fn update_secret(&mut self, message: wire::SecretContent) {
+        // Secrets arrive encrypted for this node, unlike configs. An empty error is an absent one.
         let data = match message.error.as_str() {
             "" => Data::Sealed(SecretBytes::new(message.data)),
             _ => Data::Missing(message.error),
@@ -44,9 +44,9 @@ impl Changes {
         self.removals.extend(config_key(Some(key)));
     }
 
-    /// Applies the changes to the secrets and configs that the node keeps in memory.
-    pub(crate) fn apply(self, effect: Effect, contents: &Contents) {
-        if effect == Effect::Replace {
+    /// Applies the changes to the contents in memory. `Replace` removes all that are not updated.
+    pub(crate) fn apply(self, mode: ApplyMode, contents: &Contents) {
+        if mode == ApplyMode::Replace {
             let assigned: BTreeSet<_> = self.updates.iter().map(|(key, _)| *key).collect();
             contents.retain(&assigned);
         }
@@ -91,44 +91,39 @@ mod tests {
 
     use super::*;
 
-    fn key(id: String, version: u64) -> Option<wire::ContentKey> {
-        Some(wire::ContentKey { id, version, task_id: String::new() })
+    fn key(id: String, version: u64) -> wire::ContentKey {
+        wire::ContentKey { id, version, task_id: String::new() }
+    }
+
+    fn secret(id: String, version: u64) -> wire::SecretContent {
+        wire::SecretContent { key: Some(key(id, version)), ..wire::SecretContent::default() }
     }
 
     #[test]
     fn assignment_sets_add_remove_and_replace_content() {
         let contents = Contents::new();
-        let secret = SecretId::from_number(1).to_string();
-        let config = ConfigId::from_number(1).to_string();
+        let secret_id = SecretId::from_number(1).to_string();
+        let config_id = ConfigId::from_number(1).to_string();
         let mut complete_set = Changes::default();
-        complete_set.update_secret(wire::SecretContent {
-            key: key(secret.clone(), 1),
-            ..wire::SecretContent::default()
-        });
+        complete_set.update_secret(secret(secret_id.clone(), 1));
         complete_set.update_config(wire::ConfigContent {
-            key: key(config.clone(), 4),
+            key: Some(key(config_id.clone(), 4)),
             ..wire::ConfigContent::default()
         });
-        complete_set.update_secret(wire::SecretContent {
-            key: key("?".into(), 1),
-            ..wire::SecretContent::default()
-        });
-        complete_set.apply(Effect::Replace, &contents);
+        complete_set.update_secret(secret("?".into(), 1));
+        complete_set.apply(ApplyMode::Replace, &contents);
         assert_eq!(contents.keys().len(), 2, "the invalid ID is ignored");
 
         let mut removal = Changes::default();
-        removal.remove_config(key(config, 4).unwrap());
-        removal.apply(Effect::Merge, &contents);
+        removal.remove_config(key(config_id, 4));
+        removal.apply(ApplyMode::Merge, &contents);
         assert_eq!(contents.keys().len(), 1, "the secret remains");
 
         let mut new_version = Changes::default();
-        new_version.update_secret(wire::SecretContent {
-            key: key(secret, 2),
-            ..wire::SecretContent::default()
-        });
-        new_version.apply(Effect::Replace, &contents);
+        new_version.update_secret(secret(secret_id, 2));
+        new_version.apply(ApplyMode::Replace, &contents);
         assert_eq!(contents.keys()[0].version, 2, "the old version is replaced");
-        Changes::default().apply(Effect::Replace, &contents);
+        Changes::default().apply(ApplyMode::Replace, &contents);
         assert_eq!(contents.keys(), [], "an empty complete set removes everything");
     }
 }

@@ -15,12 +15,13 @@ use proto::dispatcher::{self as wire, assignment_change::Change};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use types::endpoint_table::EndpointTable;
+use types::id::ParseIdError;
 
 use crate::Files;
-use crate::assignments::Effect;
+use crate::assignments::ApplyMode;
 
-/// Name of the file. It has the table as one `wire::Assignments` message, followed by such messages
-/// with later changes. Protobuf reads concatenated messages as one.
+/// Name of the table's file. It has the table as one `wire::Assignments` message, followed by such
+/// messages with later changes. Protobuf reads concatenated messages as one.
 const FILE: &str = "networks";
 
 /// Delay for collecting changes before the file is rewritten.
@@ -30,7 +31,7 @@ const SAVE_DELAY: Duration = Duration::from_secs(1);
 pub(crate) struct EndpointStore {
     files: Files,
     networks: Arc<dyn NodeNetworks>,
-    endpoints: EndpointTable,
+    table: EndpointTable,
     published: watch::Sender<Arc<EndpointTable>>,
     /// Time of the next write; `None` if the file has no appended changes.
     save_at: Option<Instant>,
@@ -42,16 +43,17 @@ pub(crate) struct EndpointStore {
 impl EndpointStore {
     /// Restores the table of the previous run.
     pub(crate) fn open(files: Files, networks: Arc<dyn NodeNetworks>) -> Self {
-        let endpoints = saved_endpoints(&files);
+        let saved = saved_endpoints(&files);
+        let has_saved = saved.is_some();
         let this = Self {
             files,
             networks,
-            endpoints: endpoints.clone().unwrap_or_default(),
+            table: saved.unwrap_or_default(),
             published: watch::Sender::default(),
             save_at: None,
             can_append: false,
         };
-        if endpoints.is_some() {
+        if has_saved {
             this.publish();
         }
         this
@@ -62,63 +64,62 @@ impl EndpointStore {
     }
 
     fn publish(&self) {
-        let endpoints = Arc::new(self.endpoints.clone());
-        self.published.send_replace(Arc::clone(&endpoints));
-        self.networks.set_endpoints(endpoints);
+        let table = Arc::new(self.table.clone());
+        self.published.send_replace(Arc::clone(&table));
+        self.networks.set_endpoints(table);
     }
 
-    /// Applies the changes of an assignment set, saves them, and forwards the table to the
-    /// networks.
-    pub(crate) fn apply(&mut self, changes: Vec<Change>, effect: Effect) {
-        let is_complete = effect == Effect::Replace;
+    /// Applies the changes from one message of the leader, saves them, and forwards the table to
+    /// the networks. With `Replace`, they are a complete set, which describes the whole table.
+    pub(crate) fn apply(&mut self, changes: Vec<Change>, mode: ApplyMode) {
+        let is_complete = mode == ApplyMode::Replace;
         if changes.is_empty() && !is_complete {
             return;
         }
-        let previous = self.endpoints.clone();
+        let previous = self.table.clone();
         if is_complete {
-            self.endpoints = EndpointTable::default();
+            self.table = EndpointTable::default();
         } else if self.can_append {
-            // If appending fails, the next complete write reports the error.
+            // A failure is not logged, because the whole file is written again after `SAVE_DELAY`.
             self.can_append = self.files.append(FILE, &encode(changes.iter().cloned())).is_ok();
         }
         for change in changes {
-            if let Err(error) = apply_change(&mut self.endpoints, change) {
+            if let Err(error) = apply_change(&mut self.table, change) {
                 tracing::error!(%error, "failed to decode network update from manager");
             }
         }
         if !is_complete {
             self.save_at.get_or_insert_with(|| Instant::now() + SAVE_DELAY);
-        } else if self.endpoints != previous || !self.can_append {
+        } else if self.table != previous || !self.can_append {
             self.write();
         }
         // An unchanged complete set is published too, because the networks wait for a first table.
-        if is_complete || self.endpoints != previous {
+        if is_complete || self.table != previous {
             self.publish();
         }
     }
 
     /// Sum of the fingerprints of all records, for comparison with the managers' records.
     pub(crate) fn fingerprint(&self) -> u64 {
-        let prints = as_changes(&self.endpoints).map(|change| proto::fingerprint(&change));
-        prints.fold(0, u64::wrapping_add)
+        as_changes(&self.table).map(|change| proto::fingerprint(&change)).fold(0, u64::wrapping_add)
     }
 
-    pub(crate) async fn save_due(&self) {
+    pub(crate) async fn wait_until_compaction_is_due(&self) {
         match self.save_at {
             Some(at) => tokio::time::sleep_until(at).await,
             None => std::future::pending().await,
         }
     }
 
-    /// Compacts the file if it has appended changes. It is called when [`Self::save_due`] returns.
-    pub(crate) fn save(&mut self) {
+    /// Rewrites the file as one complete table, if it has appended changes.
+    pub(crate) fn compact(&mut self) {
         if self.save_at.take().is_some() {
             self.write();
         }
     }
 
     fn write(&mut self) {
-        let written = self.files.write(FILE, &encode(as_changes(&self.endpoints)));
+        let written = self.files.write(FILE, &encode(as_changes(&self.table)));
         self.can_append = written.is_ok();
         if let Err(error) = written {
             tracing::error!(%error, "failed to write network records");
@@ -126,40 +127,42 @@ impl EndpointStore {
     }
 }
 
+fn invalid_id(field: &'static str) -> impl Fn(ParseIdError) -> ConvertError {
+    move |error| ConvertError::new(field, error.to_string())
+}
+
 /// Applies a change to the table. Changes of tasks, secrets and configs are ignored.
-fn apply_change(endpoints: &mut EndpointTable, change: Change) -> Result<(), ConvertError> {
-    let invalid_id =
-        |field| move |error: types::id::ParseIdError| ConvertError::new(field, error.to_string());
+fn apply_change(table: &mut EndpointTable, change: Change) -> Result<(), ConvertError> {
     match change {
         Change::UpdateNetwork(network) => {
             let network = types::Network::try_from(network)?;
-            endpoints.networks.insert(network.id, Arc::new(network));
+            table.networks.insert(network.id, Arc::new(network));
         }
         Change::RemoveNetwork(text) => {
-            endpoints.networks.remove(&text.parse().map_err(invalid_id("remove_network"))?);
+            table.networks.remove(&text.parse().map_err(invalid_id("remove_network"))?);
         }
         Change::UpdateEndpoint(endpoint) => {
             let endpoint = types::endpoint_table::TaskEndpoint::try_from(endpoint)?;
-            endpoints.tasks.insert(endpoint.task, Arc::new(endpoint));
+            table.tasks.insert(endpoint.task, Arc::new(endpoint));
         }
         Change::RemoveEndpoint(text) => {
-            endpoints.tasks.remove(&text.parse().map_err(invalid_id("remove_endpoint"))?);
+            table.tasks.remove(&text.parse().map_err(invalid_id("remove_endpoint"))?);
         }
         Change::UpdateService(service) => {
             let service = types::endpoint_table::ServiceEndpoint::try_from(service)?;
-            endpoints.services.insert(service.service, Arc::new(service));
+            table.services.insert(service.service, Arc::new(service));
         }
         Change::RemoveService(text) => {
-            endpoints.services.remove(&text.parse().map_err(invalid_id("remove_service"))?);
+            table.services.remove(&text.parse().map_err(invalid_id("remove_service"))?);
         }
         Change::UpdatePeer(peer) => {
             let peer = types::endpoint_table::Peer::try_from(peer)?;
-            endpoints.peers.insert(peer.node, Arc::new(peer));
+            table.peers.insert(peer.node, Arc::new(peer));
         }
         Change::RemovePeer(text) => {
-            endpoints.peers.remove(&text.parse().map_err(invalid_id("remove_peer"))?);
+            table.peers.remove(&text.parse().map_err(invalid_id("remove_peer"))?);
         }
-        Change::NetworkSettings(settings) => endpoints.settings = Some(settings.try_into()?),
+        Change::NetworkSettings(settings) => table.settings = Some(settings.try_into()?),
         Change::UpdateTask(_)
         | Change::RemoveTask(_)
         | Change::UpdateSecret(_)
@@ -171,26 +174,29 @@ fn apply_change(endpoints: &mut EndpointTable, change: Change) -> Result<(), Con
 }
 
 /// The endpoint table of the previous run, in the directory for the agent's state.
-pub fn saved_endpoints(state: &Files) -> Option<EndpointTable> {
-    read(state).unwrap_or_else(|problem| {
+pub fn saved_endpoints(files: &Files) -> Option<EndpointTable> {
+    read(files).unwrap_or_else(|problem| {
         tracing::warn!(error = problem, "ignored unreadable network records");
         None
     })
 }
 
 fn read(files: &Files) -> Result<Option<EndpointTable>, String> {
-    let Some(bytes) = files.read(FILE).map_err(|error| error.to_string())? else { return Ok(None) };
-    let mut set = wire::Assignments::default();
-    let decoded = set.merge(bytes.as_slice());
-    let mut endpoints = EndpointTable::default();
-    for change in set.changes.into_iter().filter_map(|change| change.change) {
-        apply_change(&mut endpoints, change).map_err(|error| error.to_string())?;
+    let Some(bytes) = files.read(FILE).map_err(|error| error.to_string())? else {
+        return Ok(None);
+    };
+    let mut assignments = wire::Assignments::default();
+    // After an error, `merge` keeps the changes that it has read before.
+    let decoded = assignments.merge(bytes.as_slice());
+    let mut table = EndpointTable::default();
+    for change in assignments.changes.into_iter().filter_map(|change| change.change) {
+        apply_change(&mut table, change).map_err(|error| error.to_string())?;
     }
     // The settings are the last record of the complete table. If they were read, only appended
     // changes are cut off, as after a power loss or on a full disk.
     match decoded {
-        Err(error) if endpoints.settings.is_none() => Err(error.to_string()),
-        Ok(()) | Err(_) => Ok(Some(endpoints)),
+        Err(error) if table.settings.is_none() => Err(error.to_string()),
+        Ok(()) | Err(_) => Ok(Some(table)),
     }
 }
 
@@ -206,16 +212,15 @@ fn encode(changes: impl Iterator<Item = Change>) -> Vec<u8> {
 }
 
 /// The changes that build this table from an empty one. The settings come last.
-fn as_changes(endpoints: &EndpointTable) -> impl Iterator<Item = Change> {
-    let settings =
-        endpoints.settings.as_ref().map(|settings| Change::NetworkSettings(settings.into()));
-    endpoints
+fn as_changes(table: &EndpointTable) -> impl Iterator<Item = Change> {
+    let settings = table.settings.as_ref().map(|settings| Change::NetworkSettings(settings.into()));
+    table
         .networks
         .values()
-        .map(|record| Change::UpdateNetwork((&**record).into()))
-        .chain(endpoints.tasks.values().map(|record| Change::UpdateEndpoint((&**record).into())))
-        .chain(endpoints.services.values().map(|record| Change::UpdateService((&**record).into())))
-        .chain(endpoints.peers.values().map(|record| Change::UpdatePeer((&**record).into())))
+        .map(|record| Change::UpdateNetwork(record.as_ref().into()))
+        .chain(table.tasks.values().map(|record| Change::UpdateEndpoint(record.as_ref().into())))
+        .chain(table.services.values().map(|record| Change::UpdateService(record.as_ref().into())))
+        .chain(table.peers.values().map(|record| Change::UpdatePeer(record.as_ref().into())))
         .chain(settings)
 }
 

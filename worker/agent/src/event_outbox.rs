@@ -22,16 +22,13 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio_util::sync::CancellationToken;
 use types::{Event, EventKind, Timestamp};
 
-use crate::audit_backlog::{self, Backlog, Extent, NO_MANAGER, missed};
+use crate::audit_backlog::{self, Backlog, CAUSE_NO_MANAGER, Extent, loss_event};
 
-/// Time after which unconfirmed audit events are saved. The leader usually confirms them earlier,
-/// and nothing is written.
+/// Time after which unacknowledged audit events are saved. The leader usually acknowledges them
+/// earlier, and nothing is written.
 const SAVE_DELAY: Duration = Duration::from_millis(250);
 /// Maximum number of events of the backlog in a message.
 const BACKLOG_BATCH_MAX: usize = 500;
-/// The extent of a backlog without events. An extent, which is the range of its event indexes and
-/// the number of dropped events, shows whether the backlog has changed since it was saved.
-const EMPTY: Extent = (None, 0);
 
 /// The events that the leader has not received yet. Clones share them, so that a restarted agent
 /// continues where the previous one stopped.
@@ -41,10 +38,11 @@ pub struct NodeEvents {
     backlog: SharedBacklog,
     /// The directory of the agent, which only exists while the machine is in a swarm.
     dir: Option<PathBuf>,
-    /// Locked while the file is written.
-    saving: Arc<Mutex<()>>,
+    /// Locked while the backlog's file is written.
+    save_lock: Arc<Mutex<()>>,
 }
 
+/// Unlike the lock of the outbox, this one is never held across an `await`.
 type SharedBacklog = Arc<SyncMutex<Backlog>>;
 
 /// The state of sending, which one agent at a time has locked.
@@ -52,13 +50,12 @@ type SharedBacklog = Arc<SyncMutex<Backlog>>;
 pub(crate) struct Outbox {
     follower: Follower,
     backlog: SharedBacklog,
-    /// The next events of the journal, while earlier ones of the backlog are sent.
+    /// A batch from the journal that waits, because older events of the backlog must be sent first.
     held_batch: Option<Batch>,
     /// The events in the last message, until it is acknowledged.
-    sent: Vec<Event>,
+    unacknowledged: Vec<Event>,
     /// Whether the last message is on its way, so that no other one may be sent.
     awaits_ack: bool,
-    /// Number of the last message.
     sequence: u64,
 }
 
@@ -70,7 +67,7 @@ impl NodeEvents {
     }
 
     /// Creates the journal of a daemon that starts now. The audit events that the previous one has
-    /// left in the directory of the agent are sent first. Blocks.
+    /// left in the directory of the agent are sent first. It blocks on the disk.
     #[must_use]
     pub fn restore(dir: PathBuf, now: Timestamp) -> Self {
         match Backlog::restore(&dir, now) {
@@ -79,7 +76,8 @@ impl NodeEvents {
                 tracing::error!(%error, dir = %dir.display(), "failed to read unsent audit events");
                 let journal = Journal::starting_at(now);
                 let cause = format!("the node failed to read its unsent audit events: {error}");
-                journal.report(missed(EventKind::Audit, now, &cause));
+                journal.report(loss_event(EventKind::Audit, now, &cause));
+                // Nothing is saved, so that the file, which may be of a newer version, is kept.
                 Self::new(&journal)
             }
         }
@@ -92,14 +90,13 @@ impl NodeEvents {
             follower,
             backlog: backlog.clone(),
             held_batch: None,
-            sent: vec![],
+            unacknowledged: vec![],
             awaits_ack: false,
             sequence: 0,
         };
-        Self { outbox: Arc::new(Mutex::new(outbox)), backlog, dir, saving: Arc::default() }
+        Self { outbox: Arc::new(Mutex::new(outbox)), backlog, dir, save_lock: Arc::default() }
     }
 
-    /// The journal whose events are sent.
     pub fn journal(&self) -> Journal {
         self.backlog.lock().journal().clone()
     }
@@ -108,33 +105,36 @@ impl NodeEvents {
     pub async fn forget(&self) {
         let mut outbox = self.outbox.lock().await;
         let mut backlog = self.backlog.lock();
+        // Unlike `follow_all`, `follow` skips the events that the journal has already.
         outbox.follower = backlog.journal().follow();
-        backlog.forget();
+        backlog.clear();
         outbox.held_batch = None;
-        outbox.sent.clear();
+        outbox.unacknowledged.clear();
     }
 
     /// Locks the outbox for an agent. Waits until the previous agent has released it.
-    pub(crate) async fn open(&self) -> OwnedMutexGuard<Outbox> {
+    pub(crate) async fn lock_outbox(&self) -> OwnedMutexGuard<Outbox> {
         Arc::clone(&self.outbox).lock_owned().await
     }
 
-    /// Saves unconfirmed audit events until `stopping`.
+    /// Saves unacknowledged audit events until `stopping`. It polls while the backlog has events or
+    /// a save has failed, and otherwise waits for a new event. It logs repeated errors once.
     pub async fn keep_saving(self, stopping: CancellationToken) {
         let mut new_events = self.journal().follow();
-        let mut saved = None;
+        let mut saved_extent: Option<Extent> = None;
         let mut has_failed = false;
         loop {
             let this = self.clone();
-            let result = self.without_saving(blocking(move || this.save(saved))).await;
+            // This also keeps other callers of `without_saving` out while the file is written.
+            let result = self.without_saving(blocking(move || this.save(saved_extent))).await;
             if let Err(error) = &result
                 && !has_failed
             {
                 tracing::error!(%error, "failed to save unsent audit events, retrying");
             }
             has_failed = result.is_err();
-            saved = result.unwrap_or(None);
-            let is_idle = !has_failed && saved.is_none_or(|saved| saved == EMPTY);
+            saved_extent = result.unwrap_or(None);
+            let is_idle = !has_failed && saved_extent.unwrap_or_default() == Extent::default();
             let due = async {
                 if is_idle {
                     new_events.next().await;
@@ -152,22 +152,22 @@ impl NodeEvents {
     /// Runs `work` while no save is in progress. A concurrent write could, for example, make the
     /// removal of the agent's directory fail.
     pub async fn without_saving<T>(&self, work: impl Future<Output = T>) -> T {
-        let _saving = self.saving.lock().await;
+        let _guard = self.save_lock.lock().await;
         work.await
     }
 
-    /// Saves the backlog for the next daemon, after [`Self::keep_saving`] and the agent have ended.
+    /// Saves the backlog and marks it as complete, once [`Self::keep_saving`] and the agent ended.
     pub async fn close(&self) {
         let this = self.clone();
-        let closed = blocking(move || {
+        let closing = blocking(move || {
             let saved = this.save(None);
             // A failed write only matters if there are events to lose.
-            if this.backlog.lock().extent() != EMPTY {
+            if this.backlog.lock().extent() != Extent::default() {
                 saved?;
             }
             this.existing_dir().map_or(Ok(()), audit_backlog::close)
         });
-        if let Err(error) = closed.await {
+        if let Err(error) = closing.await {
             tracing::error!(%error, "failed to save unsent audit events");
         }
     }
@@ -197,22 +197,22 @@ impl Outbox {
         if self.awaits_ack {
             return std::future::pending().await;
         }
-        if self.sent.is_empty() {
-            self.sent = self.next_events().await;
+        if self.unacknowledged.is_empty() {
+            self.unacknowledged = self.next_events().await;
         }
         self.awaits_ack = true;
         self.sequence += 1;
         wire::NodeEvents {
             sequence: self.sequence,
-            events: self.sent.iter().map(Into::into).collect(),
+            events: self.unacknowledged.iter().map(Into::into).collect(),
         }
     }
 
     /// The next events in the order of their indexes: first the audit events that only the backlog
     /// has.
     async fn next_events(&mut self) -> Vec<Event> {
-        let start = self.backlog.lock().start();
-        let of_earlier_runs = self.backlog.lock().oldest_until(start, BACKLOG_BATCH_MAX);
+        let run_start = self.backlog.lock().start();
+        let of_earlier_runs = self.backlog.lock().oldest_until(run_start, BACKLOG_BATCH_MAX);
         if !of_earlier_runs.is_empty() {
             return of_earlier_runs;
         }
@@ -222,17 +222,17 @@ impl Outbox {
         };
         let Some(first) = batch.events.first() else { return vec![] };
         // The journal has dropped `batch.missed` events before `first`. The backlog may have some.
-        let before = first.index.previous();
+        let last_dropped = first.index.previous();
         let time = first.time;
-        let displaced = self.backlog.lock().oldest_until(before, BACKLOG_BATCH_MAX);
-        if !displaced.is_empty() {
-            batch.missed = batch.missed.saturating_sub(displaced.len() as u64);
+        let only_in_backlog = self.backlog.lock().oldest_until(last_dropped, BACKLOG_BATCH_MAX);
+        if !only_in_backlog.is_empty() {
+            batch.missed = batch.missed.saturating_sub(only_in_backlog.len() as u64);
             self.held_batch = Some(batch);
-            return displaced;
+            return only_in_backlog;
         }
         let missed_event = (batch.missed > 0).then(|| Event {
-            index: before,
-            ..missed(EventKind::Daemon, time, NO_MANAGER).with("events", batch.missed)
+            index: last_dropped,
+            ..loss_event(EventKind::Daemon, time, CAUSE_NO_MANAGER).with("events", batch.missed)
         });
         let events = batch.events.iter().map(|event| Event::clone(event));
         missed_event.into_iter().chain(events).collect()
@@ -242,12 +242,12 @@ impl Outbox {
     pub(crate) fn acknowledge(&mut self, sequence: u64) {
         if sequence == self.sequence && self.awaits_ack {
             self.awaits_ack = false;
-            self.backlog.lock().confirm(&std::mem::take(&mut self.sent));
+            self.backlog.lock().acknowledge(&std::mem::take(&mut self.unacknowledged));
         }
     }
 
-    /// The session has ended: unacknowledged events are sent again.
-    pub(crate) fn resend(&mut self) {
+    /// Prepares for a new session, in which the unacknowledged events are sent again.
+    pub(crate) fn begin_session(&mut self) {
         self.awaits_ack = false;
     }
 }

@@ -91,7 +91,6 @@ impl Files {
         }
     }
 
-    /// Removes a file if it exists.
     pub(crate) fn remove(&self, name: &str) -> io::Result<()> {
         match &self.0 {
             Storage::Directory(path) => files::remove(&path.join(name)),

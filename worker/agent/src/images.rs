@@ -16,16 +16,16 @@ use types::{NodeId, TaskId};
 
 use crate::NodeNotice;
 
-/// Maximum number of queued requests.
 const REQUESTS_MAX: usize = 256;
-/// Time limit for a response. Without managers, a node downloads from the registry.
+/// Time limit for a response. After it, as without managers, a node downloads from the registry.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The executor's end of the channel, which sends requests to the session.
+/// The executor's end of the channel: [`ImageSources`] that send their requests to the session.
 #[derive(Clone)]
 pub(crate) struct SessionSources {
     requests: mpsc::Sender<Request>,
     contents: Contents,
+    /// The leader's latest settings for this node, which include the trusted keys.
     notices: watch::Receiver<Option<NodeNotice>>,
 }
 
@@ -38,8 +38,14 @@ enum Request {
 
 /// The session's end of the channel: queued requests, and sent ones that wait for a response.
 pub(crate) struct ImageRequests {
-    requests: mpsc::Receiver<Request>,
-    waiting: BTreeMap<TaskId, (wire::ImageRequest, oneshot::Sender<wire::ImageSource>)>,
+    receiver: mpsc::Receiver<Request>,
+    /// A task has at most one request, so a new one replaces the last.
+    waiting: BTreeMap<TaskId, SentRequest>,
+}
+
+struct SentRequest {
+    message: wire::ImageRequest,
+    reply: oneshot::Sender<wire::ImageSource>,
 }
 
 /// Creates both ends. `contents` has the node's key, which decrypts credentials for registries.
@@ -47,14 +53,13 @@ pub(crate) fn channel(
     contents: Contents,
     notices: watch::Receiver<Option<NodeNotice>>,
 ) -> (SessionSources, ImageRequests) {
-    let (sender, requests) = mpsc::channel(REQUESTS_MAX);
+    let (sender, receiver) = mpsc::channel(REQUESTS_MAX);
     let sources = SessionSources { requests: sender, contents, notices };
-    let requests = ImageRequests { requests, waiting: BTreeMap::new() };
-    (sources, requests)
+    (sources, ImageRequests { receiver, waiting: BTreeMap::new() })
 }
 
 /// Decodes the images that the managers want on this node. Skips invalid entries.
-pub(crate) fn copies(copies: &[wire::ImageCopy]) -> Vec<ImageCopy> {
+pub(crate) fn decode_copies(copies: &[wire::ImageCopy]) -> Vec<ImageCopy> {
     let valid = copies.iter().filter_map(|copy| {
         Some(ImageCopy { name: copy.name.parse().ok()?, sources: decode_holders(&copy.sources) })
     });
@@ -87,6 +92,7 @@ impl ImageSources for SessionSources {
             unused_images: images.iter().map(Into::into).collect(),
             ..wire::ImageRequest::default()
         };
+        // Without a response, the list is empty and no image is removed.
         let response = self.request(task, request).await.unwrap_or_default();
         response.removable_images.into_iter().map(|position| position as usize).collect()
     }
@@ -98,20 +104,19 @@ impl ImageSources for SessionSources {
 
     async fn trusted_keys(&self) -> Vec<TrustedKey> {
         let mut notices = self.notices.clone();
-        let keys = match notices.wait_for(Option::is_some).await {
-            Ok(notice) => notice.as_ref().map(|notice| notice.trusted_keys.clone()),
-            Err(_) => None,
-        };
-        match keys {
-            Some(keys) => keys,
-            // The node is stopping. This never returns, because an empty list permits all images.
-            None => std::future::pending().await,
+        if let Ok(latest) = notices.wait_for(Option::is_some).await
+            && let Some(notice) = latest.as_ref()
+        {
+            return notice.trusted_keys.clone();
         }
+        // The node is stopping. This never returns, because an empty list permits all images.
+        std::future::pending().await
     }
 
     async fn signature_sources(&self, task: TaskId) -> SignatureSources {
         let request =
             wire::ImageRequest { needs_signatures: true, ..wire::ImageRequest::default() };
+        // Without a response, only the registry remains, and without credentials.
         let response = self.request(task, request).await.unwrap_or_default();
         SignatureSources {
             nodes: decode_holders(&response.holders),
@@ -129,14 +134,14 @@ impl SessionSources {
     ) -> Option<wire::ImageSource> {
         let (reply, response) = oneshot::channel();
         let message = wire::ImageRequest { task_id: task.to_string(), ..request };
-        let request = Request::Query { message, task, reply };
         let exchange = async {
-            self.requests.send(request).await.ok()?;
+            self.requests.send(Request::Query { message, task, reply }).await.ok()?;
             response.await.ok()
         };
         tokio::time::timeout(RESPONSE_TIMEOUT, exchange).await.ok()?
     }
 
+    /// Decodes a response. One that names no valid node selects the registry.
     fn decode_source(&self, task: TaskId, source: wire::ImageSource) -> ImageSource {
         if let (Ok(id), Ok(addr)) = (source.node_id.parse(), source.addr.parse()) {
             return ImageSource::Node { id, addr };
@@ -159,11 +164,11 @@ impl SessionSources {
 impl ImageRequests {
     /// Waits for the next message to the managers. Cancel safe.
     pub(crate) async fn next(&mut self) -> wire::ImageRequest {
-        match self.requests.recv().await {
+        match self.receiver.recv().await {
             Some(Request::Query { message, task, reply }) => {
                 // Removes the requests whose caller has given up.
-                self.waiting.retain(|_, (_, reply)| !reply.is_closed());
-                self.waiting.insert(task, (message.clone(), reply));
+                self.waiting.retain(|_, sent| !sent.reply.is_closed());
+                self.waiting.insert(task, SentRequest { message: message.clone(), reply });
                 message
             }
             Some(Request::Abandon(task)) => wire::ImageRequest {
@@ -178,13 +183,13 @@ impl ImageRequests {
 
     /// The requests that have no response yet, which a new session sends again.
     pub(crate) fn waiting(&self) -> Vec<wire::ImageRequest> {
-        self.waiting.values().map(|(message, _)| message.clone()).collect()
+        self.waiting.values().map(|sent| sent.message.clone()).collect()
     }
 
     /// Passes a response to its caller.
     pub(crate) fn respond(&mut self, source: wire::ImageSource) {
         let task = source.task_id.parse::<TaskId>().ok();
-        if let Some((_, reply)) = task.and_then(|task| self.waiting.remove(&task)) {
+        if let Some(SentRequest { reply, .. }) = task.and_then(|task| self.waiting.remove(&task)) {
             // The caller may have given up.
             drop(reply.send(source));
         }
@@ -218,7 +223,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn without_managers_the_registry_is_the_source() {
+    async fn requests_without_managers_have_safe_results() {
         let (sources, _requests) = channel(Contents::new(), watch::channel(None).1);
         let failed = BTreeSet::new();
         let source = sources.select(TaskId::from_number(7), &failed);

@@ -29,17 +29,15 @@ use types::{System, Timestamp};
 
 use crate::{DialError, ManagerDialer};
 
-/// Time limit for the response of a manager.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// After a lost session a new leader usually appears soon. During this time the managers are
 /// contacted in quick succession.
 const QUICK_PHASE: Duration = Duration::from_secs(5);
 /// Mean delay between two attempts during this time.
 const QUICK_DELAY: Duration = Duration::from_millis(40);
-/// Limits of the mean delay, which doubles with each turn after [`QUICK_PHASE`]. All managers are
-/// then contacted at once, so this is also the delay between two attempts to reach the same
-/// manager. It must stay below [`proto::SESSION_RETRY_MAX`], the time that a new leader waits.
+/// First mean delay after [`QUICK_PHASE`]. It doubles each time that all managers are contacted.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
+/// It must stay below [`proto::SESSION_RETRY_MAX`], for which a new leader waits for all agents.
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of messages that wait for the connection.
 const OUTGOING_MAX: usize = 16;
@@ -56,7 +54,6 @@ pub(crate) struct Established {
     pub(crate) started: wire::SessionStarted,
 }
 
-/// Reason for a failed attempt.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
     #[error("it is not the leader")]
@@ -73,8 +70,8 @@ enum Failure {
     Timeout,
 }
 
-/// Contacts managers until one accepts a session. Cancel safe. `recovered_at` is the time of the
-/// last recovery, in which one manager replaced all others. Managers that lack it are skipped.
+/// Contacts managers until one accepts a session. Cancel safe. A manager is refused if its state is
+/// older than `recovered_at`, the last recovery (zero if none), in which one replaced all others.
 pub(crate) async fn search(
     dialer: &Arc<dyn ManagerDialer>,
     addrs: &[String],
@@ -84,22 +81,13 @@ pub(crate) async fn search(
 ) -> Established {
     let began = Instant::now();
     let mut attempts: JoinSet<(String, Result<Established, Failure>)> = JoinSet::new();
-    let mut in_progress = BTreeSet::new();
+    let mut addrs_in_progress = BTreeSet::new();
     let mut turn = 0;
     let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
-    let start = |addr: &str, in_progress: &mut BTreeSet<String>, attempts: &mut JoinSet<_>| {
-        if in_progress.insert(addr.to_owned()) {
-            attempts.spawn(attempt(
-                dialer.clone(),
-                addr.to_owned(),
-                register.clone(),
-                recovered_at,
-            ));
-        }
-    };
+    let attempt_at = |addr: String| attempt(dialer.clone(), addr, register.clone(), recovered_at);
     loop {
-        // At first, one manager is contacted in each turn. After each has had its turn and
-        // `QUICK_PHASE` has passed, all are contacted at once.
+        // At first, one manager is contacted in each turn. From the turn of the last one, and once
+        // `QUICK_PHASE` has passed, all are contacted at once. An empty list has no turns to take.
         let is_quick = turn + 1 < addrs.len() || began.elapsed() < QUICK_PHASE;
         let due = if is_quick && !addrs.is_empty() {
             std::slice::from_ref(&addrs[turn % addrs.len()])
@@ -107,15 +95,18 @@ pub(crate) async fn search(
             addrs
         };
         for addr in due {
-            start(addr, &mut in_progress, &mut attempts);
+            if addrs_in_progress.insert(addr.clone()) {
+                attempts.spawn(attempt_at(addr.clone()));
+            }
         }
         turn += 1;
         let random = system.random_u32();
-        let pause = tokio::time::sleep(if is_quick {
+        let delay = if is_quick {
             failure::jittered(QUICK_DELAY, random)
         } else {
             backoff.next_delay(random)
-        });
+        };
+        let pause = tokio::time::sleep(delay);
         tokio::pin!(pause);
         loop {
             let ended = tokio::select! {
@@ -123,13 +114,16 @@ pub(crate) async fn search(
                 Some(ended) = attempts.join_next() => ended,
             };
             let Some((addr, result)) = joined(ended) else { continue };
-            in_progress.remove(&addr);
+            addrs_in_progress.remove(&addr);
             match result {
                 Ok(session) => return session,
+                // A manager that names itself as the leader would be contacted in a tight loop.
                 Err(Failure::NotLeader { leader: Some(leader) }) if leader != addr => {
-                    start(&leader, &mut in_progress, &mut attempts);
+                    if addrs_in_progress.insert(leader.clone()) {
+                        attempts.spawn(attempt_at(leader));
+                    }
                 }
-                Err(failure) => log_failure(&addr, &failure, is_quick),
+                Err(reason) => log_failure(&addr, &reason, is_quick),
             }
         }
     }
@@ -150,8 +144,8 @@ async fn attempt(
     register: wire::Register,
     recovered_at: Timestamp,
 ) -> (String, Result<Established, Failure>) {
-    let open = open(&*dialer, &addr, register, recovered_at);
-    let result = tokio::time::timeout(ATTEMPT_TIMEOUT, open).await;
+    let opening = open(&*dialer, &addr, register, recovered_at);
+    let result = tokio::time::timeout(ATTEMPT_TIMEOUT, opening).await;
     (addr, result.unwrap_or(Err(Failure::Timeout)))
 }
 

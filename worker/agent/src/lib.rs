@@ -3,11 +3,14 @@
 //! - [`Agent::run`] finds the leader ([`leader_discovery`]) and keeps a session with it
 //!   ([`session`]), which receives assignments and sends statuses and heartbeats.
 //! - A [`task_runner`] per task advances it through its states. It receives the desired state
-//!   through a `watch` and reports statuses to the [`outbox`], which keeps the latest status of
-//!   each task until a manager has stored it. Task runners do not depend on a session.
+//!   through a watch channel and reports statuses to the [`outbox`], which keeps the latest status
+//!   of each task until a manager has stored it. Task runners do not depend on a session.
 //! - Files keep the tasks ([`task_records`]) and the addresses on the cluster's networks
 //!   ([`endpoint_store`]) across a restart.
-//! - During a session, [`logs`] sends the output of containers to which users have subscribed.
+//! - A session also carries container output ([`logs`]), CPU usage ([`load`]), events
+//!   ([`event_outbox`], [`audit_backlog`]), settings ([`notice`]), addresses of local containers
+//!   ([`attaching`]) and [`permissions`] for requests such as `exec`.
+//! - Without a session, the node learns of new managers through an [`announcement`].
 //!
 //! Containers keep running when the agent stops. The panic of a task runner only restarts this
 //! runner; any other panic ends the agent, and the caller of [`Agent::run`] starts a new one.

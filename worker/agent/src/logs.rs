@@ -1,6 +1,11 @@
 //! Publishes container logs to the leader's log broker: existing lines in the order of time, then
 //! new ones as they arrive. For flow control, the broker grants each subscription credit in bytes,
 //! which its lines use up.
+//!
+//! ```text
+//! broker -> agent    Open(selector, options, credit), later Credit(bytes) and Close
+//! agent  -> broker   tail_length (with a tail), lines, then done, or caught_up and new lines
+//! ```
 
 mod history;
 mod tail;
@@ -20,7 +25,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use types::logs::{LogLine, LogOptions, LogSelector, TaskLogLine};
-use types::{NodeId, TaskState, Timestamp};
+use types::{NodeId, TaskState, TaskStatus, Timestamp};
 
 use crate::tasks::{LogSource, Tasks};
 use history::{History, TaskLog};
@@ -48,33 +53,34 @@ async fn serve_stream(
     tasks: &Tasks,
     node_id: NodeId,
 ) -> Result<(), tonic::Status> {
-    let (outgoing, queue) = mpsc::channel(OUTGOING_MAX);
+    let (outgoing, outgoing_receiver) = mpsc::channel(OUTGOING_MAX);
     let client = LogBrokerClient::new(channel);
-    let mut incoming = client.publish(ReceiverStream::new(queue)).await?;
-    let mut running = JoinSet::new();
+    let mut incoming = client.publish(ReceiverStream::new(outgoing_receiver)).await?;
+    let mut publications = JoinSet::new();
     let mut subscriptions: BTreeMap<String, (AbortHandle, Arc<Semaphore>)> = BTreeMap::new();
     loop {
-        let message = tokio::select! {
-            message = incoming.message() => message?,
-            Some(ended) = running.join_next() => {
+        let received = tokio::select! {
+            result = incoming.message() => result?,
+            Some(ended) = publications.join_next() => {
+                // An aborted publication has no result, and was removed by its `Close`.
                 if let Some(id) = joined(ended) {
                     subscriptions.remove::<String>(&id);
                 }
                 continue;
             }
         };
-        let Some(message) = message else { return Ok(()) };
-        match message.message {
+        let Some(wire::BrokerMessage { message }) = received else { return Ok(()) };
+        match message {
             Some(Message::Open(subscription)) => {
                 let id = subscription.id.clone();
-                let credit = Arc::new(Semaphore::new(permits(subscription.credit)));
+                let credit = Arc::new(Semaphore::new(permits_for(subscription.credit)));
                 let publication = Publication {
                     id: id.clone(),
                     node_id,
                     outgoing: outgoing.clone(),
                     credit: credit.clone(),
                 };
-                let handle = running.spawn(publication.run(subscription, tasks.clone()));
+                let handle = publications.spawn(publication.run(subscription, tasks.clone()));
                 subscriptions.insert(id, (handle, credit));
             }
             Some(Message::Close(id)) => {
@@ -82,18 +88,23 @@ async fn serve_stream(
                     handle.abort();
                 }
             }
-            Some(Message::Credit(more)) => {
-                if let Some((_, credit)) = subscriptions.get(&more.subscription_id) {
+            Some(Message::Credit(grant)) => {
+                if let Some((_, credit)) = subscriptions.get(&grant.subscription_id) {
                     let room = Semaphore::MAX_PERMITS - credit.available_permits();
-                    credit.add_permits(permits(more.bytes).min(room));
+                    credit.add_permits(permits_for(grant.bytes).min(room));
                 }
             }
+            // A message that only a newer broker knows.
             None => {}
         }
     }
 }
 
-fn permits(bytes: u64) -> usize {
+fn has_started(status: &TaskStatus) -> bool {
+    status.state >= TaskState::Starting
+}
+
+fn permits_for(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS)
 }
 
@@ -112,18 +123,18 @@ impl Publication {
     async fn run(self, subscription: wire::Subscription, tasks: Tasks) -> String {
         let options = LogOptions::from(subscription.options.unwrap_or_default());
         let selector = LogSelector::from(subscription.selector.unwrap_or_default());
+        // The signal for new tasks is reset before the tasks are listed, so that none is missed.
         let mut added = tasks.added();
         added.mark_unchanged();
-        let sources = tasks.sources(&selector, self.node_id);
+        let sources = tasks.log_sources(&selector, self.node_id);
         let mut seen: BTreeSet<_> = sources.iter().map(|source| source.task.id).collect();
         // With `follow`, tasks that have not started, and so have no logs yet, are read later.
-        let is_read_now = |source: &LogSource| {
-            !options.follow || source.observed.borrow().state >= TaskState::Starting
-        };
+        let is_read_now =
+            |source: &LogSource| !options.follow || has_started(&source.observed.borrow());
         let (read_now, unstarted): (Vec<_>, Vec<_>) = sources.into_iter().partition(is_read_now);
         let (logs, problems) = self.publish_history(read_now, options, tasks.now()).await;
         if options.follow {
-            let caught_up = wire::PublishMessage { caught_up: true, ..self.message() };
+            let caught_up = wire::PublishMessage { caught_up: true, ..self.empty_message() };
             self.send(caught_up).await;
             let mut readers = JoinSet::new();
             for log in logs {
@@ -140,12 +151,13 @@ impl Publication {
                     result = added.changed() => if result.is_err() { break },
                     Some(ended) = readers.join_next() => drop(joined(ended)),
                 }
-                new_sources = tasks.sources(&selector, self.node_id);
+                new_sources = tasks.log_sources(&selector, self.node_id);
                 new_sources.retain(|source| seen.insert(source.task.id));
             }
         }
+        // The error is empty without problems. With `follow`, the broker closes before this point.
         let error = problems.into_iter().collect::<Vec<_>>().join("; ");
-        self.send(wire::PublishMessage { done: true, error, ..self.message() }).await;
+        self.send(wire::PublishMessage { done: true, error, ..self.empty_message() }).await;
         self.id
     }
 
@@ -159,7 +171,7 @@ impl Publication {
     ) -> (Vec<TaskLog>, BTreeSet<String>) {
         let mut history = History::open(sources, options, opened_at).await;
         if let Some(length) = history.tail_length() {
-            let message = wire::PublishMessage { tail_length: length, ..self.message() };
+            let message = wire::PublishMessage { tail_length: length, ..self.empty_message() };
             self.send(message).await;
         }
         let mut lines = LineBuffer::new(self);
@@ -172,14 +184,14 @@ impl Publication {
 
     /// Publishes the logs of a task that had not started yet.
     async fn follow_new(&self, mut source: LogSource, options: LogOptions) {
-        let has_started = |status: &types::TaskStatus| status.state >= TaskState::Starting;
-        // An error means that the task was removed.
+        // The wait fails if the task was removed. Its log is then empty, and ends at once.
         drop(source.observed.wait_for(has_started).await);
+        // All its lines are new, so the tail does not limit them.
         let stream = source.controller.logs(LogOptions { tail: None, ..options });
         self.follow(TaskLog { source, stream: Some(stream), lines: VecDeque::new() }).await;
     }
 
-    /// Publishes new lines of a task until its log ends.
+    /// Publishes new lines of a task until its log ends, or fails to be read.
     async fn follow(&self, log: TaskLog) {
         let mut lines = LineBuffer::new(self);
         for line in log.lines {
@@ -199,12 +211,8 @@ impl Publication {
     async fn take_credit(&self, mut cost: usize) {
         while cost > 0 {
             let part = cost.min(MESSAGE_COST_MAX);
-            let permits = u32::try_from(part).unwrap_or(u32::MAX);
-            match self.credit.acquire_many(permits).await {
-                Ok(paid) => paid.forget(),
-                // The semaphore is never closed.
-                Err(_) => return,
-            }
+            let permits = u32::try_from(part).expect("`MESSAGE_COST_MAX` fits");
+            self.credit.acquire_many(permits).await.expect("credit is never closed").forget();
             cost -= part;
         }
     }
@@ -214,12 +222,12 @@ impl Publication {
         drop(self.outgoing.send(message).await);
     }
 
-    fn message(&self) -> wire::PublishMessage {
+    fn empty_message(&self) -> wire::PublishMessage {
         wire::PublishMessage { subscription_id: self.id.clone(), ..Default::default() }
     }
 }
 
-/// Collects lines in a message, and sends it when it would cost more than [`MESSAGE_COST_MAX`].
+/// Collects lines in a message, and sends it before it would cost more than [`MESSAGE_COST_MAX`].
 struct LineBuffer<'a> {
     publication: &'a Publication,
     message: wire::PublishMessage,
@@ -228,7 +236,7 @@ struct LineBuffer<'a> {
 
 impl<'a> LineBuffer<'a> {
     fn new(publication: &'a Publication) -> Self {
-        Self { publication, message: publication.message(), cost: 0 }
+        Self { publication, message: publication.empty_message(), cost: 0 }
     }
 
     async fn add(&mut self, source: &LogSource, line: LogLine) {
@@ -250,7 +258,7 @@ impl<'a> LineBuffer<'a> {
         if self.message.lines.is_empty() {
             return;
         }
-        let message = std::mem::replace(&mut self.message, self.publication.message());
+        let message = std::mem::replace(&mut self.message, self.publication.empty_message());
         self.publication.take_credit(std::mem::take(&mut self.cost)).await;
         self.publication.send(message).await;
     }

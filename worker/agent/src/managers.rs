@@ -1,6 +1,5 @@
 //! The addresses at which the agent searches for the leader, in the order of preference.
 
-/// Maximum number of known addresses.
 const ADDRS_MAX: usize = 64;
 
 /// Known managers, in the order in which they are tried.
@@ -19,26 +18,24 @@ impl Managers {
         &self.addrs
     }
 
-    /// Replaces the list with the one from a manager. An empty list is ignored.
-    pub(crate) fn replace(&mut self, addrs: &[String]) {
-        let is_listed = |addr: &String| addrs.contains(addr);
-        let is_unchanged = addrs.len() == self.addrs.len() && self.addrs.iter().all(is_listed);
-        if addrs.is_empty() || is_unchanged {
+    /// Adopts the list from a manager, unless it is empty, which would leave none to connect to.
+    pub(crate) fn replace(&mut self, listed: &[String]) {
+        if listed.is_empty() {
             return;
         }
         // Known addresses keep their order.
-        let kept = self.addrs.iter().filter(|addr| is_listed(addr));
-        self.addrs = normalized(kept.chain(addrs).cloned());
+        let kept = self.addrs.iter().filter(|addr| listed.contains(addr));
+        self.addrs = normalized(kept.chain(listed).cloned());
     }
 
     /// Adds addresses, to be tried first. Known ones among them move to the front.
-    pub(crate) fn add<'a>(&mut self, addrs: impl Iterator<Item = &'a String>) {
+    pub(crate) fn prefer<'a>(&mut self, addrs: impl Iterator<Item = &'a String>) {
         let known = std::mem::take(&mut self.addrs);
         self.addrs = normalized(addrs.cloned().chain(known));
     }
 
     /// Moves an address to the end after its session was lost.
-    pub(crate) fn demote(&mut self, addr: &str) {
+    pub(crate) fn try_last(&mut self, addr: &str) {
         // The sort is stable, and `false` comes before `true`.
         self.addrs.sort_by_key(|known| known == addr);
     }
@@ -64,16 +61,16 @@ mod tests {
     }
 
     #[test]
-    fn known_managers_keep_their_order() {
+    fn addresses_are_unique_and_in_the_order_of_preference() {
         let mut managers = Managers::new(list("a:1 a:1"));
         assert_eq!(managers.addrs(), list("a:1"));
         managers.replace(&[]);
         assert_eq!(managers.addrs(), list("a:1"), "an empty list is ignored");
         managers.replace(&list("c:1 a:1 b:1"));
         assert_eq!(managers.addrs(), list("a:1 c:1 b:1"));
-        managers.demote("a:1");
+        managers.try_last("a:1");
         assert_eq!(managers.addrs(), list("c:1 b:1 a:1"));
-        managers.add(list("e:1 b:1").iter());
+        managers.prefer(list("e:1 b:1").iter());
         assert_eq!(managers.addrs(), list("e:1 b:1 c:1 a:1"));
     }
 }

@@ -11,7 +11,7 @@ use types::volume_move::MoveOrder;
 /// The settings and orders of the cluster for one node, apart from its assignments.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NodeNotice {
-    /// The node as the managers see it. After a change of role, its certificate has the old one.
+    /// The node as the managers see it. Its role can differ from its certificate's until renewal.
     pub node: Arc<Node>,
     /// `host:port` of each manager.
     pub managers: Vec<String>,
@@ -29,6 +29,7 @@ impl TryFrom<wire::NodeNotice> for NodeNotice {
     type Error = ConvertError;
 
     fn try_from(notice: wire::NodeNotice) -> Result<Self, ConvertError> {
+        // A missing node becomes an empty message, whose conversion fails below.
         let node = notice.node.unwrap_or_default();
         let trusted_keys = notice.trusted_keys.into_iter().map(TryInto::try_into);
         let volume_moves = notice.volume_moves.into_iter().map(TryInto::try_into);

@@ -1,4 +1,4 @@
-//! Options of the agent.
+//! The files, connections and channels that the daemon passes to the agent.
 
 use std::sync::Arc;
 
@@ -10,7 +10,6 @@ use types::{Activity, NodeId, System};
 
 use crate::{Announcement, ContainerPermissions, Files, NodeEvents, NodeNotice};
 
-/// Options of an agent.
 pub struct Options {
     pub node_id: NodeId,
     /// Keeps the known networks and addresses, so that they work without managers after a reboot.
@@ -18,16 +17,17 @@ pub struct Options {
     /// Keeps one file for each assigned task. On a tmpfs, because tasks contain secrets.
     pub records: Files,
     pub dialer: Arc<dyn ManagerDialer>,
-    /// `host:port` of known managers. The caller saves them from `notices` for the next start.
+    /// `host:port` of known managers. The caller stores those in `notices` for the next start.
     pub managers: Vec<String>,
-    /// The addresses that managers have last sent to this node, and the time of the last recovery,
-    /// in which one manager replaced all others. The agent records later recoveries in it.
+    /// The managers that have contacted this node while it had no session, and the time of the last
+    /// recovery, in which one manager replaced all others. The agent reads it to find the leader,
+    /// and updates it if a leader reports a later recovery.
     pub announcements: watch::Sender<Announcement>,
     pub executor: Arc<dyn Executor>,
     pub networks: Arc<dyn NodeNetworks>,
     /// Receives the latest settings for this node from the managers, such as their addresses.
     pub notices: watch::Sender<Option<NodeNotice>>,
-    /// Receives the permissions for requests that managers send to containers of this node.
+    /// Receives the leader's permissions for requests to containers of this node, such as `exec`.
     pub permissions: ContainerPermissions,
     /// Events of this node for the leader.
     pub events: NodeEvents,
@@ -44,15 +44,14 @@ pub struct Options {
 /// Connects to managers with the node's identity.
 #[boxed::future]
 pub trait ManagerDialer: Send + Sync + 'static {
-    /// Opens a channel to the manager at `addr`. Broken channels are opened again.
+    /// Opens a channel to the manager at `addr`. The agent calls it again for each new session.
     async fn dial(&self, addr: &str) -> Result<Channel, DialError>;
 
-    /// The local addresses from which this node can connect. Behind a load balancer, managers see a
-    /// source address that is not among them.
+    /// The local addresses from which this node can connect; empty if unknown. The agent reports
+    /// them, because behind a load balancer, managers see a source address that is not among them.
     fn own_addresses(&self) -> Vec<std::net::IpAddr> {
         Vec::new()
     }
 }
 
-/// Error of a connection attempt.
 pub type DialError = Box<dyn std::error::Error + Send + Sync>;

@@ -6,7 +6,6 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use types::{TaskId, TaskStatus};
 
-/// Maximum number of reports in a batch.
 pub(crate) const BATCH_REPORTS_MAX: usize = 1024;
 
 /// Shared by the task runners and the session.
@@ -19,18 +18,18 @@ pub(crate) struct Outbox {
 impl Outbox {
     /// Queues the latest status of a task, replacing an earlier one.
     pub(crate) fn put(&self, task: TaskId, status: TaskStatus) {
-        self.with_queue(|queue| queue.pending.insert(task, status));
+        self.queue.lock().pending.insert(task, status);
         self.wake.notify_one();
     }
 
     pub(crate) fn forget(&self, task: TaskId) {
-        self.with_queue(|queue| queue.pending.remove(&task));
+        self.queue.lock().pending.remove(&task);
     }
 
     /// Returns the next batch after the previous one was acknowledged. Cancel safe.
     pub(crate) async fn next(&self) -> Batch {
         loop {
-            if let Some(batch) = self.with_queue(Queue::take) {
+            if let Some(batch) = self.queue.lock().take() {
                 return batch;
             }
             self.wake.notified().await;
@@ -39,18 +38,14 @@ impl Outbox {
 
     /// Records that the managers have stored this batch, so that the next one can be sent.
     pub(crate) fn acknowledge(&self, sequence: u64) {
-        self.with_queue(|queue| queue.acknowledge(sequence));
+        self.queue.lock().acknowledge(sequence);
         self.wake.notify_one();
     }
 
     /// Queues the unacknowledged statuses again for a new session, unless newer ones exist.
     pub(crate) fn resend(&self) {
-        self.with_queue(Queue::resend);
+        self.queue.lock().resend();
         self.wake.notify_one();
-    }
-
-    fn with_queue<T>(&self, act: impl FnOnce(&mut Queue) -> T) -> T {
-        act(&mut self.queue.lock())
     }
 }
 
@@ -59,7 +54,6 @@ impl Outbox {
 pub(crate) struct Batch {
     /// Number that the acknowledgment contains.
     pub(crate) sequence: u64,
-    /// One status per task.
     pub(crate) reports: Vec<(TaskId, TaskStatus)>,
 }
 

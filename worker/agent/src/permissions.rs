@@ -1,6 +1,8 @@
 //! Permissions of the leader for requests that managers send to containers of this node.
 //!
-//! The requesting manager's certificate is not enough: it stays valid after a demotion to worker.
+//! A manager's certificate is not enough: it stays valid after a demotion to worker. So the manager
+//! requests a permission, which the leader sends to the node through its session. The manager
+//! presents the ID of that permission with its request, which consumes it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,8 +17,8 @@ use types::{ContainerRequest, NodeId};
 /// How long a request waits for its permission, which the leader sends at the same time.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 /// Time after which an unused permission expires.
-const LIFE_MAX: Duration = Duration::from_secs(30);
-/// Maximum number of unused permissions.
+const LIFETIME: Duration = Duration::from_secs(30);
+/// Maximum number of unused permissions. Further ones are dropped, so their requests are refused.
 const PERMISSIONS_MAX: usize = 1000;
 
 /// Unused permissions, by their ID. Clones share all of them.
@@ -32,49 +34,49 @@ struct Permission {
     received_at: Instant,
 }
 
+impl Permission {
+    fn has_expired(&self) -> bool {
+        self.received_at.elapsed() >= LIFETIME
+    }
+}
+
 impl ContainerPermissions {
-    /// Adds a permission of the leader.
     pub(crate) fn add(&self, message: wire::ContainerPermission) {
         let request = message.request.map(ContainerRequest::try_from);
         let (Ok(manager), Some(Ok(request))) = (message.manager_id.parse(), request) else {
             tracing::warn!("received an invalid permission for a request to a container");
             return;
         };
-        let received_at = Instant::now();
-        self.with_unused(|unused| {
-            unused.retain(|_, permission| permission.received_at.elapsed() < LIFE_MAX);
-            if unused.len() < PERMISSIONS_MAX {
-                let permission = Permission { manager, request, received_at };
-                unused.insert(message.id, permission);
-            }
-        });
+        let mut unused = self.unused.lock();
+        unused.retain(|_, permission| !permission.has_expired());
+        if unused.len() < PERMISSIONS_MAX {
+            unused.insert(message.id, Permission { manager, request, received_at: Instant::now() });
+        }
+        drop(unused);
         self.changed.notify_waiters();
     }
 
-    /// Consumes the permission `id`, and returns the request that it permits. Waits up to five
-    /// seconds, because it can arrive after the request. `None` if it does not arrive, has expired,
-    /// or is for another manager or RPC method.
+    /// Consumes the permission `id`, and returns the request that it permits. Waits up to
+    /// `WAIT_MAX`, because it can arrive after the request. `None` if it does not arrive, has
+    /// expired, or is for another manager or RPC method.
     pub async fn take(&self, id: &str, manager: NodeId, method: &str) -> Option<ContainerRequest> {
         let arrived = async {
             loop {
                 let changed = self.changed.notified();
                 tokio::pin!(changed);
+                // This precedes the lookup, so that a permission that arrives in between wakes it.
                 changed.as_mut().enable();
-                if let Some(permission) = self.with_unused(|unused| unused.remove(id)) {
+                if let Some(permission) = self.unused.lock().remove(id) {
                     return permission;
                 }
                 changed.await;
             }
         };
         let permission = tokio::time::timeout(WAIT_MAX, arrived).await.ok()?;
-        let is_valid = permission.received_at.elapsed() < LIFE_MAX
+        let is_valid = !permission.has_expired()
             && permission.manager == manager
             && permission.request.method == method;
         is_valid.then_some(permission.request)
-    }
-
-    fn with_unused<T>(&self, act: impl FnOnce(&mut BTreeMap<String, Permission>) -> T) -> T {
-        act(&mut self.unused.lock())
     }
 }
 
@@ -99,7 +101,7 @@ mod tests {
             (manager, "Exec", Duration::ZERO, true),
             (other, "Exec", Duration::ZERO, false),
             (manager, "Attach", Duration::ZERO, false),
-            (manager, "Exec", LIFE_MAX, false),
+            (manager, "Exec", LIFETIME, false),
         ] {
             permissions.add(permission("a"));
             tokio::time::advance(age).await;
@@ -118,8 +120,8 @@ mod tests {
             tokio::time::sleep(WAIT_MAX / 2).await;
             permissions.add(permission("a"));
         };
-        let taken = permissions.take("a", NodeId::from_number(1), "Exec");
-        let (taken, ()) = tokio::join!(taken, arrive);
+        let taking = permissions.take("a", NodeId::from_number(1), "Exec");
+        let (taken, ()) = tokio::join!(taking, arrive);
         assert!(taken.is_some());
     }
 
@@ -129,9 +131,9 @@ mod tests {
         for number in 0..2 * PERMISSIONS_MAX {
             permissions.add(permission(&number.to_string()));
         }
-        assert_eq!(permissions.with_unused(|unused| unused.len()), PERMISSIONS_MAX);
-        tokio::time::advance(LIFE_MAX).await;
+        assert_eq!(permissions.unused.lock().len(), PERMISSIONS_MAX);
+        tokio::time::advance(LIFETIME).await;
         permissions.add(permission("a"));
-        assert_eq!(permissions.with_unused(|unused| unused.len()), 1, "expired ones are removed");
+        assert_eq!(permissions.unused.lock().len(), 1, "expired ones are removed");
     }
 }

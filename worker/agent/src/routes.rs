@@ -16,9 +16,11 @@ use types::endpoint_table::EndpointTable;
 use types::route::{RequestCounts, RequestReport};
 use types::{SecretBytes, ServiceId, Timestamp};
 
+type Totals = BTreeMap<ServiceId, RequestCounts>;
+
 const REPORT_PERIOD: Duration = Duration::from_secs(1);
 
-/// Applies changes to `keys`, and passes them to the proxy unless more changes follow.
+/// Applies changes to `keys`. Many changes take several messages; the last one updates the proxy.
 pub(crate) fn receive_keys(
     keys: &mut RouteKeys,
     changes: wire::RouteKeys,
@@ -32,11 +34,14 @@ pub(crate) fn receive_keys(
             continue;
         }
         match contents.open_route_key(&host, &sealed) {
-            Ok(plain) => drop(keys.certificates.insert(host, SecretBytes::new(plain.to_vec()))),
+            Ok(plain) => {
+                keys.certificates.insert(host, SecretBytes::new(plain.to_vec()));
+            }
             Err(error) => tracing::error!(host, %error, "failed to decrypt a certificate"),
         }
     }
     if !changes.has_more {
+        // The proxy needs the thumbprint of the ACME account's key to answer challenges.
         keys.thumbprint = changes.thumbprint;
         networks.set_route_keys(keys.clone());
     }
@@ -64,14 +69,11 @@ pub(crate) async fn report_requests(
             let after = totals(networks.proxy_statistics().await);
             if let (Some(before), Some(after)) = (&before, &after) {
                 let report = |(service, counted_since)| {
-                    let [before, after] = [before, after]
-                        .map(|counts| counts.get(&service).copied().unwrap_or_default());
-                    let counts = after.zip(before, u64::saturating_sub);
-                    (&RequestReport { service, counted_since, elapsed: start.elapsed(), counts })
-                        .into()
+                    let counts = increase(service, before, after);
+                    RequestReport { service, counted_since, elapsed: start.elapsed(), counts }
                 };
-                let reports =
-                    wire::RequestReports { reports: services.into_iter().map(report).collect() };
+                let encoded = services.into_iter().map(report).map(|report| (&report).into());
+                let reports = wire::RequestReports { reports: encoded.collect() };
                 // A full queue drops the report; the session detects the stuck stream.
                 drop(outgoing.try_send(wire::AgentMessage {
                     message: Some(agent_message::Message::Requests(reports)),
@@ -81,7 +83,14 @@ pub(crate) async fn report_requests(
             before = after;
         }
     }
+    // The table's sender is gone, so the agent is stopping and drops this future.
     std::future::pending().await
+}
+
+/// Subtracts each counter of `service` in `before` from the same one in `after`.
+fn increase(service: ServiceId, before: &Totals, after: &Totals) -> RequestCounts {
+    let counts_in = |totals: &Totals| totals.get(&service).copied().unwrap_or_default();
+    counts_in(after).zip(counts_in(before), u64::saturating_sub)
 }
 
 /// The services whose requests are counted, with the start of the count. Empty without a proxy.
@@ -95,8 +104,9 @@ fn counted_services(table: &EndpointTable) -> Vec<(ServiceId, Timestamp)> {
 
 /// The requests of each service since the start of the proxy. `None` if the proxy has failed to
 /// answer: with zeros as a baseline, its next totals would all count as new requests.
-fn totals(statistics: Option<ProxyStatistics>) -> Option<BTreeMap<ServiceId, RequestCounts>> {
-    let mut totals: BTreeMap<ServiceId, RequestCounts> = BTreeMap::new();
+fn totals(statistics: Option<ProxyStatistics>) -> Option<Totals> {
+    let mut totals = Totals::new();
+    // A proxy that lacks one of its ports is not up, but its routes show that it has answered.
     let statistics = statistics.filter(|proxy| proxy.is_up || !proxy.routes.is_empty())?;
     for route in statistics.routes {
         let sum = totals.entry(route.service).or_default();
@@ -106,8 +116,8 @@ fn totals(statistics: Option<ProxyStatistics>) -> Option<BTreeMap<ServiceId, Req
             (&mut sum.stable, &mut sum.stable_errors)
         };
         *all = route.responses.into_iter().fold(*all, u64::saturating_add);
-        // Responses are counted by their class, from 1xx at index 0 to 5xx at index 4.
-        *errors = errors.saturating_add(route.responses[4]).saturating_add(route.other_errors);
+        let [.., responses_5xx] = route.responses;
+        *errors = errors.saturating_add(responses_5xx).saturating_add(route.other_errors);
     }
     Some(totals)
 }

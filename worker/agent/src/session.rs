@@ -11,11 +11,12 @@
 //! agent  -> leader   Statuses(7), Events(3)      repeated if the last session has not stored them
 //! leader -> agent    Ack(7), EventsAck(3)
 //! agent  -> leader   Heartbeat                   each period; the leader answers each one
+//! leader -> agent    ConfirmEndpoints            answered with EndpointsApplied
 //! agent  -> leader   Disconnect                  when the daemon stops
 //! ```
 //!
-//! In a *recovery*, one manager replaces all others after a loss of quorum. The *endpoint table*
-//! has the networks, peers, and addresses of tasks and services that this node knows.
+//! The *endpoint table* has the networks, peers, and addresses of tasks and services that this node
+//! knows. A session also ends after a *recovery*, in which another manager replaces all others.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +34,8 @@ use types::host_check::HostCheckOrder;
 use types::node::{NodeDescription, TlsInfo};
 use types::{Activity, FEATURE_LEVEL, NodeId, System, Timestamp};
 
-use crate::assignments::{Cursor, Effect};
+use crate::announcement::wait_for_later_recovery;
+use crate::assignments::{ApplyMode, Cursor};
 use crate::attaching::Attaching;
 use crate::endpoint_store::EndpointStore;
 use crate::event_outbox::Outbox;
@@ -43,7 +45,7 @@ use crate::load::LoadMeter;
 use crate::managers::Managers;
 use crate::outbox::Batch;
 use crate::tasks::Tasks;
-use crate::{Announcement, ContainerPermissions, NodeNotice, announcement, logs, routes};
+use crate::{Announcement, ContainerPermissions, NodeNotice, logs, routes};
 
 /// Number of heartbeat periods without a message after which the manager counts as gone. It answers
 /// every heartbeat.
@@ -51,11 +53,9 @@ const SILENT_PERIODS_MAX: u32 = 2;
 /// Limits for the heartbeat period that a manager requests.
 const PERIOD_MIN: Duration = Duration::from_millis(10);
 const PERIOD_MAX: Duration = Duration::from_secs(600);
-/// Interval for updating the node description.
 const DESCRIBE_PERIOD: Duration = Duration::from_secs(20);
 /// Maximum number of reported dead peers. A node that lost more is probably partitioned itself.
 const DEAD_PEERS_MAX: usize = 1024;
-/// Maximum number of concurrent network checks.
 const CHECKS_MAX: usize = 4;
 /// Time limit for the response to a disconnect message.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -68,32 +68,31 @@ pub(crate) struct Context {
     pub(crate) networks: Arc<dyn NodeNetworks>,
     pub(crate) managers: Managers,
     pub(crate) endpoints: EndpointStore,
-    /// Includes the last recovery that this node knows.
+    /// The managers that have contacted this node, and the last recovery that it knows.
     pub(crate) announcements: watch::Sender<Announcement>,
     pub(crate) notices: watch::Sender<Option<NodeNotice>>,
     pub(crate) permissions: ContainerPermissions,
-    pub(crate) events: OwnedMutexGuard<Outbox>,
+    pub(crate) event_outbox: OwnedMutexGuard<Outbox>,
     /// Canceled if the node leaves the swarm permanently.
     pub(crate) leaving: CancellationToken,
-    /// Marks the session as busy while a guard from `begin` lives, so that a hang is noticed.
+    /// Marks the session as busy during an [`Activity::begin`], so that a hang is noticed.
     pub(crate) activity: Activity,
     pub(crate) description: proto::objects::NodeDescription,
     /// Trusted root CA and certificate issuer.
     pub(crate) tls: watch::Receiver<TlsInfo>,
-    /// Requests for the images of tasks.
     pub(crate) images: ImageRequests,
     /// Peers that gossip considers dead; `None` while the node does not run gossip.
     pub(crate) dead_peers: watch::Receiver<DeadPeers>,
     pub(crate) system: System,
 }
 
-/// Reason for the end of a session.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Ended {
     #[error("the agent is stopping")]
     Stopped,
     #[error("closed by the manager: {0}")]
     Closed(String),
+    /// The manager sends nothing, or reads nothing so that the outgoing queue is full.
     #[error("manager heartbeat timed out")]
     Silent,
     #[error("the manager was replaced in a recovery of the swarm")]
@@ -121,16 +120,16 @@ pub(crate) async fn run(
         heartbeat_period: clamped_period(established.started.heartbeat_period),
         recovered_at: Timestamp(established.started.recovered_at),
         last_message_at: Instant::now(),
-        checks: JoinSet::new(),
-        applying: JoinSet::new(),
-        attaching: Attaching::default(),
+        network_checks: JoinSet::new(),
+        confirmation: JoinSet::new(),
+        address_requests: Attaching::default(),
         load: LoadMeter::default(),
         route_keys: RouteKeys::default(),
     };
     // An initial `EndpointsApplied` shows the leader that this agent supports `ConfirmEndpoints`.
     session.confirm_endpoints();
     session.context.tasks.shared.outbox.resend();
-    session.context.events.resend();
+    session.context.event_outbox.begin_session();
     for request in session.context.images.waiting() {
         if let Err(ended) = session.send(agent_message::Message::ImageRequest(request)) {
             return ended;
@@ -154,11 +153,11 @@ struct Session<'a> {
     /// Last recovery that the manager knows.
     recovered_at: Timestamp,
     last_message_at: Instant,
-    checks: JoinSet<wire::NetworksChecked>,
+    network_checks: JoinSet<wire::NetworksChecked>,
     /// Waits until the networks use the endpoint table, after the last `ConfirmEndpoints`.
-    applying: JoinSet<()>,
+    confirmation: JoinSet<()>,
     /// Requests for the addresses of local containers on networks of the swarm.
-    attaching: Attaching,
+    address_requests: Attaching,
     load: LoadMeter,
     route_keys: RouteKeys,
 }
@@ -174,6 +173,7 @@ impl Session<'_> {
         let networks = Arc::clone(&self.context.networks);
         let mut describe_timer = tokio::time::interval(DESCRIBE_PERIOD);
         describe_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // The first tick would be immediate, but `Register` has just carried the description.
         describe_timer.reset();
         let mut beat_at = Instant::now() + self.heartbeat_period;
         let mut announced = self.context.announcements.subscribe();
@@ -183,9 +183,10 @@ impl Session<'_> {
         loop {
             let silent_at = self.last_message_at + self.heartbeat_period * SILENT_PERIODS_MAX;
             let result = tokio::select! {
+                // Messages precede the timers, so that a busy node does not assume silence.
                 biased;
                 () = shutdown.cancelled() => return self.send_disconnect(incoming).await,
-                () = announcement::later_recovery(&mut announced, self.recovered_at) => {
+                () = wait_for_later_recovery(&mut announced, self.recovered_at) => {
                     Err(Ended::Obsolete)
                 }
                 message = incoming.message() => match message {
@@ -197,22 +198,25 @@ impl Session<'_> {
                 request = self.context.images.next() => {
                     self.send(agent_message::Message::ImageRequest(request))
                 }
-                events = self.context.events.next() => self.send(agent_message::Message::Events(events)),
+                events = self.context.event_outbox.next() => {
+                    self.send(agent_message::Message::Events(events))
+                }
                 () = tokio::time::sleep_until(beat_at) => {
                     beat_at = Instant::now() + self.heartbeat_period;
                     self.send(agent_message::Message::Heartbeat(wire::Heartbeat {}))
                 }
                 () = tokio::time::sleep_until(silent_at) => self.check_silence(silent_at),
-                () = self.context.endpoints.save_due() => {
+                () = self.context.endpoints.wait_until_compaction_is_due() => {
                     let _busy = self.context.activity.begin();
-                    self.context.endpoints.save();
+                    self.context.endpoints.compact();
                     Ok(())
                 }
-                Some(checked) = self.checks.join_next() => match joined(checked) {
+                Some(checked) = self.network_checks.join_next() => match joined(checked) {
                     Some(checked) => self.send(agent_message::Message::NetworksChecked(checked)),
                     None => Ok(()),
                 },
-                Some(applied) = self.applying.join_next() => {
+                Some(applied) = self.confirmation.join_next() => {
+                    // There is no result, but `joined` passes a panic on.
                     joined(applied);
                     self.send(agent_message::Message::EndpointsApplied(wire::EndpointsApplied {}))
                 }
@@ -222,11 +226,12 @@ impl Session<'_> {
                 () = networks.description_changed() => self.update_description().await,
                 Ok(()) = self.context.tls.changed() => self.send_tls_info(),
                 Ok(()) = self.context.dead_peers.changed() => self.send_dead_peers(),
-                Ok(()) = containers.changed(), if self.attaching.is_ready() => {
+                Ok(()) = containers.changed(), if self.address_requests.is_ready() => {
                     let containers = containers.borrow_and_update().clone();
                     self.send_containers(&containers)
                 }
-                () = self.attaching.expired() => Ok(()),
+                // The leader now counts as too old, which enables the arm above again.
+                () = self.address_requests.expired() => Ok(()),
             };
             if let Err(ended) = result {
                 return ended;
@@ -269,13 +274,8 @@ impl Session<'_> {
             Some(manager_message::Message::Node(notice)) => self.apply_notice(notice),
             Some(manager_message::Message::Measure(request)) => self.load.select_tasks(&request),
             Some(manager_message::Message::RouteKeys(keys)) => {
-                let Context { tasks, networks, .. } = &*self.context;
-                routes::receive_keys(
-                    &mut self.route_keys,
-                    keys,
-                    &tasks.shared.contents,
-                    &**networks,
-                );
+                let contents = &self.context.tasks.shared.contents;
+                routes::receive_keys(&mut self.route_keys, keys, contents, &*self.context.networks);
             }
             Some(manager_message::Message::CheckNetworks(order)) => self.start_check(&order),
             Some(manager_message::Message::ConfirmEndpoints(_)) => self.confirm_endpoints(),
@@ -295,17 +295,15 @@ impl Session<'_> {
             }
             Some(manager_message::Message::EventsAck(ack)) => {
                 // Leaders that acknowledge events are recent enough to attach containers too.
-                self.attaching.confirm();
-                self.context.events.acknowledge(ack.sequence);
+                self.address_requests.confirm_support();
+                self.context.event_outbox.acknowledge(ack.sequence);
             }
-            Some(manager_message::Message::ContainersAttached(attached)) => {
-                let attached = attached
-                    .containers
-                    .into_iter()
-                    .filter_map(|container| container.try_into().ok())
-                    .collect();
-                if let Some(containers) = self.attaching.respond() {
-                    self.context.networks.set_attachments(&containers, attached);
+            Some(manager_message::Message::ContainersAttached(response)) => {
+                // An invalid entry is skipped, so that the other containers get their addresses.
+                let entries = response.containers.into_iter();
+                let attached = entries.filter_map(|entry| entry.try_into().ok()).collect();
+                if let Some(requested) = self.address_requests.record_response() {
+                    self.context.networks.set_attachments(&requested, attached);
                 }
             }
             // A message that only a newer daemon knows.
@@ -322,58 +320,61 @@ impl Session<'_> {
                 version = changes.version,
                 "the managers have an old state: keeping tasks that it does not contain"
             );
-            changes.effect = Effect::Merge;
+            changes.mode = ApplyMode::Merge;
         }
-        let endpoints = std::mem::take(&mut changes.networks);
-        self.context.endpoints.apply(endpoints, changes.effect);
+        let endpoint_changes = std::mem::take(&mut changes.endpoint_changes);
+        self.context.endpoints.apply(endpoint_changes, changes.mode);
         self.context.tasks.apply(changes);
         Ok(())
     }
 
     /// Requests addresses for the local containers on networks of the swarm, once they are known.
+    /// If the leader is too old for that, the containers are refused.
     fn send_containers(&mut self, containers: &ConnectedContainers) -> Result<(), Ended> {
-        let Some(all) = containers else { return Ok(()) };
-        if let Err(refusals) = self.attaching.request(containers, Instant::now()) {
+        let Some(by_id) = containers else { return Ok(()) };
+        if let Err(refusals) = self.address_requests.request(containers, Instant::now()) {
             self.context.networks.set_attachments(containers, refusals);
             return Ok(());
         }
         let message =
-            wire::ConnectedContainers { containers: all.values().map(Into::into).collect() };
+            wire::ConnectedContainers { containers: by_id.values().map(Into::into).collect() };
         self.send(agent_message::Message::ConnectedContainers(message))
     }
 
     /// Has `serve` send `EndpointsApplied` once the networks use the current endpoint table.
     fn confirm_endpoints(&mut self) {
         let networks = Arc::clone(&self.context.networks);
-        self.applying = JoinSet::new();
-        self.applying.spawn(async move { networks.endpoints_applied().await });
+        // Replacing the set cancels an earlier wait.
+        self.confirmation = JoinSet::new();
+        self.confirmation.spawn(async move { networks.endpoints_applied().await });
     }
 
     /// Starts the checks of networks and host that the leader orders, unless too many are running.
     fn start_check(&mut self, order: &wire::CheckNetworks) {
-        if self.checks.len() >= CHECKS_MAX {
+        if self.network_checks.len() >= CHECKS_MAX {
             return;
         }
         let context = &self.context;
         let executor = context.executor.clone();
         let networks = context.networks.clone();
         let system = context.system.clone();
-        let host_order = order.host.clone().map(HostCheckOrder::try_from);
+        let decoded_order = order.host.clone().map(HostCheckOrder::try_from);
         let mut response = wire::NetworksChecked {
             id: order.id,
             fingerprint: context.endpoints.fingerprint(),
             ..wire::NetworksChecked::default()
         };
-        self.checks.spawn(async move {
+        self.network_checks.spawn(async move {
             match networks.check().await {
                 Ok(check) => response.check = Some((&check).into()),
                 Err(error) => response.error = error.to_string(),
             }
-            match host_order {
-                Some(Ok(order)) => {
-                    let (findings, mut host) =
-                        tokio::join!(executor.check_host(), networks.check_connections(order));
-                    host.findings.splice(..0, findings);
+            match decoded_order {
+                Some(Ok(host_order)) => {
+                    let (mut findings, mut host) =
+                        tokio::join!(executor.check_host(), networks.check_connections(host_order));
+                    findings.append(&mut host.findings);
+                    host.findings = findings;
                     host.time = system.now();
                     response.host = Some((&host).into());
                 }
@@ -385,7 +386,7 @@ impl Session<'_> {
     }
 
     fn apply_notice(&mut self, notice: wire::NodeNotice) {
-        self.context.executor.keep_images(images::copies(&notice.image_copies));
+        self.context.executor.keep_images(images::decode_copies(&notice.image_copies));
         let verifies_local_images = notice.verify_local_images;
         let notice = match NodeNotice::try_from(notice) {
             Ok(notice) => notice,
@@ -394,7 +395,7 @@ impl Session<'_> {
                 return;
             }
         };
-        // These keys must have signed the images of local containers and builds.
+        // If the swarm requires it, images of local containers and builds must be signed too.
         let signing_keys = if verifies_local_images { notice.trusted_keys.clone() } else { vec![] };
         self.context.executor.set_local_keys(signing_keys);
         self.context.managers.replace(&notice.managers);
@@ -440,7 +441,7 @@ impl Session<'_> {
         let leaving = self.context.leaving.is_cancelled();
         let disconnect = wire::Disconnect { leaving };
         if self.send(agent_message::Message::Disconnect(disconnect)).is_ok() {
-            // The manager closes the stream after it has processed the disconnect message.
+            // The manager closes the stream after the disconnect. A timeout changes nothing.
             let drain = async { while let Ok(Some(_)) = incoming.message().await {} };
             drop(tokio::time::timeout(DISCONNECT_TIMEOUT, drain).await);
         }
@@ -448,13 +449,12 @@ impl Session<'_> {
     }
 }
 
-/// Describes the node for the cluster.
 pub(crate) async fn describe(
     executor: &dyn Executor,
     networks: &dyn NodeNetworks,
 ) -> Result<NodeDescription, executor::Error> {
-    // The networks come first: describing them resets their `description_changed`, which would
-    // otherwise complete again at once after each error of the executor.
+    // Describing the networks resets their `description_changed`. It precedes the call that can
+    // fail, because otherwise each failure would cause another attempt at once.
     let network = networks.describe();
     let description = executor.describe().await?;
     Ok(NodeDescription { network, feature_level: FEATURE_LEVEL, ..description })

@@ -7,8 +7,8 @@ use types::endpoint_table::{EndpointTable, TaskEndpoint};
 use types::network::{NetworkAttachment, TASK_DNS_TTL_SECS};
 
 /// Time for connections that are in flight, and for nodes to remove the task from their load
-/// balancers. The leader usually awaits that removal, but not on nodes with an older daemon. Those
-/// change their rules within 500 ms unless overloaded.
+/// balancers. The leader holds back a stop until the nodes confirm that removal, but older daemons
+/// cannot confirm it. They change their rules within 500 ms unless overloaded.
 const PROPAGATION_TIME: Duration = Duration::from_millis(750);
 
 /// The time between the request to stop a running task and its stop signal.
@@ -16,6 +16,7 @@ pub(crate) fn stop_delay(task: &Task, endpoints: &EndpointTable) -> Duration {
     if let Some(delay) = task.spec.container.stop_delay {
         return delay;
     }
+    // No client can reach a task without addresses.
     if task.attachments.iter().all(|attachment| attachment.addresses.is_empty()) {
         return Duration::ZERO;
     }
@@ -65,18 +66,18 @@ mod tests {
         }
     }
 
-    /// A table with the test task's service and its second task, which serves if `is_serving`.
-    fn endpoints(other_network: u128, is_serving: bool) -> EndpointTable {
+    /// A table with the test task's service, and a second task of it that serves on this network.
+    fn table_with_other_task(other_network: u128) -> EndpointTable {
         let service = crate::tests::task(1).service_id;
         let mut endpoints = EndpointTable::default();
-        for (number, ingress) in [(INGRESS, true), (OVERLAY, false)] {
+        for number in [INGRESS, OVERLAY] {
             let id = NetworkId::from_number(number);
-            let spec = NetworkSpec { ingress, ..NetworkSpec::default() };
+            let spec = NetworkSpec { ingress: number == INGRESS, ..NetworkSpec::default() };
             let network = Network { id, meta: Meta::default(), spec, subnets: vec![] };
             endpoints.networks.insert(id, Arc::new(network));
         }
         let task = TaskId::from_number(2);
-        let endpoint = TaskEndpoint {
+        let task_endpoint = TaskEndpoint {
             task,
             service,
             slot: 2,
@@ -84,13 +85,13 @@ mod tests {
             name: "web.2".to_owned(),
             hostname: String::new(),
             attachments: vec![attachment(other_network)],
-            serving: is_serving,
+            serving: true,
             weight: 1,
             other_routes: vec![],
             is_candidate: false,
         };
-        endpoints.tasks.insert(task, Arc::new(endpoint));
-        let endpoint = ServiceEndpoint {
+        endpoints.tasks.insert(task, Arc::new(task_endpoint));
+        let service_endpoint = ServiceEndpoint {
             service,
             name: "web".to_owned(),
             mode: EndpointMode::Vip,
@@ -101,20 +102,24 @@ mod tests {
             virtual_ips: vec![],
             aliases: vec![],
         };
-        endpoints.services.insert(service, Arc::new(endpoint));
+        endpoints.services.insert(service, Arc::new(service_endpoint));
         endpoints
     }
 
+    /// A task only outlasts the DNS cache if its clients can switch to another task.
     #[test]
     fn task_serves_longer_than_clients_cache_its_address() {
         let ttl = Duration::from_secs(TASK_DNS_TTL_SECS.into());
-        let with_other_task_on = |network| endpoints(network, true);
-        let removed = EndpointTable { services: [].into(), ..with_other_task_on(OVERLAY) };
+        let removed = EndpointTable { services: [].into(), ..table_with_other_task(OVERLAY) };
+        let mut not_serving = table_with_other_task(OVERLAY);
+        for other in not_serving.tasks.values_mut() {
+            Arc::make_mut(other).serving = false;
+        }
         for (case, own_network, endpoints, outlasts_cache) in [
-            ("rolling update", OVERLAY, with_other_task_on(OVERLAY), true),
-            ("published ports only", INGRESS, with_other_task_on(INGRESS), false),
-            ("other network", INGRESS, with_other_task_on(OVERLAY), false),
-            ("single task", OVERLAY, endpoints(OVERLAY, false), false),
+            ("rolling update", OVERLAY, table_with_other_task(OVERLAY), true),
+            ("published ports only", INGRESS, table_with_other_task(INGRESS), false),
+            ("other network", INGRESS, table_with_other_task(OVERLAY), false),
+            ("single task", OVERLAY, not_serving, false),
             ("removed service", OVERLAY, removed, false),
         ] {
             let mut task = crate::tests::task(1);

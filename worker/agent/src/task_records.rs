@@ -19,11 +19,13 @@ pub(crate) struct Record {
     /// The task with the last observed status.
     pub(crate) task: Task,
     /// Whether the task is no longer assigned to this node, so that it must be stopped and removed.
-    pub(crate) is_withdrawn: bool,
+    pub(crate) is_unassigned: bool,
 }
 
 #[derive(Debug)]
-pub(crate) struct TaskRecords(Files);
+pub(crate) struct TaskRecords {
+    files: Files,
+}
 
 impl TaskRecords {
     /// Reads the records. Invalid ones are removed, because the managers send the tasks again.
@@ -38,35 +40,34 @@ impl TaskRecords {
                 }
                 Err(problem) => {
                     tracing::warn!(name, error = problem, "removed unreadable task record");
-                    let removed = files.remove(&name);
-                    removed.map_err(failed_to("remove", dir.join(name)))?;
+                    files.remove(&name).map_err(failed_to("remove", dir.join(&name)))?;
                 }
             }
         }
-        Ok((Self(files), records))
+        Ok((Self { files }, records))
     }
 
     pub(crate) fn save(&self, record: &Record) {
         let message =
-            wire::TaskRecord { task: Some((&record.task).into()), withdrawn: record.is_withdrawn };
+            wire::TaskRecord { task: Some((&record.task).into()), withdrawn: record.is_unassigned };
         let name = record.task.id.as_str();
-        log_error(self.0.write(name, &message.encode_to_vec()));
+        log_error(self.files.write(name, &message.encode_to_vec()));
     }
 
     pub(crate) fn remove(&self, task: TaskId) {
-        log_error(self.0.remove(task.as_str()));
+        log_error(self.files.remove(task.as_str()));
     }
 }
 
-/// Logs a failed write of a record. The task keeps running; only a restart of the daemon would now
-/// lose or repeat it.
+/// Logs a failed write or removal. Only a restart of the daemon would now lose or repeat the task.
 fn log_error(result: io::Result<()>) {
     if let Err(error) = result {
         tracing::error!(%error, "failed to write task record");
     }
 }
 
-/// The recorded tasks of a node, whether its agent runs or not.
+/// The recorded tasks of a node, whether its agent runs or not. Unreadable records count as absent,
+/// because a running agent can remove or replace a file at any time.
 #[must_use]
 pub fn recorded_tasks(files: &Files) -> Vec<Task> {
     let names = files.names().unwrap_or_default();
@@ -74,7 +75,7 @@ pub fn recorded_tasks(files: &Files) -> Vec<Task> {
     records.map(|record| record.task).collect()
 }
 
-/// A recorded task of a node, whether its agent runs or not.
+/// One of the [`recorded_tasks`].
 #[must_use]
 pub fn recorded_task(files: &Files, id: TaskId) -> Option<Task> {
     read(files, id.as_str()).ok().map(|record| record.task)
@@ -88,7 +89,7 @@ fn read(files: &Files, name: &str) -> Result<Record, String> {
     if name != task.id.as_str() {
         return Err(format!("it is of task {}", task.id));
     }
-    Ok(Record { task, is_withdrawn: record.withdrawn })
+    Ok(Record { task, is_unassigned: record.withdrawn })
 }
 
 #[cfg(test)]
@@ -100,32 +101,33 @@ mod tests {
     use crate::tests::task;
 
     #[test]
-    fn tasks_of_earlier_versions_are_restored() {
+    fn records_of_earlier_versions_are_readable() {
         // Each directory is a copy of the records that an older daemon has written.
-        for (archive, dir) in stored::copies(&["manager/run/tasks"]) {
+        for (release, dir) in stored::copies(&["manager/run/tasks"]) {
             let files = Files::in_dir(dir.path().join("tasks"));
             for name in files.names().unwrap() {
-                read(&files, &name).expect(&archive);
+                read(&files, &name).expect(&release);
             }
         }
     }
 
     #[test]
     fn valid_records_are_restored_and_others_removed() {
-        let dir = tempfile::tempdir().unwrap();
-        let dir = dir.path().join("worker/tasks");
+        let temp_dir = tempfile::tempdir().unwrap();
+        let dir = temp_dir.path().join("worker/tasks");
         let (records, found) = TaskRecords::open(Files::in_dir(&dir)).unwrap();
         assert!(found.is_empty());
-        let kept = Record { task: task(1), is_withdrawn: true };
+        let kept = Record { task: task(1), is_unassigned: true };
         records.save(&kept);
         for number in [2, 3] {
-            records.save(&Record { task: task(number), is_withdrawn: false });
+            records.save(&Record { task: task(number), is_unassigned: false });
         }
         records.remove(task(2).id);
         let never_saved = task(9).id;
         records.remove(never_saved);
 
         let path = dir.join(task(1).id.as_str());
+        // Records contain secrets, so only their owner can read them.
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         assert_eq!(fs::metadata(&dir).unwrap().permissions().mode() & 0o777, 0o700);
         // Three invalid files: a truncated record, a record under another ID, a temporary file.

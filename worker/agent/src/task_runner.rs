@@ -2,12 +2,13 @@
 //!
 //! The runner repeats [`step`], which advances the task by one state, and reports each new status.
 //! A request to stop cancels `prepare`, `start` and `wait`. A task that has ended keeps its
-//! container, for its logs, until the managers withdraw the task.
+//! container, for its logs, until the managers unassign the task.
 //!
 //! ```text
-//! assigned            accepted, preparing, ready, starting, running
-//! desired: shutdown   `wait` is canceled; after the stop delay, the container stops: shutdown
-//! withdrawn           the container and the record are removed, and the runner ends
+//! the task is        the runner
+//! assigned           reports accepted, preparing, ready, starting, running
+//! to be shut down    cancels `wait`, lets clients move away, stops the container: shutdown
+//! unassigned         removes the container and the task's record on disk, and ends
 //! ```
 
 use std::pin::pin;
@@ -28,18 +29,19 @@ pub(crate) struct DesiredTask {
     /// Latest assignment. Its status only matters if the task is new here.
     pub(crate) task: Arc<Task>,
     /// The task is no longer assigned: stop and remove it.
-    pub(crate) is_withdrawn: bool,
+    pub(crate) is_unassigned: bool,
 }
 
 impl DesiredTask {
     /// Adopts a newer assignment, except its status and metadata. Returns whether that is a change.
     pub(crate) fn merge(&mut self, mut task: Task) -> bool {
-        // A task that the managers consider ended must stop, as when its node returns after a long
-        // absence. `advance` returns the later of two states, so the desired state never goes back.
+        // A task that the managers consider ended must stop, as after a long absence of its node.
         if task.status.state.is_terminal() {
             task.desired_state = task.desired_state.advance(TaskState::Shutdown);
         }
+        // `advance` returns the later of two states, so the desired state never goes back.
         task.desired_state = self.task.desired_state.advance(task.desired_state);
+        // Both change with each status report that the managers store, which is no new assignment.
         task.status = self.task.status.clone();
         task.meta = self.task.meta;
         let has_changed = task != *self.task;
@@ -56,8 +58,9 @@ pub(crate) struct TaskRunner {
     controller: Arc<dyn Controller>,
     desired: watch::Receiver<DesiredTask>,
     observed: watch::Sender<TaskStatus>,
+    /// The last assignment adopted from `desired`, with the status that was sent to `observed`.
     task: Task,
-    is_withdrawn: bool,
+    is_unassigned: bool,
     /// Problem that the controller reports while a step continues; empty without one.
     problem: watch::Receiver<String>,
     /// The trace to which the start of the task belongs.
@@ -74,35 +77,31 @@ impl TaskRunner {
         trace: Option<TraceContext>,
     ) -> Self {
         let mut desired = desired.clone();
-        let (task, is_withdrawn) = {
-            let desired = desired.borrow_and_update();
-            let status = observed.borrow().clone();
-            let task = Task { status, ..Task::clone(&desired.task) };
-            (task, desired.is_withdrawn)
-        };
+        let DesiredTask { task: assigned, is_unassigned } = desired.borrow_and_update().clone();
+        let task = Task { status: observed.borrow().clone(), ..Task::clone(&assigned) };
         let mut runner = Self {
             shared: shared.clone(),
             controller: controller.clone(),
             desired,
             observed: observed.clone(),
             task,
-            is_withdrawn,
+            is_unassigned,
             problem: controller.problem(),
             trace,
         };
-        runner.stop_if_withdrawn();
+        runner.stop_if_unassigned();
         if runner.task.status.state == TaskState::Running {
-            // The controller reports a problem again if it still exists.
+            // A problem from before a restart is cleared. The controller repeats it if it remains.
             runner.report_problem(String::new());
         }
         runner
     }
 
-    /// Runs the task until it is removed. Cancel safe: the next runner resumes from the record and
-    /// the existing resources.
+    /// Runs the task until it is removed. Cancel safe: after a restart of the agent, a new runner
+    /// resumes from the record and the existing resources.
     pub(crate) async fn run(mut self) {
         loop {
-            if self.is_withdrawn && self.task.status.state.is_terminal() {
+            if self.is_unassigned && self.task.status.state.is_terminal() {
                 self.remove().await;
                 return;
             }
@@ -113,8 +112,9 @@ impl TaskRunner {
                 }
                 Some(Outcome::Retry { err }) => {
                     self.report_problem(err);
-                    let pause = tokio::time::timeout(RETRY_DELAY, self.desired.changed());
-                    if let Ok(Ok(())) = pause.await {
+                    let change = tokio::time::timeout(RETRY_DELAY, self.desired.changed());
+                    let has_changed = matches!(change.await, Ok(Ok(())));
+                    if has_changed {
                         self.adopt_desired().await;
                     }
                 }
@@ -135,13 +135,14 @@ impl TaskRunner {
         let shared = self.shared.clone();
         let controller = self.controller.clone();
         let task = self.task.clone();
-        let mut interrupted = pin!(interrupted(self.desired.clone(), &task));
-        let mut step = pin!(traced_step(&shared, &task, &*controller, self.trace));
+        let mut interruption = pin!(interrupted(self.desired.clone(), &task));
+        let mut stepping = pin!(traced_step(&shared, &task, &*controller, self.trace));
         loop {
             tokio::select! {
+                // An interruption comes first, so that a canceled step does no further work.
                 biased;
-                () = &mut interrupted => return None,
-                outcome = &mut step => return Some(outcome),
+                () = &mut interruption => return None,
+                outcome = &mut stepping => return Some(outcome),
                 Ok(()) = self.problem.changed() => {
                     let problem = self.problem.borrow_and_update().clone();
                     self.report_problem(problem);
@@ -156,10 +157,10 @@ impl TaskRunner {
     async fn adopt_desired(&mut self) {
         let was_serving = is_serving(&self.task);
         let desired = self.desired.borrow_and_update().clone();
-        self.is_withdrawn |= desired.is_withdrawn;
+        self.is_unassigned |= desired.is_unassigned;
         let status = std::mem::take(&mut self.task.status);
         self.task = Task { status, ..Task::clone(&desired.task) };
-        self.stop_if_withdrawn();
+        self.stop_if_unassigned();
         if let Err(error) = self.controller.update(Arc::new(self.task.clone())).await {
             tracing::warn!(task = %self.task.id, %error, "failed to update task");
         }
@@ -173,8 +174,8 @@ impl TaskRunner {
         }
     }
 
-    fn stop_if_withdrawn(&mut self) {
-        if self.is_withdrawn {
+    fn stop_if_unassigned(&mut self) {
+        if self.is_unassigned {
             self.task.desired_state = self.task.desired_state.advance(TaskState::Shutdown);
         }
     }
@@ -207,9 +208,9 @@ impl TaskRunner {
     fn report_problem(&mut self, err: String) {
         if self.task.status.err != err {
             if err.is_empty() {
-                tracing::info!(task = %self.task.id, "problem of task is solved")
+                tracing::info!(task = %self.task.id, "problem of task is solved");
             } else {
-                tracing::warn!(task = %self.task.id, err, "task has a problem")
+                tracing::warn!(task = %self.task.id, err, "task has a problem");
             }
             let status = self.task.status.clone();
             self.report(status.state, status.message, err);
@@ -226,6 +227,7 @@ impl TaskRunner {
                 .controller
                 .status()
                 .or_else(|| self.task.status.container_status.clone()),
+            // The manager sets this when it stores the status.
             applied_at: Timestamp::default(),
         };
         self.shared.outbox.put(self.task.id, self.task.status.clone());
@@ -233,7 +235,7 @@ impl TaskRunner {
     }
 
     fn save(&self) {
-        let record = Record { task: self.task.clone(), is_withdrawn: self.is_withdrawn };
+        let record = Record { task: self.task.clone(), is_unassigned: self.is_unassigned };
         self.shared.records.save(&record);
     }
 
@@ -244,7 +246,7 @@ impl TaskRunner {
             tokio::time::sleep(RETRY_DELAY).await;
         }
         self.shared.records.remove(self.task.id);
-        self.shared.forget(self.task.id);
+        self.shared.remove_entry(self.task.id);
     }
 }
 
@@ -260,9 +262,8 @@ async fn traced_step(
     controller: &dyn Controller,
     trace: Option<TraceContext>,
 ) -> Outcome {
-    let action = action(task.status.state, task.desired_state);
     let begin = |name| Span::caused_by(trace, name, shared.system.now());
-    let span = match action {
+    let span = match action(task.status.state, task.desired_state) {
         Action::Prepare => begin("prepare container"),
         Action::Start => begin("start container"),
         Action::Rest
@@ -285,7 +286,7 @@ async fn interrupted(mut desired: watch::Receiver<DesiredTask>, task: &Task) {
         // Waiting can be repeated, so every change of the assignment interrupts it.
         Action::Wait => true,
         Action::Prepare | Action::Start => {
-            desired.is_withdrawn || desired.task.desired_state >= TaskState::Shutdown
+            desired.is_unassigned || desired.task.desired_state >= TaskState::Shutdown
         }
         // These steps are short, or must not be canceled.
         Action::Rest
@@ -296,6 +297,7 @@ async fn interrupted(mut desired: watch::Receiver<DesiredTask>, task: &Task) {
     };
     loop {
         if desired.changed().await.is_err() {
+            // The agent has ended, so nothing can interrupt the step.
             std::future::pending::<()>().await;
         }
         if cancels_step(&desired.borrow()) {

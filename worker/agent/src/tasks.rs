@@ -1,4 +1,4 @@
-//! The node's tasks with their desired states and runners.
+//! The node's tasks. Each has a desired state and a runner, the async task that advances it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use types::endpoint_table::EndpointTable;
 use types::logs::LogSelector;
 use types::{Meta, NodeId, System, Task, TaskId, TaskState, TaskStatus, Timestamp, TraceContext};
 
-use crate::assignments::{Changes, Effect};
+use crate::assignments::{ApplyMode, Changes};
 use crate::outbox::Outbox;
 use crate::task_records::{Record, TaskRecords};
 use crate::task_runner::{DesiredTask, TaskRunner};
@@ -27,7 +27,6 @@ pub(crate) struct Tasks {
     runners: Arc<TaskGroup>,
 }
 
-/// State shared by all task runners.
 pub(crate) struct Shared {
     pub(crate) executor: Arc<dyn Executor>,
     pub(crate) outbox: Outbox,
@@ -39,7 +38,6 @@ pub(crate) struct Shared {
     pub(crate) contents: Contents,
     pub(crate) system: System,
     entries: Mutex<BTreeMap<TaskId, Entry>>,
-    /// Notified when tasks were added.
     added: watch::Sender<()>,
 }
 
@@ -49,7 +47,6 @@ struct Entry {
     controller: Arc<dyn Controller>,
 }
 
-/// A task as source of logs.
 #[derive(Clone)]
 pub(crate) struct LogSource {
     pub(crate) task: Arc<Task>,
@@ -58,15 +55,15 @@ pub(crate) struct LogSource {
 }
 
 impl Shared {
-    /// Removes a task after its runner has ended.
-    pub(crate) fn forget(&self, task: TaskId) {
+    /// Removes a task and its unsent status after its runner has ended.
+    pub(crate) fn remove_entry(&self, task: TaskId) {
         self.entries.lock().remove(&task);
         self.outbox.forget(task);
     }
 }
 
 impl Tasks {
-    /// Starts a runner for each of the `recorded` tasks.
+    /// Starts a runner for each of the `recorded` tasks, which belong to no trace.
     pub(crate) fn resume(
         executor: Arc<dyn Executor>,
         records: TaskRecords,
@@ -93,44 +90,46 @@ impl Tasks {
         tasks
     }
 
-    /// Whether this node has a task that changed after the store index `version` (0 if unknown).
-    /// The managers were then restored from an old copy, so a task that they lack was not removed.
+    /// Whether this node has a task that changed after the store index `leader_version` (0 if
+    /// unknown). If so, the managers run on an old copy, and a task that they lack was not removed.
     /// Tasks from before `recovered_at` do not count: a recovery, in which one manager replaces all
     /// others, returns to an old state on purpose.
-    pub(crate) fn are_newer_than(&self, version: u64, recovered_at: Timestamp) -> bool {
+    pub(crate) fn are_newer_than(&self, leader_version: u64, recovered_at: Timestamp) -> bool {
         let entries = self.shared.entries.lock();
         let mut assigned = entries.values().map(|entry| entry.desired.borrow().task.meta);
-        let is_newer = |meta: Meta| meta.version.index > version && meta.updated_at >= recovered_at;
-        version > 0 && assigned.any(is_newer)
+        let is_newer =
+            |meta: Meta| meta.version.index > leader_version && meta.updated_at >= recovered_at;
+        leader_version > 0 && assigned.any(is_newer)
     }
 
-    /// Applies the changes from one message of the leader: starts, updates and withdraws tasks.
+    /// Applies the changes from one message of the leader: starts, updates and unassigns tasks. A
+    /// complete set only has the mode `Replace`, which removes the rest, if it is not outdated.
     pub(crate) fn apply(&self, changes: Changes) {
         // Secrets and configs must be there before the tasks that use them.
-        changes.contents.apply(changes.effect, &self.shared.contents);
-        for (task, error) in changes.unreadable {
-            tracing::error!(%task, %error, "rejected task with unsupported fields");
-            let status = rejected_status(&error, &self.shared.system);
-            self.shared.outbox.put(task, status);
+        changes.contents.apply(changes.mode, &self.shared.contents);
+        for (id, error) in changes.unreadable {
+            tracing::error!(task = %id, %error, "rejected task with unsupported fields");
+            self.shared.outbox.put(id, rejected_status(&error, &self.shared.system));
         }
-        if changes.effect == Effect::Replace {
-            let assigned: BTreeSet<TaskId> = changes.updates.iter().map(|task| task.id).collect();
-            for (task, entry) in &*self.shared.entries.lock() {
-                if !assigned.contains(task) {
-                    withdraw(entry);
+        if changes.mode == ApplyMode::Replace {
+            let assigned: BTreeSet<_> = changes.updated_tasks.iter().map(|task| task.id).collect();
+            for (id, entry) in &*self.shared.entries.lock() {
+                if !assigned.contains(id) {
+                    unassign(entry);
                 }
             }
         }
-        for task in &changes.removals {
-            match self.shared.entries.lock().get(task) {
-                Some(entry) => withdraw(entry),
-                None => self.shared.outbox.forget(*task),
+        for id in &changes.removed_tasks {
+            match self.shared.entries.lock().get(id) {
+                Some(entry) => unassign(entry),
+                // A task that was rejected as unreadable has no runner, but can have a report.
+                None => self.shared.outbox.forget(*id),
             }
         }
         let mut new: Vec<Record> = vec![];
-        for task in changes.updates {
+        for task in changes.updated_tasks {
             let unknown = self.update_if_known(task, changes.is_complete);
-            new.extend(unknown.map(|task| Record { task, is_withdrawn: false }));
+            new.extend(unknown.map(|task| Record { task, is_unassigned: false }));
         }
         if new.is_empty() {
             return;
@@ -147,7 +146,7 @@ impl Tasks {
         self.shared.added.send_replace(());
     }
 
-    /// Passes a task to its runner, or returns it if it has none yet.
+    /// Passes a task to its runner, or returns it if it is new and so has no runner yet.
     fn update_if_known(&self, task: Task, is_complete: bool) -> Option<Task> {
         let entries = self.shared.entries.lock();
         let Some(entry) = entries.get(&task.id) else { return Some(task) };
@@ -155,7 +154,7 @@ impl Tasks {
         // the observed status, a report was lost, so it is sent again.
         if is_complete {
             let observed = entry.observed.borrow();
-            if !is_same_report(&observed, &task.status) {
+            if needs_report(&observed, &task.status) {
                 self.shared.outbox.put(task.id, observed.clone());
             }
         }
@@ -170,7 +169,7 @@ impl Tasks {
         let controller = self.shared.executor.controller(task.clone());
         let (observed, observed_receiver) = watch::channel(task.status.clone());
         let (desired_sender, desired) =
-            watch::channel(DesiredTask { task: task.clone(), is_withdrawn: record.is_withdrawn });
+            watch::channel(DesiredTask { task: task.clone(), is_unassigned: record.is_unassigned });
         let entry = Entry {
             desired: desired_sender,
             observed: observed_receiver,
@@ -179,22 +178,22 @@ impl Tasks {
         self.shared.entries.lock().insert(id, entry);
         let shared = self.shared.clone();
         let stopping = self.runners.stopping();
-        let running = async move {
-            let run = || TaskRunner::new(&shared, &controller, &desired, &observed, trace).run();
-            // The next runner resumes from the observed state and the existing resources.
-            while caught(run()).await.is_none() {
+        let supervise = async move {
+            let new_runner = || TaskRunner::new(&shared, &controller, &desired, &observed, trace);
+            // `caught` returns `None` after a panic. The next runner resumes from the last status.
+            while caught(new_runner().run()).await.is_none() {
                 tracing::error!(task = %id, "task runner panicked, starting another one");
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         };
         self.runners.spawn("task runner", async move {
-            stopping.run_until_cancelled(running).await;
+            stopping.run_until_cancelled(supervise).await;
             Ok(())
         });
     }
 
     /// The tasks that the selector matches on the node `node_id`, sorted by ID.
-    pub(crate) fn sources(&self, selector: &LogSelector, node_id: NodeId) -> Vec<LogSource> {
+    pub(crate) fn log_sources(&self, selector: &LogSelector, node_id: NodeId) -> Vec<LogSource> {
         let mut sources = vec![];
         for (id, entry) in &*self.shared.entries.lock() {
             let task = entry.desired.borrow().task.clone();
@@ -226,24 +225,28 @@ impl Tasks {
 }
 
 /// Marks a task as no longer assigned, so that its runner stops and removes it.
-fn withdraw(entry: &Entry) {
-    entry.desired.send_if_modified(|desired| !std::mem::replace(&mut desired.is_withdrawn, true));
+fn unassign(entry: &Entry) {
+    entry.desired.send_if_modified(|desired| {
+        let was_assigned = !desired.is_unassigned;
+        desired.is_unassigned = true;
+        was_assigned
+    });
 }
 
 fn rejected_status(error: &proto::ConvertError, system: &System) -> TaskStatus {
     TaskStatus {
         state: TaskState::Rejected,
         timestamp: system.now(),
-        // As in other failed statuses, the message names the step, and `err` the failure.
+        // The message of a failed status names the failed step, which is here the acceptance.
         message: "accepted".to_owned(),
         err: format!("the node does not support the task: {error}"),
         ..TaskStatus::default()
     }
 }
 
-/// Whether a stored status equals the observed one, except for the manager's own timestamp.
-fn is_same_report(observed: &TaskStatus, stored: &TaskStatus) -> bool {
+/// Whether the stored status differs from the observed one, apart from the manager's timestamp.
+fn needs_report(observed: &TaskStatus, stored: &TaskStatus) -> bool {
     // Before the agent has accepted a task, its status belongs to the managers.
-    observed.state <= TaskState::Assigned
-        || TaskStatus { applied_at: stored.applied_at, ..observed.clone() } == *stored
+    observed.state > TaskState::Assigned
+        && TaskStatus { applied_at: stored.applied_at, ..observed.clone() } != *stored
 }

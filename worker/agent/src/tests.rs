@@ -17,6 +17,6 @@ pub(crate) fn task(number: u128) -> Task {
 }
 
 /// Like [`task`], with another desired state.
-fn desired(number: u128, desired_state: TaskState) -> Task {
+fn task_desiring(number: u128, desired_state: TaskState) -> Task {
     Task { desired_state, ..task(number) }
 }

@@ -27,37 +27,41 @@ pub(crate) fn assemble(
     solved: &Solved,
 ) -> Result<Built, Error> {
     let images = resources.images();
-    let new_layer_count = plan.history.iter().filter(|entry| entry.step.is_some()).count();
-    let (base, new) = solved.layers.split_at(solved.layers.len() - new_layer_count);
+    let first_new_layer = solved.layers.len() - plan.new_layer_count();
+    let (base_layers, new_layers) = solved.layers.split_at(first_new_layer);
+    let should_squash = request.squashes && new_layers.len() > 1;
     // `squashed` protects its layer from removal until the image is in the store.
-    let squashes = request.squashes && new.len() > 1;
-    let squashed = if squashes { Some(squash(resources, new)?) } else { None };
+    let squashed = if should_squash { Some(squash(resources, new_layers)?) } else { None };
     if let Some(squashed) = &squashed {
-        image.layers = layer_digests(base);
+        image.layers = layer_digests(base_layers);
         image.layers.push(squashed.digest());
         // Of the history entries of the squashed layers, only the last one keeps a layer.
         let entries = image.history.iter_mut().rev().filter(|entry| !entry.empty_layer);
-        entries.take(new.len()).skip(1).for_each(|entry| entry.empty_layer = true);
+        for earlier_entry in entries.take(new_layers.len()).skip(1) {
+            earlier_entry.empty_layer = true;
+        }
     }
     let is_inline = request.args.get("BUILDKIT_INLINE_CACHE").is_some_and(|value| value == "1");
     if is_inline || request.cache_to == Some(CacheTarget::Inline) {
         exchange::add_cache_label(&mut image, &solved.results);
     }
     let id = images.assemble(image, request.names)?;
-    let listed = images.list().into_iter().find(|listed| listed.id == id);
-    let digest = listed.and_then(|listed| listed.digests.first().map(ToString::to_string));
+    // The digest is empty if the image was removed in the meantime.
+    let stored = images.list().into_iter().find(|listed| listed.id == id);
+    let digest = stored.and_then(|image| image.digests.first().map(ToString::to_string));
     Ok(Built { image: Some(id), digest: digest.unwrap_or_default(), ..Built::default() })
 }
 
 /// Returns the configuration, layers and history of the new image. `images` are the base images.
 /// `epoch` is the value of `SOURCE_DATE_EPOCH`, which replaces the times of the steps.
-pub(crate) fn parts(
+pub(crate) fn image_parts(
     plan: &Plan,
     images: &BTreeMap<ImageRequest, ImageParts>,
     solved: &Solved,
     epoch: Option<Timestamp>,
     platform: Option<Platform>,
 ) -> ImageParts {
+    // The steps of the final stage lead back to its base, which planning has put in `images`.
     let mut source = &plan.result;
     while let Source::Step(step) = source {
         source = &plan.steps[*step].base;
@@ -72,14 +76,14 @@ pub(crate) fn parts(
     let mut history = base.history;
     // A base image may lack history entries. Empty ones keep the new entries aligned with layers.
     let described_layers = history.iter().filter(|entry| !entry.empty_layer).count();
-    let new_layer_count = plan.history.iter().filter(|entry| entry.step.is_some()).count();
-    let missing = solved.layers.len().saturating_sub(new_layer_count + described_layers);
+    let missing = solved.layers.len().saturating_sub(plan.new_layer_count() + described_layers);
     history.extend(vec![History::default(); missing]);
     // Without a new layer, the image is as old as its base, so that the same build has the same ID.
     let mut created = epoch.unwrap_or(base.created);
     for entry in &plan.history {
-        let result = entry.step.and_then(|step| solved.results.get(step));
-        created = result.map_or(created, |(_, result)| epoch.unwrap_or(result.created));
+        if let Some((_key, result)) = entry.step.and_then(|step| solved.results.get(step)) {
+            created = epoch.unwrap_or(result.created);
+        }
         history.push(History {
             created: Some(created.to_string()),
             created_by: entry.created_by.clone(),

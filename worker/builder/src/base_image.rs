@@ -23,10 +23,8 @@ pub(crate) async fn find(
     job: &Job<'_>,
     image: &ImageRequest,
 ) -> Result<(ImageParts, Vec<LayerPin>), Error> {
-    let name = image
-        .name
-        .parse::<Reference>()
-        .map_err(|error| Error::Refused(format!("{}: {error}", image.name)))?;
+    let invalid_name = |error| Error::Refused(format!("{}: {error}", image.name));
+    let name = image.name.parse::<Reference>().map_err(invalid_name)?;
     let platform = parse_platform(&image.platform).map_err(Error::Refused)?;
     if let Some(built) = job.request.images.get(&image.name) {
         let best = built.iter().max_by_key(|built| platform.fit(&built.parts.platform));

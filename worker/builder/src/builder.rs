@@ -35,7 +35,8 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// Uses a directory on the file system of the images, which is created if missing. Blocks.
+    /// Keeps the build cache in `directory`, which is created if missing and must be on the same
+    /// file system as `images`. Blocks.
     ///
     /// # Errors
     /// If the file system returns an error.
@@ -43,10 +44,9 @@ impl Builder {
         directory: &Path,
         images: ImageStore,
         puller: ImagePuller,
-        programs: ProgramOptions,
+        program_options: ProgramOptions,
     ) -> Result<Self, Error> {
-        let resources = BuildResources::open(directory, images, puller, programs)?;
-        Ok(Self { resources })
+        Ok(Self { resources: BuildResources::open(directory, images, puller, program_options)? })
     }
 
     /// Builds an image for each platform. Dropping the future cancels the build.
@@ -86,7 +86,7 @@ impl Builder {
         Ok(bytes_before.saturating_sub(self.usage().bytes))
     }
 
-    /// Writes the result of a step for [`Client::find_step`] of a build on another node. Blocks.
+    /// Writes the cached step that another node requests with [`Client::find_step`]. Blocks.
     pub fn write_step(&self, key: Digest, out: &mut dyn Write) -> Result<(), Error> {
         exchange::write_step(&self.resources, key, out)
     }
@@ -108,7 +108,8 @@ impl Builder {
         let files = Files::Layers(self.pin(image)?.layers);
         let root = files.open(&self.resources)?;
         let write = || -> std::io::Result<()> {
-            let mut packer = Packer::new(out, Descriptors::open()?, Ids::default());
+            let unmapped_ids = Ids::default();
+            let mut packer = Packer::new(out, Descriptors::open()?, unmapped_ids);
             packer.content(&Node::new(root.open("", OFlags::PATH)?)?)?;
             packer.finish()?.flush()
         };
@@ -123,39 +124,40 @@ async fn build_platforms(
     request: BuildRequest,
 ) -> Result<Built, Error> {
     let mut other_images = Vec::new();
-    let mut results = Vec::new();
+    let mut exports = Vec::new();
     let mut platform_index = 0;
     if !request.other_platforms.is_empty() && !request.only_checks {
         if request.context == ContextSource::Archive {
             let problem = "an archive as the context needs a single platform: unpack it";
             return Err(Error::Refused(problem.to_owned()));
         }
-        // The other platforms come first, so that the names only change if all platforms succeed.
+        // Only the last job tags its image, so no tag changes unless all platforms succeed.
         for platform in &request.other_platforms {
-            let request = BuildRequest {
+            let platform_request = BuildRequest {
                 platform: Some(platform.clone()),
                 names: Vec::new(),
                 ..request.clone()
             };
-            let job = Job::new(resources, client, request, platform_index);
-            other_images.extend(Box::pin(build(job, &mut results)).await?.image);
+            let job = Job::new(resources, client, platform_request, platform_index);
+            let built = Box::pin(build(job, &mut exports)).await?;
+            other_images.extend(built.image);
             platform_index += 1;
         }
     }
     let cache_to = request.cache_to.clone();
     let job = Job::new(resources, client, request, platform_index);
-    let mut built = Box::pin(build(job, &mut results)).await?;
+    let mut built = Box::pin(build(job, &mut exports)).await?;
     built.others = other_images;
     if matches!(cache_to, Some(CacheTarget::Image(_))) && built.image.is_some() {
         let images = resources.images().clone();
-        built.cache = Some(blocking(move || exchange::export(&images, &results)).await?);
+        built.cache = Some(blocking(move || exchange::export(&images, &exports)).await?);
     }
     Ok(built)
 }
 
-/// Builds the image for one platform, and adds the steps for an exported cache to `results`.
-async fn build(mut job: Job<'_>, results: &mut Vec<(Digest, StepResult)>) -> Result<Built, Error> {
-    program::check(&job.request)?;
+/// Builds the image for one platform. Adds the steps for `--cache-to`, by their keys, to `exports`.
+async fn build(mut job: Job<'_>, exports: &mut Vec<(Digest, StepResult)>) -> Result<Built, Error> {
+    program::check_hosts_and_ulimits(&job.request)?;
     let mut inputs = Inputs { context: fetch::context(&mut job).await?, ..Inputs::default() };
     let mut base_images = BTreeMap::new();
     let plan = plan_with_base_images(&job, &mut base_images, &mut inputs).await?;
@@ -165,26 +167,28 @@ async fn build(mut job: Job<'_>, results: &mut Vec<(Digest, StepResult)>) -> Res
     let epoch = parse_epoch(&plan)?;
     inputs.epoch = epoch;
     if job.request.ignores_cache {
-        clear_cache_mounts(job.resources, &plan).await?
+        clear_cache_mounts(job.resources, &plan).await?;
     } else {
-        inputs.imported = exchange::import(&job).await
+        inputs.imported = exchange::import(&job).await;
     }
     let solved = Solver::new(&job, &plan, inputs).run().await?;
-    let image = assemble::parts(&plan, &base_images, &solved, epoch, job.request.platform.clone());
+    let platform = job.request.platform.clone();
+    let parts = assemble::image_parts(&plan, &base_images, &solved, epoch, platform);
     let resources = Arc::clone(job.resources);
     let request = job.request;
     for (key, result) in &solved.results {
-        if !request.omits_other_stages || image.layers.contains(&result.layer.digest()) {
-            results.push((*key, result.clone()));
+        if !request.omits_other_stages || parts.layers.contains(&result.layer.digest()) {
+            exports.push((*key, result.clone()));
         }
     }
-    blocking(move || assemble::assemble(&resources, request, &plan, image, &solved)).await
+    blocking(move || assemble::assemble(&resources, request, &plan, parts, &solved)).await
 }
 
-/// Repeats the planning until all base images are known, and adds them to `images` and `inputs`.
+/// Plans until all base images are known, and adds them to `base_images` and `inputs`. Warnings are
+/// reported even if planning fails.
 async fn plan_with_base_images(
     job: &Job<'_>,
-    images: &mut BTreeMap<ImageRequest, ImageParts>,
+    base_images: &mut BTreeMap<ImageRequest, ImageParts>,
     inputs: &mut Inputs,
 ) -> Result<Plan, Error> {
     let file = dockerfile::parse(&job.request.dockerfile)?;
@@ -192,18 +196,19 @@ async fn plan_with_base_images(
     let mut warnings = Vec::new();
     let planned = loop {
         // In reverse order, the map keeps the lines of the first use of each image, for errors.
-        let missing: BTreeMap<_, _> = match plan(&file, &options, images, &mut warnings) {
+        let missing: BTreeMap<_, _> = match plan(&file, &options, base_images, &mut warnings) {
             Ok(Planned::Needs(missing)) => missing.into_iter().rev().collect(),
             Ok(Planned::Complete(plan)) => break Ok(*plan),
             Err(error) => break Err(error),
         };
-        let found = missing.into_iter().map(|(image, lines)| async move {
-            let found = base_image::find(job, &image).await;
-            found.map(|found| (image, found)).map_err(|error| error.at(lines))
+        let lookups = missing.into_iter().map(|(image, lines)| async move {
+            let (parts, layers) =
+                base_image::find(job, &image).await.map_err(|error| error.at(lines))?;
+            Ok::<_, Error>((image, parts, layers))
         });
-        for (image, (parts, layers)) in try_join_all(found).await? {
+        for (image, parts, layers) in try_join_all(lookups).await? {
             inputs.images.insert(image.clone(), layers);
-            images.insert(image, parts);
+            base_images.insert(image, parts);
         }
     };
     if !warnings.is_empty() {
@@ -252,7 +257,7 @@ fn plan_options(request: &BuildRequest) -> Result<PlanOptions, Error> {
 fn parse_epoch(plan: &Plan) -> Result<Option<Timestamp>, Error> {
     let Some(text) = plan.epoch.as_ref().filter(|text| !text.is_empty()) else { return Ok(None) };
     match text.parse::<u64>() {
-        // The limit, in the year 2242, keeps the time within the range of a `Timestamp`.
+        // 2^33 seconds, in the year 2242, keep the time within the range of a `Timestamp`.
         Ok(seconds) if seconds < 1 << 33 => Ok(Some(Timestamp::from_secs(seconds))),
         _ => Err(Error::Refused(format!("{EPOCH}={text} is not a number of seconds since 1970"))),
     }

@@ -13,12 +13,11 @@ use types::Timestamp;
 
 use crate::error::Error;
 
-/// Maximum number of results. The oldest ones are removed.
+/// Maximum number of results, and of selections. The least recently used results are removed.
 const STEPS_MAX: usize = 10_000;
-/// Results that no build has used for this time are removed.
+/// Results that no build has used for these 60 days are removed.
 const UNUSED_MAX: Duration = Duration::from_hours(60 * 24);
-/// File with all results.
-const FILE: &str = "steps.json";
+const RESULTS_FILE: &str = "steps.json";
 
 /// The layer that a step has produced, with the time for its entry in the image history.
 #[derive(Clone, Debug)]
@@ -27,7 +26,7 @@ pub(crate) struct StepResult {
     pub(crate) created: Timestamp,
 }
 
-/// A result as it is stored in [`FILE`].
+/// A result as it is stored in [`RESULTS_FILE`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Record {
     layer: Digest,
@@ -38,7 +37,7 @@ struct Record {
 #[derive(Clone, Debug)]
 struct CachedStep {
     result: StepResult,
-    used: Timestamp,
+    last_used: Timestamp,
 }
 
 /// Results by cache key, shared by clones. Their layers stay even if no image has them.
@@ -49,22 +48,22 @@ pub(crate) struct StepCache {
     steps: Arc<Mutex<BTreeMap<Digest, CachedStep>>>,
     /// A lock for the key of each running step. Other steps with this key wait for its result.
     running: Arc<Mutex<BTreeMap<Digest, Arc<tokio::sync::Mutex<()>>>>>,
-    /// The digest of the files that a `COPY` selects, by the digest of its source and patterns.
-    /// It saves reading the same files again, and is only kept in memory.
+    /// Saves reading the same files again. The key is a digest of the source and the patterns of a
+    /// `COPY`, and the value is the digest of the files that they select.
     selections: Arc<Mutex<BTreeMap<Digest, Digest>>>,
 }
 
 impl StepCache {
     /// Reads the results whose layers still exist.
     pub(crate) fn open(directory: &Path, images: ImageStore) -> Self {
-        let path = directory.join(FILE);
-        let text = std::fs::read(&path).unwrap_or_default();
-        // A damaged file counts as an empty cache: the steps run again.
-        let records: BTreeMap<Digest, Record> = serde_json::from_slice(&text).unwrap_or_default();
+        let path = directory.join(RESULTS_FILE);
+        // An unreadable or damaged file counts as an empty cache: the steps run again.
+        let json = std::fs::read(&path).unwrap_or_default();
+        let records: BTreeMap<Digest, Record> = serde_json::from_slice(&json).unwrap_or_default();
         let steps = records.into_iter().filter_map(|(key, record)| {
             let result =
                 StepResult { layer: images.pin_layer(record.layer)?, created: record.created };
-            Some((key, CachedStep { result, used: record.used }))
+            Some((key, CachedStep { result, last_used: record.used }))
         });
         Self {
             steps: Arc::new(Mutex::new(steps.collect())),
@@ -83,18 +82,18 @@ impl StepCache {
     pub(crate) fn get(&self, key: Digest) -> Option<StepResult> {
         let mut steps = self.steps.lock();
         let step = steps.get_mut(&key)?;
-        step.used = Timestamp::now();
+        step.last_used = Timestamp::now();
         Some(step.result.clone())
     }
 
     pub(crate) fn put(&self, key: Digest, result: StepResult) {
-        let used = Timestamp::now();
+        let now = Timestamp::now();
         let mut steps = self.steps.lock();
-        steps.insert(key, CachedStep { result, used });
-        let expired = steps.extract_if(.., |_, step| used.since(step.used) > UNUSED_MAX);
+        steps.insert(key, CachedStep { result, last_used: now });
+        let expired = steps.extract_if(.., |_, step| now.since(step.last_used) > UNUSED_MAX);
         let mut removed: Vec<CachedStep> = expired.map(|(_, step)| step).collect();
         while steps.len() > STEPS_MAX {
-            let oldest = steps.iter().min_by_key(|(_, step)| step.used).map(|(key, _)| *key);
+            let oldest = steps.iter().min_by_key(|(_, step)| step.last_used).map(|(key, _)| *key);
             removed.extend(oldest.and_then(|key| steps.remove(&key)));
         }
         drop(steps);
@@ -106,6 +105,7 @@ impl StepCache {
     pub(crate) async fn lock_key(&self, key: Digest) -> tokio::sync::OwnedMutexGuard<()> {
         let lock = {
             let mut running = self.running.lock();
+            // A lock that only the map refers to is neither held nor awaited by a step.
             running.retain(|_, lock| Arc::strong_count(lock) > 1);
             Arc::clone(running.entry(key).or_default())
         };
@@ -116,6 +116,7 @@ impl StepCache {
         self.selections.lock().get(&key).copied()
     }
 
+    /// Records a selection. At the limit, all are forgotten, because they can be computed again.
     pub(crate) fn put_selection(&self, key: Digest, content: Digest) {
         let mut selections = self.selections.lock();
         if selections.len() > STEPS_MAX {
@@ -128,30 +129,30 @@ impl StepCache {
     pub(crate) fn save(&self) -> Result<(), Error> {
         let steps = self.steps.lock();
         let mut records = BTreeMap::new();
-        for (key, CachedStep { result, used }) in steps.iter() {
+        for (key, CachedStep { result, last_used }) in steps.iter() {
             let layer = result.layer.digest();
-            records.insert(*key, Record { layer, created: result.created, used: *used });
+            records.insert(*key, Record { layer, created: result.created, used: *last_used });
         }
         drop(steps);
-        let text = serde_json::to_vec(&records).expect("digests and numbers become JSON");
+        let json = serde_json::to_vec(&records).expect("digests and numbers become JSON");
         // The file is not synced, because a crash of the machine loses the layers as well.
-        let written = files::replace_volatile(&self.path, &text);
-        written.map_err(|error| Error::file("write", &self.path, error))
+        files::replace_volatile(&self.path, &json)
+            .map_err(|error| Error::file("write", &self.path, error))
     }
 
     pub(crate) fn count(&self) -> usize {
         self.steps.lock().len()
     }
 
-    /// Forgets results, least recently used first, until `is_enough` returns true for the last use
-    /// of the next one. Their layers are removed unless an image contains them.
+    /// Forgets results, least recently used first. `is_enough` receives the last use of each, and
+    /// stops the removal with true. Their layers are removed unless an image contains them.
     pub(crate) fn reclaim(&self, is_enough: &dyn Fn(Timestamp) -> bool) -> Result<(), Error> {
-        let mut keys: Vec<_> =
-            self.steps.lock().iter().map(|(key, step)| (step.used, *key)).collect();
-        keys.sort_unstable();
-        for (_, key) in keys.into_iter().take_while(|(used, _)| !is_enough(*used)) {
-            let removed = self.steps.lock().remove(&key);
-            drop(removed);
+        let mut by_last_use: Vec<_> =
+            self.steps.lock().iter().map(|(key, step)| (step.last_used, *key)).collect();
+        by_last_use.sort_unstable();
+        for (_, key) in by_last_use.into_iter().take_while(|(used, _)| !is_enough(*used)) {
+            // The result is dropped after the lock, because removing its layer is slow.
+            let _removed = self.steps.lock().remove(&key);
         }
         self.save()
     }
@@ -164,10 +165,10 @@ mod tests {
     #[test]
     fn steps_of_earlier_versions_are_read() {
         for (release, dir) in stored::copies(&["manager/state/worker/builds/steps.json"]) {
-            let text = std::fs::read(dir.path().join(FILE)).unwrap();
-            let records: BTreeMap<Digest, Record> = serde_json::from_slice(&text).expect(&release);
-            let old = serde_json::from_slice(&text).unwrap();
-            let lost = stored::lost_fields(&old, &serde_json::to_value(records).unwrap(), &[]);
+            let json = std::fs::read(dir.path().join(RESULTS_FILE)).unwrap();
+            let records: BTreeMap<Digest, Record> = serde_json::from_slice(&json).expect(&release);
+            let original = serde_json::from_slice(&json).unwrap();
+            let lost = stored::lost_fields(&original, &serde_json::to_value(records).unwrap(), &[]);
             assert!(lost.is_empty(), "{release}: {lost:?}");
         }
     }

@@ -12,6 +12,9 @@ use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 use zeroize::Zeroizing;
 
+/// The contents of files, in chunks. An error is a message for the user.
+pub type FileChunks = mpsc::Receiver<Result<FileChunk, String>>;
+
 /// The user of a build: provides files and secrets, and receives the progress. A *context* is a
 /// directory of the user from which the build copies files. Errors are messages for the user.
 #[boxed::future]
@@ -19,19 +22,15 @@ pub trait Client: Send + Sync + 'static {
     /// Lists the files of a context. The main context of the build has an empty name.
     async fn list(&self, context: &str) -> Result<Listing, String>;
 
-    /// Like [`Self::list`], but may omit what the build does not need, which helps clients that
-    /// cannot detect changes. The build needs `paths` (also patterns) and the targets of their
-    /// symbolic links, or all files if `paths` is empty.
+    /// Like [`Self::list`], but may omit what the build does not need, because a client that cannot
+    /// detect changes must send all that it lists. The build needs `paths` (also patterns) and the
+    /// targets of their symbolic links, or all files if `paths` is empty.
     async fn list_paths(&self, context: &str, _paths: &[String]) -> Result<Listing, String> {
         self.list(context).await
     }
 
     /// Sends the content of the files with these indexes in the listing, in this order.
-    async fn read(
-        &self,
-        context: &str,
-        files: Vec<u32>,
-    ) -> Result<mpsc::Receiver<Result<FileChunk, String>>, String>;
+    async fn read(&self, context: &str, file_indexes: Vec<u32>) -> Result<FileChunks, String>;
 
     /// Returns a secret; `None` if there is none with this ID.
     async fn secret(&self, id: &str) -> Result<Option<Zeroizing<Vec<u8>>>, String>;
@@ -44,7 +43,7 @@ pub trait Client: Send + Sync + 'static {
     /// Receives an event. The build waits for a slow client, so that no event is lost.
     async fn report(&self, event: Event);
 
-    /// Receives the Dockerfile that the node has found in the context.
+    /// Notifies the client of a Dockerfile that the node has found, so that it can quote its lines.
     async fn dockerfile(&self, _text: &[u8]) {}
 
     /// Whether the user has an SSH agent with this ID.
@@ -55,9 +54,9 @@ pub trait Client: Send + Sync + 'static {
     /// Connects the program of a `RUN` step to an SSH agent, until one closes the connection.
     async fn forward_agent(&self, _id: &str, _program: UnixStream) {}
 
-    /// Looks for the result of a step on other nodes. Sends the output of their
-    /// [`crate::Builder::write_step`] as a single file, which is empty if no node has the result.
-    async fn find_step(&self, _key: Digest) -> Option<mpsc::Receiver<Result<FileChunk, String>>> {
+    /// Looks for a step by its cache key on other nodes, and sends their output of
+    /// [`crate::Builder::write_step`] as one file. `None` or an empty file means that none has it.
+    async fn find_step(&self, _key: Digest) -> Option<FileChunks> {
         None
     }
 
@@ -65,7 +64,6 @@ pub trait Client: Send + Sync + 'static {
     async fn shell(&self, _shell: ExecProcess) {}
 }
 
-/// The files of a context.
 #[derive(Clone, Debug, Default)]
 pub struct Listing {
     /// Identifies the directory, so that the next build of it only transfers changed files. Empty
@@ -75,19 +73,17 @@ pub struct Listing {
     pub listed_at_ns: u64,
     /// Directories precede their files.
     pub files: Vec<ContextFile>,
-    /// Paths of further files whose names are not UTF-8, with replacement characters. No step can
-    /// use them.
+    /// Paths that are not UTF-8, with replacement characters. No step can use these files.
     pub unlisted: Vec<String>,
 }
 
-/// A file of a context.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContextFile {
     /// Relative to the context, without `.` and `..`.
     pub path: String,
     pub kind: FileKind,
-    /// Permission bits.
     pub mode: u32,
+    /// In nanoseconds since 1970, like `changed_ns`.
     pub modified_ns: u64,
     /// Time of the last change of content or metadata. Users cannot set it, unlike `modified_ns`.
     /// Zero if it is unknown: the file is always transferred then.
@@ -113,13 +109,13 @@ pub struct FileChunk {
 
 /// Presents the chunks of a single file as a blocking [`io::Read`].
 pub(crate) struct FileReader {
-    chunks: mpsc::Receiver<Result<FileChunk, String>>,
+    chunks: FileChunks,
     unread: Bytes,
     has_last_chunk: bool,
 }
 
 impl FileReader {
-    pub(crate) fn new(chunks: mpsc::Receiver<Result<FileChunk, String>>) -> Self {
+    pub(crate) fn new(chunks: FileChunks) -> Self {
         Self { chunks, unread: Bytes::new(), has_last_chunk: false }
     }
 }
@@ -150,7 +146,7 @@ pub enum Event {
         title: Title,
         state: StepState,
     },
-    /// Output of a program; `is_error` marks standard error.
+    /// Output of a program in the step with the number `step`; `is_error` marks standard error.
     Output {
         step: u32,
         is_error: bool,
@@ -170,7 +166,7 @@ pub struct Title {
 /// The place of an instruction among the steps of its stage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// Starts with the platform if there are several. `None` for a single stage and platform.
+    /// The stage's name, after the platform if there are several. `None` if both are single.
     pub stage: Option<String>,
     /// `FROM` has the number 1.
     pub number: usize,

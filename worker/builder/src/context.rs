@@ -25,9 +25,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use background::blocking;
 use files::{RemoveOnDrop, remove_tree};
 use oci::{Digest, Hasher};
-use tokio::sync::mpsc;
 
-use crate::client::{Client, ContextFile, FileChunk, FileKind, Listing};
+use crate::client::{Client, ContextFile, FileChunks, FileKind, Listing};
 use crate::error::Error;
 use crate::plan::Plan;
 use crate::step::{Operation, Source};
@@ -35,15 +34,15 @@ use crate::sync::{self, Changes, Index};
 
 /// Maximum number of builds of the same context at a time.
 const COPIES_MAX: usize = 64;
-/// Names of the directory with the files of a copy, and of the index next to it.
+/// Names of the directory with the files of a copy, and of the index and the lock next to it.
 const FILES: &str = "files";
 const INDEX: &str = "index.json";
+const LOCK: &str = "lock";
 
 /// A complete copy of a context. Other builds do not change it while this exists.
 #[derive(Debug)]
 pub(crate) struct Context {
     pub(crate) files: PathBuf,
-    /// Digest of everything in it.
     pub(crate) identity: Digest,
     /// Empty if the context is an archive or a URL.
     pub(crate) index: Index,
@@ -101,7 +100,7 @@ pub(crate) async fn receive(
     paths: &[String],
 ) -> Result<Context, Error> {
     let listing = client.list_paths(name, paths).await.map_err(Error::Client)?;
-    sync::check(&listing).map_err(Error::Refused)?;
+    sync::validate_listing(&listing).map_err(Error::Refused)?;
     sync::check_unlisted(&listing, paths).map_err(Error::Refused)?;
     let directory = directory.to_owned();
     let listing = Arc::new(listing);
@@ -111,11 +110,11 @@ pub(crate) async fn receive(
         let file = usize::try_from(*number).ok().and_then(|at| listing.files.get(at));
         file.is_some_and(|file| matches!(file.kind, FileKind::File { .. }))
     };
-    let files: Vec<u32> = changes.changed.iter().copied().filter(is_file).collect();
-    let chunks = if files.is_empty() {
+    let to_read: Vec<u32> = changes.changed.iter().copied().filter(is_file).collect();
+    let chunks = if to_read.is_empty() {
         None
     } else {
-        Some(client.read(name, files).await.map_err(Error::Client)?)
+        Some(client.read(name, to_read).await.map_err(Error::Client)?)
     };
     blocking(move || locked.apply_changes(&listing, &changes, chunks)).await
 }
@@ -125,7 +124,7 @@ pub(crate) fn remove_unused(directory: &Path) -> Result<(), Error> {
     let failed = |error| Error::file("remove the copies of contexts in", directory, error);
     for entry in std::fs::read_dir(directory).map_err(failed)? {
         let path = entry.map_err(failed)?.path();
-        if let Some(_lock) = files::lock(&path.join("lock")).map_err(failed)? {
+        if let Some(_lock) = files::lock(&path.join(LOCK)).map_err(failed)? {
             // The lock file stays, because another build may wait for it.
             drop(std::fs::remove_file(path.join(INDEX)));
             remove_tree(&path.join(FILES)).map_err(failed)?;
@@ -154,7 +153,7 @@ fn lock_and_compare(directory: &Path, listing: &Listing) -> Result<(LockedCopy, 
         let directory = directory.join(format!("{}-{number}", &origin[..32]));
         let failed = |error| Error::file("use the directory", &directory, error);
         files::create_private_dir(&directory).map_err(failed)?;
-        let Some(lock) = files::lock(&directory.join("lock")).map_err(failed)? else { continue };
+        let Some(lock) = files::lock(&directory.join(LOCK)).map_err(failed)? else { continue };
         let json = std::fs::read(directory.join(INDEX)).unwrap_or_default();
         let mut index: Index = serde_json::from_slice(&json).unwrap_or_default();
         // Earlier files are only reused if the client names its directory and an index exists.
@@ -177,13 +176,12 @@ impl LockedCopy {
         mut self,
         listing: &Listing,
         changes: &Changes,
-        chunks: Option<mpsc::Receiver<Result<FileChunk, String>>>,
+        chunks: Option<FileChunks>,
     ) -> Result<Context, Error> {
         let files = self.directory.join(FILES);
         let index_path = self.directory.join(INDEX);
         let failed = |error| Error::file("change the copy of the context in", &files, error);
-        let mut directory = std::fs::DirBuilder::new();
-        directory.recursive(true).mode(0o755).create(&files).map_err(failed)?;
+        std::fs::DirBuilder::new().recursive(true).mode(0o755).create(&files).map_err(failed)?;
         let has_changes = !changes.changed.is_empty() || !changes.removed.is_empty();
         if has_changes {
             drop(std::fs::remove_file(&index_path));
@@ -218,7 +216,7 @@ impl LockedCopy {
         &mut self,
         listing: &Listing,
         changes: &Changes,
-        mut chunks: Option<mpsc::Receiver<Result<FileChunk, String>>>,
+        mut chunks: Option<FileChunks>,
         files: &Path,
     ) -> Result<(), Error> {
         for &number in &changes.changed {
@@ -250,7 +248,7 @@ impl LockedCopy {
                 .and_then(|()| std::fs::hard_link(files.join(first_name), &path));
             linked.map_err(|error| Error::file("link", &path, error))?;
         }
-        // Adding files has changed the times of directories.
+        // Adding files has changed the times of directories. Inner directories are restored first.
         for copied in self.index.values().rev() {
             let file = &copied.file;
             if file.kind == FileKind::Directory {
@@ -264,7 +262,6 @@ impl LockedCopy {
     }
 }
 
-/// Digest of everything in a copy.
 fn identity(index: &Index) -> Digest {
     let files = index.values().map(|copied| (&copied.file, copied.digest));
     let content: Vec<_> =
@@ -287,7 +284,7 @@ fn receive_file(
     path: &Path,
     number: u32,
     listed: &ContextFile,
-    chunks: &mut mpsc::Receiver<Result<FileChunk, String>>,
+    chunks: &mut FileChunks,
 ) -> Result<Digest, Error> {
     let failed = |error| Error::file("write", path, error);
     let mut file = File::create_new(path).map_err(failed)?;
@@ -304,7 +301,8 @@ fn receive_file(
         }
     }
     set_attributes(&file, listed).map_err(failed)?;
-    Ok(hasher.finish().0)
+    let (digest, _size) = hasher.finish();
+    Ok(digest)
 }
 
 fn set_attributes(file: &File, listed: &ContextFile) -> std::io::Result<()> {

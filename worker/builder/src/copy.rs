@@ -12,7 +12,7 @@ use std::path::Path;
 use archive::{Descriptors, Entry, Ids, Kind, ModifiedAt, Node, Replaced, Tree};
 use dockerfile::{Ignore, is_pattern};
 use runtime::LayerMount;
-use rustix::fs::{FileType, OFlags, major, minor, readlinkat};
+use rustix::fs::{FileType, OFlags, readlinkat};
 use types::Timestamp;
 
 use crate::error::Error;
@@ -23,7 +23,6 @@ use crate::walk::AnyFile;
 
 /// Mode of missing parent directories, which have no counterpart in the source.
 const DIRECTORY_MODE: u32 = 0o755;
-/// Mode of files from here-documents.
 const DOCUMENT_MODE: u32 = 0o644;
 /// Size up to which a file is copied through a buffer, which needs fewer system calls.
 const SMALL_BYTES: usize = 32 << 10;
@@ -31,7 +30,7 @@ const SMALL_BYTES: usize = 32 << 10;
 /// Maximum number of symbolic links in a row, as in Linux.
 const LINKS_MAX: usize = 40;
 
-/// User and group of all copied files; `None` keeps those of the source.
+/// User ID and group ID of all copied files; `None` keeps those of the source.
 type Owner = Option<(u32, u32)>;
 
 /// Writes the content of a new file.
@@ -45,6 +44,7 @@ pub(crate) struct Copier<'a> {
     owner: Owner,
     mode: Option<FileMode>,
     excluded: Ignore,
+    /// Reopens `O_PATH` handles for reading.
     descriptors: Descriptors,
     /// The first copied path of each file with hard links, by device and inode of its source.
     paths_by_inode: BTreeMap<(u64, u64), Vec<u8>>,
@@ -60,26 +60,26 @@ pub(crate) struct Copier<'a> {
 /// The directories have the time 1970, so that every node produces the same layer. The cache keys
 /// of the following steps contain its digest, and would otherwise differ between nodes.
 pub(crate) fn make_directory(target: &LayerMount, path: &str, user: &str) -> Result<bool, Error> {
-    let owner = owner(target, user);
+    let owner = resolve_owner(target, user);
     let has_user = owner.is_ok();
-    let mut copier = Copier::new(target, owner.unwrap_or_default(), None, &[])?;
+    let mut copier = Copier::new(target, owner.unwrap_or_default())?;
     copier.create_directories(path)?;
     copier.tree.finish()?;
     Ok(has_user)
 }
 
 /// The IDs for `user[:group]`; `None` for an empty text. `root` needs no entry in `/etc/passwd`.
-pub(crate) fn owner(target: &LayerMount, text: &str) -> Result<Owner, Error> {
+pub(crate) fn resolve_owner(target: &LayerMount, text: &str) -> Result<Owner, Error> {
     if text.is_empty() {
         return Ok(None);
     }
-    let names = text.split(':').map(|name| if name == "root" { "0" } else { name });
-    Ok(Some(target.owner(&names.collect::<Vec<_>>().join(":"))?))
+    let ids: Vec<_> = text.split(':').map(|name| if name == "root" { "0" } else { name }).collect();
+    Ok(Some(target.owner(&ids.join(":"))?))
 }
 
 /// Runs a `COPY` or `ADD` instruction.
 pub(crate) fn copy(step: &CopyStep, source: &LayerMount, target: &LayerMount) -> Result<(), Error> {
-    copy_as(step, source, target, owner(target, &step.owner)?)
+    copy_as(step, source, target, resolve_owner(target, &step.owner)?)
 }
 
 /// Like [`copy`], for a caller that has already resolved `step.owner` to IDs.
@@ -95,6 +95,7 @@ pub(crate) fn copy_as(
     let is_into_directory = destination.ends_with('/')
         || step.keeps_parents
         || target.open(destination, OFlags::PATH | OFlags::DIRECTORY).is_ok();
+    // Several directories can be merged into one destination, but files cannot.
     if selected.len() + step.documents.len() > 1 && !is_into_directory {
         let is_file = |selection: &Selected| {
             open_node(source, &selection.path, OFlags::PATH).is_ok_and(|node| !node.is_directory())
@@ -114,7 +115,8 @@ pub(crate) fn copy_as(
     Ok(copier.tree.finish()?)
 }
 
-/// Whether a pattern matches a directory. Only its content is copied then, which surprises users.
+/// Whether a pattern matches a directory, of which only the content is copied, so that the caller
+/// can warn. Errors are ignored, because the copy itself reports them.
 pub(crate) fn matches_directory(step: &CopyStep, source: &LayerMount) -> bool {
     let patterns = step.sources.iter().filter(|text| is_pattern(text));
     let mut selected = patterns.flat_map(|text| select(source, text).unwrap_or_default());
@@ -122,14 +124,22 @@ pub(crate) fn matches_directory(step: &CopyStep, source: &LayerMount) -> bool {
     !step.keeps_parents && selected.any(|selection| source.open(&selection.path, flags).is_ok())
 }
 
+fn parent_of(path: &str) -> &str {
+    path.rsplit_once('/').map_or("", |(parent, _name)| parent)
+}
+
 /// Opens a file of any type. `flags` must contain `O_PATH`.
 fn open_node(files: &LayerMount, path: &str, flags: OFlags) -> io::Result<Node> {
     Node::new(files.open(path, flags)?)
 }
 
+fn file_error(action: &'static str, path: &[u8], error: io::Error) -> Error {
+    Error::file(action, Path::new(&*String::from_utf8_lossy(path)), error)
+}
+
 /// Copies the content of a file that has this size.
 fn copy_bytes(mut source: &File, size: i64, target: &mut File) -> io::Result<()> {
-    let Ok(size @ ..=SMALL_BYTES) = usize::try_from(size) else {
+    let Some(size) = usize::try_from(size).ok().filter(|size| *size <= SMALL_BYTES) else {
         return io::copy(&mut source, target).map(drop);
     };
     let mut content = vec![0; size];
@@ -139,31 +149,29 @@ fn copy_bytes(mut source: &File, size: i64, target: &mut File) -> io::Result<()>
 
 impl<'a> Copier<'a> {
     fn for_step(step: &CopyStep, target: &'a LayerMount, owner: Owner) -> Result<Self, Error> {
-        let mode = if step.mode.is_empty() { None } else { Some(step.mode.as_str()) };
-        let mut copier = Self::new(target, owner, mode, &step.excluded)?;
-        let now = Timestamp::now().since(Timestamp::default());
-        copier.created_at.secs = now.as_secs().cast_signed();
+        let mode = (!step.mode.is_empty()).then(|| FileMode::parse(&step.mode));
+        let mut copier = Self::new(target, owner)?;
+        copier.mode = mode.transpose().map_err(Error::Refused)?;
+        copier.excluded = exclusions(&step.excluded)?;
+        let since_1970 = Timestamp::now().since(Timestamp::default());
+        copier.created_at.secs = since_1970.as_secs().cast_signed();
         Ok(copier)
     }
 
-    fn new(
-        target: &'a LayerMount,
-        owner: Owner,
-        mode: Option<&str>,
-        excluded: &[String],
-    ) -> Result<Self, Error> {
-        let mode = mode.map(FileMode::parse).transpose();
+    /// Creates a copier without `--chmod` and `--exclude`.
+    fn new(target: &'a LayerMount, owner: Owner) -> Result<Self, Error> {
         let failed = |error| Error::file("open", Path::new("/"), error);
         let root = target
             .open("", OFlags::RDONLY | OFlags::DIRECTORY)
             .map_err(|errno| failed(errno.into()))?;
-        let what = "the image";
+        let name = "the image";
+        let unmapped_ids = Some(Ids::default());
         Ok(Self {
-            tree: Tree::at(root, Path::new(what), what, Some(Ids::default()), Replaced::Kept),
+            tree: Tree::at(root, Path::new(name), name, unmapped_ids, Replaced::Kept),
             target,
             owner,
-            mode: mode.map_err(Error::Refused)?,
-            excluded: exclusions(excluded)?,
+            mode: None,
+            excluded: Ignore::default(),
             descriptors: Descriptors::open().map_err(failed)?,
             paths_by_inode: BTreeMap::new(),
             inodes_by_path: BTreeMap::new(),
@@ -179,22 +187,23 @@ impl<'a> Copier<'a> {
         is_into_directory: bool,
     ) -> Result<(), Error> {
         let failed = |error| Error::file("read", selection.path.as_ref(), error);
-        let node = AnyFile::from(open_node(source, &selection.path, OFlags::PATH).map_err(failed)?);
+        let selected =
+            AnyFile::from(open_node(source, &selection.path, OFlags::PATH).map_err(failed)?);
         let name = selection.path.rsplit('/').next().unwrap_or_default();
-        let destination = step.destination.trim_end_matches('/');
-        let destination = self.copy_parents(source, selection, node.is_directory(), destination)?;
-        if node.is_directory() {
-            return self.copy_content(&node, &destination);
+        let top = step.destination.trim_end_matches('/');
+        let destination = self.copy_parents(source, selection, selected.is_directory(), top)?;
+        if selected.is_directory() {
+            return self.copy_content(&selected, &destination);
         }
-        if step.unpacks && node.kind() == FileType::RegularFile {
-            let file = node.open_file(&self.descriptors).map_err(failed)?;
+        if step.unpacks && selected.kind() == FileType::RegularFile {
+            let file = selected.open_file(&self.descriptors).map_err(failed)?;
             if unpack::is_archive(&file) {
                 self.create_directories(&destination)?;
                 return unpack::unpack(file, self.target, &destination, self.owner, name);
             }
         }
         let path = if is_into_directory { format!("{destination}/{name}") } else { destination };
-        self.copy_file(&node, &path)
+        self.copy_file(&selected, &path)
     }
 
     /// Creates the missing directories of `--parents` below `destination`, with the attributes of
@@ -227,17 +236,16 @@ impl<'a> Copier<'a> {
     }
 
     /// Copies something that is not a directory, with the directories above it.
-    fn copy_file(&mut self, node: &AnyFile, path: &str) -> Result<(), Error> {
+    fn copy_file(&mut self, original: &AnyFile, path: &str) -> Result<(), Error> {
         let existing = self.target.open(path, OFlags::PATH | OFlags::DIRECTORY);
         if existing.is_ok() {
             let problem = format!("cannot replace to directory {path} with file");
             return Err(Error::Refused(problem));
         }
-        let (parent, _) = path.rsplit_once('/').unwrap_or_default();
-        self.create_directories(parent)?;
+        self.create_directories(parent_of(path))?;
         // If the destination is a symbolic link, its target is replaced.
         let resolved = self.follow_links(path)?;
-        self.copy_entry(node, resolved.as_bytes())
+        self.copy_entry(original, resolved.as_bytes())
     }
 
     /// The path to which a symbolic link at the destination leads.
@@ -250,11 +258,12 @@ impl<'a> Copier<'a> {
             if link.kind() != FileType::Symlink {
                 return Ok(path);
             }
-            let target = readlinkat(&link, c"", Vec::new())
+            let pointee = readlinkat(&link, c"", Vec::new())
                 .map_err(|errno| Error::file("read", path.as_ref(), errno))?;
-            let target = target.to_string_lossy().into_owned();
-            let (parent, _) = path.rsplit_once('/').unwrap_or_default();
-            path = if target.starts_with('/') { target } else { format!("{parent}/{target}") };
+            path = match pointee.to_string_lossy() {
+                absolute if absolute.starts_with('/') => absolute.into_owned(),
+                relative => format!("{}/{relative}", parent_of(&path)),
+            };
         }
         Err(Error::Refused(format!("{path} leads through too many symbolic links")))
     }
@@ -292,29 +301,25 @@ impl<'a> Copier<'a> {
         } else {
             destination.to_owned()
         };
-        let (parent, _) = path.rsplit_once('/').unwrap_or_default();
-        self.create_directories(parent)?;
+        self.create_directories(parent_of(&path))?;
         let entry = self.new_entry(Kind::File, &path, DOCUMENT_MODE)?;
         let write = |file: &mut File| file.write_all(text.as_bytes());
         self.create(entry, Some(&write))
     }
 
-    /// Copies a single file, directory or link.
-    fn copy_entry(&mut self, node: &AnyFile, path: &[u8]) -> Result<(), Error> {
-        let stat = node.stat();
-        let failed = |error: io::Error| {
-            let path = String::from_utf8_lossy(path).into_owned();
-            Error::file("copy a file to", path.as_ref(), error)
-        };
-        let is_file = node.kind() == FileType::RegularFile;
-        let is_directory = node.is_directory();
-        let major = major(stat.st_rdev);
-        let minor = minor(stat.st_rdev);
-        let mut kind = match node.kind() {
+    /// Copies a single file, directory or link. Skips sockets, which a layer cannot hold.
+    fn copy_entry(&mut self, original: &AnyFile, path: &[u8]) -> Result<(), Error> {
+        let stat = original.stat();
+        let failed = |error: io::Error| file_error("copy a file to", path, error);
+        let is_file = original.kind() == FileType::RegularFile;
+        let is_directory = original.is_directory();
+        let major = rustix::fs::major(stat.st_rdev);
+        let minor = rustix::fs::minor(stat.st_rdev);
+        let mut kind = match original.kind() {
             FileType::RegularFile => Kind::File,
             FileType::Directory => Kind::Directory,
             FileType::Symlink => Kind::Symlink {
-                target: readlinkat(node.node().map_err(failed)?, c"", Vec::new())
+                target: readlinkat(original.open_node().map_err(failed)?, c"", Vec::new())
                     .map_err(|errno| failed(errno.into()))?
                     .into_bytes(),
             },
@@ -339,7 +344,7 @@ impl<'a> Copier<'a> {
             }
         }
         let file = match kind {
-            Kind::File => Some(node.open_file(&self.descriptors).map_err(failed)?),
+            Kind::File => Some(original.open_file(&self.descriptors).map_err(failed)?),
             _ => None,
         };
         let xattrs = file.as_ref().map(copied_xattrs).unwrap_or_default();
@@ -378,15 +383,12 @@ impl<'a> Copier<'a> {
         let path = entry.path.clone();
         let names =
             archive::confined(&path).map_err(|error| Error::Refused(error.reason().to_owned()))?;
+        // The root has no name, and exists already.
         let Some((&name, parents)) = names.split_last() else { return Ok(()) };
         self.tree.enter(parents)?;
         let Some(write) = write else { return Ok(self.tree.create_other(parents, name, &entry)?) };
         let mut file = self.tree.file(name)?;
-        let failed = |error| {
-            let path = String::from_utf8_lossy(&path).into_owned();
-            Error::file("write", path.as_ref(), error)
-        };
-        write(&mut file).map_err(failed)?;
+        write(&mut file).map_err(|error| file_error("write", &path, error))?;
         Ok(self.tree.finish_file(&file, &entry)?)
     }
 }
@@ -400,17 +402,19 @@ mod tests {
         if !rustix::process::geteuid().is_root() {
             return test_machine::skip("only root can create files of root");
         }
-        let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let [source, target] = dirs.each_ref().map(tempfile::TempDir::path);
+        let source_dir = tempfile::tempdir().unwrap();
+        let target_dir = tempfile::tempdir().unwrap();
         let kind = FileType::CharacterDevice;
         let mode = rustix::fs::Mode::empty();
-        let whiteout = source.join("gone");
+        let whiteout = source_dir.path().join("gone");
         if let Err(error) = rustix::fs::mknodat(rustix::fs::CWD, &whiteout, kind, mode, 0) {
             return test_machine::skip(&format!("cannot create a whiteout: {error}"));
         }
-        std::fs::write(source.join("kept"), "").unwrap();
-        let [from, to] = [source, target].map(|path| LayerMount::directory(path).unwrap());
-        copy(&CopyStep::content_of("."), &from, &to).unwrap();
-        assert!(!target.join("gone").exists() && target.join("kept").exists());
+        std::fs::write(source_dir.path().join("kept"), "").unwrap();
+        let source = LayerMount::directory(source_dir.path()).unwrap();
+        let target = LayerMount::directory(target_dir.path()).unwrap();
+        copy(&CopyStep::content_of("."), &source, &target).unwrap();
+        assert!(!target_dir.path().join("gone").exists());
+        assert!(target_dir.path().join("kept").exists());
     }
 }

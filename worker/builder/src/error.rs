@@ -18,12 +18,12 @@ pub enum Error {
     /// The build cannot continue. The text is the complete message.
     #[error("{0}")]
     Refused(String),
-    /// The source of a copy lacks a file. `proposal` is empty, or suggests a similar name.
-    #[error("{path} was not found{proposal}")]
-    Missing { path: String, proposal: String },
-    #[error("failed to {doing} {}", path.display())]
+    /// The source of a copy lacks a file. `hint` is empty, or like ` (did you mean a.txt?)`.
+    #[error("{path} was not found{hint}")]
+    Missing { path: String, hint: String },
+    #[error("failed to {action} {}", path.display())]
     File {
-        doing: &'static str,
+        action: &'static str,
         path: PathBuf,
         #[source]
         source: std::io::Error,
@@ -48,6 +48,7 @@ pub enum Error {
 /// The reason why the program of a step was not successful.
 #[derive(Debug, thiserror::Error)]
 pub enum ProgramFailure {
+    /// With the reason. The other variants have the exit code.
     #[error("{0}")]
     NotStarted(String),
     #[error("exit code: {0}")]
@@ -67,7 +68,6 @@ impl Error {
         }
     }
 
-    /// The exit code of the program that has failed.
     #[must_use]
     pub fn exit_code(&self) -> Option<i32> {
         match self {
@@ -81,11 +81,11 @@ impl Error {
     }
 
     pub(crate) fn file(
-        doing: &'static str,
+        action: &'static str,
         path: &Path,
         source: impl Into<std::io::Error>,
     ) -> Self {
-        Self::File { doing, path: path.to_owned(), source: source.into() }
+        Self::File { action, path: path.to_owned(), source: source.into() }
     }
 
     /// Attributes the error to these lines of the Dockerfile, unless it is already attributed.
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn error_of_an_instruction_has_its_first_lines_and_each_cause_once() {
+    fn error_keeps_the_innermost_lines_and_shows_each_cause_once() {
         let error = Error::file("read", Path::new("/a"), std::io::Error::other("broken"));
         let error = error.at(Lines::at(2)).at(Lines::at(5));
         assert_eq!(error.lines(), Some(Lines::at(2)));

@@ -23,21 +23,21 @@ use crate::request::CacheSource;
 use crate::resources::BuildResources;
 use crate::step::CACHE_LABEL;
 
-/// A result in the label of an image, by its key.
+/// A result in the label of an image, where it is listed under the cache key of its step.
 #[derive(Serialize, Deserialize)]
-struct Entry {
+struct LabelEntry {
     layer: Digest,
     created: Timestamp,
 }
 
-/// Adds the label that lists the results whose layers are part of the image.
+/// Adds the label that lists the results, by their cache keys, whose layers are part of the image.
 pub(crate) fn add_cache_label(image: &mut ImageParts, results: &[(Digest, StepResult)]) {
-    let entries: BTreeMap<Digest, Entry> = results
+    let entries: BTreeMap<Digest, LabelEntry> = results
         .iter()
         .filter_map(|(key, result)| {
             let layer = result.layer.digest();
             let created = result.created;
-            image.layers.contains(&layer).then_some((*key, Entry { layer, created }))
+            image.layers.contains(&layer).then_some((*key, LabelEntry { layer, created }))
         })
         .collect();
     let text = serde_json::to_string(&entries).expect("digests and numbers become JSON");
@@ -45,17 +45,17 @@ pub(crate) fn add_cache_label(image: &mut ImageParts, results: &[(Digest, StepRe
 }
 
 /// Creates an image with the results of all stages, up to the maximum number of layers. It gets no
-/// name, because it would take that name from an image of the user. Blocks.
+/// name, because the name in `--cache-to` may already belong to a local image. Blocks.
 pub(crate) fn export(
     images: &ImageStore,
     results: &[(Digest, StepResult)],
 ) -> Result<ImageId, Error> {
     let mut seen = BTreeSet::new();
-    let layers =
-        results.iter().map(|(_, result)| result.layer.digest()).filter(|layer| seen.insert(*layer));
+    let layers = results.iter().map(|(_, result)| result.layer.digest());
+    let distinct_layers = layers.filter(|layer| seen.insert(*layer));
     let mut image = ImageParts {
         platform: Platform::current(),
-        layers: layers.take(images.layers_max()).collect(),
+        layers: distinct_layers.take(images.layers_max()).collect(),
         ..ImageParts::default()
     };
     add_cache_label(&mut image, results);
@@ -70,19 +70,17 @@ pub(crate) async fn import(job: &Job<'_>) -> BTreeMap<Digest, StepResult> {
             CacheSource::Image(name) => format!("[internal] import the cache of {name}"),
             CacheSource::Archive(name) => format!("[internal] import the cache {name}"),
         };
-        let number = job.next_internal_number();
+        let step = job.next_internal_number();
         let importing = async {
             // A missing cache is only a warning, because the first build cannot have one.
             match Box::pin(load(job, source)).await {
                 Ok(found) => results.extend(found),
-                Err(error) => {
-                    job.note(number, &format!("warning: {}", failure::chain(&error))).await
-                }
+                Err(error) => job.note(step, &format!("warning: {}", failure::chain(&error))).await,
             }
             Ok(())
         };
-        // `importing` cannot fail.
-        drop(job.run_step(number, title, importing).await);
+        // `importing` cannot fail; `run_step` only shows it to the user as a step.
+        drop(job.run_step(step, title, importing).await);
     }
     results
 }
@@ -91,44 +89,46 @@ async fn load(job: &Job<'_>, source: &CacheSource) -> Result<Vec<(Digest, StepRe
     let images = job.resources.images().clone();
     match source {
         CacheSource::Image(name) => {
-            // The registry comes first, because other nodes add their results there.
+            // The registry has the results of other nodes. A local image replaces a retry.
             let registry = job.resources.puller.registry().clone().with_single_attempt();
             let platform = Platform::current();
             let pulled = pull_unnamed(job, &registry, name, &platform).await.map(|(id, _)| id);
-            results_in_image(&images, pulled.or_else(|error| images.find(name).ok_or(error))?)
+            let id = pulled.or_else(|error| images.find(name).ok_or(error))?;
+            results_in_image(&images, id)
         }
         CacheSource::Archive(name) => {
-            // The client provides the archive as the only file of a context with this name.
+            // The client provides the archive as file 0, the only one, of a context with this name.
             let chunks = job.client.read(name, vec![0]).await.map_err(Error::Client)?;
-            let loading = on_thread(move || {
-                let mut results = Vec::new();
-                for loaded in images.load(FileReader::new(chunks), &mut |_| {})? {
-                    results.extend(results_in_image(&images, loaded.id)?);
-                    if loaded.names.is_empty() {
-                        // The image is no longer needed, because the results keep their layers. An
-                        // error is ignored: another build may have removed the image already.
-                        let force = false;
-                        drop(images.remove(&loaded.id.to_string(), force, &|_| false));
-                    }
-                }
-                Ok(results)
-            });
-            loading.await
+            on_thread(move || load_archive(&images, FileReader::new(chunks))).await
         }
     }
+}
+
+fn load_archive(images: &ImageStore, tar: FileReader) -> Result<Vec<(Digest, StepResult)>, Error> {
+    let mut results = Vec::new();
+    for loaded in images.load(tar, &mut |_progress| {})? {
+        results.extend(results_in_image(images, loaded.id)?);
+        if loaded.names.is_empty() {
+            // The image is no longer needed, because the results keep their layers. An error is
+            // ignored: another build may have removed the image already.
+            let force = false;
+            drop(images.remove(&loaded.id.to_string(), force, &|_image| false));
+        }
+    }
+    Ok(results)
 }
 
 fn results_in_image(images: &ImageStore, id: ImageId) -> Result<Vec<(Digest, StepResult)>, Error> {
     let image = images.parts(id)?;
     let label = image.config.labels.get(CACHE_LABEL);
     let entries = label
-        .and_then(|text| serde_json::from_str::<BTreeMap<Digest, Entry>>(text).ok())
+        .and_then(|text| serde_json::from_str::<BTreeMap<Digest, LabelEntry>>(text).ok())
         .ok_or_else(|| Error::Refused("the image was not built with --cache-to".to_owned()))?;
     // A label must not give access to the layers of other images.
     let contained = entries.into_iter().filter(|(_, entry)| image.layers.contains(&entry.layer));
-    let results = contained.filter_map(|(key, Entry { layer, created })| {
-        let layer = images.pin_layer(layer)?;
-        Some((key, StepResult { layer, created }))
+    // A layer that was removed meanwhile cannot be pinned, so its step runs again.
+    let results = contained.filter_map(|(key, entry)| {
+        Some((key, StepResult { layer: images.pin_layer(entry.layer)?, created: entry.created }))
     });
     Ok(results.collect())
 }
@@ -143,9 +143,10 @@ pub(crate) fn write_step(
     let no_wait = Duration::ZERO;
     let archive = resources.images().open_layer(result.layer.digest(), no_wait)?;
     let Some(archive) = archive else { return Ok(()) };
-    let time = result.created.0.to_be_bytes();
-    let sent = io::copy(&mut time.as_slice().chain(archive), out);
-    sent.map(drop).map_err(|error| Error::file("send", "the layer".as_ref(), error))
+    let Timestamp(created_nanos) = result.created;
+    io::copy(&mut created_nanos.to_be_bytes().as_slice().chain(archive), out)
+        .map_err(|error| Error::file("send", "the layer".as_ref(), error))?;
+    Ok(())
 }
 
 /// Asks the client for the result of a step on another node. After an error, the step runs here.
@@ -154,13 +155,14 @@ pub(crate) async fn receive_step(job: &Job<'_>, key: Digest) -> Option<StepResul
     let resources = Arc::clone(job.resources);
     let receiving = on_thread(move || {
         let mut time = [0; 8];
+        // The content is empty if no node has the result.
         content.read_exact(&mut time).ok()?;
         let layer = resources
             .images()
             .add_layer_archive(content)
-            .inspect_err(|error| tracing::info!(%error, "failed to receive a step"));
-        let result =
-            StepResult { layer: layer.ok()?, created: Timestamp(u64::from_be_bytes(time)) };
+            .inspect_err(|error| tracing::info!(%error, "failed to receive a step"))
+            .ok()?;
+        let result = StepResult { layer, created: Timestamp(u64::from_be_bytes(time)) };
         resources.step_cache.put(key, result.clone());
         Some(result)
     });

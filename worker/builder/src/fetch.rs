@@ -31,7 +31,8 @@ pub(crate) use context::context;
 
 /// Mode of a download, as in Docker.
 const DOWNLOAD_MODE: u32 = 0o600;
-/// Name of the directory with the files.
+const BUFFER_BYTES: usize = 256 << 10;
+/// The subdirectory of the temporary directory that receives the files.
 const FILES: &str = "files";
 
 /// Files in a temporary directory.
@@ -39,19 +40,18 @@ pub(crate) struct Fetched {
     files: PathBuf,
     /// Newer files get this time, in seconds since 1970, so that the same source always produces
     /// the same layer. `None` keeps all times.
-    time_limit: Option<i64>,
-    /// The temporary directory that contains `files`.
-    work: RemoveOnDrop,
+    latest_mtime: Option<i64>,
+    temp_dir: RemoveOnDrop,
 }
 
 impl Fetched {
     fn new(resources: &BuildResources) -> Result<Self, Error> {
-        let work = resources.temp_dir()?;
-        let files = work.path().join(FILES);
-        let made = std::fs::create_dir(&files)
-            .and_then(|()| std::fs::set_permissions(&files, Permissions::from_mode(0o755)));
-        made.map_err(|error| Error::file("create", &files, error))?;
-        Ok(Self { files, time_limit: None, work })
+        let temp_dir = resources.temp_dir()?;
+        let files = temp_dir.path().join(FILES);
+        std::fs::create_dir(&files)
+            .and_then(|()| std::fs::set_permissions(&files, Permissions::from_mode(0o755)))
+            .map_err(|error| Error::file("create", &files, error))?;
+        Ok(Self { files, latest_mtime: None, temp_dir })
     }
 
     /// Stores the files as a layer. Blocks.
@@ -60,47 +60,48 @@ impl Fetched {
         Ok(resources.images().add_layer(&self.files)?)
     }
 
+    /// Applies `latest_mtime`, with the cleanup of a layer that has no lower layers.
     fn normalize_times(&self, resources: &BuildResources) -> Result<(), Error> {
-        // The cleanup compares a layer with the lower ones. An empty directory stands for none.
-        let cleanup = Cleanup { time_limit: self.time_limit, ..Cleanup::default() };
+        let cleanup = Cleanup { latest_mtime: self.latest_mtime, ..Cleanup::default() };
         cleanup.apply(&self.files, &LayerMount::directory(resources.temp_dir()?.path())?)
     }
 
     /// Unpacks `content` if it is an archive, and otherwise stores it as the Dockerfile. Blocks.
-    fn unpack(&self, content: impl Read) -> Result<(), Error> {
-        let path = self.work.path().join("archive");
+    fn store_context(&self, content: impl Read) -> Result<(), Error> {
+        let path = self.temp_dir.path().join("archive");
         let (file, _) = store(content, &path)?;
         if unpack::is_archive(&file) {
             let target = LayerMount::directory(&self.files)?;
             let root_owner = Some((0, 0));
             unpack::unpack(file, &target, "/", root_owner, "of the context")?;
-            return std::fs::remove_file(&path).map_err(|e| Error::file("remove", &path, e));
+            return std::fs::remove_file(&path)
+                .map_err(|error| Error::file("remove", &path, error));
         }
-        let moved = std::fs::rename(&path, self.files.join(context::DOCKERFILE));
-        moved.map_err(|error| Error::file("move", &path, error))
+        std::fs::rename(&path, self.files.join(context::DOCKERFILE))
+            .map_err(|error| Error::file("move", &path, error))
     }
 }
 
-/// Gets remote files. `number` identifies the step in which the client shows the output of git.
-pub(crate) async fn fetch(job: &Job<'_>, remote: &Remote, number: u32) -> Result<Fetched, Error> {
-    let fetched = Fetched::new(job.resources)?;
-    let fetched = match &remote.kind {
-        RemoteKind::Git(checkout) => {
-            Box::pin(git::check_out(job, remote, checkout, fetched, number)).await
-        }
+/// Gets remote files. The client shows the output of git in the step with the number `step`.
+pub(crate) async fn fetch(job: &Job<'_>, remote: &Remote, step: u32) -> Result<Fetched, Error> {
+    let target = Fetched::new(job.resources)?;
+    // The futures are boxed, because they are large.
+    let result = match &remote.kind {
+        RemoteKind::Git(repo) => Box::pin(git::check_out(job, remote, repo, target, step)).await,
         RemoteKind::File { .. } | RemoteKind::Context => {
-            Box::pin(download(job, remote, fetched)).await
+            Box::pin(download(job, remote, target)).await
         }
     };
-    fetched.map_err(|error| Error::Refused(format!("{}: {}", remote.url, failure::chain(&error))))
+    result.map_err(|error| Error::Refused(format!("{}: {}", remote.url, failure::chain(&error))))
 }
 
+/// Downloads with the HTTP client of the registry. The names of the secrets are those of BuildKit.
 async fn download(job: &Job<'_>, remote: &Remote, fetched: Fetched) -> Result<Fetched, Error> {
     let host = remote.host();
-    let authorization = match secret_text(job, &[format!("HTTP_AUTH_HEADER_{host}")]).await? {
+    let authorization = match first_secret(job, &[format!("HTTP_AUTH_HEADER_{host}")]).await? {
         Some(header) => Some(header),
         None => {
-            let token = secret_text(job, &[format!("HTTP_AUTH_TOKEN_{host}")]).await?;
+            let token = first_secret(job, &[format!("HTTP_AUTH_TOKEN_{host}")]).await?;
             let bearer = token.map(|token| Zeroizing::new(format!("Bearer {}", *token)));
             bearer.or_else(|| remote.login.as_deref().map(basic_authorization))
         }
@@ -118,8 +119,9 @@ async fn download(job: &Job<'_>, remote: &Remote, fetched: Fetched) -> Result<Fe
                 FileError::Other(reason) => reason,
             })
         })?;
+    // Without a valid `Last-Modified`, the file has the time 1970.
     let modified = response.last_modified().and_then(http_time).unwrap_or_default();
-    let (chunks, content) = image_transfer::chunk_channel();
+    let (sender, content) = image_transfer::chunk_channel();
     let name = remote.file_name();
     let kind = remote.kind.clone();
     let storing = on_thread(move || {
@@ -127,18 +129,18 @@ async fn download(job: &Job<'_>, remote: &Remote, fetched: Fetched) -> Result<Fe
             RemoteKind::File { checksum } => {
                 store_file(content, &fetched.files.join(name), checksum, modified)?
             }
-            RemoteKind::Context | RemoteKind::Git(_) => fetched.unpack(content)?,
+            RemoteKind::Context | RemoteKind::Git(_) => fetched.store_context(content)?,
         }
         Ok(fetched)
     });
     while let Some(chunk) = response.chunk().await.map_err(Error::Refused)? {
         // If the thread has failed and stopped reading, `storing` returns its error.
-        if chunks.send(Ok(chunk)).await.is_err() {
+        if sender.send(Ok(chunk)).await.is_err() {
             break;
         }
     }
     // Closing the channel ends the content for the thread.
-    drop(chunks);
+    drop(sender);
     storing.await
 }
 
@@ -152,10 +154,9 @@ fn store_file(
     if let Some(expected) = checksum.filter(|expected| *expected != digest) {
         return Err(Error::Refused(format!("digest mismatch: expected {expected}, got {digest}")));
     }
-    let set = file
-        .set_permissions(Permissions::from_mode(DOWNLOAD_MODE))
-        .and_then(|()| file.set_modified(UNIX_EPOCH + Duration::from_nanos(modified.0)));
-    set.map_err(|error| Error::file("write", path, error))
+    file.set_permissions(Permissions::from_mode(DOWNLOAD_MODE))
+        .and_then(|()| file.set_modified(UNIX_EPOCH + Duration::from_nanos(modified.0)))
+        .map_err(|error| Error::file("write", path, error))
 }
 
 /// Writes a new file. Returns it for reading, with the digest of its content.
@@ -163,19 +164,19 @@ fn store(mut content: impl Read, path: &Path) -> Result<(File, Digest), Error> {
     let mut write = || -> io::Result<(File, Digest)> {
         let mut file = File::create_new(path)?;
         let mut hasher = Hasher::default();
-        let mut buffer = vec![0; 256 << 10];
+        let mut buffer = vec![0; BUFFER_BYTES];
         while let count @ 1.. = content.read(&mut buffer)? {
             hasher.update(&buffer[..count]);
             file.write_all(&buffer[..count])?;
         }
         file.rewind()?;
-        Ok((file, hasher.finish().0))
+        let (digest, _size) = hasher.finish();
+        Ok((file, digest))
     };
     write().map_err(|error| Error::file("receive", path, error))
 }
 
-/// The first of these secrets that the client has.
-async fn secret_text(job: &Job<'_>, ids: &[String]) -> Result<Option<Zeroizing<String>>, Error> {
+async fn first_secret(job: &Job<'_>, ids: &[String]) -> Result<Option<Zeroizing<String>>, Error> {
     for id in ids {
         if let Some(value) = job.secret(id).await? {
             return Ok(Some(Zeroizing::new(String::from_utf8_lossy(&value).trim().to_owned())));
@@ -197,7 +198,7 @@ fn http_time(text: &str) -> Option<Timestamp> {
     let [_, day, month, year, time, "GMT"] = text.split(' ').collect::<Vec<_>>()[..] else {
         return None;
     };
-    let month = MONTHS.iter().position(|name| *name == month)? + 1;
-    let text = format!("{year}-{month:02}-{day}T{time}Z");
-    types::timestamp::point(&text, Timestamp::default()).ok()
+    let month_number = MONTHS.iter().position(|name| *name == month)? + 1;
+    let unused_now = Timestamp::default();
+    types::timestamp::point(&format!("{year}-{month_number:02}-{day}T{time}Z"), unused_now).ok()
 }

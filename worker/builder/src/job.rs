@@ -10,11 +10,11 @@ use crate::error::Error;
 use crate::request::BuildRequest;
 use crate::resources::BuildResources;
 
-/// Offset of the numbers of internal steps, such as pulls, which are not in the plan.
-const FIRST_INTERNAL: u32 = 100_000;
-/// Distance between the step numbers of two platforms. Callers of the builder number their own
-/// steps, such as exports, in the gaps.
-const PLATFORM_STEPS: u32 = 2_000_000;
+/// Internal steps, such as pulls, are numbered from here on, after those of the Dockerfile.
+const INTERNAL_STEPS_OFFSET: u32 = 100_000;
+/// The second platform has the steps from 2,000,000, and internal ones from 2,100,000. Callers of
+/// the builder number their own steps, such as exports, in the gaps.
+const STEP_NUMBERS_PER_PLATFORM: u32 = 2_000_000;
 /// Maximum size of a secret in bytes, as in BuildKit.
 const SECRET_BYTES_MAX: usize = 500 << 10;
 
@@ -22,7 +22,7 @@ pub(crate) struct Job<'a> {
     pub(crate) resources: &'a Arc<BuildResources>,
     pub(crate) client: &'a dyn Client,
     pub(crate) request: BuildRequest,
-    /// Number of the first step of the plan.
+    /// Number of the first step that was planned from the Dockerfile.
     pub(crate) first_step: u32,
     next_internal: AtomicU32,
 }
@@ -35,34 +35,34 @@ impl<'a> Job<'a> {
         request: BuildRequest,
         platform_index: u32,
     ) -> Self {
-        let first_step = platform_index * PLATFORM_STEPS;
+        let first_step = platform_index * STEP_NUMBERS_PER_PLATFORM;
         Self {
             resources,
             client,
             request,
             first_step,
-            next_internal: AtomicU32::new(first_step + FIRST_INTERNAL),
+            next_internal: AtomicU32::new(first_step + INTERNAL_STEPS_OFFSET),
         }
     }
 
-    /// A number for a step that is not in the plan.
+    /// A number for a step that has no instruction in the Dockerfile.
     pub(crate) fn next_internal_number(&self) -> u32 {
         self.next_internal.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Reports the state of a step. With several platforms, the title also names the platform.
-    pub(crate) async fn report(&self, number: u32, title: &Title, state: StepState) {
+    pub(crate) async fn report(&self, step: u32, title: &Title, state: StepState) {
         let mut title = title.clone();
         if !self.request.other_platforms.is_empty()
             && let (Some(platform), Some(position)) = (&self.request.platform, &mut title.position)
         {
-            let platform = crate::platform::format_platform(platform);
+            let platform_name = crate::platform::format_platform(platform);
             position.stage = Some(match &position.stage {
-                Some(stage) => format!("{platform} {stage}"),
-                None => platform,
+                Some(stage) => format!("{platform_name} {stage}"),
+                None => platform_name,
             });
         }
-        self.client.report(Event::Step { number, title, state }).await;
+        self.client.report(Event::Step { number: step, title, state }).await;
     }
 
     /// Adds a line to the standard error of a step.
@@ -74,21 +74,22 @@ impl<'a> Job<'a> {
     /// Runs `work`, and reports its start and end as a step.
     pub(crate) async fn run_step<T>(
         &self,
-        number: u32,
+        step: u32,
         title: impl Into<Title>,
         work: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         let title = title.into();
-        self.report(number, &title, StepState::Started).await;
+        self.report(step, &title, StepState::Started).await;
         let result = work.await;
         let state = match &result {
             Ok(_) => StepState::Completed,
             Err(error) => StepState::Failed(failure::chain(error)),
         };
-        self.report(number, &title, state).await;
+        self.report(step, &title, state).await;
         result
     }
 
+    /// Requests a secret from the client; `None` if it has none with this ID. Refuses large ones.
     pub(crate) async fn secret(&self, id: &str) -> Result<Option<Zeroizing<Vec<u8>>>, Error> {
         match self.client.secret(id).await.map_err(Error::Client)? {
             Some(value) if value.len() > SECRET_BYTES_MAX => {

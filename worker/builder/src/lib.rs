@@ -57,7 +57,8 @@ mod walk;
 
 pub use builder::Builder;
 pub use client::{
-    Client, ContextFile, Event, FileChunk, FileKind, Listing, Position, StepState, Title,
+    Client, ContextFile, Event, FileChunk, FileChunks, FileKind, Listing, Position, StepState,
+    Title,
 };
 pub use dockerfile::Network;
 pub use error::{Error, ProgramFailure};

@@ -1,5 +1,7 @@
 //! File modes of `--chmod`.
 
+const ALL_BITS: u32 = 0o7777;
+
 /// A mode in octal or symbolic form.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum FileMode {
@@ -26,21 +28,20 @@ impl FileMode {
                 "invalid chmod parameter: '{text}'. it should be octal string and between 0 and 07777"
             )
         };
-        if text.starts_with(|c: char| c.is_ascii_digit()) {
-            let mode = u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= 0o7777);
+        if text.starts_with(|first: char| first.is_ascii_digit()) {
+            let mode = u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= ALL_BITS);
             return mode.map(Self::Octal).ok_or_else(invalid);
         }
         let clauses: Option<Vec<Clause>> = text.split(',').map(parse_clause).collect();
         clauses.map(Self::Symbolic).ok_or_else(invalid)
     }
 
-    /// The new mode of a file.
-    pub(crate) fn apply(&self, mode: u32, is_directory: bool) -> u32 {
+    pub(crate) fn apply(&self, old_mode: u32, is_directory: bool) -> u32 {
         let clauses = match self {
-            Self::Octal(mode) => return *mode,
+            Self::Octal(new_mode) => return *new_mode,
             Self::Symbolic(clauses) => clauses,
         };
-        clauses.iter().fold(mode, |mode, clause| {
+        clauses.iter().fold(old_mode, |mode, clause| {
             let mut bits = 0;
             for permission in clause.permissions.chars() {
                 bits |= match permission {
@@ -50,40 +51,37 @@ impl FileMode {
                     'X' if is_directory || mode & 0o111 != 0 => 0o111,
                     's' => 0o6000,
                     't' => 0o1000,
-                    _ => 0,
+                    _ineffective_x => 0,
                 };
             }
             bits &= clause.mask;
             match clause.operator {
                 '+' => mode | bits,
                 '-' => mode & !bits,
-                _equals_sign => mode & !(clause.mask & 0o777) | bits,
+                // `=` only replaces the permissions; setuid, setgid and the sticky bit stay.
+                _equals_sign => (mode & !(clause.mask & 0o777)) | bits,
             }
         })
     }
 }
 
 fn parse_clause(text: &str) -> Option<Clause> {
-    let at = text.find(['+', '-', '='])?;
-    let (classes, rest) = text.split_at(at);
-    let masks = classes
-        .chars()
-        .map(|class| match class {
-            // Each class also has one special bit: setuid, setgid or sticky.
-            'u' => Some(0o4700),
-            'g' => Some(0o2070),
-            'o' => Some(0o1007),
-            'a' => Some(0o7777),
-            _ => None,
-        })
-        .collect::<Option<Vec<u32>>>()?;
-    let permissions = rest[1..].to_owned();
-    let is_valid = permissions.chars().all(|c| "rwxXst".contains(c));
-    is_valid.then(|| Clause {
-        mask: if classes.is_empty() { 0o7777 } else { masks.iter().fold(0, |a, b| a | b) },
-        operator: rest.chars().next().unwrap_or('='),
-        permissions,
-    })
+    let (classes, permissions) = text.split_once(['+', '-', '='])?;
+    let operator = text[classes.len()..].chars().next()?;
+    // A clause without classes applies to all of them.
+    let mut mask = if classes.is_empty() { ALL_BITS } else { 0 };
+    for class in classes.chars() {
+        // Each class also has one special bit: setuid, setgid or sticky.
+        mask |= match class {
+            'u' => 0o4700,
+            'g' => 0o2070,
+            'o' => 0o1007,
+            'a' => ALL_BITS,
+            _ => return None,
+        };
+    }
+    let is_valid = permissions.chars().all(|letter| "rwxXst".contains(letter));
+    is_valid.then(|| Clause { mask, operator, permissions: permissions.to_owned() })
 }
 
 #[cfg(test)]

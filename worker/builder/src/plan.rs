@@ -1,7 +1,7 @@
 //! Plans a build: from the stages of a Dockerfile to the steps that create the image. No I/O.
 //!
-//! The planner needs the configurations of the base images, but their names depend on variables.
-//! [`plan`] therefore returns the images that are missing, until it has all of them.
+//! Planning needs the configurations of the base images, but their names depend on variables.
+//! [`plan`] therefore returns the missing images, and its caller fetches them and calls it again.
 
 mod evaluate;
 mod history;
@@ -15,9 +15,9 @@ use dockerfile::{CheckOptions, Dockerfile, Error, Lines, Rule, Warning};
 use image::{ImageConfig, ImageParts};
 use types::similar::proposal;
 
-use crate::step::{HistoryText, ImageRequest, PlanOptions, Source, Step};
-use evaluate::Planner;
-pub(crate) use scope::proxies;
+use crate::step::{HistoryEntry, ImageRequest, PlanOptions, Source, Step};
+use evaluate::Evaluator;
+pub(crate) use scope::proxy_env;
 
 /// Build argument with the time of the image and its files, in seconds since 1970.
 pub(crate) const EPOCH: &str = "SOURCE_DATE_EPOCH";
@@ -30,13 +30,18 @@ pub(crate) struct Plan {
     pub(crate) result: Source,
     pub(crate) config: ImageConfig,
     pub(crate) author: String,
-    /// Entries after those of the base image.
-    pub(crate) history: Vec<HistoryText>,
+    /// The entries that the build adds to the history of the base image.
+    pub(crate) history: Vec<HistoryEntry>,
     /// Value of [`EPOCH`].
     pub(crate) epoch: Option<String>,
 }
 
-/// The next state of planning.
+impl Plan {
+    pub(crate) fn new_layer_count(&self) -> usize {
+        self.history.iter().filter(|entry| entry.step.is_some()).count()
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Planned {
     /// Planning must be repeated with these further images. Each has the lines that need it.
@@ -44,8 +49,8 @@ pub(crate) enum Planned {
     Complete(Box<Plan>),
 }
 
-/// Plans the steps for the target. `images` are the known base images. `warnings` is filled even if
-/// planning fails.
+/// Plans the steps for the target. `images` are the known base images. Unless images are missing,
+/// `warnings` is overwritten, even if planning fails.
 ///
 /// # Errors
 /// If an instruction that the target needs is invalid.
@@ -55,31 +60,31 @@ pub(crate) fn plan(
     images: &BTreeMap<ImageRequest, ImageParts>,
     warnings: &mut Vec<Warning>,
 ) -> Result<Planned, Error> {
-    let mut planner = Planner::new(file, options, images);
+    let mut evaluator = Evaluator::new(file, options, images);
     let evaluated = target_stage(file, &options.target).and_then(|target| {
-        planner.evaluate_global_args()?;
+        evaluator.evaluate_global_args()?;
         if options.checks_all_stages {
             for stage in 0..file.stages.len() {
-                planner.evaluate_stage(stage)?;
+                evaluator.evaluate_stage(stage)?;
             }
         }
-        planner.evaluate_stage(target)
+        evaluator.evaluate_stage(target)
     });
     // While an image is missing, an error may only be caused by its unknown configuration.
-    if !planner.missing.is_empty() {
-        return Ok(Planned::Needs(planner.missing));
+    if !evaluator.missing_images.is_empty() {
+        return Ok(Planned::Needs(evaluator.missing_images));
     }
     *warnings = dockerfile::check(file);
-    warnings.append(&mut planner.warnings);
+    warnings.append(&mut evaluator.warnings);
     warnings.sort_by_key(|warning| warning.lines.first);
     let stage = evaluated?;
     check_warnings(&file.check, warnings)?;
-    planner.number_steps();
+    evaluator.add_positions_to_titles();
     let mut config = stage.config.clone();
     config.labels.extend(options.labels.clone());
     Ok(Planned::Complete(Box::new(Plan {
-        epoch: options.args.get(EPOCH).or(planner.global_args.get(EPOCH)).cloned(),
-        steps: planner.steps,
+        epoch: options.args.get(EPOCH).or(evaluator.global_args.get(EPOCH)).cloned(),
+        steps: evaluator.steps,
         result: stage.files.clone(),
         config,
         author: stage.author.clone(),
@@ -87,7 +92,8 @@ pub(crate) fn plan(
     })))
 }
 
-/// The index of the stage with this name, or of the last stage if the name is empty.
+/// The index of the last stage with this name, in any case. An empty name selects the last stage,
+/// which the parser guarantees.
 fn target_stage(file: &Dockerfile, name: &str) -> Result<usize, Error> {
     if name.is_empty() {
         return Ok(file.stages.len() - 1);

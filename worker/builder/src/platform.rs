@@ -2,8 +2,8 @@
 
 use types::Platform;
 
-/// Operating systems of images. Only those for Linux run programs; the others receive
-/// cross-compiled files.
+/// Operating systems of images. A build can only run programs in Linux images; for other systems it
+/// can only copy cross-compiled files.
 const SYSTEMS: [&str; 8] =
     ["linux", "darwin", "freebsd", "netbsd", "openbsd", "wasi", "wasip1", "windows"];
 
@@ -17,21 +17,23 @@ pub(crate) fn shown_variant(platform: &Platform) -> &str {
 
 /// Formats a platform like `linux/arm/v7`.
 pub(crate) fn format_platform(platform: &Platform) -> String {
-    let variant = shown_variant(platform);
-    let slash = if variant.is_empty() { "" } else { "/" };
-    format!("{}/{}{slash}{variant}", platform.os, platform.architecture)
+    match shown_variant(platform) {
+        "" => format!("{}/{}", platform.os, platform.architecture),
+        variant => format!("{}/{}/{variant}", platform.os, platform.architecture),
+    }
 }
 
 /// Parses `linux/arm/v7`.
 pub fn parse_platform(text: &str) -> Result<Platform, String> {
+    let unsupported = || format!("platform {text:?} is not supported: use one like linux/amd64");
     let parts: Vec<&str> = text.split('/').collect();
     let (os, architecture, variant) = match parts[..] {
         [os, architecture] => (os, architecture, ""),
         [os, architecture, variant] => (os, architecture, variant),
-        _ => ("", "", ""),
+        _ => return Err(unsupported()),
     };
     if !SYSTEMS.contains(&os) || architecture.is_empty() {
-        return Err(format!("platform {text:?} is not supported: use one like linux/amd64"));
+        return Err(unsupported());
     }
     Ok(Platform { variant: variant.to_owned(), ..Platform::new(os, architecture) })
 }

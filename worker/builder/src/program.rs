@@ -34,7 +34,7 @@ use agent::AgentSocket;
 pub(crate) use caches::CacheMounts;
 use mask::Mask;
 pub(crate) use mounts::{Mounts, make_overlay_directories};
-pub(crate) use spec::check;
+pub(crate) use spec::check_hosts_and_ulimits;
 
 /// Settings for the containers in which `RUN` instructions execute.
 #[derive(Clone)]
@@ -51,8 +51,9 @@ pub struct ProgramOptions {
 }
 
 /// Runs programs. Opens the runtime when the first one starts.
-pub(crate) struct Programs {
+pub(crate) struct ProgramRunner {
     options: ProgramOptions,
+    /// The state of the containers.
     directory: PathBuf,
     runtime: OnceCell<Runtime>,
     /// Creations and removals of containers, which continue if their build is canceled.
@@ -68,7 +69,7 @@ pub(crate) struct Program {
 }
 
 /// A program that has ended. Dropping it removes its container.
-pub(crate) struct Ended {
+pub(crate) struct EndedProgram {
     /// The files that it has changed, as a layer.
     pub(crate) layer: PathBuf,
     /// Why the program was not successful; `None` after a success.
@@ -77,7 +78,7 @@ pub(crate) struct Ended {
     _guard: ContainerGuard,
 }
 
-impl Ended {
+impl EndedProgram {
     /// Gives the files of the layer the owners that they had in the container. Blocks.
     pub(crate) fn restore_owners(&self) -> Result<(), Error> {
         let restored =
@@ -119,8 +120,7 @@ impl Drop for ContainerGuard {
     }
 }
 
-impl Programs {
-    /// Programs have their files below `directory`.
+impl ProgramRunner {
     pub(crate) fn new(directory: &Path, options: ProgramOptions) -> Self {
         Self {
             options,
@@ -161,7 +161,7 @@ impl Programs {
 
 impl Mounts {
     /// Adds the socket of an SSH agent, if the client has it.
-    pub(crate) async fn add_agent(
+    pub(crate) async fn add_ssh_agent(
         &mut self,
         job: &Job<'_>,
         mount: &StepMount,
@@ -179,30 +179,24 @@ impl Mounts {
 }
 
 impl Program {
-    /// Runs the program to its end, and sends its output to the client as that of step `number`.
-    pub(crate) async fn run(self, job: &Job<'_>, number: u32) -> Result<Ended, Error> {
+    /// Runs the program to its end, and sends its output to the client as that of this step.
+    pub(crate) async fn run(self, job: &Job<'_>, step_number: u32) -> Result<EndedProgram, Error> {
         let spec = spec::spec(&self.step, &job.request)?;
         let step = self.step.clone();
         let (guard, container, process) = Box::pin(self.start(job, spec)).await?;
         tokio::select! {
-            forwarded = forward_output(process, &guard.mounts, job.client, number) => forwarded?,
-            never = agent::serve(&guard.mounts.agents, job.client) => match never {},
+            result = forward_output(process, &guard.mounts, job.client, step_number) => result?,
+            never = agent::serve_all(&guard.mounts.agents, job.client) => match never {},
         }
         let (status, layer) = container.finish_layer().await?;
-        let failure = (status.code != 0 || status.oom_killed).then(|| Error::Program {
-            program: step.args.join(" "),
-            reason: if status.oom_killed {
-                ProgramFailure::OutOfMemory(status.code)
-            } else {
-                ProgramFailure::Exited(status.code)
-            },
-        });
-        Ok(Ended {
-            layer,
-            failure,
-            userns_remap: job.resources.programs.options.userns_remap,
-            _guard: guard,
-        })
+        let reason = match status.code {
+            code if status.oom_killed => Some(ProgramFailure::OutOfMemory(code)),
+            0 => None,
+            code => Some(ProgramFailure::Exited(code)),
+        };
+        let failure = reason.map(|reason| Error::Program { program: step.args.join(" "), reason });
+        let userns_remap = job.resources.programs.options.userns_remap;
+        Ok(EndedProgram { layer, failure, userns_remap, _guard: guard })
     }
 
     /// Runs an interactive shell instead of the program, with the same files and mounts.
@@ -216,10 +210,11 @@ impl Program {
         let (guard, _, process) = Box::pin(self.start(job, spec)).await?;
         tokio::select! {
             () = job.client.shell(process) => Ok(()),
-            never = agent::serve(&guard.mounts.agents, job.client) => match never {},
+            never = agent::serve_all(&guard.mounts.agents, job.client) => match never {},
         }
     }
 
+    /// Starts the container with its mounts and network. Callers box this large future.
     async fn start(
         self,
         job: &Job<'_>,
@@ -232,12 +227,12 @@ impl Program {
             return Err(Error::Refused(problem.to_owned()));
         }
         let runtime = programs.runtime.get_or_try_init(|| programs.open()).await?;
-        let (secrets, mounts) = self.mounts.open(runtime)?;
+        let (secrets, for_spec) = self.mounts.open(runtime)?;
         spec.layers = self.layers;
-        spec.volumes = mounts.volumes;
-        spec.mounts = mounts.mounts;
-        let agent = self.mounts.agents.first();
-        spec.env.extend(agent.map(|agent| format!("SSH_AUTH_SOCK={}", agent.target)));
+        spec.volumes = for_spec.volumes;
+        spec.mounts = for_spec.mounts;
+        let ssh_agent = self.mounts.agents.first();
+        spec.env.extend(ssh_agent.map(|ssh_agent| format!("SSH_AUTH_SOCK={}", ssh_agent.target)));
         let id = TaskId::generate(&mut OsRandom);
         let has_input = spec.open_stdin;
         let mut guard = ContainerGuard {
@@ -250,13 +245,13 @@ impl Program {
             mounts: Arc::new(self.mounts),
             background_tasks: programs.background_tasks.clone(),
         };
+        // The sandbox has the container's interfaces on the default network, without ports.
         let mut sandbox = None;
         if let Some(networks) = &guard.networks {
             let names = vec![format!("build-{id}")];
             let definition = ContainerNetworks::new(names, &LocalSpec::default(), &[]);
-            networks.set_container(id, definition.map_err(|e| Error::Network(e.to_string()))?);
-            let reserved = networks.reserve_defined(id).await;
-            sandbox = reserved.map_err(|e| Error::Network(e.to_string()))?;
+            networks.set_container(id, definition.map_err(network_error)?);
+            sandbox = networks.reserve_defined(id).await.map_err(network_error)?;
             spec.sysctls = network_services::default_sysctls();
             let resolver = blocking(reachable_resolv_conf).await;
             spec.dns = Some(Dns {
@@ -265,8 +260,8 @@ impl Program {
                 options: resolver.options,
             });
         }
-        let gateway = sandbox.as_ref().and_then(Sandbox::node_address);
-        spec.extra_hosts = spec::hosts(&step, gateway)?;
+        let host_gateway = sandbox.as_ref().and_then(Sandbox::node_address);
+        spec.extra_hosts = spec::hosts(&step, host_gateway)?;
         // A separate task creates the container, so that a canceled build cannot interrupt that.
         // The task then drops `guard`, which removes the container.
         let runtime = runtime.clone();
@@ -280,8 +275,7 @@ impl Program {
         let container = created.map_err(|error| not_started(&step, &error))?;
         if let (Some(networks), Some(sandbox)) = (&guard.networks, &sandbox) {
             let dns = DnsConfig::default();
-            let attached = networks.attach(sandbox, container.pid(), &dns).await;
-            attached.map_err(|error| Error::Network(error.to_string()))?;
+            networks.attach(sandbox, container.pid(), &dns).await.map_err(network_error)?;
         }
         let process = container.attach(has_input).await?;
         container.start().await.map_err(|error| not_started(&step, &error))?;
@@ -305,11 +299,11 @@ async fn forward_output(
         let event = process.next().await.map_err(failed)?;
         let is_last = matches!(event, ExecEvent::Exited(_) | ExecEvent::Disconnected);
         let (stdout, stderr) = match event {
-            ExecEvent::Output(bytes) => (stdout_mask.apply(bytes, is_last), Vec::new()),
-            ExecEvent::Errors(bytes) => (Vec::new(), stderr_mask.apply(bytes, is_last)),
+            ExecEvent::Output(bytes) => (stdout_mask.apply(bytes), Vec::new()),
+            ExecEvent::Errors(bytes) => (Vec::new(), stderr_mask.apply(bytes)),
             ExecEvent::InputWritten => continue,
             ExecEvent::Exited(_) | ExecEvent::Disconnected => {
-                (stdout_mask.apply(Vec::new(), is_last), stderr_mask.apply(Vec::new(), is_last))
+                (stdout_mask.finish(), stderr_mask.finish())
             }
         };
         for (is_error, bytes) in [(false, stdout), (true, stderr)] {
@@ -321,6 +315,10 @@ async fn forward_output(
             return Ok(());
         }
     }
+}
+
+fn network_error(error: impl std::fmt::Display) -> Error {
+    Error::Network(error.to_string())
 }
 
 fn not_started(step: &RunStep, error: &runtime::Error) -> Error {

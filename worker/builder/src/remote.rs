@@ -5,10 +5,10 @@ use serde::Serialize;
 
 /// Schemes that only git has.
 const GIT_SCHEMES: [&str; 2] = ["git", "ssh"];
-/// Number of hexadecimal digits of a SHA-1 commit hash.
+/// Number of hexadecimal digits of a SHA-1 commit hash. Those of SHA-256 are longer.
 const COMMIT_LEN: usize = 40;
 
-/// Files on another machine.
+/// Files on another machine. Its serialized form is part of cache keys, so it omits the login.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Remote {
     /// The URL without `user:password`.
@@ -21,6 +21,7 @@ pub(crate) struct Remote {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) enum RemoteKind {
+    /// A download, with the digest that its content must have.
     File {
         checksum: Option<Digest>,
     },
@@ -59,34 +60,28 @@ impl Remote {
                 None => Ok(None),
             };
         }
-        let (url, login) = split_login(text);
-        if url.contains(|c: char| c.is_control() || c.is_whitespace()) {
-            return Err(format!("the URL {url:?} has a space or a control character"));
+        let (full_url, login) = split_login(text);
+        if full_url.contains(|symbol: char| symbol.is_control() || symbol.is_whitespace()) {
+            return Err(format!("the URL {full_url:?} has a space or a control character"));
         }
-        let (address, options) = url.split_at(url.find(['?', '#']).unwrap_or(url.len()));
-        let (url, kind) = if is_git || address.ends_with(".git") {
-            let checkout = Checkout::parse(options, checksum)?;
-            (address.to_owned(), RemoteKind::Git(checkout))
+        let (without_options, options) =
+            full_url.split_at(full_url.find(['?', '#']).unwrap_or(full_url.len()));
+        let (url, kind) = if is_git || without_options.ends_with(".git") {
+            (without_options.to_owned(), RemoteKind::Git(Checkout::parse(options, checksum)?))
         } else {
-            let checksum = match checksum {
-                "" => None,
-                hash => Some(hash.parse::<Digest>().map_err(|e| format!("invalid checksum: {e}"))?),
-            };
-            (url.clone(), RemoteKind::File { checksum })
+            let parsed = (!checksum.is_empty()).then(|| checksum.parse::<Digest>()).transpose();
+            let checksum = parsed.map_err(|error| format!("invalid checksum: {error}"))?;
+            (full_url, RemoteKind::File { checksum })
         };
         let remote = Self { url, login, kind };
         // ssh would take a user or host that starts with a dash for an option.
-        if remote.host().is_empty()
-            || remote.authority().starts_with('-')
-            || remote.host().starts_with('-')
-        {
-            Err(format!("the URL {} has no valid host", remote.url))
-        } else {
-            Ok(Some(remote))
+        let is_option = remote.authority().starts_with('-') || remote.host().starts_with('-');
+        if is_option || remote.host().is_empty() {
+            return Err(format!("the URL {} has no valid host", remote.url));
         }
+        Ok(Some(remote))
     }
 
-    /// Parses the URL of a context.
     pub(crate) fn context(text: &str) -> Result<Self, String> {
         let mut remote = Self::parse(text, "")?.ok_or_else(|| format!("{text} is not a URL"))?;
         if matches!(remote.kind, RemoteKind::File { .. }) {
@@ -95,7 +90,7 @@ impl Remote {
         Ok(remote)
     }
 
-    /// Whether its files never change.
+    /// Whether a checksum or commit fixes the files, so that they never change.
     pub(crate) fn is_pinned(&self) -> bool {
         let is_commit = |text: &str| text.len() >= COMMIT_LEN && is_hex(text);
         match &self.kind {
@@ -111,19 +106,19 @@ impl Remote {
         rest.split(['/', '?', '#']).next().unwrap_or_default()
     }
 
+    /// The host, without the brackets of an IPv6 address, a port, or the path in `git@host:path`.
     pub(crate) fn host(&self) -> &str {
         let host = self.authority().rsplit('@').next().unwrap_or_default();
         match host.strip_prefix('[') {
-            Some(address) => address.split(']').next().unwrap_or_default(),
+            Some(ipv6) => ipv6.split(']').next().unwrap_or_default(),
             None => host.split(':').next().unwrap_or_default(),
         }
     }
 
-    /// The name of a downloaded file.
     pub(crate) fn file_name(&self) -> String {
-        let address = self.url.split(['?', '#']).next().unwrap_or_default();
+        let without_query = self.url.split(['?', '#']).next().unwrap_or_default();
         // The first three parts are the scheme, the gap between the two slashes, and the host.
-        let name = percent_decoded(address.split('/').skip(3).last().unwrap_or_default());
+        let name = percent_decoded(without_query.split('/').skip(3).last().unwrap_or_default());
         if matches!(name.as_str(), "" | "." | "..") || name.contains(['/', '\0']) {
             "download".to_owned()
         } else {
@@ -167,18 +162,17 @@ impl Checkout {
 
     /// Rejects what git would take for an option, and directories outside of the repository.
     fn check(&self) -> Result<(), String> {
-        let is_special = |c: char| c.is_control() || " :*?[\\^~".contains(c);
+        let is_special = |symbol: char| symbol.is_control() || " :*?[\\^~".contains(symbol);
         if self.reference.starts_with(['-', '+']) || self.reference.contains(is_special) {
             return Err(format!("{:?} is not a branch, tag or commit", self.reference));
         }
         if self.directory.split('/').any(|name| name == "..") {
             return Err(format!("the directory {:?} is not in the repository", self.directory));
         }
-        if is_hex(&self.checksum) {
-            Ok(())
-        } else {
-            Err(format!("the checksum {:?} is not a commit", self.checksum))
+        if !self.checksum.is_empty() && !is_hex(&self.checksum) {
+            return Err(format!("the checksum {:?} is not a commit", self.checksum));
         }
+        Ok(())
     }
 }
 
@@ -186,7 +180,7 @@ fn is_hex(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// Removes the login if a text is an HTTP or HTTPS URL.
+/// Returns the text without the login, if it is an HTTP or HTTPS URL.
 pub(crate) fn without_login(text: &str) -> String {
     let (url, _login) = split_login(text);
     url
@@ -194,14 +188,16 @@ pub(crate) fn without_login(text: &str) -> String {
 
 /// Splits an HTTP or HTTPS URL into the URL without its login, and the login as `user:password`.
 fn split_login(text: &str) -> (String, Option<String>) {
+    // A word of an instruction can have a prefix before its URL, such as a quote.
     if let Some((scheme, rest)) = text.split_once("://")
         && (scheme.ends_with("http") || scheme.ends_with("https"))
         && let Some(authority) = rest.split(['/', '?', '#']).next()
-        && let Some(at) = authority.rfind('@')
+        && let Some(at_sign) = authority.rfind('@')
     {
-        let login = percent_decoded(&rest[..at]);
+        let login = percent_decoded(&rest[..at_sign]);
+        // A user without a password gets an empty one.
         let colon = if login.contains(':') { "" } else { ":" };
-        return (format!("{scheme}://{}", &rest[at + 1..]), Some(login + colon));
+        return (format!("{scheme}://{}", &rest[at_sign + 1..]), Some(login + colon));
     }
     (text.to_owned(), None)
 }

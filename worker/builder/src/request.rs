@@ -13,7 +13,6 @@ use types::image::Reference;
 use crate::platform::parse_platform;
 use crate::step::NamedContext;
 
-/// Maximum number of platforms of a build.
 const PLATFORMS_MAX: usize = 64;
 
 /// An image to build.
@@ -24,12 +23,13 @@ pub struct BuildRequest {
     /// Path of the Dockerfile in an archive or URL context; empty for `Dockerfile`.
     pub dockerfile_path: String,
     pub context: ContextSource,
-    /// The text of the `.dockerignore` file, which the client has already applied.
+    /// The text of `.dockerignore`. The client has applied it, so it only serves for messages.
     pub ignore: String,
     /// Name of the stage to build; empty for the last stage of the file.
     pub target: String,
     /// The names that the image gets, as with `--tag`.
     pub names: Vec<Reference>,
+    /// The values of `--build-arg`.
     pub args: BTreeMap<String, String>,
     pub labels: BTreeMap<String, String>,
     /// Platform of the image; `None` for the platform of this node.
@@ -38,7 +38,7 @@ pub struct BuildRequest {
     pub other_platforms: Vec<Platform>,
     /// Further contexts by name, as with `--build-context`.
     pub contexts: BTreeMap<String, NamedContext>,
-    /// Results of other builds, one for each platform, which replace the images with these names.
+    /// Results of other builds, for each platform, which `FROM` uses for the images of these names.
     pub images: BTreeMap<String, Vec<PinnedImage>>,
     /// Network of `RUN` instructions without `--network`.
     pub network: Network,
@@ -69,15 +69,15 @@ pub struct BuildRequest {
     pub keyed_secrets: Vec<String>,
     pub cache_from: Vec<CacheSource>,
     pub cache_to: Option<CacheTarget>,
-    /// Whether [`CacheTarget::Image`] leaves out the stages whose layers the image does not have.
+    /// Whether [`CacheTarget::Image`] only has the layers of the new image, as with `mode=min`.
     pub omits_other_stages: bool,
     /// If set, the client gets a debugging shell when a `RUN` step fails.
     pub shell: Option<ShellOptions>,
 }
 
 impl BuildRequest {
-    /// Selects platforms such as `linux/amd64,linux/arm64`. The one that fits this node best gets
-    /// the names.
+    /// Selects platforms such as `linux/amd64,linux/arm64`. The image for the one that fits this
+    /// node best gets [`Self::names`].
     ///
     /// # Errors
     /// If one is invalid, or there are too many.
@@ -93,28 +93,27 @@ impl BuildRequest {
             }
         }
         platforms.sort_by_key(|platform| std::cmp::Reverse(Platform::current().fit(platform)));
-        let mut platforms = platforms.into_iter();
-        self.platform = platforms.next();
-        self.other_platforms = platforms.collect();
+        let mut ranked = platforms.into_iter();
+        self.platform = ranked.next();
+        self.other_platforms = ranked.collect();
         Ok(())
     }
 }
 
-/// An image whose layers stay while this exists, also if the store loses the image.
+/// An image whose layers stay while this exists, even if the image is removed from the store.
 #[derive(Clone, Debug)]
 pub struct PinnedImage {
     pub(crate) parts: ImageParts,
     pub(crate) layers: Vec<LayerPin>,
 }
 
-/// The origin of the context.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum ContextSource {
     /// The client lists its files.
     #[default]
     Files,
-    /// A tar archive, which may be compressed, or a bare Dockerfile. The builder requests it from
-    /// [`crate::Client::read`] as file 0, without a listing.
+    /// A tar archive, which may be compressed, or a bare Dockerfile. Without a listing, the builder
+    /// requests it from [`crate::Client::read`] as the file with the index 0.
     Archive,
     /// The URL of a git repository, a tar archive or a Dockerfile.
     Url(String),
@@ -125,7 +124,7 @@ pub enum ContextSource {
 pub enum CacheSource {
     /// An image of a registry or of this node.
     Image(Reference),
-    /// The archive of an image, which is read as file 0 of the context with this name.
+    /// The archive of an image, which is the only file of the context with this name.
     Archive(String),
 }
 
@@ -135,7 +134,7 @@ pub enum CacheTarget {
     /// A label of the new image describes its own layers.
     Inline,
     /// A second image, [`Built::cache`], has the layers of all stages. The caller pushes it under
-    /// this name, or sends it to the client if there is none.
+    /// the given name, or sends it to the client without one.
     Image(Option<Reference>),
 }
 
@@ -144,14 +143,13 @@ pub struct ShellOptions {
     pub has_terminal: bool,
 }
 
-/// A complete build.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Built {
     /// `None` if the Dockerfile was only checked.
     pub image: Option<ImageId>,
     /// The images for [`BuildRequest::other_platforms`].
     pub others: Vec<ImageId>,
-    /// Digest of the manifest.
+    /// Digest of the manifest; empty if the Dockerfile was only checked.
     pub digest: String,
     /// The image of [`CacheTarget::Image`], which the caller exports and removes.
     pub cache: Option<ImageId>,

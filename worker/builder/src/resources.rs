@@ -1,4 +1,6 @@
-//! Resources that all builds of a node share, and their disk space.
+//! Resources that all builds of a node share, and their disk space. The *build cache* consists of
+//! the results of steps, the directories of `RUN --mount=type=cache`, and the copies of contexts,
+//! which are the files that users have sent.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -16,32 +18,31 @@ use types::id::{OsRandom, RandomSource as _};
 use crate::cache::StepCache;
 use crate::context;
 use crate::error::Error;
-use crate::program::{CacheMounts, ProgramOptions, Programs};
+use crate::program::{CacheMounts, ProgramOptions, ProgramRunner};
 
 /// Time between two checks of the free space during a build.
 const DISK_INTERVAL: Duration = Duration::from_millis(200);
 /// Version of the on-disk format of steps, contexts and cache mounts.
 const FORMAT: u32 = 1;
-const CACHE_MOUNTS: &str = "caches";
+const CACHE_MOUNTS_DIR: &str = "caches";
+const CONTEXTS_DIR: &str = "contexts";
+const WORK_DIR: &str = "work";
 
-/// The *build cache* consists of the results of steps, the directories of `RUN --mount=type=cache`,
-/// and the copies of contexts, which are the files that users have sent.
 pub(crate) struct BuildResources {
     directory: PathBuf,
     pub(crate) step_cache: StepCache,
-    pub(crate) programs: Programs,
+    pub(crate) programs: ProgramRunner,
     pub(crate) cache_mounts: CacheMounts,
     pub(crate) puller: ImagePuller,
     /// Hashed into cache keys with secrets, so that a key does not help to guess a secret.
     pub(crate) salt: Vec<u8>,
 }
 
-/// The size of the build cache.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CacheUsage {
     /// Results of steps, cache mounts and copies of contexts.
     pub entries: usize,
-    /// Without the layers that images have.
+    /// The disk space, not counting layers that also belong to an image.
     pub bytes: u64,
 }
 
@@ -59,30 +60,30 @@ impl BuildResources {
         directory: &Path,
         images: ImageStore,
         puller: ImagePuller,
-        programs: ProgramOptions,
+        program_options: ProgramOptions,
     ) -> Result<Arc<Self>, Error> {
         let failed = |error| Error::file("use the directory", directory, error);
         files::create_private_dir(directory).map_err(failed)?;
-        let format = files::require_format(directory, FORMAT);
-        format.map_err(|error| failed(std::io::Error::other(error)))?;
-        let work = directory.join("work");
-        for directory in [&work, &directory.join("contexts")] {
-            files::create_private_dir(directory).map_err(failed)?;
-        }
+        files::require_format(directory, FORMAT)
+            .map_err(|error| failed(std::io::Error::other(error)))?;
+        let work = directory.join(WORK_DIR);
+        files::create_private_dir(&work).map_err(failed)?;
+        files::create_private_dir(&directory.join(CONTEXTS_DIR)).map_err(failed)?;
         // A daemon that has crashed leaves its layers in progress behind.
         remove_entries(&work).map_err(failed)?;
         let resources = Arc::new(Self {
             step_cache: StepCache::open(directory, images),
-            programs: Programs::new(&directory.join("containers"), programs),
-            cache_mounts: CacheMounts::new(directory.join(CACHE_MOUNTS)),
+            programs: ProgramRunner::new(&directory.join("containers"), program_options),
+            cache_mounts: CacheMounts::new(directory.join(CACHE_MOUNTS_DIR)),
             puller,
             salt: load_salt(&directory.join("salt")),
             directory: directory.to_owned(),
         });
-        // On a full disk, the image store shrinks the build cache before it removes an image.
+        // On a full disk, the image store calls this to shrink the cache before it removes images.
         let weak = Arc::downgrade(&resources);
         resources.images().set_cache(move |is_enough| {
-            if let Some(Err(error)) = weak.upgrade().map(|resources| resources.reclaim(is_enough)) {
+            let Some(resources) = weak.upgrade() else { return };
+            if let Err(error) = resources.reclaim(is_enough) {
                 tracing::warn!(%error, "failed to remove the build cache from a full disk");
             }
         });
@@ -94,12 +95,12 @@ impl BuildResources {
     }
 
     pub(crate) fn contexts(&self) -> PathBuf {
-        self.directory.join("contexts")
+        self.directory.join(CONTEXTS_DIR)
     }
 
     /// Creates a temporary directory, which is removed when the returned guard is dropped.
     pub(crate) fn temp_dir(&self) -> Result<RemoveOnDrop, Error> {
-        let work = self.directory.join("work");
+        let work = self.directory.join(WORK_DIR);
         let made = tempfile::Builder::new()
             .prefix("step-")
             .tempdir_in(&work)
@@ -110,12 +111,12 @@ impl BuildResources {
     /// The size of the cache. Blocks.
     pub(crate) fn usage(&self) -> CacheUsage {
         let contexts = self.contexts();
-        let cache_mounts = self.directory.join(CACHE_MOUNTS);
+        let cache_mounts = self.directory.join(CACHE_MOUNTS_DIR);
         CacheUsage {
             entries: self.step_cache.count()
                 + context::count(&contexts)
                 + self.cache_mounts.list().len(),
-            bytes: self.images().pinned_bytes() + size(&contexts) + size(&cache_mounts),
+            bytes: self.images().pinned_bytes() + disk_usage(&contexts) + disk_usage(&cache_mounts),
         }
     }
 
@@ -126,12 +127,13 @@ impl BuildResources {
             return Ok(());
         }
         context::remove_unused(&self.contexts())?;
-        // The cache mounts are also removed if the disk is too full to save the list of results.
+        // The step cache fails if it cannot save its file, but cache mounts are removed even then.
         let steps_result = self.step_cache.reclaim(&|_| is_enough());
         self.cache_mounts.reclaim(&|_| is_enough()).and(steps_result)
     }
 
-    /// Removes the parts of the cache that no build uses, except `kept`. Blocks.
+    /// Removes the parts of the cache that no build uses, oldest first, until the next one is
+    /// recent or the rest fits in `kept`. Contexts have no time of use, so all are removed. Blocks.
     pub(crate) fn prune(&self, kept: KeptCache) -> Result<(), Error> {
         let fits = |bytes: &dyn Fn() -> u64| kept.bytes.is_some_and(|max| bytes() <= max);
         let is_recent = |used| kept.used_since.is_some_and(|since| used >= since);
@@ -139,7 +141,7 @@ impl BuildResources {
             return Ok(());
         }
         context::remove_unused(&self.contexts())?;
-        let mount_bytes = size(&self.directory.join(CACHE_MOUNTS));
+        let mount_bytes = disk_usage(&self.directory.join(CACHE_MOUNTS_DIR));
         let step_and_mount_bytes = || self.images().pinned_bytes() + mount_bytes;
         let steps_result =
             self.step_cache.reclaim(&|used| is_recent(used) || fits(&step_and_mount_bytes));
@@ -147,8 +149,8 @@ impl BuildResources {
         self.cache_mounts.reclaim(&|used| is_recent(used) || fits(&total_bytes)).and(steps_result)
     }
 
-    /// Returns when the disk is nearly full even without the cache. A build must not use the rest,
-    /// which services and the daemon need.
+    /// Waits until the disk is nearly full even without the cache, and returns the error for the
+    /// build. It must not use the rest, which services and the daemon need.
     pub(crate) async fn wait_for_full_disk(self: &Arc<Self>) -> Error {
         loop {
             if shortage(&self.directory).is_some() {
@@ -173,16 +175,16 @@ impl BuildResources {
 /// Reads or creates the salt. If it cannot be written, steps with secrets run again after a
 /// restart.
 fn load_salt(path: &Path) -> Vec<u8> {
-    let new: [u8; 16] = OsRandom.bytes();
-    let stored = std::fs::read(path).ok().filter(|salt| salt.len() == new.len());
+    let new_salt: [u8; 16] = OsRandom.bytes();
+    let stored = std::fs::read(path).ok().filter(|salt| salt.len() == new_salt.len());
     stored.unwrap_or_else(|| {
-        drop(files::replace_volatile(path, &new));
-        new.to_vec()
+        drop(files::replace_volatile(path, &new_salt));
+        new_salt.to_vec()
     })
 }
 
-/// Size of all files below a directory. Follows no links.
-fn size(directory: &Path) -> u64 {
+/// Disk space of all files below a directory. Follows no links, and skips what builds have removed.
+fn disk_usage(directory: &Path) -> u64 {
     let mut bytes = 0;
     let mut directories = vec![directory.to_owned()];
     while let Some(directory) = directories.pop() {
@@ -190,7 +192,7 @@ fn size(directory: &Path) -> u64 {
         for entry in entries.flatten() {
             match entry.metadata() {
                 Ok(metadata) if metadata.is_dir() => directories.push(entry.path()),
-                Ok(metadata) => bytes += metadata.blocks() * 512,
+                Ok(metadata) => bytes += metadata.blocks() * 512, // `stat` counts in these units.
                 Err(_) => {}
             }
         }

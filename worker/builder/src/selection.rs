@@ -1,4 +1,4 @@
-//! The files that a copy selects, and the digest of their content.
+//! The files that a copy (`COPY` or `ADD`) selects, and the digest of their content.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -16,14 +16,13 @@ use crate::error::Error;
 use crate::step::CopyStep;
 use crate::walk::{AnyFile, Next, walk};
 
-const READ_BYTES: usize = 128 << 10;
+const READ_BUFFER_BYTES: usize = 128 << 10;
 /// The extended attribute with the capabilities of a program.
 const CAPABILITY: &str = "security.capability";
 
-/// A selected file or directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Selected {
-    /// Path below the source, without `.` and `..`.
+    /// Path below the root of the copy's source, without `.` and `..`.
     pub(crate) path: String,
     /// Number of leading directories of the path that the copy does not create. With `--parents`,
     /// these are the ones before a `/./` in the source; otherwise `usize::MAX`, for all of them.
@@ -40,16 +39,16 @@ impl Selected {
 }
 
 /// Finds the files for a path or pattern. A missing path fails; a pattern may match nothing.
-pub(crate) fn select(source: &LayerMount, text: &str) -> Result<Vec<Selected>, Error> {
-    find(source, text, Parents::Dropped)
+pub(crate) fn select(root: &LayerMount, source: &str) -> Result<Vec<Selected>, Error> {
+    find(root, source, Parents::Dropped)
 }
 
 /// Like [`select`], for all sources of a copy.
-pub(crate) fn select_all(source: &LayerMount, step: &CopyStep) -> Result<Vec<Selected>, Error> {
+pub(crate) fn select_all(root: &LayerMount, step: &CopyStep) -> Result<Vec<Selected>, Error> {
     let parents = if step.keeps_parents { Parents::Kept } else { Parents::Dropped };
     let mut selected = Vec::new();
-    for text in &step.sources {
-        selected.extend(find(source, text, parents)?);
+    for source in &step.sources {
+        selected.extend(find(root, source, parents)?);
     }
     Ok(selected)
 }
@@ -61,43 +60,41 @@ enum Parents {
     Dropped,
 }
 
-fn find(source: &LayerMount, text: &str, parents: Parents) -> Result<Vec<Selected>, Error> {
-    let split_names = |text: &str| -> Vec<String> {
-        let path = clean_path(text);
+/// Expands the patterns in `source`, one component at a time, and returns the paths that exist.
+fn find(root: &LayerMount, source: &str, parents: Parents) -> Result<Vec<Selected>, Error> {
+    let split_names = |path_text: &str| -> Vec<String> {
+        let path = clean_path(path_text);
         let names = path.split('/').filter(|name| !name.is_empty());
         names.map(str::to_owned).collect()
     };
     let keeps_parents = parents == Parents::Kept;
     let skipped_parents = if keeps_parents {
-        text.find("/./").map_or(0, |at| split_names(&text[..at]).len())
+        source.find("/./").map_or(0, |at| split_names(&source[..at]).len())
     } else {
         usize::MAX
     };
-    let names = split_names(text);
-    let failed = |error| Error::Refused(format!("{text}: {error}"));
+    let names = split_names(source);
+    let invalid_pattern = || Error::Refused(format!("invalid pattern {source:?}"));
+    let failed = |error| Error::Refused(format!("{source}: {error}"));
     let mut paths = vec![String::new()];
-    for (at, name) in names.iter().enumerate() {
+    for (depth, name) in names.iter().enumerate() {
         // As in BuildKit, `**` only matches several directory levels with `--parents`.
         if keeps_parents && name.contains("**") {
-            let rest =
-                PathPattern::new(&names[at..].join("/")).ok_or_else(|| invalid_pattern(text))?;
+            let rest = PathPattern::new(&names[depth..].join("/")).ok_or_else(invalid_pattern)?;
             for start in std::mem::take(&mut paths) {
-                add_matches_below(source, &start, &rest, &mut paths).map_err(failed)?;
+                add_matches_below(root, &start, &rest, &mut paths).map_err(failed)?;
             }
             break;
         }
-        let pattern = if is_pattern(name) {
-            Some(PathPattern::new(name).ok_or_else(|| invalid_pattern(text))?)
-        } else {
-            None
-        };
+        let parse = || PathPattern::new(name).ok_or_else(invalid_pattern);
+        let pattern = is_pattern(name).then(parse).transpose()?;
         for parent in std::mem::take(&mut paths) {
             match &pattern {
                 None => paths.push(joined(&parent, name)),
                 Some(pattern) => {
-                    let children = children(source, &parent).map_err(failed)?;
-                    let matching = children.iter().filter(|name| pattern.matches(name));
-                    paths.extend(matching.map(|name| joined(&parent, name)));
+                    let existing = children(root, &parent).map_err(failed)?;
+                    let matching = existing.iter().filter(|child| pattern.matches(child));
+                    paths.extend(matching.map(|child| joined(&parent, child)));
                 }
             }
         }
@@ -105,12 +102,10 @@ fn find(source: &LayerMount, text: &str, parents: Parents) -> Result<Vec<Selecte
     let has_pattern = names.iter().any(|name| is_pattern(name));
     let mut selected = Vec::new();
     for path in paths {
-        match source.open(&path, OFlags::PATH) {
+        match root.open(&path, OFlags::PATH) {
             Ok(_) => selected.push(Selected { path, skipped_parents }),
             Err(Errno::NOENT | Errno::NOTDIR) if has_pattern => {}
-            Err(Errno::NOENT | Errno::NOTDIR) => {
-                return Err(missing_path_error(source, path));
-            }
+            Err(Errno::NOENT | Errno::NOTDIR) => return Err(missing_path_error(root, path)),
             Err(error) => return Err(failed(error.into())),
         }
     }
@@ -118,24 +113,20 @@ fn find(source: &LayerMount, text: &str, parents: Parents) -> Result<Vec<Selecte
 }
 
 /// The error for a missing path. It suggests a similar name for the first missing component.
-fn missing_path_error(source: &LayerMount, path: String) -> Error {
+fn missing_path_error(root: &LayerMount, path: String) -> Error {
     let mut parent = String::new();
-    let mut similar = None;
+    let mut suggestion = None;
     for name in path.split('/') {
-        let existing = children(source, &parent).unwrap_or_default();
+        let existing = children(root, &parent).unwrap_or_default();
         if !existing.iter().any(|child| child == name) {
             let found = types::similar::similar(name, existing.iter().map(String::as_str));
-            similar = found.map(|found| joined(&parent, found));
+            suggestion = found.map(|found| joined(&parent, found));
             break;
         }
         parent = joined(&parent, name);
     }
-    let proposal = similar.map(|similar| format!(" (did you mean {similar}?)"));
-    Error::Missing { path, proposal: proposal.unwrap_or_default() }
-}
-
-fn invalid_pattern(pattern: &str) -> Error {
-    Error::Refused(format!("invalid pattern {pattern:?}"))
+    let hint = suggestion.map_or_else(String::new, |other| format!(" (did you mean {other}?)"));
+    Error::Missing { path, hint }
 }
 
 pub(crate) fn joined(parent: &str, name: &str) -> String {
@@ -145,9 +136,9 @@ pub(crate) fn joined(parent: &str, name: &str) -> String {
     }
 }
 
-/// Names of the files in a directory, in a fixed order. Empty if the path is not a directory.
-fn children(source: &LayerMount, path: &str) -> io::Result<Vec<String>> {
-    let directory = match source.open(path, OFlags::PATH) {
+/// The UTF-8 names in a directory, in a fixed order. Empty if the path is not a directory.
+fn children(root: &LayerMount, path: &str) -> io::Result<Vec<String>> {
+    let directory = match root.open(path, OFlags::PATH) {
         Err(Errno::NOENT | Errno::NOTDIR) => return Ok(Vec::new()),
         found => Node::new(found?)?,
     };
@@ -158,14 +149,14 @@ fn children(source: &LayerMount, path: &str) -> io::Result<Vec<String>> {
     Ok(names.filter_map(|name| String::from_utf8(name).ok()).collect())
 }
 
-/// Adds everything below a directory whose path matches.
+/// Adds each file below the directory `start` whose relative path is UTF-8 and matches.
 fn add_matches_below(
-    source: &LayerMount,
+    root: &LayerMount,
     start: &str,
     pattern: &PathPattern,
     found: &mut Vec<String>,
 ) -> io::Result<()> {
-    let directory = Node::new(source.open(start, OFlags::PATH)?)?;
+    let directory = Node::new(root.open(start, OFlags::PATH)?)?;
     walk(&directory.into(), &mut |path, _| {
         if let Ok(path) = std::str::from_utf8(path)
             && pattern.matches(path)
@@ -197,7 +188,7 @@ pub(crate) fn exclusions(patterns: &[String]) -> Result<Ignore, Error> {
     Ignore::of_patterns(patterns).map_err(Error::Refused)
 }
 
-/// The extended attributes that a copy of a regular file receives.
+/// The extended attributes that a copy of a regular file receives: its capabilities, if readable.
 pub(crate) fn copied_xattrs(file: &File) -> BTreeMap<Vec<u8>, Vec<u8>> {
     let mut value = [0; 64];
     let length = fgetxattr(file, CAPABILITY, &mut value).ok();
@@ -209,24 +200,24 @@ pub(crate) fn copied_xattrs(file: &File) -> BTreeMap<Vec<u8>, Vec<u8>> {
 /// the digest of a file's content if it was computed when the client sent the file. Such a file has
 /// no extended attributes, so it need not be read again.
 pub(crate) fn digest(
-    source: &LayerMount,
+    root: &LayerMount,
     selected: &[Selected],
     excluded: &Ignore,
     known: &dyn Fn(&str) -> Option<Digest>,
 ) -> Result<Digest, Error> {
-    let descriptors =
-        Descriptors::open().map_err(|e| Error::file("open", "/proc/self/fd".as_ref(), e))?;
+    let descriptors = Descriptors::open()
+        .map_err(|error| Error::file("open", "/proc/self/fd".as_ref(), error))?;
     let mut files = FilesHasher {
         hasher: Hasher::default(),
         descriptors,
-        buffer: vec![0; READ_BYTES],
+        buffer: vec![0; READ_BUFFER_BYTES],
         links: BTreeMap::new(),
     };
     for file in selected {
         let mut add = || -> io::Result<()> {
-            let start = Node::new(source.open(&file.path, OFlags::PATH)?)?.into();
+            let start = Node::new(root.open(&file.path, OFlags::PATH)?)?.into();
             for (parent, _) in file.kept_parents() {
-                let node = Node::new(source.open(parent, OFlags::PATH)?)?;
+                let node = Node::new(root.open(parent, OFlags::PATH)?)?;
                 files.add(parent.as_bytes(), &node.into(), None)?;
             }
             files.add(file.path.as_bytes(), &start, known(&file.path))?;
@@ -240,9 +231,10 @@ pub(crate) fn digest(
                 Ok(Next::Enter)
             })
         };
-        add().map_err(|e| Error::file("read", file.path.as_ref(), e))?;
+        add().map_err(|error| Error::file("read", file.path.as_ref(), error))?;
     }
-    Ok(files.hasher.finish().0)
+    let (digest, _size) = files.hasher.finish();
+    Ok(digest)
 }
 
 struct FilesHasher {
@@ -257,6 +249,7 @@ impl FilesHasher {
     /// Adds a file. It is read unless the digest of its `content` is known.
     fn add(&mut self, path: &[u8], node: &AnyFile, content: Option<Digest>) -> io::Result<()> {
         let stat = node.stat();
+        // The size of a directory depends on the file system.
         let size = if node.is_directory() { 0 } else { stat.st_size };
         let metadata = format!(
             "{} {:o} {}:{} {size} {}\n",
@@ -270,21 +263,21 @@ impl FilesHasher {
         self.hasher.update(path);
         match node.kind() {
             FileType::RegularFile => {
-                let content = content.map_or_else(|| self.read(node), Ok)?;
+                let content = match content {
+                    Some(known) => known,
+                    None => self.add_xattrs_and_hash(node)?,
+                };
                 self.hasher.update(content.hex().as_bytes());
                 if stat.st_nlink > 1 {
-                    let first = self
-                        .links
-                        .entry((stat.st_dev, stat.st_ino))
-                        .or_insert_with(|| path.to_vec())
-                        .clone();
+                    let inode = (stat.st_dev, stat.st_ino);
+                    let first = self.links.entry(inode).or_insert_with(|| path.to_vec()).clone();
                     if first != path {
                         self.add_property(b"link", &first);
                     }
                 }
             }
             FileType::Symlink => {
-                let target = readlinkat(node.node()?, c"", Vec::new())?;
+                let target = readlinkat(node.open_node()?, c"", Vec::new())?;
                 self.hasher.update(target.as_bytes());
             }
             _ => {}
@@ -302,7 +295,7 @@ impl FilesHasher {
     }
 
     /// Adds the extended attributes of a regular file, and returns the digest of its content.
-    fn read(&mut self, node: &AnyFile) -> io::Result<Digest> {
+    fn add_xattrs_and_hash(&mut self, node: &AnyFile) -> io::Result<Digest> {
         let mut file = node.open_file(&self.descriptors)?;
         let mut hasher = Hasher::default();
         for (name, value) in copied_xattrs(&file) {
@@ -354,8 +347,8 @@ mod tests {
         std::fs::remove_file(&second).unwrap();
         std::fs::hard_link(&first, &second).unwrap();
         assert!(seen.insert(current_digest()), "hard link");
-        // The attribute as `setcap` writes it: the effective flag, revision 2, and the permitted
-        // bits. In their second byte, 4 is CAP_NET_BIND_SERVICE and 16 is CAP_NET_ADMIN.
+        // Two little-endian words, as `setcap` writes them: the effective flag (1) with revision 2,
+        // and the permitted bits, in whose second byte 4 is CAP_NET_BIND_SERVICE, 16 CAP_NET_ADMIN.
         for permitted in [4, 16] {
             let mut value = [0; 20];
             value[..6].copy_from_slice(&[1, 0, 0, 2, 0, permitted]);

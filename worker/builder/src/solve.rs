@@ -33,17 +33,19 @@ use types::Timestamp;
 use crate::cache::StepResult;
 use crate::client::StepState;
 use crate::context::{self, Context};
+use crate::copy::empty::prepare_direct_target;
 use crate::error::Error;
 use crate::job::Job;
 use crate::layer::Cleanup;
+use crate::plan::Plan;
 use crate::program::make_overlay_directories;
 use crate::step::{CopyStep, ImageRequest, Operation, Source, Step};
-use crate::view::Files;
-use crate::{copy, exchange, fetch, plan::Plan};
+use crate::view::{Files, json_digest};
+use crate::{copy, exchange, fetch};
 
 /// Maximum number of steps that run at the same time.
 const PARALLEL_MAX: usize = 8;
-/// Notes for the user, in the output of a step.
+// Notes for the user, in the output of a step.
 const ONLY_CONTENT_COPIED: &str = "note: of a directory that matches a pattern, only the content \
                                    is copied: COPY --parents keeps the directory";
 const UNKNOWN_USER: &str =
@@ -63,16 +65,15 @@ pub(crate) struct Inputs {
     pub(crate) epoch: Option<Timestamp>,
 }
 
-/// The steps of a running build.
 pub(crate) struct Solver<'a> {
     job: &'a Job<'a>,
     plan: &'a Plan,
     inputs: Inputs,
-    /// The contexts by name. Each is received when the first step needs it.
+    /// The contexts by name, which is empty for the main one. Each is received at its first use.
     contexts: BTreeMap<String, OnceCell<Arc<Context>>>,
     /// The key and result of each complete step.
     results: Vec<OnceLock<(Digest, StepResult)>>,
-    /// The first program that has failed, if the user wants a shell.
+    /// The first `RUN` step that has failed, kept if the user wants a debugging shell in it.
     failed: OnceLock<run::Failed>,
 }
 
@@ -106,7 +107,7 @@ impl<'a> Solver<'a> {
     /// Runs all steps. If this is dropped, running programs are killed.
     pub(crate) async fn run(self) -> Result<Solved, Error> {
         if let Err(error) = self.run_steps().await {
-            Box::pin(self.open_shell()).await;
+            Box::pin(self.open_requested_shell()).await;
             return Err(error);
         }
         let layers = self.layers(&self.plan.result).await?;
@@ -117,26 +118,28 @@ impl<'a> Solver<'a> {
     async fn run_steps(&self) -> Result<(), Error> {
         let steps = &self.plan.steps;
         let is_complete = |source: &Source| match source {
-            Source::Step(step) => self.results[*step].get().is_some(),
+            Source::Step(index) => self.results[*index].get().is_some(),
             Source::Scratch | Source::Context(_) | Source::Image(_) => true,
         };
         let mut waiting: Vec<usize> = (0..steps.len()).collect();
         let mut running = FuturesUnordered::new();
         loop {
-            waiting.retain(|&step| {
-                let starts = running.len() < PARALLEL_MAX && sources(&steps[step]).all(is_complete);
+            // Starts the waiting steps whose sources are complete, and keeps the others.
+            waiting.retain(|&index| {
+                let starts =
+                    running.len() < PARALLEL_MAX && sources(&steps[index]).all(is_complete);
                 if starts {
-                    running.push(Box::pin(async move { (step, self.solve_step(step).await) }));
+                    running.push(Box::pin(async move { (index, self.solve_step(index).await) }));
                 }
                 !starts
             });
-            let Some((step, result)) = running.next().await else { return Ok(()) };
-            let result = result.map_err(|error| error.at(steps[step].lines))?;
-            self.results[step].get_or_init(|| result);
+            let Some((index, outcome)) = running.next().await else { return Ok(()) };
+            let result = outcome.map_err(|error| error.at(steps[index].lines))?;
+            self.results[index].get_or_init(|| result);
         }
     }
 
-    /// Runs a step, or uses an earlier result.
+    /// Runs a step, or uses an earlier result. The client knows the step by its `number`.
     async fn solve_step(&self, index: usize) -> Result<(Digest, StepResult), Error> {
         let step = &self.plan.steps[index];
         let cache = &self.job.resources.step_cache;
@@ -146,7 +149,7 @@ impl<'a> Solver<'a> {
         for source in step.operation.sources() {
             source_files.push(self.files(source).await?);
         }
-        let key = self.key(step, &base, &source_files).await?;
+        let key = self.cache_key(step, &base, &source_files).await?;
         let _key_lock = cache.lock_key(key).await;
         if !self.always_runs(step)
             && let Some(cached) = self.find_cached(key).await
@@ -199,16 +202,16 @@ impl<'a> Solver<'a> {
     async fn layers(&self, source: &Source) -> Result<Vec<LayerPin>, Error> {
         let mut layers = Vec::new();
         let mut source = source;
-        while let Source::Step(step) = source {
-            let result = self.results[*step].get();
-            layers.extend(result.map(|(_, result)| result.layer.clone()));
-            source = &self.plan.steps[*step].base;
+        while let Source::Step(index) = source {
+            let (_key, result) = self.results[*index].get().expect("the step is complete");
+            layers.push(result.layer.clone());
+            source = &self.plan.steps[*index].base;
         }
         match source {
             Source::Context(name) => layers.push(self.context_layer(name).await?),
             Source::Image(image) => {
-                let image = self.inputs.images.get(image);
-                layers.extend(image.into_iter().flatten().rev().cloned());
+                let image_layers = self.inputs.images.get(image).into_iter().flatten();
+                layers.extend(image_layers.rev().cloned());
             }
             Source::Scratch | Source::Step(_) => {}
         }
@@ -218,16 +221,13 @@ impl<'a> Solver<'a> {
 
     /// Receives a context when the first step needs it.
     async fn context(&self, name: &str) -> Result<Arc<Context>, Error> {
-        let cell = self
-            .contexts
-            .get(name)
-            .ok_or_else(|| Error::Refused(format!("there is no context {name:?}")))?;
+        let unknown = || Error::Refused(format!("there is no context {name:?}"));
+        let cell = self.contexts.get(name).ok_or_else(unknown)?;
         let receive = || async {
             let directory = self.job.resources.contexts();
             // An empty list requests all files.
             let paths = context::needed_paths(self.plan, name).unwrap_or_default();
-            let received = context::receive(&directory, self.job.client, name, &paths).await;
-            received.map(Arc::new)
+            context::receive(&directory, self.job.client, name, &paths).await.map(Arc::new)
         };
         cell.get_or_try_init(receive).await.cloned()
     }
@@ -236,14 +236,15 @@ impl<'a> Solver<'a> {
     async fn context_layer(&self, name: &str) -> Result<LayerPin, Error> {
         let context = self.context(name).await?;
         let cache = &self.job.resources.step_cache;
-        let key = crate::view::json_digest(&("context", context.identity, self.inputs.epoch));
+        let key = json_digest(&("context", context.identity, self.inputs.epoch));
         let _key_lock = cache.lock_key(key).await;
         if let Some(cached) = cache.get(key) {
             return Ok(cached.layer);
         }
         let operation = Operation::Copy(vec![CopyStep::content_of(".")]);
         let files = vec![Files::Context(context)];
-        let (layer, _) = self.change_files(operation, Vec::new(), files).await?;
+        let (layer, _note) = self.change_files(operation, Vec::new(), files).await?;
+        // This layer has no entry in the history, so its time is unused.
         let result = StepResult { layer: layer.clone(), created: Timestamp::default() };
         cache.put(key, result);
         Ok(layer)
@@ -277,7 +278,7 @@ impl<'a> Solver<'a> {
         }
     }
 
-    /// Creates a layer without a program. Also returns advice for the user.
+    /// Creates the layer of a copy or `WORKDIR`, never of another operation. Also returns a note.
     async fn change_files(
         &self,
         operation: Operation,
@@ -295,18 +296,19 @@ impl<'a> Solver<'a> {
             let mut note = None;
             match &operation {
                 Operation::Copy(copies) => {
-                    for (step, source) in copies.iter().zip(&source_files) {
-                        let source = source.open(&resources)?;
-                        let owner = copy::owner(&merged, &step.owner)?;
+                    for (copy_step, files) in copies.iter().zip(&source_files) {
+                        let source = files.open(&resources)?;
+                        let owner = copy::resolve_owner(&merged, &copy_step.owner)?;
+                        // A single copy to an empty directory can bypass the slow overlay.
                         if copies.len() == 1 {
                             let direct =
-                                copy::empty::direct_target(step, &source, &merged, owner, &upper)?;
+                                prepare_direct_target(copy_step, &source, &merged, owner, &upper)?;
                             merged = direct.unwrap_or(merged);
                         }
-                        copy::copy_as(step, &source, &merged, owner)?;
-                        note = note
-                            .or(copy::matches_directory(step, &source)
-                                .then_some(ONLY_CONTENT_COPIED));
+                        copy::copy_as(copy_step, &source, &merged, owner)?;
+                        if copy::matches_directory(copy_step, &source) {
+                            note = Some(ONLY_CONTENT_COPIED);
+                        }
                     }
                 }
                 Operation::WorkDir { path, user } => {
@@ -324,8 +326,8 @@ impl<'a> Solver<'a> {
     }
 
     fn cleanup(&self) -> Cleanup {
-        let seconds = |time: Timestamp| i64::try_from(time.0 / 1_000_000_000).unwrap_or(i64::MAX);
-        Cleanup { time_limit: self.inputs.epoch.map(seconds), ..Cleanup::default() }
+        let seconds = |time: Timestamp| time.since(Timestamp::default()).as_secs().cast_signed();
+        Cleanup { latest_mtime: self.inputs.epoch.map(seconds), ..Cleanup::default() }
     }
 }
 

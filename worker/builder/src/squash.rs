@@ -18,7 +18,7 @@ pub(crate) fn squash(resources: &BuildResources, layers: &[LayerPin]) -> Result<
     let images = resources.images();
     let work = resources.temp_dir()?;
     let merged = work.path().join("merged");
-    // The store returns the directories in reverse order, topmost first.
+    // The directories come topmost first, so that each layer is added below the merged ones.
     for directory in images.layer_directories(&crate::view::layer_digests(layers))? {
         add_below(&directory, &merged).map_err(|error| Error::file("merge", &directory, error))?;
     }
@@ -28,21 +28,22 @@ pub(crate) fn squash(resources: &BuildResources, layers: &[LayerPin]) -> Result<
 /// Adds the files of a lower layer to `merged`, unless the higher layers in `merged` hide them.
 /// Follows no links.
 fn add_below(lower: &Path, merged: &Path) -> io::Result<()> {
-    let source = lower.symlink_metadata()?;
+    let lower_metadata = lower.symlink_metadata()?;
+    // Adding entries changes the time of a directory, so it is set last.
     let modified = match merged.symlink_metadata() {
+        // The higher entry hides the lower one.
         Ok(higher) if !higher.is_dir() || is_opaque(merged) => return Ok(()),
-        // A higher directory replaces this file or whiteout, which hid the layers below it. The
-        // directory must hide them now.
-        Ok(_) if !source.is_dir() => return make_opaque(merged),
+        // The lower entry, a file or whiteout, hid the layers below it, as the directory must now.
+        Ok(_) if !lower_metadata.is_dir() => return make_opaque(merged),
         Ok(higher) => higher.modified()?,
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        // No higher layer has this path.
-        Err(_) if !source.is_dir() => return fs::hard_link(lower, merged),
+        // In the remaining cases, no higher layer has this path.
+        Err(_) if !lower_metadata.is_dir() => return fs::hard_link(lower, merged),
         Err(_) => {
             fs::create_dir(merged)?;
-            chown(merged, Some(source.uid()), Some(source.gid()))?;
-            fs::set_permissions(merged, source.permissions())?;
-            source.modified()?
+            chown(merged, Some(lower_metadata.uid()), Some(lower_metadata.gid()))?;
+            fs::set_permissions(merged, lower_metadata.permissions())?;
+            lower_metadata.modified()?
         }
     };
     for entry in fs::read_dir(lower)? {
@@ -55,6 +56,7 @@ fn add_below(lower: &Path, merged: &Path) -> io::Result<()> {
     File::open(merged)?.set_modified(modified)
 }
 
+/// Whether a directory has the attribute with the value `y`. Reading a missing one fails.
 fn is_opaque(directory: &Path) -> bool {
     let mut value = [0];
     getxattr(directory, opaque_attribute(), &mut value).is_ok() && value == *b"y"

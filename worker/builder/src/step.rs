@@ -9,7 +9,7 @@ use types::Platform;
 use crate::client::Title;
 use crate::remote::Remote;
 
-/// Label of an image that describes its layers as results of steps.
+/// Label that lists the layers of an image as results of steps, so that it can serve as a cache.
 pub(crate) const CACHE_LABEL: &str = "swarm.build.cache";
 
 /// Settings of the user that determine the steps.
@@ -21,7 +21,6 @@ pub(crate) struct PlanOptions {
     pub(crate) labels: BTreeMap<String, String>,
     /// Platform of the image.
     pub(crate) platform: Platform,
-    /// Platform of this node.
     pub(crate) own_platform: Platform,
     /// Contexts with a name, which replace stages and images.
     pub(crate) contexts: BTreeMap<String, NamedContext>,
@@ -29,15 +28,15 @@ pub(crate) struct PlanOptions {
     pub(crate) network: Network,
     /// Additional entries of `/etc/hosts`: `NAME:IP` or `NAME:host-gateway`.
     pub(crate) hosts: Vec<String>,
-    /// Files that are not in the context.
+    /// The patterns of `.dockerignore`.
     pub(crate) ignore: Ignore,
     /// Whether stages that the target does not need are checked, too.
     pub(crate) checks_all_stages: bool,
+    /// Whether `RUN --security=insecure` is permitted.
     pub(crate) allows_insecure: bool,
     pub(crate) allows_host_network: bool,
 }
 
-/// The content of a named context.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NamedContext {
     /// Files of the client.
@@ -77,18 +76,18 @@ pub(crate) struct Step {
     pub(crate) operation: Operation,
     /// Index of the stage in the Dockerfile.
     pub(crate) stage: usize,
-    /// Name of the stage, or `stage-N` if it has none. Empty for a download.
+    /// Name of the stage, or `stage-N` if it has none. Empty for [`Operation::Fetch`].
     pub(crate) stage_name: String,
     /// Advice that the user sees if the step runs, but not if it is cached.
     pub(crate) note: Option<&'static str>,
 }
 
-/// The work of a step. Its serialized form is part of the cache key. Sources are skipped,
-/// because the key contains their content instead.
+/// The work of a step. Its serialized form, including empty texts for absent values, is part of
+/// stored cache keys. Each [`Source`] is skipped, because the key contains its content instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) enum Operation {
     Run(Box<RunStep>),
-    /// A copy for the local sources, and another one for each URL.
+    /// One copy for the paths and here-documents, and another one for each URL.
     Copy(Vec<CopyStep>),
     /// Downloads files to a layer of their own, which other steps read.
     Fetch(Box<Remote>),
@@ -136,6 +135,7 @@ pub(crate) struct StepMount {
     pub(crate) target: String,
     /// The file or directory of the source that is mounted.
     pub(crate) path: String,
+    /// `None` unless it is a bind mount, or a cache that starts with files.
     #[serde(skip)]
     pub(crate) from: Option<Source>,
     /// Identifies a secret, an SSH agent or a cache mount.
@@ -166,6 +166,7 @@ pub(crate) struct CopyStep {
     /// The value of `--chmod`, or empty.
     pub(crate) mode: String,
     pub(crate) excluded: Vec<String>,
+    /// The flag `--parents`.
     pub(crate) keeps_parents: bool,
     /// Whether archives are unpacked.
     pub(crate) unpacks: bool,
@@ -178,9 +179,8 @@ impl CopyStep {
     }
 }
 
-/// An entry of the image history.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct HistoryText {
+pub(crate) struct HistoryEntry {
     pub(crate) created_by: String,
     /// Index of the step that creates its layer; `None` for an entry without a layer.
     pub(crate) step: Option<usize>,

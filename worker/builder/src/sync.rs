@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::client::{ContextFile, FileKind, Listing};
 
-/// Maximum number of files of a context.
 pub const FILES_MAX: usize = 1_000_000;
 /// Longest path in bytes: the kernel's limit.
 const PATH_BYTES_MAX: usize = 4095;
@@ -42,23 +41,24 @@ pub(crate) struct Changes {
 pub(crate) fn compare(copy: &mut Index, listing: &Listing) -> Changes {
     let mut changes = Changes::default();
     let mut kept = Vec::new();
-    for (number, file) in (0_u32..).zip(&listing.files) {
-        let old = copy.remove_entry(&file.path);
-        match old {
+    for (position, file) in (0_u32..).zip(&listing.files) {
+        match copy.remove_entry(&file.path) {
             Some((path, old)) if is_same(&old, file) => {
                 kept.push((path, old));
                 continue;
             }
-            // A directory stays, because its files can be the same.
+            // A changed directory is not removed, because its files can be the same.
             Some((_, old))
                 if old.file.kind == FileKind::Directory && file.kind == old.file.kind => {}
             Some(_) => changes.removed.push(file.path.clone()),
             None => {}
         }
-        changes.changed.push(number);
+        changes.changed.push(position);
     }
-    changes.removed.extend(std::mem::replace(copy, Index::from_iter(kept)).into_keys());
-    changes.removed.sort_unstable_by(|a, b| b.cmp(a));
+    let no_longer_listed = std::mem::replace(copy, Index::from_iter(kept));
+    changes.removed.extend(no_longer_listed.into_keys());
+    // The reverse order puts files before their directory.
+    changes.removed.sort_unstable_by(|first, second| second.cmp(first));
     changes
 }
 
@@ -66,10 +66,10 @@ pub(crate) fn compare(copy: &mut Index, listing: &Listing) -> Changes {
 fn is_same(old: &CopiedFile, new: &ContextFile) -> bool {
     let has_content = matches!(new.kind, FileKind::File { .. });
     let is_ctime_known = new.changed_ns != 0;
-    old.file == *new && (!has_content || old.is_settled && is_ctime_known)
+    old.file == *new && (!has_content || (old.is_settled && is_ctime_known))
 }
 
-/// The entry for a file that was transferred.
+/// The entry of the [`Index`] for a file that was transferred.
 pub(crate) fn entry(file: &ContextFile, digest: Option<Digest>, listed_at_ns: u64) -> CopiedFile {
     CopiedFile {
         is_settled: file.changed_ns.saturating_add(CLOCK_TICK_NS) < listed_at_ns,
@@ -111,14 +111,15 @@ pub(crate) fn check_unlisted(listing: &Listing, paths: &[String]) -> Result<(), 
     Ok(())
 }
 
-/// Rejects listings that lead out of the context.
-pub(crate) fn check(listing: &Listing) -> Result<(), String> {
+/// Rejects listings with too many files, duplicates, invalid modes, or paths out of the context.
+pub(crate) fn validate_listing(listing: &Listing) -> Result<(), String> {
     if listing.files.len() > FILES_MAX {
         return Err(format!(
             "the context has more than {FILES_MAX} files: add a .dockerignore file"
         ));
     }
     let mut is_directory_by_path = HashMap::with_capacity(listing.files.len() + 1);
+    // The empty path is the root.
     is_directory_by_path.insert("", true);
     for file in &listing.files {
         let path = file.path.as_str();
@@ -177,13 +178,14 @@ mod tests {
         *files.iter_mut().find(|file| file.path == "link").unwrap() = file("link", plain(), 6);
         let changes = compare(&mut copy, &listing(files));
         assert_eq!(changes.changed, [1, 3, 4], "a/recent, link and unknown are transferred");
+        // A changed file is also removed, before its transfer.
         assert_eq!(changes.removed, ["unknown", "link", "a/recent", "a/gone"]);
         assert_eq!(copy.keys().collect::<Vec<_>>(), ["a", "a/same"]);
     }
 
     #[test]
     fn only_equal_files_with_the_same_inode_are_links() {
-        // Path, content and inode. The inode 0 is unknown.
+        // Path, content and inode. The inode 0 is unknown. The times are irrelevant here.
         let files = [
             ("a", "1", 7),
             ("b", "1", 7),
@@ -215,7 +217,7 @@ mod tests {
     #[test]
     fn paths_stay_in_the_context() {
         let directory = |path: &str| file(path, FileKind::Directory, 0);
-        assert_eq!(check(&listing(vec![directory("a"), directory("a/b")])), Ok(()));
+        assert_eq!(validate_listing(&listing(vec![directory("a"), directory("a/b")])), Ok(()));
         for paths in [
             &["../a"][..],
             &["/a"],
@@ -227,9 +229,9 @@ mod tests {
             &[""],
         ] {
             let files = paths.iter().map(|path| directory(path)).collect();
-            assert!(check(&listing(files)).is_err(), "{paths:?}");
+            assert!(validate_listing(&listing(files)).is_err(), "{paths:?}");
         }
         let link = file("a", FileKind::Symlink { target: "/".into() }, 0);
-        assert!(check(&listing(vec![link, directory("a/b")])).is_err());
+        assert!(validate_listing(&listing(vec![link, directory("a/b")])).is_err());
     }
 }

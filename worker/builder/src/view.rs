@@ -1,4 +1,4 @@
-//! The files that a step reads.
+//! A view of the files that a step reads, and the digests that identify them.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ impl Files {
     /// A digest that changes whenever the files do.
     pub(crate) fn identity(&self) -> Digest {
         match self {
-            Self::Layers(layers) => json_digest(&layer_digests(layers)),
+            Self::Layers(pins) => json_digest(&layer_digests(pins)),
             Self::Context(context) => context.identity,
         }
     }
@@ -53,6 +53,7 @@ impl Files {
         if let [only] = &directories[..] {
             return Ok(LayerMount::directory(only)?);
         }
+        // The directory is only needed while the overlay is being mounted.
         let work = resources.temp_dir()?;
         make_overlay_directories(work.path())?;
         Ok(LayerMount::read_only(&directories, work.path())?)

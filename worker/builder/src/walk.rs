@@ -7,14 +7,14 @@ use std::sync::Arc;
 use archive::{Descriptors, Node};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat, openat, statat};
 
-/// Maximum depth of nested directories.
 const DEPTH_MAX: usize = 256;
 
-/// A file of any type. For a regular file, only its metadata is read in advance, which saves
-/// opening the many files whose content is never needed. A `Node` is an `O_PATH` descriptor.
+/// A file of any type. A [`Node`] is the `O_PATH` descriptor of a file.
 #[derive(Clone, Debug)]
 pub(crate) enum AnyFile {
+    /// A regular file that a walk has found. It is not opened, because most are never read.
     Regular { directory: Arc<Node>, name: Vec<u8>, stat: Stat },
+    /// Any other file, or the start of a walk.
     Open(Arc<Node>),
 }
 
@@ -49,7 +49,7 @@ impl AnyFile {
         self.kind() == FileType::Directory
     }
 
-    pub(crate) fn node(&self) -> io::Result<Arc<Node>> {
+    pub(crate) fn open_node(&self) -> io::Result<Arc<Node>> {
         match self {
             Self::Regular { directory, name, .. } => {
                 Node::at(directory, name.as_slice()).map(Arc::new)
@@ -58,11 +58,11 @@ impl AnyFile {
         }
     }
 
-    /// Opens a regular file for reading.
+    /// Opens a regular file for reading. A [`Node`] is reopened through `descriptors`.
     pub(crate) fn open_file(&self, descriptors: &Descriptors) -> io::Result<File> {
-        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         match self {
             Self::Regular { directory, name, .. } => {
+                let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
                 Ok(openat(directory, name.as_slice(), flags, Mode::empty())?.into())
             }
             Self::Open(node) => node.open_file(descriptors),
@@ -80,9 +80,9 @@ pub(crate) enum Next {
 /// Receives each file with its path relative to the start.
 pub(crate) type Visit<'a> = dyn FnMut(&[u8], &AnyFile) -> io::Result<Next> + 'a;
 
-/// Visits everything below a directory in a fixed order, parents first. Follows no symbolic links.
-pub(crate) fn walk(directory: &AnyFile, visit: &mut Visit<'_>) -> io::Result<()> {
-    enter(directory, &mut Vec::new(), 1, visit)
+/// Visits all files below `dir`, if any, in a fixed order, parents first. Follows no symlinks.
+pub(crate) fn walk(dir: &AnyFile, visit: &mut Visit<'_>) -> io::Result<()> {
+    enter(dir, &mut Vec::new(), 1, visit)
 }
 
 fn enter(dir: &AnyFile, path: &mut Vec<u8>, depth: usize, visit: &mut Visit<'_>) -> io::Result<()> {
@@ -93,7 +93,7 @@ fn enter(dir: &AnyFile, path: &mut Vec<u8>, depth: usize, visit: &mut Visit<'_>)
         let reason = format!("a file lies more than {DEPTH_MAX} directories deep");
         return Err(io::Error::new(io::ErrorKind::InvalidFilename, reason));
     }
-    let node = dir.node()?;
+    let node = dir.open_node()?;
     for name in node.names()? {
         let parent_length = path.len();
         if parent_length > 0 {

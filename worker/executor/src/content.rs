@@ -35,22 +35,21 @@ pub enum Data {
     Sealed(SecretBytes),
     /// Plaintext of a config.
     Clear(SecretBytes),
-    /// The managers could not provide it yet, with the reason.
+    /// The managers could not provide it yet, with the reason, which is empty if unknown.
     Missing(String),
 }
 
-/// Errors when opening a content.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ContentError {
     /// The content has not arrived yet.
-    #[error("waiting for {kind} {name} version {version} from the managers{reason}")]
+    #[error("waiting for {kind} {name} version {version} from the managers{reason_suffix}")]
     Waiting {
         /// `secret` or `config`.
         kind: &'static str,
         name: String,
         version: u64,
         /// `: ` and the reason for the delay; empty if unknown.
-        reason: String,
+        reason_suffix: String,
     },
     /// The content cannot be decrypted.
     #[error("{kind} {name} version {version}: {error}")]
@@ -63,17 +62,15 @@ pub enum ContentError {
     },
 }
 
-/// Decrypted content for a task.
 #[derive(Debug)]
 pub struct Opened {
     /// The content, wiped when dropped.
     pub data: Plain,
-    /// Whether the content is a template.
     pub is_template: bool,
 }
 
 impl Contents {
-    /// Creates an empty set with a new key pair.
+    /// Creates empty contents with a new key pair.
     ///
     /// # Panics
     /// If the system has no randomness.
@@ -123,21 +120,16 @@ impl Contents {
             kind,
             name: name.clone(),
             version,
-            reason: if reason.is_empty() { String::new() } else { format!(": {reason}") },
+            reason_suffix: if reason.is_empty() { String::new() } else { format!(": {reason}") },
         };
         let Some((key, content)) = found else { return Err(waiting("")) };
         let data = match content.data {
             Data::Missing(reason) => return Err(waiting(&reason)),
             Data::Clear(data) => Plain::new(data.bytes().to_vec()),
-            Data::Sealed(sealed) => {
-                let opened = self.private_key.open(&key.context(), sealed.bytes());
-                opened.map_err(|error| ContentError::Unopened {
-                    kind,
-                    name: name.clone(),
-                    version,
-                    error,
-                })?
-            }
+            Data::Sealed(sealed) => self
+                .private_key
+                .open(&key.context(), sealed.bytes())
+                .map_err(|error| ContentError::Unopened { kind, name, version, error })?,
         };
         Ok(Opened { data, is_template: content.is_template })
     }
@@ -168,7 +160,7 @@ mod tests {
 
     static TARGET: ReferenceTarget = ReferenceTarget::Env(String::new());
 
-    fn used() -> ContentUse<'static> {
+    fn db_secret() -> ContentUse<'static> {
         ContentUse {
             id: ContentId::Secret(SecretId::from_number(1)),
             name: "db",
@@ -179,40 +171,46 @@ mod tests {
 
     fn sealed(contents: &Contents, key: ContentKey, text: &str) -> Content {
         let plain = Plain::new(text.as_bytes().to_vec());
-        let sealed = contents.seal_key().seal(&key.context(), plain).unwrap();
-        Content { data: Data::Sealed(SecretBytes::new(sealed)), is_template: false }
+        let ciphertext = contents.seal_key().seal(&key.context(), plain).unwrap();
+        Content { data: Data::Sealed(SecretBytes::new(ciphertext)), is_template: false }
     }
 
     #[test]
     fn content_of_task_has_priority_over_shared_content() {
         let contents = Contents::new();
         let task = TaskId::from_number(7);
-        let waiting = contents.open(task, &used()).unwrap_err().to_string();
+        let waiting = contents.open(task, &db_secret()).unwrap_err().to_string();
         assert_eq!(waiting, "waiting for secret db version 2 from the managers");
-        let shared = used().key();
+        let shared = db_secret().key();
         contents.put(shared, sealed(&contents, shared, "all"));
-        assert_eq!(contents.open(task, &used()).unwrap().data.as_slice(), b"all");
+        assert_eq!(contents.open(task, &db_secret()).unwrap().data.as_slice(), b"all");
         let own = ContentKey { task: Some(task), ..shared };
         contents.put(own, sealed(&contents, own, "one"));
-        assert_eq!(contents.open(task, &used()).unwrap().data.as_slice(), b"one");
+        assert_eq!(contents.open(task, &db_secret()).unwrap().data.as_slice(), b"one");
+        // Without both values, the content is missing again.
         contents.retain(&BTreeSet::from([shared]));
         assert_eq!(contents.keys(), [shared]);
         contents.remove(&shared);
-        assert!(contents.open(task, &used()).is_err());
+        assert!(contents.open(task, &db_secret()).is_err());
     }
 
     #[test]
-    fn envelope_of_other_content_is_rejected_with_reason() {
+    fn ciphertext_of_other_content_is_rejected() {
         let contents = Contents::new();
-        let shared = used().key();
+        let shared = db_secret().key();
         let other = ContentKey { version: 1, ..shared };
         // The ciphertext is bound to version 1, but is stored as version 2.
         contents.put(shared, sealed(&contents, other, "old"));
-        let error = contents.open(TaskId::from_number(7), &used()).unwrap_err();
+        let error = contents.open(TaskId::from_number(7), &db_secret()).unwrap_err();
         assert!(matches!(error, ContentError::Unopened { .. }), "{error}");
-        let problem = Content { data: Data::Missing("vault is down".into()), is_template: false };
-        contents.put(shared, problem);
-        let waiting = contents.open(TaskId::from_number(7), &used()).unwrap_err();
+    }
+
+    #[test]
+    fn missing_content_states_its_reason() {
+        let contents = Contents::new();
+        let missing = Content { data: Data::Missing("vault is down".into()), is_template: false };
+        contents.put(db_secret().key(), missing);
+        let waiting = contents.open(TaskId::from_number(7), &db_secret()).unwrap_err();
         assert!(waiting.to_string().ends_with("from the managers: vault is down"));
     }
 }

@@ -14,7 +14,6 @@ use crate::Error;
 /// Batches of log lines in order.
 pub type LogStream = Pin<Box<dyn Stream<Item = Result<Vec<LogLine>, Error>> + Send>>;
 
-/// Exit of a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Exit {
     /// Exit code, or 128 + signal number.
@@ -23,20 +22,21 @@ pub struct Exit {
     pub reason: String,
 }
 
-/// Runs a single task. Requests are sequential, except for `status` and `logs`.
+/// Runs a single task. Calls are sequential, except for `status`, `problem` and `logs`.
 ///
-/// All requests are idempotent: the work may already have been done, even by another controller
-/// before a crash. When a task is shut down, the future of a request can be dropped at any await
-/// point. `shutdown` and `remove` must then clean up whatever exists.
+/// All calls are idempotent: the work may already have been done, even by another controller before
+/// a crash. When a task is shut down, the future of a call can be dropped at any await point.
+/// `shutdown` and `remove` must then clean up whatever exists.
 #[boxed::future]
 pub trait Controller: Send + Sync + 'static {
-    /// Applies changes to a running task.
+    /// Applies a new version of the task. Only its stop grace period and its networks can change.
     async fn update(&self, task: Arc<Task>) -> Result<(), Error>;
 
     /// Prepares the image, mounts and container, so that `start` is fast.
     async fn prepare(&self) -> Result<(), Error>;
 
-    /// Starts the prepared container, and waits until it is ready or `status` has its exit code.
+    /// Starts the prepared container, and waits until it runs and passes its health check, if any.
+    /// An earlier exit is `Ok` too, and [`Self::status`] then has the exit code.
     async fn start(&self) -> Result<(), Error>;
 
     /// Waits for the container to exit. Cancel safe.
@@ -54,7 +54,7 @@ pub trait Controller: Send + Sync + 'static {
     /// Current status of the container; `None` if the controller knows of no container.
     fn status(&self) -> Option<ContainerStatus>;
 
-    /// The reason why the current request waits, or a problem of the running container, such as a
+    /// The reason why the current call waits, or a problem of the running container, such as a
     /// failing health check. The text is empty if there is none.
     fn problem(&self) -> watch::Receiver<String>;
 

@@ -17,7 +17,7 @@ use crate::{ContainerStatistics, Contents, Controller, Error, ImageSources};
 /// There are no default implementations, so that no executor ignores a request by mistake.
 #[boxed::future]
 pub trait Executor: Send + Sync + 'static {
-    /// Returns the description of this node for the cluster, except for its networks.
+    /// Describes this node for the cluster. The agent adds the part from [`crate::NodeNetworks`].
     ///
     /// # Errors
     /// If the description cannot be determined. The agent then reports the previous one.
@@ -30,10 +30,10 @@ pub trait Executor: Send + Sync + 'static {
     /// Checks the requirements of a node, and returns the problems with their remedies.
     async fn check_host(&self) -> Vec<Finding>;
 
-    /// Sets the source for the contents of secrets and configs.
+    /// Sets the secrets and configs that the agent receives for the tasks.
     fn set_contents(&self, contents: Contents);
 
-    /// Sets the object that asks the managers from which registry or node to download an image.
+    /// Sets the handle through which the managers select the registry or node for each download.
     fn set_image_sources(&self, sources: Arc<dyn ImageSources>);
 
     /// Allows another node to read an image, given by the digest of its index or manifest.
@@ -42,8 +42,8 @@ pub trait Executor: Send + Sync + 'static {
     /// Sets the images that the node must keep, and downloads the missing ones in the background.
     fn keep_images(&self, copies: Vec<ImageCopy>);
 
-    /// Sets the keys that must have signed the images of builds and of containers without a
-    /// service. They are stored, so they also apply after a restart while no manager is reachable.
+    /// Sets the trusted keys, one of which must have signed the images of builds and of local
+    /// containers. They are stored, so they also apply after a restart without managers.
     fn set_local_keys(&self, keys: Vec<TrustedKey>);
 
     /// Resource usage of the containers, with one entry for each replica (slot) of a service.
@@ -52,17 +52,16 @@ pub trait Executor: Send + Sync + 'static {
     /// The processor time that the container of each task has used.
     async fn cpu_times(&self) -> BTreeMap<TaskId, Duration>;
 
-    /// Pauses or unpauses all containers.
+    /// Pauses or unpauses all containers. The daemon pauses them while it starts on a full disk.
     fn set_paused(&self, is_paused: bool);
 
-    /// Creates the controller of a task. Performs no I/O: its first request finds existing
-    /// resources.
+    /// Creates a task's controller without I/O. Its first call looks for an existing container.
     fn controller(&self, task: Arc<Task>) -> Arc<dyn Controller>;
 
     /// Removes the resources of all tasks that are not in `known`. Called once before any
     /// controller is created, and with an empty set when the node leaves the cluster.
     ///
     /// # Errors
-    /// If a resource cannot be removed. All others are removed.
+    /// If a resource cannot be removed. All others are removed even then.
     async fn retain(&self, known: &BTreeSet<TaskId>) -> Result<(), Error>;
 }

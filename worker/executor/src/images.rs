@@ -13,7 +13,7 @@ use types::{NodeId, TaskId};
 pub enum ImageSource {
     /// The registry in the image's name.
     Registry {
-        /// Credentials as JSON.
+        /// The user's login for the registry, as decrypted JSON.
         credentials: Option<Plain>,
         /// For an image that came from no registry: the hostnames of the nodes that once had it.
         lost_on: Vec<String>,
@@ -27,15 +27,15 @@ pub enum ImageSource {
 pub struct SignatureSources {
     /// Other nodes with the image.
     pub nodes: Vec<(NodeId, IpAddr)>,
-    /// Credentials for the registry as JSON.
+    /// The user's login for the registry, as decrypted JSON.
     pub credentials: Option<Plain>,
 }
 
 /// A node's requests to the managers about images: their sources, signatures and removal.
 #[boxed::future]
 pub trait ImageSources: Send + Sync + 'static {
-    /// Returns a source for the image of a task. `failed` nodes could not provide it.
-    async fn select(&self, task: TaskId, failed: &BTreeSet<NodeId>) -> ImageSource;
+    /// Selects a source for the image of a task, other than the nodes that have failed to send it.
+    async fn select(&self, task: TaskId, failed_nodes: &BTreeSet<NodeId>) -> ImageSource;
 
     /// Indexes of the `images` that the node can remove to make room for a task, because the
     /// cluster does not need them on this node. Empty if the managers do not respond.
@@ -44,7 +44,7 @@ pub trait ImageSources: Send + Sync + 'static {
     /// Reports that a download has failed, so that no other node waits for it.
     fn abandon(&self, task: TaskId);
 
-    /// The trusted keys of the swarm. Waits until the managers have sent them once.
+    /// The keys that verify the signatures of images. Waits until the managers have sent them once.
     async fn trusted_keys(&self) -> Vec<TrustedKey>;
 
     /// Returns the sources of signatures for the image of a task.

@@ -21,8 +21,8 @@ use crate::{Error, NetworkStatistics, ProxyStatistics};
 /// Peers that no gossip member can reach; `None` while the node does not run gossip.
 pub type DeadPeers = Option<Arc<BTreeSet<NodeId>>>;
 
-/// Containers without a service on networks of the cluster. `None` until the daemon has restored
-/// all containers of its previous run.
+/// Local containers, which belong to no service, on networks of the cluster. `None` until the
+/// daemon has restored all containers of its previous run.
 pub type ConnectedContainers = Option<Arc<BTreeMap<TaskId, ConnectedContainer>>>;
 
 /// Networks of a node, to which its executor attaches tasks.
@@ -35,16 +35,16 @@ pub trait NodeNetworks: Send + Sync + 'static {
     async fn description_changed(&self);
 
     /// Sets the node ID and its addresses for the traffic of containers (`data_path`), at most one
-    /// per address family. `manager_port` is the TCP port of this node while it is a manager.
-    /// Called before all other methods and on changes.
+    /// per address family. The firewall rules need `manager_port`, the TCP port on which this node
+    /// listens whenever it is a manager. Called before all other methods and on changes.
     fn set_node_addresses(&self, node: NodeId, data_path: Vec<IpAddr>, manager_port: u16);
 
     /// Sets the public WireGuard keys of this node that the managers have stored. Other nodes use a
     /// new key only once the managers have it.
     fn set_known_keys(&self, keys: Vec<[u8; 32]>);
 
-    /// Sets the endpoint table, before the tasks that need it and on changes. The default table
-    /// means that the node is in no cluster.
+    /// Sets the endpoint table. Called before tasks that need it start, and on changes. The default
+    /// table means that the node is in no cluster.
     fn set_endpoints(&self, endpoints: Arc<EndpointTable>);
 
     /// Waits until load balancers, the proxy and DNS use the latest endpoint table.
@@ -57,10 +57,11 @@ pub trait NodeNetworks: Send + Sync + 'static {
     /// gossip has never reached it.
     fn answers(&self, node: NodeId) -> Option<bool>;
 
-    /// The containers without a service for which the managers must allocate addresses.
+    /// The local containers for which the managers must allocate addresses.
     fn connected_containers(&self) -> watch::Receiver<ConnectedContainers>;
 
-    /// Sets the addresses that the managers have allocated in response to `containers`.
+    /// Sets the addresses that the managers have allocated in response to the request `containers`.
+    /// Those of a container whose request has changed since then are ignored.
     fn set_attachments(
         &self,
         containers: &ConnectedContainers,
@@ -80,6 +81,6 @@ pub trait NodeNetworks: Send + Sync + 'static {
     async fn check(&self) -> Result<NetworkCheck, Error>;
 
     /// Checks the firewall, and finds the ports on which packets from other nodes do not arrive.
-    /// The other nodes run the same check at the same time.
+    /// The leader's `order` lists the nodes, which all run this check at the same time.
     async fn check_connections(&self, order: HostCheckOrder) -> HostCheck;
 }

@@ -1,26 +1,23 @@
-//! Statistics of a machine's containers and networks, for monitoring.
+//! Statistics of a machine's containers, networks and HTTP proxy, for monitoring.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Resource usage of a slot, which is the stable position of a replica in its service.
+/// Resource usage of the containers in a slot, the stable position of a replica in its service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ContainerStatistics {
-    /// Name of the service.
     pub service: String,
     /// The slot; 0 in a global service.
     pub slot: u64,
     /// Number of containers in the slot, which can be two during an update.
     pub containers: u64,
-    /// Processor time that they have used.
+    /// Processor time that the containers of the slot have used.
     pub cpu: Duration,
     /// Memory in bytes, without cached files that the kernel can drop.
     pub memory_bytes: u64,
     /// Number of processes and threads.
     pub processes: u64,
-    /// Bytes read from disks.
     pub read_bytes: u64,
-    /// Bytes written to disks.
     pub written_bytes: u64,
 }
 
@@ -37,11 +34,12 @@ pub struct NetworkStatistics {
     pub failed_changes: u64,
 }
 
-/// Counters of a machine's HTTP proxy since its start.
+/// The state of a machine's HTTP proxy, and the counters of its routes since its start.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ProxyStatistics {
     /// Whether it runs and has all of its ports.
     pub is_up: bool,
+    /// Number of open connections of visitors.
     pub connections: u64,
     pub routes: Vec<RouteStatistics>,
 }

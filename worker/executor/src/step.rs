@@ -5,8 +5,8 @@
 //! begun to start, and fails it afterwards.
 //!
 //! ```text
-//! assigned -> accepted -> preparing -> ready -> starting -> running -> complete (exit code 0)
-//!                          prepare              start       wait   -> failed   (other codes)
+//! state   assigned -> accepted -> preparing -> ready -> starting -> running -> complete or failed
+//! call                            prepare               start       wait       (by the exit code)
 //! any state that is not final -> shutdown, if that is desired
 //! ```
 
@@ -18,8 +18,9 @@ use crate::{Controller, Error, Exit};
 
 /// Delay before a request that failed temporarily is repeated, as in Docker's swarm mode.
 pub const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The status message of a running task. As in Docker, it stays if the task then fails.
+const STARTED_MESSAGE: &str = "started";
 
-/// Next action for a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Wait for a change of the task.
@@ -44,6 +45,7 @@ pub fn action(state: TaskState, desired: TaskState) -> Action {
     if state.is_terminal() {
         return Action::Rest;
     }
+    // The later desired state `Remove` requires a shutdown too.
     if desired >= TaskState::Shutdown {
         return Action::Shutdown;
     }
@@ -66,7 +68,6 @@ pub fn action(state: TaskState, desired: TaskState) -> Action {
     }
 }
 
-/// Result of a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// Nothing to do until the task changes.
@@ -83,28 +84,30 @@ pub enum Outcome {
     Retry { err: String },
 }
 
-/// Executes the next action of `task`. Cancel safe (see [`Controller`]).
+/// Executes the next action of `task`. Cancel safe: a step that was dropped can be repeated.
 pub async fn step(task: &Task, controller: &dyn Controller) -> Outcome {
     let state = task.status.state;
     match action(state, task.desired_state) {
         Action::Rest => Outcome::Rest,
         Action::Accept => moved(TaskState::Accepted, "accepted"),
         Action::BeginPrepare => moved(TaskState::Preparing, "preparing"),
-        Action::Prepare => {
-            outcome_of(state, "preparing", controller.prepare().await, TaskState::Ready, "prepared")
-        }
+        Action::Prepare => match controller.prepare().await {
+            Ok(()) => moved(TaskState::Ready, "prepared"),
+            Err(error) => outcome_of_error(state, "preparing", error),
+        },
         Action::BeginStart => moved(TaskState::Starting, "starting"),
         Action::Start => match controller.start().await {
             // The container has already exited. Reporting it as running, however briefly, would
             // attract connections and let an update stop the previous task.
             Ok(()) if has_exited(controller) => wait(state, controller).await,
-            result => outcome_of(state, "starting", result, TaskState::Running, "started"),
+            Ok(()) => moved(TaskState::Running, STARTED_MESSAGE),
+            Err(error) => outcome_of_error(state, "starting", error),
         },
         Action::Wait => wait(state, controller).await,
-        Action::Shutdown => {
-            let result = controller.shutdown().await;
-            outcome_of(state, "shutdown", result, TaskState::Shutdown, "shutdown")
-        }
+        Action::Shutdown => match controller.shutdown().await {
+            Ok(()) => moved(TaskState::Shutdown, "shutdown"),
+            Err(error) => outcome_of_error(state, "shutdown", error),
+        },
     }
 }
 
@@ -114,8 +117,8 @@ fn has_exited(controller: &dyn Controller) -> bool {
 
 async fn wait(from: TaskState, controller: &dyn Controller) -> Outcome {
     match controller.wait().await {
-        Ok(exit) => ended(&exit),
-        Err(error) => failed(from, "started", error),
+        Ok(exit) => outcome_of_exit(&exit),
+        Err(error) => outcome_of_error(from, STARTED_MESSAGE, error),
     }
 }
 
@@ -123,21 +126,8 @@ fn moved(state: TaskState, message: &'static str) -> Outcome {
     Outcome::Moved { state, message, err: String::new() }
 }
 
-/// Converts the result of a request in state `from`: a move to the state `to`, or a failure.
-fn outcome_of(
-    from: TaskState,
-    failure_message: &'static str,
-    result: Result<(), Error>,
-    to: TaskState,
-    success_message: &'static str,
-) -> Outcome {
-    match result {
-        Ok(()) => moved(to, success_message),
-        Err(error) => failed(from, failure_message, error),
-    }
-}
-
-fn failed(from: TaskState, failure_message: &'static str, error: Error) -> Outcome {
+/// Converts the error of a step in the state `from` to a retry, a rejection or a failure.
+fn outcome_of_error(from: TaskState, failure_message: &'static str, error: Error) -> Outcome {
     match error {
         Error::Temporary(err) => Outcome::Retry { err },
         Error::Fatal(err) => {
@@ -148,8 +138,7 @@ fn failed(from: TaskState, failure_message: &'static str, error: Error) -> Outco
     }
 }
 
-/// Converts the exit of a container to a task state.
-fn ended(exit: &Exit) -> Outcome {
+fn outcome_of_exit(exit: &Exit) -> Outcome {
     if exit.code == 0 {
         return moved(TaskState::Complete, "finished");
     }
@@ -158,7 +147,7 @@ fn ended(exit: &Exit) -> Outcome {
         err.push_str(": ");
         err.push_str(&exit.reason);
     }
-    Outcome::Moved { state: TaskState::Failed, message: "started", err }
+    Outcome::Moved { state: TaskState::Failed, message: STARTED_MESSAGE, err }
 }
 
 #[cfg(test)]

@@ -26,13 +26,18 @@ use crate::{
 const SIGTERM_EXIT_CODE: i32 = 128 + 15;
 const SIGKILL_EXIT_CODE: i32 = 128 + 9;
 
+/// A channel whose value never changes.
+fn constant<T>(value: T) -> watch::Receiver<T> {
+    watch::channel(value).1
+}
+
 /// The simulated containers of a machine. Clones share them, so they keep running while the daemon
 /// restarts, like real containers.
 #[derive(Clone, Default)]
 pub struct SimulatedContainers(Arc<Mutex<BTreeMap<TaskId, Container>>>);
 
 struct Container {
-    /// Unique among the containers of the machine; also the process ID.
+    /// Unique among the existing containers of the machine; also the process ID.
     number: u32,
     created_at: Instant,
     is_started: bool,
@@ -74,20 +79,19 @@ pub trait SimulatedExecutor: Clone + Send + Sync + 'static {
 
     fn logs(&self, task: TaskId, options: LogOptions) -> LogStream;
 
-    /// Called with the name of a method of [`Controller`], such as `start`, before it takes effect.
-    /// An error becomes the result of the request.
+    /// Called before an async method of [`Controller`] other than `update` takes effect, with its
+    /// name, such as `start`. An error becomes the result of the request.
     fn on_request(&self, _request: &'static str, _task: TaskId) -> Result<(), Error> {
         Ok(())
     }
 
-    /// Whether `prepare` never completes.
     fn hangs_in_prepare(&self) -> bool {
         false
     }
 
-    /// The problem of every task; see [`Controller::problem`].
+    /// The problem that every task reports, such as a failing health check; empty for none.
     fn problem(&self) -> watch::Receiver<String> {
-        watch::channel(String::new()).1
+        constant(String::new())
     }
 }
 
@@ -109,7 +113,7 @@ impl<T: SimulatedExecutor> Executor for T {
 
     fn set_image_sources(&self, _: Arc<dyn ImageSources>) {}
 
-    fn allow_image(&self, _: NodeId, _: &str) {}
+    fn allow_image(&self, _: NodeId, _digest: &str) {}
 
     fn keep_images(&self, _: Vec<ImageCopy>) {}
 
@@ -128,10 +132,10 @@ impl<T: SimulatedExecutor> Executor for T {
             .collect()
     }
 
-    fn set_paused(&self, _: bool) {}
+    fn set_paused(&self, _is_paused: bool) {}
 
     fn controller(&self, task: Arc<Task>) -> Arc<dyn Controller> {
-        Arc::new(SimulatedController { machine: self.clone(), task: task.id })
+        Arc::new(SimulatedController { executor: self.clone(), task: task.id })
     }
 
     async fn retain(&self, known: &BTreeSet<TaskId>) -> Result<(), Error> {
@@ -141,7 +145,7 @@ impl<T: SimulatedExecutor> Executor for T {
 }
 
 struct SimulatedController<T> {
-    machine: T,
+    executor: T,
     task: TaskId,
 }
 
@@ -156,11 +160,11 @@ impl<T: SimulatedExecutor> Controller for SimulatedController<T> {
     }
 
     async fn prepare(&self) -> Result<(), Error> {
-        self.machine.on_request("prepare", self.task)?;
-        if self.machine.hangs_in_prepare() {
+        self.executor.on_request("prepare", self.task)?;
+        if self.executor.hangs_in_prepare() {
             std::future::pending::<()>().await;
         }
-        let mut containers = self.machine.containers().0.lock();
+        let mut containers = self.executor.containers().0.lock();
         let number = containers.values().map(|container| container.number).max().unwrap_or(0) + 1;
         containers.entry(self.task).or_insert_with(|| Container {
             number,
@@ -172,45 +176,48 @@ impl<T: SimulatedExecutor> Controller for SimulatedController<T> {
     }
 
     async fn start(&self) -> Result<(), Error> {
-        self.machine.on_request("start", self.task)?;
-        let mut containers = self.machine.containers().0.lock();
+        self.executor.on_request("start", self.task)?;
+        let mut containers = self.executor.containers().0.lock();
         containers.get_mut(&self.task).ok_or_else(gone)?.is_started = true;
         Ok(())
     }
 
     async fn wait(&self) -> Result<Exit, Error> {
-        self.machine.on_request("wait", self.task)?;
+        self.executor.on_request("wait", self.task)?;
         // A container that was not started has no status, and would never exit.
-        self.status().ok_or_else(gone)?;
-        let mut exit_code = self.machine.containers().exit_code(self.task).ok_or_else(gone)?;
+        if self.status().is_none() {
+            return Err(gone());
+        }
+        let mut exit_code = self.executor.containers().exit_code(self.task).ok_or_else(gone)?;
         let code = *exit_code.wait_for(Option::is_some).await.map_err(|_| gone())?;
-        Ok(Exit { code: code.ok_or_else(gone)?, reason: String::new() })
+        Ok(Exit { code: code.expect("the wait ends with a code"), reason: String::new() })
     }
 
     async fn shutdown(&self) -> Result<(), Error> {
-        self.machine.on_request("shutdown", self.task)?;
-        self.machine.containers().end(self.task, SIGTERM_EXIT_CODE);
+        self.executor.on_request("shutdown", self.task)?;
+        self.executor.containers().end(self.task, SIGTERM_EXIT_CODE);
         Ok(())
     }
 
     async fn terminate(&self) -> Result<(), Error> {
-        self.machine.on_request("terminate", self.task)?;
-        self.machine.containers().end(self.task, SIGKILL_EXIT_CODE);
+        self.executor.on_request("terminate", self.task)?;
+        self.executor.containers().end(self.task, SIGKILL_EXIT_CODE);
         Ok(())
     }
 
     async fn remove(&self) -> Result<(), Error> {
-        self.machine.on_request("remove", self.task)?;
-        self.machine.containers().0.lock().remove(&self.task);
+        self.executor.on_request("remove", self.task)?;
+        self.executor.containers().0.lock().remove(&self.task);
         Ok(())
     }
 
     fn status(&self) -> Option<ContainerStatus> {
-        let containers = self.machine.containers().0.lock();
+        let containers = self.executor.containers().0.lock();
         let container = containers.get(&self.task).filter(|container| container.is_started)?;
         let exit_code = *container.exit_code.borrow();
         Some(ContainerStatus {
             container_id: self.task.to_string(),
+            // A container that has ended has the process ID 0.
             pid: if exit_code.is_none() { container.number } else { 0 },
             exit_code,
             ..ContainerStatus::default()
@@ -218,15 +225,15 @@ impl<T: SimulatedExecutor> Controller for SimulatedController<T> {
     }
 
     fn problem(&self) -> watch::Receiver<String> {
-        self.machine.problem()
+        self.executor.problem()
     }
 
     fn logs(&self, options: LogOptions) -> LogStream {
-        self.machine.logs(self.task, options)
+        self.executor.logs(self.task, options)
     }
 }
 
-/// Networks of a machine on which tasks use none. Records the latest endpoint table.
+/// Networks that do nothing, for tests whose tasks need none.
 #[derive(Debug, Default)]
 pub struct NoNetworks {
     /// The latest endpoint table; `None` before the first one.
@@ -249,9 +256,9 @@ impl NodeNetworks for NoNetworks {
         std::future::pending().await
     }
 
-    fn set_node_addresses(&self, _: NodeId, _: Vec<IpAddr>, _: u16) {}
+    fn set_node_addresses(&self, _: NodeId, _data_path: Vec<IpAddr>, _manager_port: u16) {}
 
-    fn set_known_keys(&self, _: Vec<[u8; 32]>) {}
+    fn set_known_keys(&self, _wireguard_keys: Vec<[u8; 32]>) {}
 
     fn set_endpoints(&self, endpoints: Arc<EndpointTable>) {
         self.endpoints.send_replace(Some(endpoints));
@@ -260,7 +267,7 @@ impl NodeNetworks for NoNetworks {
     async fn endpoints_applied(&self) {}
 
     fn dead_peers(&self) -> watch::Receiver<DeadPeers> {
-        watch::channel(None).1
+        constant(None)
     }
 
     fn answers(&self, _: NodeId) -> Option<bool> {
@@ -268,7 +275,7 @@ impl NodeNetworks for NoNetworks {
     }
 
     fn connected_containers(&self) -> watch::Receiver<ConnectedContainers> {
-        watch::channel(None).1
+        constant(None)
     }
 
     fn set_attachments(&self, _: &ConnectedContainers, _: Vec<ContainerAttachments>) {}

@@ -32,6 +32,14 @@ fn settings(keys: Vec<SecretBytes>) -> NetworkSettings {
     NetworkSettings { index: 3, data_path_port: 4789, proxy: None, gossip_keys: keys }
 }
 
+fn settings_with_key() -> Change {
+    Change::NetworkSettings((&settings(vec![SecretBytes::new(GOSSIP_KEY.to_vec())])).into())
+}
+
+fn contains_gossip_key(bytes: &[u8]) -> bool {
+    bytes.windows(GOSSIP_KEY.len()).any(|part| part == GOSSIP_KEY)
+}
+
 #[tokio::test(start_paused = true)]
 async fn records_are_applied_saved_and_restored() {
     let files = Files::in_memory();
@@ -39,38 +47,36 @@ async fn records_are_applied_saved_and_restored() {
     let mut received = networks.endpoints.subscribe();
     let mut store = EndpointStore::open(files.clone(), networks);
     assert_eq!(*received.borrow_and_update(), None, "no table is known yet");
-    let key = SecretBytes::new(GOSSIP_KEY.to_vec());
-    let first = vec![
+    let initial_changes = vec![
         Change::UpdateNetwork((&network(1)).into()),
         Change::UpdateNetwork((&network(2)).into()),
         Change::UpdatePeer((&peer(5)).into()),
-        Change::NetworkSettings((&settings(vec![key])).into()),
+        settings_with_key(),
     ];
-    store.apply(first, Effect::Replace);
+    store.apply(initial_changes, ApplyMode::Replace);
     assert!(received.has_changed().unwrap());
-    store.apply(vec![Change::RemoveNetwork(network(2).id.to_string())], Effect::Merge);
+    store.apply(vec![Change::RemoveNetwork(network(2).id.to_string())], ApplyMode::Merge);
     // An invalid record does not affect the others.
     let broken = proto::objects::Network { id: "no id".to_owned(), ..Default::default() };
-    let more = vec![Change::UpdateNetwork(broken), Change::UpdateNetwork((&network(3)).into())];
-    store.apply(more, Effect::Merge);
-    let last = received.borrow_and_update().clone().unwrap();
-    store.apply(vec![], Effect::Merge);
-    assert!(!received.has_changed().unwrap(), "nothing has changed");
-    let ids: Vec<_> = last.networks.keys().copied().collect();
+    let changes = vec![Change::UpdateNetwork(broken), Change::UpdateNetwork((&network(3)).into())];
+    store.apply(changes, ApplyMode::Merge);
+    let table = received.borrow_and_update().clone().unwrap();
+    let ids: Vec<_> = table.networks.keys().copied().collect();
     assert_eq!(ids, [network(1).id, network(3).id]);
-    assert_eq!(last.settings.as_ref().unwrap().gossip_keys.len(), 1);
+    assert_eq!(table.settings.as_ref().unwrap().gossip_keys.len(), 1);
+    store.apply(vec![], ApplyMode::Merge);
+    assert!(!received.has_changed().unwrap(), "nothing has changed");
 
-    store.save_due().await;
-    store.save();
-    let bytes = files.read(FILE).unwrap().unwrap();
-    assert!(!bytes.windows(GOSSIP_KEY.len()).any(|part| part == GOSSIP_KEY));
+    store.wait_until_compaction_is_due().await;
+    store.compact();
+    assert!(!contains_gossip_key(&files.read(FILE).unwrap().unwrap()));
     let restarted_networks = Arc::new(NoNetworks::default());
     let received = restarted_networks.endpoints.subscribe();
     let mut store = EndpointStore::open(files, restarted_networks);
-    let keyless = EndpointTable { settings: Some(settings(vec![])), ..EndpointTable::clone(&last) };
+    let keyless = EndpointTable { settings: Some(settings(vec![])), ..(*table).clone() };
     assert_eq!(received.borrow().as_deref(), Some(&keyless));
     // A complete set without networks removes all of them.
-    store.apply(vec![], Effect::Replace);
+    store.apply(vec![], ApplyMode::Replace);
     assert_eq!(received.borrow().as_deref(), Some(&EndpointTable::default()));
 }
 
@@ -83,28 +89,23 @@ async fn invalid_file_is_ignored() {
     assert_eq!(*networks.endpoints.borrow(), None, "opening forwards no table");
 }
 
+/// A killed daemon never calls `compact`, so only the changes that `apply` appends are in the file.
 #[tokio::test]
 async fn killed_daemon_restores_the_table_that_it_has_applied() {
     let files = Files::in_memory();
     let mut store = EndpointStore::open(files.clone(), Arc::new(NoNetworks::default()));
-    let settings_with_key =
-        || Change::NetworkSettings((&settings(vec![SecretBytes::new(GOSSIP_KEY.to_vec())])).into());
     let saved_peers = || Vec::from_iter(saved_endpoints(&files).unwrap().peers.into_keys());
-    store.apply(vec![Change::UpdatePeer((&peer(1)).into()), settings_with_key()], Effect::Replace);
+    let complete_set = vec![Change::UpdatePeer((&peer(1)).into()), settings_with_key()];
+    store.apply(complete_set, ApplyMode::Replace);
     assert_eq!(saved_peers(), [peer(1).node]);
     let table_len = files.read(FILE).unwrap().unwrap().len();
-    store.apply(
-        vec![
-            settings_with_key(),
-            Change::UpdatePeer((&peer(2)).into()),
-            Change::RemovePeer(peer(1).node.to_string()),
-        ],
-        Effect::Merge,
-    );
+    let add_peer = Change::UpdatePeer((&peer(2)).into());
+    let remove_peer = Change::RemovePeer(peer(1).node.to_string());
+    store.apply(vec![settings_with_key(), add_peer, remove_peer], ApplyMode::Merge);
     assert_eq!(saved_peers(), [peer(2).node]);
 
     let bytes = files.read(FILE).unwrap().unwrap();
-    assert!(!bytes.windows(GOSSIP_KEY.len()).any(|part| part == GOSSIP_KEY));
+    assert!(!contains_gossip_key(&bytes));
     // If the file is cut within the appended changes, the complete table before them survives.
     for end in table_len..bytes.len() {
         files.write(FILE, &bytes[..end]).unwrap();

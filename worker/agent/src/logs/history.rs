@@ -1,7 +1,7 @@
 //! Merges the existing log lines of several tasks in the order of time. To save memory, it holds
-//! one batch per task, and opens a log only when the merge nears the creation time of its task.
-//!
-//! For `--tail`, it first reads only the times of the lines.
+//! one batch per task, and opens each log late: a task created at 12:00 has no earlier lines, so
+//! its log stays closed while those of 11:00 are merged. For `--tail`, a first pass finds the time
+//! at which the last lines begin.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, VecDeque};
@@ -15,7 +15,7 @@ use types::logs::{LogLine, LogOptions};
 use super::tail::{LINES_MAX, Tail};
 use crate::tasks::LogSource;
 
-/// Maximum difference between the clocks of the node and the manager that created the tasks.
+/// How much older than its task a line can seem, because a manager's clock has dated the task.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
 
 /// An iterator over the lines that the tasks had written at `opened_at`.
@@ -30,6 +30,7 @@ pub(super) struct History {
     heads: BinaryHeap<Reverse<(Timestamp, usize)>>,
     /// The selection of the last lines; `None` without `--tail`, or if it exceeds [`LINES_MAX`].
     tail: Option<Tail>,
+    /// An error message for each log that could not be read.
     problems: BTreeSet<String>,
 }
 
@@ -54,6 +55,7 @@ impl History {
             Timestamp(0) => opened_at,
             until => until,
         };
+        // Finding a tail needs memory for each line, so a larger one selects the whole log.
         let tail = match options.tail {
             Some(count) if count <= LINES_MAX => {
                 Some(Tail::find(&sources, LogOptions { until, ..options }, count).await)
@@ -62,8 +64,10 @@ impl History {
         };
         Self {
             options: LogOptions {
+                // The tail applies to all logs together, so each is read from where it begins.
                 tail: None,
                 since: tail.as_ref().map_or(options.since, Tail::since),
+                // With `follow`, the streams must continue beyond `opened_at`.
                 until: if options.follow { options.until } else { until },
                 ..options
             },
@@ -83,36 +87,33 @@ impl History {
 
     /// Returns the next line and its task.
     pub(super) async fn next(&mut self) -> Option<(&LogSource, LogLine)> {
-        let index = loop {
-            let earliest = self.heads.peek().map(|Reverse((at, _))| *at);
-            let may_be_earlier = |source: &LogSource| {
-                let created_at = source.task.meta.created_at;
-                earliest.is_none_or(|at| created_at <= at.plus(CLOCK_SKEW_MAX))
-            };
-            if self.unopened.front().is_some_and(may_be_earlier) {
-                let source = self.unopened.pop_front()?;
-                self.logs.push(TaskLog {
-                    stream: Some(source.controller.logs(self.options)),
-                    source,
-                    lines: VecDeque::new(),
-                });
-                self.read_ahead(self.logs.len() - 1).await;
-                continue;
-            }
+        loop {
+            self.open_due_logs().await;
             let Reverse((at, index)) = self.heads.pop()?;
-            if !self.tail.as_mut().is_some_and(|tail| tail.excludes(at)) {
-                break index;
-            }
-            // The line is not among the last ones, so it is skipped.
-            self.logs[index].lines.pop_front();
+            let is_skipped = self.tail.as_mut().is_some_and(|tail| tail.take_excluded(at));
+            let line = self.logs[index].lines.pop_front().expect("a log in `heads` has a line");
             self.read_ahead(index).await;
-        };
-        let line = self.logs[index].lines.pop_front()?;
-        self.read_ahead(index).await;
-        Some((&self.logs[index].source, line))
+            if !is_skipped {
+                return Some((&self.logs[index].source, line));
+            }
+        }
     }
 
-    /// Reads until the log has a line or no existing lines are left, and adds the line to `heads`.
+    /// Opens the logs that can have a line before the earliest one in `heads`.
+    async fn open_due_logs(&mut self) {
+        loop {
+            let earliest = self.heads.peek().map(|Reverse((at, _))| *at);
+            let may_be_earlier = |source: &mut LogSource| {
+                earliest.is_none_or(|at| source.task.meta.created_at <= at.plus(CLOCK_SKEW_MAX))
+            };
+            let Some(source) = self.unopened.pop_front_if(may_be_earlier) else { return };
+            let stream = Some(source.controller.logs(self.options));
+            self.logs.push(TaskLog { source, stream, lines: VecDeque::new() });
+            self.read_ahead(self.logs.len() - 1).await;
+        }
+    }
+
+    /// Reads the next line of a log, and adds its time to `heads` if it is part of the history.
     async fn read_ahead(&mut self, index: usize) {
         let log = &mut self.logs[index];
         while log.lines.is_empty()

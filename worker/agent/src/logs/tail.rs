@@ -9,33 +9,32 @@ use types::logs::LogOptions;
 
 use crate::tasks::LogSource;
 
-/// Maximum number of lines, because the time of each one is kept in memory. A request for more
-/// returns all lines.
+/// Maximum `count` that callers pass to [`Tail::find`], which keeps each line's time in memory.
 pub(super) const LINES_MAX: u64 = 1_000_000;
 
 /// Selects the last lines by their time, so that only their times are in memory.
 #[derive(Debug)]
 pub(super) struct Tail {
-    length_max: usize,
-    /// Times of the selected lines.
+    wanted_lines: usize,
+    /// Times of the selected lines, with the earliest on top.
     times: BinaryHeap<Reverse<Timestamp>>,
     /// Number of lines that are not selected, but have the same time as the first selected line. A
     /// read from [`Self::since`] returns them too, so they must be skipped.
     excluded: usize,
-    /// The start that the caller has requested, which applies while fewer than `length_max` lines
-    /// are known.
-    since: Timestamp,
+    /// The start from which logs are read while fewer than `wanted_lines` are known.
+    requested_since: Timestamp,
 }
 
 impl Tail {
-    /// Reads the logs of these tasks, which come oldest first, to find their last `count` lines.
+    /// Finds the last `count` lines in the logs of `sources`, in which the oldest task comes first.
     pub(super) async fn find(sources: &[LogSource], options: LogOptions, count: u64) -> Self {
         let mut tail = Self {
-            length_max: usize::try_from(count).unwrap_or(usize::MAX),
+            wanted_lines: usize::try_from(count).unwrap_or(usize::MAX),
             times: BinaryHeap::new(),
             excluded: 0,
-            since: options.since,
+            requested_since: options.since,
         };
+        // The lines of the newest task raise `since`, so that less of the other logs is read.
         for source in sources.iter().rev() {
             let mut batches = source.controller.logs(LogOptions {
                 follow: false,
@@ -46,27 +45,30 @@ impl Tail {
             });
             // Errors are reported when the lines are read again.
             while let Some(Ok(lines)) = batches.next().await {
-                lines.iter().for_each(|line| tail.add(line.timestamp));
+                for line in &lines {
+                    tail.add(line.timestamp);
+                }
             }
         }
         tail
     }
 
+    /// Selects a line. Beyond `wanted_lines`, it drops the earliest, which can be the new one.
     fn add(&mut self, at: Timestamp) {
         self.times.push(Reverse(at));
-        if self.times.len() <= self.length_max {
+        if self.times.len() <= self.wanted_lines {
             return;
         }
-        let removed = self.times.pop();
-        if removed == self.times.peek().copied() {
+        let dropped = self.times.pop();
+        let ties_with_first_selected = dropped == self.times.peek().copied();
+        if ties_with_first_selected {
             self.excluded += 1;
-        } else if removed != Some(Reverse(at)) {
+        } else if dropped != Some(Reverse(at)) {
             // The earliest selected time has advanced, and no dropped line has the new time.
             self.excluded = 0;
         }
     }
 
-    /// Number of selected lines.
     pub(super) fn length(&self) -> u64 {
         self.times.len() as u64
     }
@@ -74,16 +76,18 @@ impl Tail {
     /// The time from which to read the logs. For a tail of 0, it is a time that no line reaches.
     pub(super) fn since(&self) -> Timestamp {
         match self.times.peek() {
-            Some(Reverse(first)) if self.times.len() == self.length_max => *first,
-            None if self.length_max == 0 => Timestamp(u64::MAX),
-            _ => self.since,
+            Some(Reverse(first)) if self.times.len() == self.wanted_lines => *first,
+            None if self.wanted_lines == 0 => Timestamp(u64::MAX),
+            _ => self.requested_since,
         }
     }
 
     /// Whether to skip the next line, which has this time. Counts it off `excluded` if so.
-    pub(super) fn excludes(&mut self, at: Timestamp) -> bool {
+    pub(super) fn take_excluded(&mut self, at: Timestamp) -> bool {
         let is_excluded = self.excluded > 0 && at <= self.since();
-        self.excluded -= usize::from(is_excluded);
+        if is_excluded {
+            self.excluded -= 1;
+        }
         is_excluded
     }
 }

@@ -1,4 +1,6 @@
-//! Publishing logs. All tasks belong to service 1, and each has ten lines of 1000 bytes.
+//! Publishing logs. All tasks belong to service 1, and `machine` gives each ten 1000-byte lines.
+
+use std::time::Duration;
 
 use proto::logs as wire;
 use proto::logs::broker_message::Message;
@@ -7,7 +9,7 @@ use types::{ServiceId, TaskId, TaskState};
 use super::manager::{Publisher, start_in_session};
 use super::task;
 
-/// More credit, in bytes, than any subscription of these tests uses.
+/// Credit is the number of bytes that the broker permits. No subscription here uses this much.
 const AMPLE_CREDIT: u64 = 1 << 20;
 
 impl Publisher {
@@ -31,43 +33,44 @@ impl Publisher {
     }
 
     async fn next(&mut self) -> wire::PublishMessage {
-        let time = std::time::Duration::from_secs(30);
-        let message = tokio::time::timeout(time, self.incoming.message()).await;
-        message.expect("a line is published").unwrap().unwrap()
+        let timeout = Duration::from_secs(30);
+        let received = tokio::time::timeout(timeout, self.incoming.message()).await;
+        received.expect("a line is published").expect("the stream works").expect("it is open")
     }
 }
 
 #[tokio::test]
 async fn logs_are_published_within_credit() {
     let (mut manager, _node, mut session) = start_in_session().await;
-    let mut publisher = manager.publisher().await;
+    let mut publisher = manager.accept_publisher().await;
     session.assign_all(&[task(1)]).await;
     session.wait_for_state(1, TaskState::Running).await;
 
     let last_three = wire::LogOptions { tail: Some(3), ..Default::default() };
     publisher.subscribe("a", AMPLE_CREDIT, last_three).await;
-    assert_eq!(publisher.next().await.tail_length, 3);
-    let lines = publisher.next().await;
-    assert_eq!((lines.subscription_id.as_str(), lines.lines.len()), ("a", 3));
-    assert_eq!(lines.lines[0].task_id, TaskId::from_number(1).to_string());
+    assert_eq!(publisher.next().await.tail_length, 3, "the length is announced first");
+    let batch = publisher.next().await;
+    assert_eq!((batch.subscription_id.as_str(), batch.lines.len()), ("a", 3));
+    assert_eq!(batch.lines[0].task_id, TaskId::from_number(1).to_string());
     let end = publisher.next().await;
-    assert!(end.done && end.error.is_empty());
+    assert!(end.done);
+    assert_eq!(end.error, "");
 
-    // Ten lines cost 10,640 bytes with overhead. "b" must wait for credit, and does not delay "c".
+    // Ten lines cost 10 * (1000 + 64 of overhead). "b" waits for credit, and does not delay "c".
     publisher.subscribe("b", 10_000, Default::default()).await;
     publisher.subscribe("c", AMPLE_CREDIT, Default::default()).await;
     assert_eq!(publisher.next().await.subscription_id, "c");
     assert!(publisher.next().await.done);
     let more = wire::Credit { subscription_id: "b".to_owned(), bytes: 10_000 };
     publisher.send(Message::Credit(more)).await;
-    let lines = publisher.next().await;
-    assert_eq!((lines.subscription_id.as_str(), lines.lines.len()), ("b", 10));
+    let batch = publisher.next().await;
+    assert_eq!((batch.subscription_id.as_str(), batch.lines.len()), ("b", 10));
 }
 
 #[tokio::test]
 async fn follow_includes_later_tasks() {
     let (mut manager, _node, mut session) = start_in_session().await;
-    let mut publisher = manager.publisher().await;
+    let mut publisher = manager.accept_publisher().await;
     let follow = wire::LogOptions { follow: true, ..Default::default() };
     publisher.subscribe("a", AMPLE_CREDIT, follow).await;
     assert!(publisher.next().await.caught_up);
@@ -82,7 +85,7 @@ async fn follow_includes_later_tasks() {
 #[tokio::test]
 async fn lines_of_several_tasks_are_in_the_order_of_time() {
     let (mut manager, node, mut session) = start_in_session().await;
-    let mut publisher = manager.publisher().await;
+    let mut publisher = manager.accept_publisher().await;
     session.assign_all(&[task(1), task(2), task(3)]).await;
     // The agent sends "wait" to the machine for each container that runs.
     node.until(|node| {
@@ -90,7 +93,7 @@ async fn lines_of_several_tasks_are_in_the_order_of_time() {
         requests.iter().filter(|request| request.starts_with("wait")).count() == 3
     })
     .await;
-    // Each of the three tasks has two lines at 0, 100, 200, 300 and 400, plus its number.
+    // Each task has two lines at each of the times 0, 100, 200, 300 and 400, plus its own number.
     let times_at = |base: u64| [1, 1, 2, 2, 3, 3].map(|task_number| base + task_number);
     let all_times = [0, 100, 200, 300, 400].map(times_at).concat();
     for follow in [false, true] {
@@ -109,10 +112,11 @@ async fn lines_of_several_tasks_are_in_the_order_of_time() {
                     break;
                 }
             }
-            let count = tail.map_or(30, |tail| tail.min(30)) as usize;
-            assert_eq!(times, all_times[30 - count..], "{id}");
-            // A tail of `u64::MAX` exceeds the limit and counts as no tail, so no length is sent.
-            let is_limited = tail.is_some_and(|tail| tail <= 1000);
+            let total = all_times.len();
+            let count = tail.map_or(total, |tail| tail.min(total as u64) as usize);
+            assert_eq!(times, all_times[total - count..], "{id}");
+            // A tail of `u64::MAX` exceeds `LINES_MAX` and counts as no tail, so no length is sent.
+            let is_limited = tail.is_some_and(|tail| tail != u64::MAX);
             assert_eq!(announced_length, if is_limited { count as u64 } else { 0 }, "{id}");
         }
     }

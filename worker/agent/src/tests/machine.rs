@@ -18,9 +18,7 @@ pub(super) struct Machine {
     requests: Mutex<Vec<String>>,
     /// Errors for the next requests of a kind.
     errors: Mutex<Vec<(&'static str, Error)>>,
-    /// Number of the next requests that panic.
-    pub(super) panics: Mutex<usize>,
-    /// Whether `prepare` never completes.
+    pub(super) panics_left: Mutex<usize>,
     hangs_in_prepare: Mutex<bool>,
     pub(super) description: Mutex<NodeDescription>,
     /// The problem that every task reports while it continues to run; empty for none.
@@ -47,6 +45,7 @@ impl Machine {
         std::mem::take(&mut *self.requests.lock())
     }
 
+    /// Every container has a channel for its exit code, whether it has exited or not.
     pub(super) fn has_container(&self, task: u128) -> bool {
         self.containers.exit_code(TaskId::from_number(task)).is_some()
     }
@@ -54,9 +53,8 @@ impl Machine {
 
 /// The number from which a test has created this ID.
 fn number_of(task: TaskId) -> u64 {
-    (0..100_u64)
-        .find(|number| TaskId::from_number(u128::from(*number)) == task)
-        .expect("a test's task")
+    let has_this_id = |number: &u64| TaskId::from_number(u128::from(*number)) == task;
+    (0..100).find(has_this_id).expect("tests number their tasks below 100")
 }
 
 /// An executor on the machine. Each agent gets a new one, and finds the containers of the last.
@@ -75,13 +73,13 @@ impl SimulatedExecutor for MachineExecutor {
     fn on_request(&self, request: &'static str, task: TaskId) -> Result<(), Error> {
         let Self(machine) = self;
         machine.requests.lock().push(format!("{request} {}", number_of(task)));
-        let mut panics = machine.panics.lock();
-        if *panics > 0 {
-            *panics -= 1;
+        let mut panics_left = machine.panics_left.lock();
+        if *panics_left > 0 {
+            *panics_left -= 1;
             panic!("on purpose");
         }
         let mut errors = machine.errors.lock();
-        match errors.iter().position(|(name, _)| *name == request) {
+        match errors.iter().position(|(kind, _)| *kind == request) {
             Some(index) => Err(errors.remove(index).1),
             None => Ok(()),
         }
@@ -95,8 +93,8 @@ impl SimulatedExecutor for MachineExecutor {
         self.0.problem.subscribe()
     }
 
-    /// Ten lines of 1000 bytes, at the times 0, 0, 100, 100 and so on, plus the number of the task,
-    /// so the lines of several tasks alternate. With `follow`, the log ends with the container.
+    /// Ten lines of 1000 bytes, at the times 0, 0, 100, 100 and so on, plus the number of the task.
+    /// So the lines of several tasks alternate, and a tail can begin between two lines of one time.
     fn logs(&self, task: TaskId, options: LogOptions) -> LogStream {
         let Some(mut exit_code) = self.0.containers.exit_code(task) else {
             return Box::pin(futures::stream::empty());
@@ -110,13 +108,14 @@ impl SimulatedExecutor for MachineExecutor {
         };
         let times = (0..10).map(|index| 100 * (index / 2) + number_of(task));
         let lines = times.filter(|at| *at >= options.since.0).map(line).collect();
+        // With `follow`, the log ends when the container exits, or its removal fails the wait.
         let end = futures::stream::once(async move {
             if options.follow {
                 drop(exit_code.wait_for(Option::is_some).await);
             }
             Ok(vec![])
         });
-        // An empty batch marks the end of the existing lines.
+        // The first empty batch marks the end of the existing lines. That of `end` only delays.
         Box::pin(futures::stream::iter([Ok(lines), Ok(vec![])]).chain(end))
     }
 }

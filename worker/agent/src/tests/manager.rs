@@ -1,11 +1,12 @@
 //! Scripted managers, and an agent that can reach them.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use executor::testing::NoNetworks;
+use futures::{StreamExt as _, TryStreamExt as _};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use proto::dispatcher::assignment_change::Change;
@@ -26,21 +27,25 @@ use types::{Activity, NodeId, System, Task, TaskId, TaskState, TaskStatus};
 use super::machine::{Machine, MachineExecutor};
 use crate::{Agent, Announcement, DialError, Files, ManagerDialer, NodeNotice, Options};
 
+pub(super) const NODE_NUMBER: u128 = 7;
 /// Longer than anything a test waits for.
 const WAIT_MAX: Duration = Duration::from_secs(60);
-const HEARTBEAT_NANOS: u64 = 1_000_000_000;
+const HEARTBEAT_PERIOD_NANOS: u64 = 1_000_000_000;
+const RECORDS_DIR: &str = "worker/tasks";
+const QUEUE_CAPACITY: usize = 64;
+const CONNECTION_BUFFER_BYTES: usize = 256 << 10;
 
 /// The managers, by address.
 #[derive(Clone, Default)]
 pub(super) struct Network {
-    addrs: Arc<Mutex<BTreeMap<String, mpsc::Sender<DuplexStream>>>>,
+    listeners: Arc<Mutex<BTreeMap<String, mpsc::Sender<DuplexStream>>>>,
 }
 
 #[boxed::future]
 impl ManagerDialer for Network {
     async fn dial(&self, addr: &str) -> Result<Channel, DialError> {
-        let manager = self.addrs.lock().get(addr).cloned().ok_or("connection refused")?;
-        let (client, server) = tokio::io::duplex(256 << 10);
+        let manager = self.listeners.lock().get(addr).cloned().ok_or("connection refused")?;
+        let (client, server) = tokio::io::duplex(CONNECTION_BUFFER_BYTES);
         manager.send(server).await?;
         // The stream exists only once, so the channel cannot reconnect.
         let mut client = Some(client);
@@ -96,43 +101,43 @@ pub(super) struct Publisher {
 
 impl Manager {
     pub(super) fn start(network: &Network, addr: &str) -> Self {
-        let (dial, dialled) = mpsc::channel(16);
-        network.addrs.lock().insert(addr.to_owned(), dial);
-        let (sessions_tx, sessions) = mpsc::channel(16);
-        let (publishers_tx, publishers) = mpsc::channel(16);
+        let (listener, connections) = mpsc::channel(QUEUE_CAPACITY);
+        network.listeners.lock().insert(addr.to_owned(), listener);
+        let (sessions_tx, sessions) = mpsc::channel(QUEUE_CAPACITY);
+        let (publishers_tx, publishers) = mpsc::channel(QUEUE_CAPACITY);
         let (role, role_rx) = watch::channel(Role::Leader);
         let service =
             GrpcService { sessions: sessions_tx, publishers: publishers_tx, role: role_rx };
         let mut server = JoinSet::new();
         server.spawn(async move {
-            let incoming = futures::StreamExt::map(ReceiverStream::new(dialled), |stream| {
-                Ok::<_, std::io::Error>(stream)
-            });
+            let incoming = ReceiverStream::new(connections).map(Ok::<_, std::io::Error>);
             let served = Server::builder()
                 .add_service(DispatcherServer::new(service.clone()))
                 .add_service(LogBrokerServer::new(service))
                 .serve_with_incoming(incoming);
+            // If the server fails, the test fails while it waits for a session.
             drop(served.await);
         });
         Self { sessions, publishers, role, recovered_at: 0, _server: server }
     }
 
     /// Accepts the next session: receives `Register`, and responds with `Started`.
-    pub(super) async fn session(&mut self) -> Session {
+    pub(super) async fn accept_session(&mut self) -> Session {
         let opened = tokio::time::timeout(WAIT_MAX, self.sessions.recv()).await;
         let mut session = opened.expect("a session is opened").unwrap();
-        let first = session.incoming.message().await.unwrap().unwrap().message.unwrap();
+        let received = session.incoming.message().await.expect("the stream works");
+        let first = received.and_then(|first| first.message).expect("the agent sends a message");
         assert!(matches!(first, agent_message::Message::Register(_)), "{first:?}");
         let started = wire::SessionStarted {
             session_id: "s".to_owned(),
-            heartbeat_period: HEARTBEAT_NANOS,
+            heartbeat_period: HEARTBEAT_PERIOD_NANOS,
             recovered_at: self.recovered_at,
         };
         session.send(manager_message::Message::Started(started)).await;
         session
     }
 
-    pub(super) async fn publisher(&mut self) -> Publisher {
+    pub(super) async fn accept_publisher(&mut self) -> Publisher {
         let publisher = tokio::time::timeout(WAIT_MAX, self.publishers.recv()).await;
         publisher.expect("a stream of logs is opened").unwrap()
     }
@@ -159,7 +164,7 @@ impl Dispatcher for GrpcService {
             }
             return Err(status);
         }
-        let (outgoing, stream) = mpsc::channel(64);
+        let (outgoing, stream) = mpsc::channel(QUEUE_CAPACITY);
         let session = Session {
             incoming: request.into_inner(),
             outgoing,
@@ -169,7 +174,7 @@ impl Dispatcher for GrpcService {
         };
         self.sessions.send(session).await.map_err(|_| Status::unavailable("test is over"))?;
         let boxed = |message: wire::ManagerMessage| Box::new(message) as Box<dyn Encode>;
-        Ok(streamed(futures::TryStreamExt::map_ok(ReceiverStream::new(stream), boxed)))
+        Ok(streamed(ReceiverStream::new(stream).map_ok(boxed)))
     }
 }
 
@@ -179,8 +184,9 @@ impl LogBroker for GrpcService {
         &self,
         request: Request<Streaming<proto::logs::PublishMessage>>,
     ) -> Result<Response<Responses<proto::logs::BrokerMessage>>, Status> {
-        let (outgoing, stream) = mpsc::channel(64);
+        let (outgoing, stream) = mpsc::channel(QUEUE_CAPACITY);
         let publisher = Publisher { incoming: request.into_inner(), outgoing };
+        // Most tests never accept log streams, so a full queue is not an error.
         drop(self.publishers.try_send(publisher));
         Ok(streamed(ReceiverStream::new(stream)))
     }
@@ -189,6 +195,7 @@ impl LogBroker for GrpcService {
 impl Session {
     pub(super) async fn send(&self, message: manager_message::Message) {
         let message = wire::ManagerMessage { message: Some(message) };
+        // The agent may have closed the session.
         drop(self.outgoing.send(Ok(message)).await);
     }
 
@@ -207,6 +214,7 @@ impl Session {
         self.assign(Kind::Incremental, self.last_set, changes).await;
     }
 
+    /// Sends a set of changes that follows the set number `applies_to`. A complete set ignores it.
     pub(super) async fn assign(&mut self, kind: Kind, applies_to: u64, changes: Vec<Change>) {
         self.last_set += 1;
         let wrap = |change| wire::AssignmentChange { change: Some(change) };
@@ -221,7 +229,8 @@ impl Session {
         self.send(manager_message::Message::Assignments(set)).await;
     }
 
-    /// Returns the next message except heartbeats and `EndpointsApplied`; `None` after the end.
+    /// Returns the next message; `None` once the stream has ended or failed. It skips
+    /// `EndpointsApplied` and heartbeats, which it answers unless they are ignored.
     pub(super) async fn receive(&mut self) -> Option<agent_message::Message> {
         loop {
             let message = tokio::time::timeout(WAIT_MAX, self.incoming.message())
@@ -232,7 +241,7 @@ impl Session {
                 agent_message::Message::EndpointsApplied(wire::EndpointsApplied {}) => {}
                 agent_message::Message::Heartbeat(wire::Heartbeat {}) => {
                     if self.answers_heartbeats {
-                        let ack = wire::HeartbeatAck { heartbeat_period: HEARTBEAT_NANOS };
+                        let ack = wire::HeartbeatAck { heartbeat_period: HEARTBEAT_PERIOD_NANOS };
                         self.send(manager_message::Message::Heartbeat(ack)).await;
                     }
                 }
@@ -279,7 +288,7 @@ pub(super) async fn start_in_session() -> (Manager, Node, Session) {
     let mut manager = Manager::start(&network, "m1");
     let mut node = Node::new(&network);
     node.start(&["m1"]);
-    let session = manager.session().await;
+    let session = manager.accept_session().await;
     (manager, node, session)
 }
 
@@ -292,7 +301,8 @@ pub(super) struct Node {
     pub(super) announcements: watch::Sender<Announcement>,
     dir: tempfile::TempDir,
     network: Network,
-    running: Option<(CancellationToken, JoinSet<()>)>,
+    /// The shutdown token and the async task of the agent, while it runs.
+    agent: Option<(CancellationToken, JoinSet<()>)>,
 }
 
 impl Node {
@@ -304,7 +314,7 @@ impl Node {
             announcements: watch::Sender::default(),
             dir: tempfile::tempdir().unwrap(),
             network: network.clone(),
-            running: None,
+            agent: None,
         }
     }
 
@@ -312,9 +322,9 @@ impl Node {
         let (notices, receiver) = watch::channel(None);
         self.notices = receiver;
         let options = Options {
-            node_id: NodeId::from_number(7),
+            node_id: NodeId::from_number(NODE_NUMBER),
             state: Files::in_dir(self.dir.path().join("worker")),
-            records: Files::in_dir(self.dir.path().join("worker/tasks")),
+            records: Files::in_dir(self.dir.path().join(RECORDS_DIR)),
             dialer: Arc::new(self.network.clone()),
             managers: managers.iter().map(|addr| (*addr).to_owned()).collect(),
             announcements: self.announcements.clone(),
@@ -332,12 +342,11 @@ impl Node {
         let mut running = JoinSet::new();
         let shutdown = token.clone();
         running.spawn(async move { Agent::new(options).run(shutdown).await.unwrap() });
-        self.running = Some((token, running));
+        self.agent = Some((token, running));
     }
 
-    /// Stops the agent gracefully.
     pub(super) async fn stop(&mut self) {
-        let (token, mut running) = self.running.take().expect("it runs");
+        let (token, mut running) = self.agent.take().expect("the agent runs");
         token.cancel();
         let stopped = tokio::time::timeout(WAIT_MAX, running.join_next()).await;
         stopped.expect("the agent stops").unwrap().unwrap();
@@ -345,16 +354,21 @@ impl Node {
 
     /// Kills the agent, as with `kill -9`.
     pub(super) async fn kill(&mut self) {
-        let (_, mut running) = self.running.take().expect("it runs");
+        let (_, mut running) = self.agent.take().expect("the agent runs");
         running.shutdown().await;
     }
 
-    pub(super) fn file(&self, name: &str) -> std::path::PathBuf {
-        self.dir.path().join("worker").join(name)
+    pub(super) fn record_path(&self, task: u128) -> PathBuf {
+        self.dir.path().join(RECORDS_DIR).join(TaskId::from_number(task).as_str())
     }
 
     pub(super) fn has_record(&self, task: u128) -> bool {
-        Path::exists(&self.file("tasks").join(TaskId::from_number(task).as_str()))
+        self.record_path(task).exists()
+    }
+
+    /// Waits until the machine has received `request`, and clears the recorded requests.
+    pub(super) async fn until_request(&self, request: &str) {
+        self.until(|node| node.machine.take_requests().contains(&request.to_owned())).await;
     }
 
     pub(super) async fn until(&self, condition: impl Fn(&Self) -> bool) {

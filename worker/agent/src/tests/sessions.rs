@@ -1,18 +1,29 @@
 //! Connecting to managers, losing them, and restarts.
 //!
-//! Tasks are given by number, and managers by addresses such as `m1`. Dropping a session closes it.
-//! `session()` waits for the next one, and fails if the agent opens none. `take_requests` returns
-//! and clears the agent's requests to its machine, such as "wait 1" while task 1 runs. In a
-//! recovery, one manager replaces all others.
+//! Tests identify tasks by numbers, and managers by addresses such as `m1`, which `Node::start`
+//! takes. Dropping a session closes it, and `accept_session` fails if the agent opens none. The
+//! fake machine records the agent's requests, such as "wait 1" while task 1 runs.
 
 use std::time::Duration;
 
 use proto::dispatcher::{self as wire, agent_message, assignments::Kind, manager_message};
-use types::{NodeId, TaskId, TaskState, Timestamp};
+use types::{NodeId, Task, TaskId, TaskState, Timestamp};
 
-use super::manager::{Manager, Network, Node, Role, start_in_session};
+use super::manager::{Manager, NODE_NUMBER, Network, Node, Role, Session, start_in_session};
 use super::task;
 use crate::Announcement;
+
+fn task_assigned_at(number: u128, index: u64) -> Task {
+    let mut task = task(number);
+    task.meta.version.index = index;
+    task
+}
+
+/// Answers heartbeats for this time, in which the agent must send nothing else and stay connected.
+async fn assert_quiet_for(session: &mut Session, time: Duration) {
+    let received = tokio::time::timeout(time, session.receive()).await;
+    assert!(received.is_err(), "{received:?}");
+}
 
 #[tokio::test]
 async fn restarted_agent_resumes_containers() {
@@ -32,15 +43,12 @@ async fn restarted_agent_resumes_containers() {
     node.stop_after_record(1, TaskState::Failed).await;
 
     node.start(&["m1"]);
-    let mut session = manager.session().await;
+    let mut session = manager.accept_session().await;
     let mut known = task(1);
     known.status = running;
     session.assign_all(&[known]).await;
     let status = session.wait_for_state(1, TaskState::Failed).await;
-    assert_eq!(
-        status.err, "task: non-zero exit (5)",
-        "statuses without managers are reported later"
-    );
+    assert_eq!(status.err, "task: non-zero exit (5)", "an exit without a session is reported");
     assert!(node.machine.take_requests().is_empty());
 }
 
@@ -53,68 +61,63 @@ async fn killed_agent_resumes_containers() {
     drop(session);
     node.machine.take_requests();
     node.start(&["m1"]);
-    let mut session = manager.session().await;
+    let mut session = manager.accept_session().await;
     session.assign_all(&[task(1), task(2), task(3)]).await;
     session.wait_for_state(3, TaskState::Running).await;
     let requests = node.machine.take_requests();
-    let stops = |request: &String| request.starts_with("shutdown") || request.starts_with("remove");
-    assert!(!requests.iter().any(stops));
+    let is_stop_or_removal =
+        |request: &String| request.starts_with("shutdown") || request.starts_with("remove");
+    assert!(!requests.iter().any(is_stop_or_removal));
     assert!(node.machine.has_container(1) && node.machine.has_container(2));
 }
 
-/// A manager that was replaced in a recovery can still run.
+/// In a recovery, one manager replaces all others, which can still run.
 #[tokio::test]
 async fn agent_follows_the_managers_of_the_last_recovery() {
     let network = Network::default();
     let mut old = Manager::start(&network, "m1");
     let mut new = Manager::start(&network, "m2");
-    new.recovered_at = 5;
+    let recovered_at = Timestamp(5);
+    new.recovered_at = recovered_at.0;
     let mut node = Node::new(&network);
     node.start(&["m1"]);
-    let mut session = old.session().await;
+    let mut session = old.accept_session().await;
     session.assign_all(&[task(1)]).await;
     session.wait_for_state(1, TaskState::Running).await;
-    let announcement =
-        Announcement { recovered_at: Timestamp(5), managers: [(2, "m2".to_owned())].into() };
+    let announcement = Announcement { recovered_at, managers: [(2, "m2".to_owned())].into() };
     node.announcements.send_replace(announcement);
-    let session = new.session().await;
+    let session = new.accept_session().await;
     assert!(node.machine.has_container(1), "the task keeps running");
 
-    // The agent refuses the replaced manager and keeps retrying, although no other one responds.
+    // The agent refuses the replaced manager: it opens a second session although the first is open.
     drop(session);
     drop(new);
-    for _attempt in 0..2 {
-        old.session().await;
-    }
-    assert_eq!(node.announcements.borrow().recovered_at, Timestamp(5));
+    let _refused = old.accept_session().await;
+    old.accept_session().await;
+    assert_eq!(node.announcements.borrow().recovered_at, recovered_at);
 }
 
 /// Managers that were restored from an old copy do not know the latest tasks.
 #[tokio::test]
 async fn assignments_from_an_old_state_remove_no_task() {
     let (mut manager, mut node, mut session) = start_in_session().await;
-    let assigned_at = |number, index| {
-        let mut task = task(number);
-        task.meta.version.index = index;
-        task
-    };
-    let old = assigned_at(1, 10);
-    let new = assigned_at(2, 30);
+    let old = task_assigned_at(1, 10);
+    let new = task_assigned_at(2, 30);
     session.version = 30;
     session.assign_all(&[old.clone(), new]).await;
     session.wait_for_state(2, TaskState::Running).await;
-    // The records on disk contain the version too.
+    // The restart shows that the records on disk contain the store index of each task.
     node.kill().await;
     drop(session);
     node.start(&["m1"]);
 
-    // Task 2, assigned at index 30, is missing in both sets. Only the newer state removes it.
+    // Task 2, assigned at index 30, is in neither set. Only that from a later index removes it.
     for (version, is_kept) in [(20, true), (40, false)] {
-        let mut session = manager.session().await;
+        let mut session = manager.accept_session().await;
         node.machine.take_requests();
         session.version = version;
         // A new task, numbered after the version, shows when the agent has applied the set.
-        let next = assigned_at(u128::from(version), version);
+        let next = task_assigned_at(u128::from(version), version);
         session.assign_all(&[old.clone(), next]).await;
         session.wait_for_state(version.into(), TaskState::Running).await;
         if !is_kept {
@@ -129,9 +132,9 @@ async fn assignments_from_an_old_state_remove_no_task() {
 #[tokio::test]
 async fn assignments_after_a_recovery_replace_earlier_ones() {
     let (mut manager, node, mut session) = start_in_session().await;
+    // For simplicity, a store index is also the time of its change.
     let assigned_at = |number, index| {
-        let mut task = task(number);
-        task.meta.version.index = index;
+        let mut task = task_assigned_at(number, index);
         task.meta.updated_at = Timestamp(index);
         task
     };
@@ -144,7 +147,7 @@ async fn assignments_after_a_recovery_replace_earlier_ones() {
 
     // The state is older than task 2, but the recovery is later, so the task is removed.
     manager.recovered_at = 40;
-    let mut session = manager.session().await;
+    let mut session = manager.accept_session().await;
     session.version = 20;
     session.assign_all(&[known]).await;
     node.until(|node| !node.machine.has_container(2)).await;
@@ -155,19 +158,16 @@ async fn assignments_after_a_recovery_replace_earlier_ones() {
 async fn unacknowledged_statuses_are_reported_again() {
     let (mut manager, node, mut session) = start_in_session().await;
     session.assign_all(&[task(1)]).await;
-    let (_, first) = session.batch().await;
-    assert_eq!(first[0].0, TaskId::from_number(1));
-    node.until(|node| node.machine.take_requests().contains(&"wait 1".to_owned())).await;
+    let (_unacknowledged, first_reports) = session.batch().await;
+    let (reported_task, _) = first_reports[0];
+    assert_eq!(reported_task, TaskId::from_number(1));
+    node.until_request("wait 1").await;
     drop(session);
 
-    let mut session = manager.session().await;
+    let mut session = manager.accept_session().await;
     let (sequence, resent) = session.batch().await;
     let (_, resent_status) = &resent[0];
-    assert_eq!(
-        resent_status.state,
-        TaskState::Running,
-        "the latest status, not the unacknowledged one"
-    );
+    assert_eq!(resent_status.state, TaskState::Running, "the latest status replaces the first");
     session.acknowledge(sequence).await;
     // The manager stored the status with its own timestamp: nothing is left to report.
     let mut stored = task(1);
@@ -186,7 +186,7 @@ async fn agents_are_redirected_to_the_leader() {
     first.role.send_replace(Role::FollowerOf("m2"));
     let mut node = Node::new(&network);
     node.start(&["m1"]);
-    second.session().await;
+    second.accept_session().await;
 }
 
 #[tokio::test]
@@ -198,7 +198,7 @@ async fn agents_connect_to_new_leader_immediately() {
     }
     let mut node = Node::new(&network);
     node.start(&["m1", "m2", "m3"]);
-    let session = managers[0].session().await;
+    let session = managers[0].accept_session().await;
     // The leader is gone, and there is no leader for a while. The paused clock only advances while
     // everything waits, so the measured time is the agent's own.
     tokio::time::pause();
@@ -206,12 +206,13 @@ async fn agents_connect_to_new_leader_immediately() {
         manager.role.send_replace(Role::WithoutLeader);
     }
     drop(session);
-    tokio::time::sleep(Duration::from_millis(700)).await;
+    let election_time = Duration::from_millis(700);
+    tokio::time::sleep(election_time).await;
     managers[2].role.send_replace(Role::Leader);
     let elected = tokio::time::Instant::now();
-    managers[2].session().await;
+    managers[2].accept_session().await;
     let took = elected.elapsed();
-    assert!(took < Duration::from_millis(300), "{took:?}");
+    assert!(took < Duration::from_millis(300), "each manager's turn takes about 40 ms: {took:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -222,21 +223,17 @@ async fn unresponsive_manager_is_replaced() {
     second.role.send_replace(Role::FollowerOf("m1"));
     let mut node = Node::new(&network);
     node.start(&["m1", "m2"]);
-    let mut session = first.session().await;
-    // While `receive` answers heartbeats, the session stays open.
-    tokio::select! {
-        message = session.receive() => panic!("{message:?}"),
-        () = tokio::time::sleep(Duration::from_secs(30)) => {}
-    }
+    let mut session = first.accept_session().await;
+    assert_quiet_for(&mut session, Duration::from_secs(30)).await;
     session.ignore_heartbeats();
     first.role.send_replace(Role::FollowerOf("m2"));
     second.role.send_replace(Role::Leader);
     let silent_since = tokio::time::Instant::now();
     tokio::select! {
-        _ = second.session() => {}
+        _ = second.accept_session() => {}
         message = session.receive() => assert!(message.is_none(), "{message:?}"),
     }
-    // The agent gives up after two heartbeat periods of one second.
+    // The agent gives up after two heartbeat periods of one second. The rest is a margin.
     assert!(silent_since.elapsed() < Duration::from_secs(4), "{:?}", silent_since.elapsed());
 }
 
@@ -245,12 +242,9 @@ async fn unresponsive_manager_is_replaced() {
 #[tokio::test(start_paused = true)]
 async fn suspended_agent_keeps_its_session() {
     let (_manager, _node, mut session) = start_in_session().await;
-    for _ in 0..3 {
+    for _suspension in 0..3 {
         tokio::time::advance(Duration::from_secs(30)).await;
-        tokio::select! {
-            message = session.receive() => panic!("{message:?}"),
-            () = tokio::time::sleep(Duration::from_secs(5)) => {}
-        }
+        assert_quiet_for(&mut session, Duration::from_secs(5)).await;
     }
 }
 
@@ -258,9 +252,9 @@ async fn suspended_agent_keeps_its_session() {
 async fn non_consecutive_assignment_set_reopens_session() {
     let (mut manager, _node, mut session) = start_in_session().await;
     session.assign_all(&[]).await;
-    let unknown_set = 77;
-    session.assign(Kind::Incremental, unknown_set, vec![]).await;
-    let mut session = manager.session().await;
+    let unknown_predecessor = 77;
+    session.assign(Kind::Incremental, unknown_predecessor, vec![]).await;
+    let mut session = manager.accept_session().await;
     session.assign_all(&[task(1)]).await;
     session.wait_for_state(1, TaskState::Running).await;
 }
@@ -272,10 +266,10 @@ async fn notices_are_published_and_name_the_next_managers() {
     let mut second = Manager::start(&network, "m2");
     let mut node = Node::new(&network);
     node.start(&["m1"]);
-    let session = first.session().await;
-    let notice = wire::NodeNotice {
+    let session = first.accept_session().await;
+    let message = wire::NodeNotice {
         node: Some(proto::objects::Node {
-            id: NodeId::from_number(7).to_string(),
+            id: NodeId::from_number(NODE_NUMBER).to_string(),
             spec: Some(Default::default()),
             status: Some(Default::default()),
             ..Default::default()
@@ -283,18 +277,16 @@ async fn notices_are_published_and_name_the_next_managers() {
         managers: vec!["m2".to_owned()],
         root_bundle_pem: "roots".to_owned(),
         locked: true,
-        trusted_keys: vec![],
-        verify_local_images: false,
-        image_copies: vec![],
-        volume_moves: vec![],
+        ..Default::default()
     };
-    session.send(manager_message::Message::Node(notice)).await;
+    session.send(manager_message::Message::Node(message)).await;
     node.until(|node| node.notices.borrow().is_some()).await;
     let notice = node.notices.borrow().clone().unwrap();
     assert_eq!(notice.root_bundle_pem, "roots");
-    assert_eq!(notice.node.id, NodeId::from_number(7));
+    assert!(notice.is_locked);
+    assert_eq!(notice.node.id, NodeId::from_number(NODE_NUMBER));
     drop(session);
-    second.session().await;
+    second.accept_session().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -314,8 +306,7 @@ impl Node {
     async fn stop_after_record(&mut self, number: u128, state: TaskState) {
         use prost::Message;
         self.until(|node| {
-            let path = node.file("tasks").join(TaskId::from_number(number).as_str());
-            let bytes = std::fs::read(path).unwrap();
+            let bytes = std::fs::read(node.record_path(number)).unwrap();
             let record = wire::TaskRecord::decode(bytes.as_slice()).unwrap();
             record.task.unwrap().status.unwrap().state == u32::from(state.number())
         })

@@ -22,75 +22,76 @@ const BATCH_FILES_MAX: usize = 128;
 type Batch = Vec<(AnyFile, Vec<u8>)>;
 
 impl Copier<'_> {
-    /// Copies everything in a directory.
-    pub(super) fn copy_content(&mut self, from: &AnyFile, destination: &str) -> Result<(), Error> {
-        let existing = self.target.open(destination, OFlags::PATH);
-        if let Ok(existing) = existing
+    /// Copies everything in a directory. A destination that cannot be opened is created.
+    pub(super) fn copy_content(&mut self, dir: &AnyFile, destination: &str) -> Result<(), Error> {
+        if let Ok(existing) = self.target.open(destination, OFlags::PATH)
             && !Node::new(existing).is_ok_and(|node| node.is_directory())
         {
             return Err(Error::Refused(format!("cannot copy to non-directory: {destination}")));
         }
         self.create_directories(destination)?;
-        let mut helper = Copier::new(self.target, self.owner, None, &[])?;
+        let mut helper = Copier::new(self.target, self.owner)?;
         helper.mode.clone_from(&self.mode);
-        let (batches, received) = sync_channel(1);
-        let work = move || received.iter().try_for_each(|batch| helper.copy_batch(batch));
+        let (sender, receiver) = sync_channel(1);
+        let work = move || receiver.iter().try_for_each(|batch| helper.copy_batch(batch));
         std::thread::scope(|scope| {
             let thread = std::thread::Builder::new()
                 .spawn_scoped(scope, work)
                 .map_err(|error| Error::file("copy to", destination.as_ref(), error))?;
-            let own_result = self.walk_and_copy(from, destination, &batches);
-            drop(batches);
+            let own_result = self.walk_and_copy(dir, destination, &sender);
+            // This ends the helper. Its error has priority, because it only interrupts the walk.
+            drop(sender);
             let helper_result = thread.join().unwrap_or_else(|panic| resume_unwind(panic));
             helper_result.and(own_result)
         })
     }
 
-    /// Copies everything in a directory, but passes a batch to the helper if its queue has room.
+    /// Like [`Self::copy_content`], and passes a batch to the helper if its queue has room.
     fn walk_and_copy(
         &mut self,
-        directory: &AnyFile,
+        dir: &AnyFile,
         destination: &str,
         batches: &SyncSender<Batch>,
     ) -> Result<(), Error> {
-        // The patterns leave `self` during the walk, whose closure borrows `self` mutably.
+        // The exclude patterns are moved out of `self`, which the walk's closure borrows mutably.
         let excluded = std::mem::take(&mut self.excluded);
         let mut batch = Batch::new();
-        let mut result = Ok(());
-        let walked = walk(directory, &mut |path, node| {
-            if is_excluded(&excluded, path, node)? {
+        let mut copy_result = Ok(());
+        let walked = walk(dir, &mut |relative, file| {
+            if is_excluded(&excluded, relative, file)? {
                 return Ok(Next::Skip);
             }
-            let path = [destination.as_bytes(), b"/", path].concat();
-            let has_links = node.stat().st_nlink > 1 || self.inodes_by_path.contains_key(&path);
-            if node.kind() == FileType::RegularFile && !has_links {
-                batch.push((node.clone(), path));
+            let path = [destination.as_bytes(), b"/", relative].concat();
+            // Only this copier knows the hard links, also those to a file that `path` replaces.
+            let has_links = file.stat().st_nlink > 1 || self.inodes_by_path.contains_key(&path);
+            if file.kind() == FileType::RegularFile && !has_links {
+                batch.push((file.clone(), path));
             } else {
-                result = self.copy_entry(node, &path);
+                copy_result = self.copy_entry(file, &path);
             }
             if batch.len() == BATCH_FILES_MAX {
                 match batches.try_send(std::mem::take(&mut batch)) {
                     Ok(()) => {}
-                    Err(TrySendError::Full(batch)) => result = self.copy_batch(batch),
+                    Err(TrySendError::Full(batch)) => copy_result = self.copy_batch(batch),
                     // The helper has failed. Joining it returns the reason.
                     Err(TrySendError::Disconnected(_)) => {
                         return Err(io::ErrorKind::Interrupted.into());
                     }
                 }
             }
-            match result {
+            match copy_result {
                 Ok(()) => Ok(Next::Enter),
-                // This only ends the walk: `result` has the reason.
+                // This only ends the walk: `copy_result` has the reason.
                 Err(_) => Err(io::ErrorKind::Interrupted.into()),
             }
         });
         self.excluded = excluded;
-        result?;
+        copy_result?;
         walked.map_err(|error| Error::file("read", destination.as_ref(), error))?;
         self.copy_batch(batch)
     }
 
     fn copy_batch(&mut self, batch: Batch) -> Result<(), Error> {
-        batch.into_iter().try_for_each(|(node, path)| self.copy_entry(&node, &path))
+        batch.into_iter().try_for_each(|(file, path)| self.copy_entry(&file, &path))
     }
 }

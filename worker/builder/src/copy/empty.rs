@@ -1,4 +1,4 @@
-//! Recognizes a copy to an empty directory, such as `COPY . .` after `WORKDIR`. It needs nothing of
+//! Prepares a copy to an empty directory, such as `COPY . .` after `WORKDIR`. It needs nothing of
 //! the lower layers, so it avoids the additional work of overlayfs for each file.
 
 use std::path::Path;
@@ -13,43 +13,44 @@ use super::{Copier, Owner};
 use crate::error::Error;
 use crate::step::CopyStep;
 
-const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY);
+const OPEN_DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY);
 
-/// Returns the new layer (the directory `upper`) if the step can copy to it directly instead of
-/// through the overlay `merged`. The destination then exists in that layer.
-pub(crate) fn direct_target(
+/// If the step can copy from `source` directly to the new layer (the directory `upper`) instead of
+/// through the overlay `merged`, creates the destination in that layer and returns the layer.
+pub(crate) fn prepare_direct_target(
     step: &CopyStep,
     source: &LayerMount,
     merged: &LayerMount,
     owner: Owner,
     upper: &Path,
 ) -> Result<Option<LayerMount>, Error> {
-    // A second source could follow a symbolic link from the first one into a lower layer.
+    // A second source, here-document or parent could follow a copied link into a lower layer.
     if step.sources.len() != 1 || !step.documents.is_empty() || step.keeps_parents {
         return Ok(None);
     }
     let destination = step.destination.as_str();
-    let is_empty = match merged.open(destination, DIRECTORY) {
+    // After an error, the normal copy runs and reports it.
+    let is_empty_or_missing = match merged.open(destination, OPEN_DIRECTORY) {
         Ok(found) => {
             Node::new(found).is_ok_and(|node| node.names().is_ok_and(|names| names.is_empty()))
         }
         Err(errno) => errno == Errno::NOENT,
     };
-    let path = types::container_spec::clean_path(&step.sources[0]);
-    if !is_empty || is_pattern(&path) || source.open(&path, DIRECTORY).is_err() {
+    let from = types::container_spec::clean_path(&step.sources[0]);
+    if !is_empty_or_missing || is_pattern(&from) || source.open(&from, OPEN_DIRECTORY).is_err() {
         return Ok(None);
     }
     let mut copier = Copier::for_step(step, merged, owner)?;
     copier.create_directories(destination)?;
     copier.tree.finish()?;
     // Setting the same mode again makes overlayfs copy an existing directory to the new layer.
-    let copied = merged
-        .open(destination, DIRECTORY)
-        .and_then(|directory| fchmod(&directory, Mode::from_raw_mode(fstat(&directory)?.st_mode)));
-    copied.map_err(|errno| Error::file("change", destination.as_ref(), errno))?;
+    merged
+        .open(destination, OPEN_DIRECTORY)
+        .and_then(|directory| fchmod(&directory, Mode::from_raw_mode(fstat(&directory)?.st_mode)))
+        .map_err(|errno| Error::file("change", destination.as_ref(), errno))?;
     let layer = LayerMount::directory(upper)?;
     // If the destination leads through a link, it has another path in the layer.
-    let has_path = layer.open(destination, DIRECTORY).is_ok();
+    let has_path = layer.open(destination, OPEN_DIRECTORY).is_ok();
     Ok(has_path.then_some(layer))
 }
 
@@ -58,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_directory_is_copied_to_an_empty_one() {
+    fn only_the_copy_of_a_directory_to_an_empty_one_is_direct() {
         if !rustix::process::geteuid().is_root() {
             return test_machine::skip("only root can create files of root");
         }
@@ -87,10 +88,11 @@ mod tests {
             let step = CopyStep {
                 sources: sources.split(' ').map(str::to_owned).collect(),
                 destination: destination.to_owned(),
-                ..CopyStep::content_of("")
+                ..CopyStep::default()
             };
-            let layer = direct_target(&step, &source, &image, None, &dir.path().join(upper));
-            assert_eq!(layer.unwrap().is_some(), is_direct, "{step:?}");
+            let result =
+                prepare_direct_target(&step, &source, &image, None, &dir.path().join(upper));
+            assert_eq!(result.unwrap().is_some(), is_direct, "{step:?}");
         }
         assert!(!dir.path().join("image/name").exists(), "a refusal creates no destination");
     }

@@ -12,10 +12,10 @@ use rustix::fs::OFlags;
 use types::Platform;
 use zeroize::Zeroizing;
 
-use super::{Fetched, basic_authorization, secret_text};
+use super::{Fetched, basic_authorization, first_secret};
 use crate::error::Error;
 use crate::job::Job;
-use crate::plan::proxies;
+use crate::plan::proxy_env;
 use crate::program::{Mounts, Program};
 use crate::remote::{Checkout, Remote};
 use crate::step::{RunStep, StepMount};
@@ -45,28 +45,32 @@ const ENV: [&str; 4] = [
     "GIT_TERMINAL_PROMPT=0",
 ];
 
-/// Fills `fetched` with the files of a repository. The output of git goes to the step `number`.
+/// Fills `fetched` with the files of a repository, none of which is newer than its commit.
 pub(super) async fn check_out(
     job: &Job<'_>,
     remote: &Remote,
     checkout: &Checkout,
     mut fetched: Fetched,
-    number: u32,
+    step_number: u32,
 ) -> Result<Fetched, Error> {
-    let program = git_program(job, remote, checkout, fetched.work.path()).await?;
-    if program.run(job, number).await?.failure.is_some() {
+    let program = git_program(job, remote, checkout, fetched.temp_dir.path()).await?;
+    let ended = program.run(job, step_number).await?;
+    if ended.failure.is_some() {
         return Err(Error::Refused("git has failed: see its output".to_owned()));
     }
-    let (commit, time) = read_commit(fetched.work.path())?;
+    drop(ended);
+    let (commit, time) = read_commit(fetched.temp_dir.path())?;
+    // Without a checksum, this prefix is empty, so that every commit matches.
     let expected = checkout.checksum.to_lowercase();
     if !commit.starts_with(&expected) {
         return Err(Error::Refused(format!("expected checksum to match {expected}, got {commit}")));
     }
-    fetched.files = subdirectory(fetched.work.path(), &checkout.directory)?;
-    fetched.time_limit = Some(time);
+    fetched.files = subdirectory(fetched.temp_dir.path(), &checkout.directory)?;
+    fetched.latest_mtime = Some(time);
     Ok(fetched)
 }
 
+/// Prepares the container in which `SCRIPT` checks the repository out, to `work` as its `/work`.
 async fn git_program(
     job: &Job<'_>,
     remote: &Remote,
@@ -74,22 +78,14 @@ async fn git_program(
     work: &Path,
 ) -> Result<Program, Error> {
     let reference = if checkout.reference.is_empty() { "HEAD" } else { &*checkout.reference };
-    // After its name, the script takes URL, reference, "with submodules" and "keep .git".
-    let args = [
-        "/bin/sh",
-        "-c",
-        SCRIPT,
-        "git",
-        &remote.url,
-        reference,
-        &(!checkout.without_submodules).to_string(),
-        &checkout.keeps_git_directory.to_string(),
-    ]
-    .map(str::to_owned);
+    let submodules = (!checkout.without_submodules).to_string();
+    let keep_git = checkout.keeps_git_directory.to_string();
+    // "git" is the script's `$0`.
+    let args = ["/bin/sh", "-c", SCRIPT, "git", &remote.url, reference, &submodules, &keep_git];
     let mut step = RunStep {
-        args: args.to_vec(),
+        args: args.map(str::to_owned).to_vec(),
         env: ENV.map(str::to_owned).to_vec(),
-        proxies: proxies(&job.request.args),
+        proxies: proxy_env(&job.request.args),
         // `--network none` only applies to the programs of the Dockerfile, not to git.
         network: match job.request.network {
             Network::Default | Network::None => Network::Default,
@@ -123,31 +119,33 @@ async fn git_program(
             }
         }
         // Other URLs may use SSH. The empty target selects the default path of the socket.
-        Some(_) | None => mounts.add_agent(job, &mount_at("")).await?,
+        Some(_) | None => mounts.add_ssh_agent(job, &mount_at("")).await?,
     }
-    // The container has no image: its programs come from `NODE_PATHS`.
+    // The container has no image, so its root is empty. Its programs come from `NODE_PATHS`.
     let layers = job.resources.images().layer_directories(&[])?;
     Ok(Program { step, layers, mounts })
 }
 
-/// The authorization from the URL, or from the secrets with BuildKit's names.
+/// The authorization from the URL, or from the secrets with BuildKit's names. A token gets the user
+/// name that GitHub expects.
 async fn authorization(job: &Job<'_>, remote: &Remote) -> Result<Option<Zeroizing<String>>, Error> {
     if let Some(login) = &remote.login {
         return Ok(Some(basic_authorization(login)));
     }
     let ids = |name: &str| [format!("{name}.{}", remote.host()), name.to_owned()];
-    if let Some(header) = secret_text(job, &ids("GIT_AUTH_HEADER")).await? {
+    if let Some(header) = first_secret(job, &ids("GIT_AUTH_HEADER")).await? {
         return Ok(Some(header));
     }
-    let token = secret_text(job, &ids("GIT_AUTH_TOKEN")).await?;
+    let token = first_secret(job, &ids("GIT_AUTH_TOKEN")).await?;
     Ok(token.map(|token| basic_authorization(&format!("x-access-token:{}", *token))))
 }
 
 /// Reads the file `commit`, to which the script writes the hash and the time in seconds since 1970.
+/// The container could have left a link, a FIFO or a huge file. Malformed parts become empty or 0.
 fn read_commit(work: &Path) -> Result<(String, i64), Error> {
     let failed = |error| Error::file("read the commit in", work, error);
-    let file = LayerMount::directory(work)?.open("commit", OFlags::RDONLY | OFlags::NONBLOCK);
-    let file = std::fs::File::from(file.map_err(|errno| failed(errno.into()))?);
+    let opened = LayerMount::directory(work)?.open("commit", OFlags::RDONLY | OFlags::NONBLOCK);
+    let file = std::fs::File::from(opened.map_err(|errno| failed(errno.into()))?);
     let mut text = String::new();
     file.take(100).read_to_string(&mut text).map_err(failed)?;
     let (commit, time) = text.trim().split_once(' ').unwrap_or_default();
@@ -155,6 +153,7 @@ fn read_commit(work: &Path) -> Result<(String, i64), Error> {
 }
 
 /// The path of a directory of the repository. Rejects symbolic links, which could lead out of it.
+/// The parser of the URL has rejected `..`.
 fn subdirectory(work: &Path, directory: &str) -> Result<PathBuf, Error> {
     let mut path = work.to_owned();
     let names = directory.split('/').filter(|name| !matches!(*name, "" | "."));

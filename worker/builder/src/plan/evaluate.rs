@@ -20,15 +20,15 @@ use types::similar::{proposal, similar};
 use super::names::{self, Resolved};
 use super::scope::{self, Scope};
 use crate::client::Position;
-use crate::platform::parse_platform;
+use crate::platform::{format_platform, parse_platform};
 use crate::remote::without_login;
-use crate::step::{CACHE_LABEL, HistoryText, ImageRequest, Operation, PlanOptions, Source, Step};
+use crate::step::{CACHE_LABEL, HistoryEntry, ImageRequest, Operation, PlanOptions, Source, Step};
 
 /// The value of `PATH` if the base image does not set it.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// Evaluates the stages that the target needs, each once.
-pub(super) struct Planner<'a> {
+pub(super) struct Evaluator<'a> {
     file: &'a Dockerfile,
     options: &'a PlanOptions,
     images: &'a BTreeMap<ImageRequest, ImageParts>,
@@ -39,13 +39,14 @@ pub(super) struct Planner<'a> {
     /// The evaluated stages, by their index in the file.
     stages: BTreeMap<usize, Rc<StageState>>,
     pub(super) steps: Vec<Step>,
-    /// Images that must be known, with the lines that need them.
-    pub(super) missing: Vec<(ImageRequest, Lines)>,
+    /// Images that the caller must fetch before it plans again, with the lines that need them.
+    pub(super) missing_images: Vec<(ImageRequest, Lines)>,
     pub(super) warnings: Vec<Warning>,
+    /// The size of the plan so far. Adding to it fails at a limit.
     usage: limits::Usage,
 }
 
-/// A stage after an instruction.
+/// The state of a stage between two instructions.
 #[derive(Clone, Debug)]
 pub(super) struct StageState {
     index: usize,
@@ -53,15 +54,15 @@ pub(super) struct StageState {
     pub(super) files: Source,
     pub(super) config: ImageConfig,
     pub(super) author: String,
-    pub(super) history: Vec<HistoryText>,
+    pub(super) history: Vec<HistoryEntry>,
     scope: Scope,
-    /// Whether the stage itself has a `CMD` instruction, not only its base.
+    /// Whether the stage itself has a `CMD`, which `ENTRYPOINT` keeps, unlike an inherited one.
     has_cmd: bool,
-    /// Whether this stage, or a stage that it is based on, has had a `WORKDIR` instruction.
+    /// Whether this or a base stage has had a `WORKDIR`. Without one, a relative one is warned of.
     has_work_dir: bool,
 }
 
-impl<'a> Planner<'a> {
+impl<'a> Evaluator<'a> {
     pub(super) fn new(
         file: &'a Dockerfile,
         options: &'a PlanOptions,
@@ -75,41 +76,40 @@ impl<'a> Planner<'a> {
             default_args: Scope::default(),
             stages: BTreeMap::new(),
             steps: Vec::new(),
-            missing: Vec::new(),
+            missing_images: Vec::new(),
             warnings: Vec::new(),
             usage: limits::Usage::default(),
         }
     }
 
-    /// Evaluates the `ARG` instructions before the first stage twice: without the values of the
-    /// user for `default_args`, and then with them for `global_args`.
+    /// Evaluates the `ARG` instructions before the first stage, without and with the user's values.
     pub(super) fn evaluate_global_args(&mut self) -> Result<(), Error> {
-        let predefined = scope::predefined(self.options, None);
-        for user_args in [&BTreeMap::new(), &self.options.args] {
-            let mut scope = Scope::default();
-            for at in &self.file.args {
-                let Instruction::Arg(definitions) = &at.value else { continue };
-                limits::check_variables(scope.count() + definitions.len(), at.lines)?;
-                for (name, default) in definitions {
-                    let value = match (user_args.get(name), default) {
-                        (Some(value), _) => Some(value.clone()),
-                        (None, Some(default)) => {
-                            let lookup = |name: &str| {
-                                scope.get(name).or_else(|| predefined.get(name)).cloned()
-                            };
-                            let expanded = Expander::new(self.file.escape, &lookup).word(default);
-                            Some(expanded.map_err(|problem| Error::new(at.lines, problem))?)
-                        }
-                        (None, None) => predefined.get(name).cloned(),
-                    };
-                    self.usage.add_text(value.as_ref().map_or(0, String::len), at.lines)?;
-                    scope.declare(name, value);
-                }
-            }
-            // The second pass moves the result of the first one to `default_args`.
-            self.default_args = std::mem::replace(&mut self.global_args, scope);
-        }
+        self.default_args = self.evaluate_args(&BTreeMap::new())?;
+        self.global_args = self.evaluate_args(&self.options.args)?;
         Ok(())
+    }
+
+    fn evaluate_args(&mut self, user_args: &BTreeMap<String, String>) -> Result<Scope, Error> {
+        let predefined = scope::predefined(self.options, None);
+        let mut scope = Scope::default();
+        for at in &self.file.args {
+            let Instruction::Arg(definitions) = &at.value else { continue };
+            limits::check_variables(scope.count() + definitions.len(), at.lines)?;
+            for (name, default) in definitions {
+                let value = match (user_args.get(name), default) {
+                    (Some(value), _) => Some(value.clone()),
+                    (None, Some(default)) => {
+                        let lookup = |name: &str| scope.get(name).or(predefined.get(name)).cloned();
+                        let expanded = Expander::new(self.file.escape, &lookup).word(default);
+                        Some(expanded.map_err(|problem| Error::new(at.lines, problem))?)
+                    }
+                    (None, None) => predefined.get(name).cloned(),
+                };
+                self.usage.add_text(value.as_ref().map_or(0, String::len), at.lines)?;
+                scope.declare(name, value);
+            }
+        }
+        Ok(scope)
     }
 
     /// Evaluates a stage after those that it needs. The `ONBUILD` triggers of its base come first.
@@ -122,8 +122,8 @@ impl<'a> Planner<'a> {
         let mut state = self.initial_state(index)?;
         let inherited = state.history.iter().map(|entry| entry.created_by.len());
         self.usage.add_text(inherited.sum(), stage.from.lines)?;
-        for trigger in std::mem::take(&mut state.config.on_build) {
-            let trigger = parse_trigger(&trigger, stage.from.lines)?;
+        for text in std::mem::take(&mut state.config.on_build) {
+            let trigger = parse_trigger(&text, stage.from.lines)?;
             self.apply_instruction(&mut state, &trigger)?;
         }
         for instruction in &stage.instructions {
@@ -140,13 +140,13 @@ impl<'a> Planner<'a> {
     /// The state of a stage before its first instruction.
     fn initial_state(&mut self, index: usize) -> Result<StageState, Error> {
         let from = &self.file.stages[index].from;
-        let name = self.expand_from_word(&from.value.base, from)?;
+        let base_name = self.expand_in_from(&from.value.base, from)?;
         self.check_default_base(from);
-        if name.is_empty() {
+        if base_name.is_empty() {
             let problem = format!("base name ({}) should not be blank", from.value.base);
             return Err(Error::new(from.lines, problem));
         }
-        let platform = match self.expand_from_word(&from.value.platform, from)?.as_str() {
+        let platform = match self.expand_in_from(&from.value.platform, from)?.as_str() {
             "" => self.options.platform.clone(),
             text => parse_platform(text).map_err(|problem| Error::new(from.lines, problem))?,
         };
@@ -161,27 +161,21 @@ impl<'a> Planner<'a> {
             has_cmd: false,
             has_work_dir: false,
         };
-        match names::base(self.file, self.options, index, &name) {
+        // The configuration of a base image or stage replaces this.
+        "/".clone_into(&mut state.config.working_dir);
+        match names::base(self.file, self.options, index, &base_name) {
             Resolved::Stage(base) => {
-                return Ok(StageState {
-                    index,
-                    has_cmd: false,
-                    ..StageState::clone(&*self.evaluate_stage(base)?)
-                });
+                let inherited = StageState::clone(&*self.evaluate_stage(base)?);
+                return Ok(StageState { index, has_cmd: false, ..inherited });
             }
-            Resolved::Scratch => "/".clone_into(&mut state.config.working_dir),
-            Resolved::Context(name) => {
-                "/".clone_into(&mut state.config.working_dir);
-                state.files = Source::Context(name);
-            }
-            Resolved::Url(url) => {
-                "/".clone_into(&mut state.config.working_dir);
-                state.files = self.remote_context(&url, from.lines)?;
-            }
+            Resolved::Scratch => {}
+            Resolved::Context(name) => state.files = Source::Context(name),
+            Resolved::Url(url) => state.files = self.remote_context(&url, from.lines)?,
             Resolved::Image(name) => {
                 let request = self.request_image(name, &platform, from.lines)?;
                 if let Some(parts) = self.images.get(&request) {
                     state.config = parts.config.clone();
+                    // This label describes the steps of the base image, not those of this build.
                     state.config.labels.remove(CACHE_LABEL);
                     state.author.clone_from(&parts.author);
                 }
@@ -198,7 +192,7 @@ impl<'a> Planner<'a> {
         Ok(state)
     }
 
-    /// Returns the request for an image, and adds it to `missing` unless the image is known.
+    /// Returns the request for an image, and adds it to `missing_images` unless the image is known.
     fn request_image(
         &mut self,
         name: String,
@@ -209,19 +203,16 @@ impl<'a> Planner<'a> {
             let message = format!("failed to parse stage name {name:?}: {problem}");
             return Err(Error::new(lines, message));
         }
-        let platform = crate::platform::format_platform(platform);
-        let request = ImageRequest { name, platform };
+        let request = ImageRequest { name, platform: format_platform(platform) };
         if !self.images.contains_key(&request) {
-            self.missing.push((request.clone(), lines));
+            self.missing_images.push((request.clone(), lines));
         }
         Ok(request)
     }
 
-    /// Expands a word of a `FROM` instruction.
-    fn expand_from_word<T>(&mut self, text: &str, from: &Located<T>) -> Result<String, Error> {
+    fn expand_in_from<T>(&mut self, text: &str, from: &Located<T>) -> Result<String, Error> {
         let predefined = scope::predefined(self.options, None);
-        let lookup =
-            |name: &str| self.global_args.get(name).or_else(|| predefined.get(name)).cloned();
+        let lookup = |name: &str| self.global_args.get(name).or(predefined.get(name)).cloned();
         let mut expander = Expander::new(self.file.escape, &lookup);
         let word = expander.word(text);
         for Unset(name) in expander.unset {
@@ -239,12 +230,10 @@ impl<'a> Planner<'a> {
     fn check_default_base(&mut self, from: &Located<dockerfile::From>) {
         let base = &from.value.base;
         let predefined = scope::predefined(self.options, None);
-        let lookup = |name: &str| {
-            let value = self.default_args.get(name);
-            value.or_else(|| predefined.get(name)).cloned()
-        };
-        let word = Expander::new(self.file.escape, &lookup).word(base);
-        if base.contains('$') && word.is_ok_and(|word| word.parse::<Reference>().is_err()) {
+        let lookup = |name: &str| self.default_args.get(name).or(predefined.get(name)).cloned();
+        let expanded = Expander::new(self.file.escape, &lookup).word(base);
+        let is_invalid = expanded.is_ok_and(|name| name.parse::<Reference>().is_err());
+        if base.contains('$') && is_invalid {
             let message =
                 format!("Default value for ARG {base} results in empty or invalid base image name");
             self.warn(Rule::InvalidDefaultArgInFrom, from, message);
@@ -269,16 +258,15 @@ impl<'a> Planner<'a> {
         let result = expansion(&mut expander);
         for Unset(name) in expander.unset {
             if self.warnings.len() < limits::WARNINGS_MAX && !state.scope.is_declared(&name) {
-                let known = similar(&name, state.scope.names());
-                let hint =
-                    known.map(|known| format!(" (did you mean ${known}?)")).unwrap_or_default();
+                let hint = similar(&name, state.scope.names())
+                    .map_or_else(String::new, |known| format!(" (did you mean ${known}?)"));
                 let message = format!("Usage of undefined variable '${name}'{hint}");
                 self.warn(Rule::UndefinedVar, at, message);
             }
         }
-        let result = result.map_err(|problem| Error::new(at.lines, problem))?;
-        self.usage.add_text(result.len(), at.lines)?;
-        Ok(result)
+        let text = result.map_err(|problem| Error::new(at.lines, problem))?;
+        self.usage.add_text(text.len(), at.lines)?;
+        Ok(text)
     }
 
     fn expand_word(
@@ -299,7 +287,7 @@ impl<'a> Planner<'a> {
         texts.iter().map(|text| self.expand_word(state, at, text)).collect()
     }
 
-    /// Adds a step to a stage, and its entry to the history.
+    /// Adds a step to a stage, and its entry to the history. Its title hides passwords in URLs.
     fn add_step(
         &mut self,
         state: &mut StageState,
@@ -320,25 +308,25 @@ impl<'a> Planner<'a> {
             stage: state.index,
             stage_name: name.unwrap_or_else(|| format!("stage-{}", state.index)),
         });
-        state.history.push(HistoryText { created_by, step: Some(index) });
+        state.history.push(HistoryEntry { created_by, step: Some(index) });
     }
 
     /// Completes the titles of the steps with their numbers, as in `[build 2/3] RUN make`.
-    pub(super) fn number_steps(&mut self) {
-        // Counts and numbers start at 1, because `FROM` is the first instruction and has no step.
-        let mut counts: BTreeMap<usize, usize> = BTreeMap::new();
+    pub(super) fn add_positions_to_titles(&mut self) {
+        // Totals and numbers start at 1, because `FROM` is the first instruction and has no step.
+        let mut totals: BTreeMap<usize, usize> = BTreeMap::new();
         let is_instruction = |step: &Step| !matches!(step.operation, Operation::Fetch(_));
         for step in self.steps.iter().filter(|step| is_instruction(step)) {
-            *counts.entry(step.stage).or_insert(1) += 1;
+            *totals.entry(step.stage).or_insert(1) += 1;
         }
-        let mut numbers: BTreeMap<usize, usize> = BTreeMap::new();
+        let mut last_numbers: BTreeMap<usize, usize> = BTreeMap::new();
         for step in self.steps.iter_mut().filter(|step| is_instruction(step)) {
-            let number = numbers.entry(step.stage).or_insert(1);
+            let number = last_numbers.entry(step.stage).or_insert(1);
             *number += 1;
             step.title.position = Some(Position {
                 stage: (self.file.stages.len() > 1).then(|| step.stage_name.clone()),
                 number: *number,
-                total: counts[&step.stage],
+                total: totals[&step.stage],
             });
         }
     }

@@ -11,12 +11,12 @@ use crate::step::{CopyStep, RunStep};
 const SUFFIX: &str = " # buildkit";
 
 /// The entry for `RUN`, with the number and values of its build arguments: `RUN |1 A=b make`.
-pub(super) fn run(step: &RunStep, arguments: &[String]) -> String {
-    let arguments = match arguments {
+pub(super) fn run(step: &RunStep, build_arguments: &[String]) -> String {
+    let prefix = match build_arguments {
         [] => String::new(),
         all => format!("|{} {} ", all.len(), all.join(" ")),
     };
-    format!("RUN {arguments}{}{SUFFIX}", step.args.join(" "))
+    format!("RUN {prefix}{}{SUFFIX}", step.args.join(" "))
 }
 
 /// The entry for `COPY` or `ADD`. `destination` is the path as the Dockerfile gives it, not the
@@ -34,13 +34,18 @@ pub(super) fn copy(keyword: &str, step: &CopyStep, destination: &str) -> String 
     for source in &step.sources {
         text.push_str(&format!(" {}", without_login(source)));
     }
-    for (name, _) in &step.documents {
-        text.push_str(&format!(" <<{name}"));
+    for (here_document, _) in &step.documents {
+        text.push_str(&format!(" <<{here_document}"));
     }
     format!("{text} {destination}{SUFFIX}")
 }
 
-/// An entry like `ENV a=b c=d`. A key without a value stands alone, as in `ARG a`.
+/// An entry like `ENV a=b c=d`.
+pub(super) fn assignments(keyword: &str, values: &[(String, String)]) -> String {
+    pairs(keyword, values.iter().map(|(name, value)| (name, Some(value.as_str()))))
+}
+
+/// Like [`assignments`], but a key without a value stands alone, as in `ARG a`.
 pub(super) fn pairs<'a>(
     keyword: &str,
     pairs: impl IntoIterator<Item = (&'a String, Option<&'a str>)>,
@@ -55,8 +60,7 @@ pub(super) fn pairs<'a>(
 
 /// An entry like `CMD ["a" "b"]`.
 pub(super) fn quoted(keyword: &str, words: &[String]) -> String {
-    let words: Vec<String> = words.iter().map(|word| go_quoted(word)).collect();
-    format!("{keyword} [{}]", words.join(" "))
+    list(keyword, &words.iter().map(|word| go_quoted(word)).collect::<Vec<_>>())
 }
 
 /// An entry like `VOLUME [/a /b]`.
@@ -64,6 +68,7 @@ pub(super) fn list(keyword: &str, words: &[String]) -> String {
     format!("{keyword} [{}]", words.join(" "))
 }
 
+/// The entry for `HEALTHCHECK`, as Go prints its struct with `%+v`.
 pub(super) fn healthcheck(check: &Healthcheck) -> String {
     format!(
         "HEALTHCHECK {{Test:[{}] Interval:{} Timeout:{} StartPeriod:{} StartInterval:{} Retries:{}}}",
@@ -78,14 +83,14 @@ pub(super) fn healthcheck(check: &Healthcheck) -> String {
 
 fn go_quoted(text: &str) -> String {
     let mut quoted = String::from('"');
-    for char in text.chars() {
-        match char {
-            '"' | '\\' => quoted.extend(['\\', char]),
+    for character in text.chars() {
+        match character {
+            '"' | '\\' => quoted.extend(['\\', character]),
             '\n' => quoted.push_str("\\n"),
             '\t' => quoted.push_str("\\t"),
             '\r' => quoted.push_str("\\r"),
-            char if char.is_control() => quoted.push_str(&format!("\\x{:02x}", u32::from(char))),
-            char => quoted.push(char),
+            _ if character.is_control() => quoted += &format!("\\x{:02x}", u32::from(character)),
+            _ => quoted.push(character),
         }
     }
     quoted + "\""
@@ -93,21 +98,19 @@ fn go_quoted(text: &str) -> String {
 
 /// Formats a duration as Go does: `5m0s`, `1.5s`.
 fn go_duration(duration: Duration) -> String {
-    let minutes = duration.as_secs() / 60;
-    let seconds = duration.as_secs() % 60;
-    let fraction = format!("{:09}", duration.subsec_nanos());
-    let fraction = match fraction.trim_end_matches('0') {
+    if duration.as_secs() == 0 && !duration.is_zero() {
+        let micros = duration.subsec_micros();
+        let (count, unit) =
+            if micros.is_multiple_of(1000) { (micros / 1000, "ms") } else { (micros, "µs") };
+        return format!("{count}{unit}");
+    }
+    let fraction = match format!("{:09}", duration.subsec_nanos()).trim_end_matches('0') {
         "" => String::new(),
         digits => format!(".{digits}"),
     };
-    match (minutes / 60, minutes % 60) {
-        (0, 0) if seconds == 0 && !fraction.is_empty() => {
-            let micros = duration.subsec_micros();
-            match micros % 1000 {
-                0 => format!("{}ms", micros / 1000),
-                _ => format!("{micros}µs"),
-            }
-        }
+    let seconds = duration.as_secs() % 60;
+    let total_minutes = duration.as_secs() / 60;
+    match (total_minutes / 60, total_minutes % 60) {
         (0, 0) => format!("{seconds}{fraction}s"),
         (0, minutes) => format!("{minutes}m{seconds}{fraction}s"),
         (hours, minutes) => format!("{hours}h{minutes}m{seconds}{fraction}s"),

@@ -1,6 +1,6 @@
 //! Finds what a name in a Dockerfile refers to.
 
-use dockerfile::Dockerfile;
+use dockerfile::{Dockerfile, Stage};
 
 use crate::step::{NamedContext, PlanOptions};
 
@@ -10,22 +10,17 @@ pub(super) enum Resolved {
     Context(String),
     /// A context that `--build-context` defines as a URL.
     Url(String),
+    /// A stage, by its index in the file.
     Stage(usize),
     Scratch,
     /// Anything else is the name of an image.
     Image(String),
 }
 
-/// Finds the base of a stage. Only earlier stages count.
-pub(super) fn base(file: &Dockerfile, options: &PlanOptions, stage: usize, name: &str) -> Resolved {
-    if let Some(context) = named_context(options, name) {
-        return context;
-    }
-    match earlier_stage(file, stage, name) {
-        Some(found) => Resolved::Stage(found),
-        None if name == "scratch" => Resolved::Scratch,
-        None => Resolved::Image(name.to_owned()),
-    }
+/// Finds the base of the stage with this index. Only earlier stages count.
+pub(super) fn base(file: &Dockerfile, options: &PlanOptions, index: usize, name: &str) -> Resolved {
+    let earlier_stage = || position_of(&file.stages[..index], name).map(Resolved::Stage);
+    named_context(options, name).or_else(earlier_stage).unwrap_or_else(|| scratch_or_image(name))
 }
 
 /// Resolves the `from` of a copy or mount: a name, a stage number, or empty for the main context.
@@ -35,7 +30,7 @@ pub(super) fn base(file: &Dockerfile, options: &PlanOptions, stage: usize, name:
 pub(super) fn source(
     file: &Dockerfile,
     options: &PlanOptions,
-    stage: usize,
+    index: usize,
     name: &str,
 ) -> Result<Resolved, String> {
     if name.is_empty() {
@@ -44,37 +39,36 @@ pub(super) fn source(
     if let Some(context) = named_context(options, name) {
         return Ok(context);
     }
-    if let Some(found) = earlier_stage(file, stage, name) {
+    if let Some(found) = position_of(&file.stages[..index], name) {
         return Ok(Resolved::Stage(found));
     }
     if let Ok(number) = name.parse::<usize>() {
-        return if number < stage {
+        return if number < index {
             Ok(Resolved::Stage(number))
         } else {
             Err(format!("invalid stage {number}: it must be an earlier one"))
         };
     }
-    let written_name = &file.stages[stage].from.value.written_name;
-    let mut later = file.stages[stage..].iter();
-    if later.any(|later| later.from.value.name.as_deref() == Some(&name.to_lowercase())) {
-        let current = match written_name.as_str() {
-            "" => format!("stage-{stage}"),
+    if position_of(&file.stages[index..], name).is_some() {
+        let current = match file.stages[index].from.value.written_name.as_str() {
+            "" => format!("stage-{index}"),
             written => written.to_owned(),
         };
         return Err(format!(
             "cannot copy from stage {name:?}, it needs to be defined before current stage {current:?}"
         ));
     }
-    Ok(match name {
-        "scratch" => Resolved::Scratch,
-        name => Resolved::Image(name.to_owned()),
-    })
+    Ok(scratch_or_image(name))
 }
 
-fn earlier_stage(file: &Dockerfile, stage: usize, name: &str) -> Option<usize> {
+fn scratch_or_image(name: &str) -> Resolved {
+    if name == "scratch" { Resolved::Scratch } else { Resolved::Image(name.to_owned()) }
+}
+
+/// The position of the last stage with this name. The parser stores names in lower case.
+fn position_of(stages: &[Stage], name: &str) -> Option<usize> {
     let name = name.to_lowercase();
-    let mut stages = file.stages[..stage].iter();
-    stages.rposition(|stage| stage.from.value.name.as_deref() == Some(&name))
+    stages.iter().rposition(|stage| stage.from.value.name.as_deref() == Some(&name))
 }
 
 fn named_context(options: &PlanOptions, name: &str) -> Option<Resolved> {

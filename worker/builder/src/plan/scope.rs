@@ -43,37 +43,35 @@ impl Scope {
         self.declared.iter().any(|declared| declared == name)
     }
 
-    /// Number of values or of declarations, whichever is greater.
+    /// Number of values or of declarations, whichever is greater, because one limit bounds both.
     pub(super) fn count(&self) -> usize {
         self.order.len().max(self.declared.len())
     }
 
-    /// Size of all names and values.
+    /// Size of all names and values, for the limit on the size of a plan.
     pub(super) fn bytes(&self) -> usize {
         let values = self.values.iter().map(|(name, value)| name.len() + value.len());
         values.chain(self.declared.iter().map(String::len)).sum()
     }
 
-    /// Names of all variables, to suggest one for a misspelled name.
+    /// Names of the variables with a value, to suggest one for a misspelled name.
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         self.order.iter().map(String::as_str)
     }
 
-    /// The environment of a program.
+    /// The environment of a `RUN` step, as `NAME=VALUE`.
     pub(super) fn env(&self) -> Vec<String> {
-        let names = self.order.iter();
-        names.map(|name| format!("{name}={}", self.values[name])).collect()
+        self.order.iter().map(|name| format!("{name}={}", self.values[name])).collect()
     }
 
     /// `NAME=VALUE` for each `ARG`, as the image history shows it.
     pub(super) fn arguments(&self) -> Vec<String> {
-        let value = |name: &String| self.values.get(name).map_or("", |value| redacted(name, value));
-        let names = self.declared.iter();
-        names.map(|name| format!("{name}={}", value(name))).collect()
+        let shown = |name: &String| self.values.get(name).map_or("", |value| redacted(name, value));
+        self.declared.iter().map(|name| format!("{name}={}", shown(name))).collect()
     }
 
     /// Proxy variables from `args`, in lower and upper case, except those that the stage sets.
-    pub(super) fn proxies(&self, args: &BTreeMap<String, String>) -> Vec<String> {
+    pub(super) fn proxy_env(&self, args: &BTreeMap<String, String>) -> Vec<String> {
         let mut proxies = Vec::new();
         for name in PROXIES {
             let upper = name.to_uppercase();
@@ -93,17 +91,16 @@ pub(super) fn redacted<'a>(name: &str, value: &'a str) -> &'a str {
     if dockerfile::is_sensitive(name) && !value.is_empty() { "****" } else { value }
 }
 
-/// The proxy settings of the user as variables.
-pub(crate) fn proxies(args: &BTreeMap<String, String>) -> Vec<String> {
-    Scope::default().proxies(args)
+/// The user's proxy variables, such as `HTTP_PROXY`, for git, which runs outside of any stage.
+pub(crate) fn proxy_env(args: &BTreeMap<String, String>) -> Vec<String> {
+    Scope::default().proxy_env(args)
 }
 
 /// The predefined arguments, such as `TARGETARCH`. A stage only sees those that it declares.
 pub(super) fn predefined(options: &PlanOptions, stage: Option<&str>) -> BTreeMap<String, String> {
-    let stage = stage.unwrap_or_default().to_owned();
-    let mut values = BTreeMap::from([("TARGETSTAGE".to_owned(), stage)]);
-    let all = [("TARGET", &options.platform), ("BUILD", &options.own_platform)];
-    for (prefix, platform) in all {
+    let stage_name = stage.unwrap_or_default().to_owned();
+    let mut values = BTreeMap::from([("TARGETSTAGE".to_owned(), stage_name)]);
+    for (prefix, platform) in [("TARGET", &options.platform), ("BUILD", &options.own_platform)] {
         let parts = [
             ("PLATFORM", format_platform(platform)),
             ("OS", platform.os.clone()),

@@ -1,4 +1,4 @@
-//! Sockets through which programs use the SSH agents of the user, whose keys never reach the node.
+//! Sockets for `RUN --mount=type=ssh` to the user's SSH agents, whose keys never reach the node.
 
 use std::convert::Infallible;
 use std::fs::{File, Permissions};
@@ -25,6 +25,7 @@ pub(super) struct AgentSocket {
     /// The name of the SSH agent in `--ssh`.
     id: String,
     listener: UnixListener,
+    /// Path on the node.
     pub(super) path: PathBuf,
     /// Path in the container.
     pub(super) target: String,
@@ -36,23 +37,24 @@ impl AgentSocket {
         directory: &Path,
         number: usize,
         mount: &StepMount,
-        userns_remap: Option<IdRange>,
+        id_range: Option<IdRange>,
     ) -> Result<Self, Error> {
         let name = format!("ssh_agent.{number}");
         let path = directory.join(&name);
         let failed = |error| Error::file("create the socket", &path, error);
-        // The address of a Unix socket is limited to 108 bytes, which the full path can exceed.
+        // The full path can exceed the 108 bytes of a socket address, so it uses a descriptor.
         let parent = File::open(directory).map_err(failed)?;
         let address = format!("/proc/self/fd/{}/{name}", parent.as_raw_fd());
         let listener = UnixListener::bind(address).map_err(failed)?;
-        let uid = host_id(userns_remap, mount.uid)?;
-        let gid = host_id(userns_remap, mount.gid)?;
+        let uid = host_id(id_range, mount.uid)?;
+        let gid = host_id(id_range, mount.gid)?;
         std::os::unix::fs::chown(&path, Some(uid), Some(gid)).map_err(failed)?;
         let mode = Permissions::from_mode(mount.mode.unwrap_or(SOCKET_MODE));
         std::fs::set_permissions(&path, mode).map_err(failed)?;
         Ok(Self {
             id: mount.id.clone(),
             target: match mount.target.as_str() {
+                // This default is that of BuildKit.
                 "" => format!("/run/buildkit/{name}"),
                 target => target.to_owned(),
             },
@@ -61,13 +63,14 @@ impl AgentSocket {
         })
     }
 
+    /// Forwards connections until accepting one fails.
     async fn serve(&self, client: &dyn Client) {
         let mut connections = FuturesUnordered::new();
         loop {
             tokio::select! {
                 accepted = self.listener.accept(), if connections.len() < CONNECTIONS_MAX => {
-                    let Ok((program, _)) = accepted else { return };
-                    connections.push(client.forward_agent(&self.id, program));
+                    let Ok((connection, _)) = accepted else { return };
+                    connections.push(client.forward_agent(&self.id, connection));
                 }
                 Some(()) = connections.next() => {}
             }
@@ -75,8 +78,8 @@ impl AgentSocket {
     }
 }
 
-/// Forwards connections on the sockets to the client's SSH agents, until the future is dropped.
-pub(super) async fn serve(sockets: &[AgentSocket], client: &dyn Client) -> Infallible {
+/// Serves all sockets. It never returns, even if they fail, because only the program ends its step.
+pub(super) async fn serve_all(sockets: &[AgentSocket], client: &dyn Client) -> Infallible {
     join_all(sockets.iter().map(|socket| socket.serve(client))).await;
     std::future::pending().await
 }

@@ -61,12 +61,12 @@ impl CacheMounts {
         let mut locks = Vec::new();
         for (path, is_exclusive) in exclusive_by_path {
             let lock = self.lock_of(path);
-            let lock: CacheLock = if is_exclusive {
+            let guard: CacheLock = if is_exclusive {
                 Box::new(lock.write_owned().await)
             } else {
                 Box::new(lock.read_owned().await)
             };
-            locks.push(lock);
+            locks.push(guard);
         }
         locks
     }

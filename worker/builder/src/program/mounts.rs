@@ -1,5 +1,7 @@
-//! Mounts that only the program of a step sees: other stages, caches, secrets and SSH agents.
+//! Mounts that only the program of a step sees: other stages, caches, secrets and SSH agents. It
+//! also creates the directories for all overlays of a build.
 
+use std::fs::{DirBuilder, Permissions};
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
@@ -17,7 +19,6 @@ use crate::step::StepMount;
 
 /// Mode of a secret whose mount specifies none.
 const SECRET_MODE: u32 = 0o400;
-/// Mode of a script from a here-document.
 const SCRIPT_MODE: u32 = 0o755;
 
 pub(crate) struct Mounts {
@@ -28,12 +29,13 @@ pub(crate) struct Mounts {
     pub(crate) tmpfs: Vec<StepMount>,
     pub(crate) secrets: Vec<(StepMount, Zeroizing<Vec<u8>>)>,
     pub(super) agents: Vec<AgentSocket>,
-    /// Paths of the node that are bind-mounted read-only at the same place.
+    /// Paths of the node, such as `/usr` for git, that are mounted read-only at the same place.
     pub(crate) node_paths: Vec<&'static str>,
     /// The path and the text of a script from a here-document.
     pub(crate) script: Option<(String, String)>,
-    /// Locks of the caches that the step uses.
+    /// Locks of the caches that the step uses, which are only held until its end.
     pub(crate) locks: Vec<CacheLock>,
+    /// A directory for files that are thrown away.
     scratch: RemoveOnDrop,
 }
 
@@ -45,7 +47,6 @@ pub(super) struct SpecMounts {
 }
 
 impl Mounts {
-    /// `scratch` is a directory for files that are thrown away.
     pub(crate) fn new(scratch: RemoveOnDrop) -> Self {
         Self {
             binds: Vec::new(),
@@ -64,9 +65,8 @@ impl Mounts {
         self.scratch.path()
     }
 
-    /// Converts the mounts for the runtime. Secrets are only in memory.
+    /// Converts the mounts for the runtime, and creates their files. Secrets are only in memory.
     pub(super) fn open(&self, runtime: &Runtime) -> Result<(ContainerSecrets, SpecMounts), Error> {
-        let mut secrets = ContainerSecrets::default();
         let mut spec = SpecMounts::default();
         let volume = |mount: &StepMount, data| VolumeMount {
             target: mount.target.clone(),
@@ -75,12 +75,13 @@ impl Mounts {
             readonly: mount.is_read_only,
             copy: false,
         };
-        for (number, (mount, layers)) in self.binds.iter().enumerate() {
+        for (index, (mount, layers)) in self.binds.iter().enumerate() {
             if mount.is_read_only {
                 spec.volumes.push(volume(mount, VolumeData::Image(layers.clone())));
                 continue;
             }
-            let scratch = self.scratch().join(number.to_string());
+            // A writable bind mount gets an overlay, whose changes are thrown away.
+            let scratch = self.scratch().join(index.to_string());
             make_overlay_directories(&scratch)?;
             let layers = layers.clone();
             spec.volumes.push(volume(mount, VolumeData::Overlay { layers, scratch }));
@@ -102,12 +103,12 @@ impl Mounts {
         let agents = self.agents.iter().map(|agent| bind_mount(agent.path.clone(), &agent.target));
         let node_paths = self.node_paths.iter().map(|path| bind_mount(path.into(), path));
         spec.mounts.extend(agents.chain(node_paths));
-        self.add_secrets(runtime, &mut secrets)?;
-        Ok((secrets, spec))
+        Ok((self.container_secrets(runtime)?, spec))
     }
 
-    /// Adds each secret as a variable if its mount has `env`, and as a file if it has a `target`.
-    fn add_secrets(&self, runtime: &Runtime, secrets: &mut ContainerSecrets) -> Result<(), Error> {
+    /// Makes each secret a variable if its mount has `env`, and a file if it has a `target`.
+    fn container_secrets(&self, runtime: &Runtime) -> Result<ContainerSecrets, Error> {
+        let mut secrets = ContainerSecrets::default();
         let mut files = Vec::new();
         let mut targets = Vec::new();
         for (mount, value) in &self.secrets {
@@ -119,6 +120,7 @@ impl Mounts {
                 secrets.env.push(Zeroizing::new(variable));
             }
             if !mount.target.is_empty() {
+                // The files share one file system, in which they are numbered.
                 let path = files.len().to_string();
                 targets.push((path.clone(), mount.target.clone()));
                 let mode = mount.mode.unwrap_or(SECRET_MODE);
@@ -132,20 +134,18 @@ impl Mounts {
                 target: MountTarget::Files(targets),
             });
         }
-        Ok(())
+        Ok(secrets)
     }
 
     fn write_script(&self, text: &str) -> Result<PathBuf, Error> {
         let path = self.scratch().join("script");
-        let written = std::fs::write(&path, text).and_then(|()| {
-            let mode = std::fs::Permissions::from_mode(SCRIPT_MODE);
-            std::fs::set_permissions(&path, mode)
-        });
-        written.map_err(|error| Error::file("write", &path, error))?;
+        std::fs::write(&path, text)
+            .and_then(|()| std::fs::set_permissions(&path, Permissions::from_mode(SCRIPT_MODE)))
+            .map_err(|error| Error::file("write", &path, error))?;
         Ok(path)
     }
 
-    /// Paths that the runtime creates for the mounts.
+    /// The mount points of `--mount`. That of a secret which is only a variable is empty.
     pub(crate) fn targets(&self) -> impl Iterator<Item = &str> {
         let binds = self.binds.iter().map(|(mount, _)| mount);
         let directories = self.directories.iter().map(|(mount, _)| mount);
@@ -171,15 +171,14 @@ fn bind_mount(path: PathBuf, target: &str) -> RuntimeMount {
     }
 }
 
-/// Creates the upper directory, work directory and mount point of an overlay.
+/// Creates the upper directory, work directory and mount point of an overlay. The first becomes the
+/// root that all users see. The modes are set again, because the umask has reduced them.
 pub(crate) fn make_overlay_directories(directory: &Path) -> Result<(), Error> {
     for (name, mode) in [("upper", 0o755), ("work", 0o700), ("rootfs", 0o700)] {
         let path = directory.join(name);
-        let mut builder = std::fs::DirBuilder::new();
-        let created = builder.recursive(true).mode(mode).create(&path);
-        let mode = std::fs::Permissions::from_mode(mode);
-        let created = created.and_then(|()| std::fs::set_permissions(&path, mode));
-        created.map_err(|error| Error::file("create", &path, error))?;
+        let failed = |error| Error::file("create", &path, error);
+        DirBuilder::new().recursive(true).mode(mode).create(&path).map_err(failed)?;
+        std::fs::set_permissions(&path, Permissions::from_mode(mode)).map_err(failed)?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Owners of the files that a program in a user namespace has written.
+//! Restores the owners that files had inside a user namespace, after a program has written them.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,17 +17,18 @@ const CAPABILITY: &str = "security.capability";
 /// appends the ID of that namespace's root, and is only valid there.
 const CAPABILITY_BYTES: usize = 20;
 
-/// Maps the owners of all files from host IDs back to container IDs, which images store.
+/// Maps the owners of all files from the host IDs `ids` back to container IDs, which images store.
 pub(super) fn restore(layer: &Path, ids: Ids) -> io::Result<()> {
     let root = Node::at(rustix::fs::CWD, layer)?;
     let descriptors = Descriptors::open()?;
     restore_file(&root, ids, &descriptors)?;
     let mut seen_inodes = BTreeSet::new();
-    walk(&root.into(), &mut |_, node| {
-        let stat = node.stat();
+    walk(&root.into(), &mut |_path, file| {
+        let stat = file.stat();
         // A file with hard links is mapped only once: a second time would make root its owner.
-        if node.is_directory() || stat.st_nlink < 2 || seen_inodes.insert(stat.st_ino) {
-            restore_file(&*node.node()?, ids, &descriptors)?;
+        let has_one_name = file.is_directory() || stat.st_nlink < 2;
+        if has_one_name || seen_inodes.insert(stat.st_ino) {
+            restore_file(file.open_node()?.as_ref(), ids, &descriptors)?;
         }
         Ok(Next::Enter)
     })
@@ -35,7 +36,7 @@ pub(super) fn restore(layer: &Path, ids: Ids) -> io::Result<()> {
 
 fn restore_file(node: &Node, ids: Ids, descriptors: &Descriptors) -> io::Result<()> {
     let stat = node.stat();
-    // IDs outside of the range become root: the host's root owns the markers of deleted files.
+    // IDs outside of the range become root: the host's root owns the whiteouts of overlayfs.
     let unmap = |id: u32| id.checked_sub(ids.first).filter(|id| *id < ids.count).unwrap_or(0);
     let uid = Uid::from_raw(unmap(stat.st_uid));
     let gid = Gid::from_raw(unmap(stat.st_gid));
@@ -45,6 +46,7 @@ fn restore_file(node: &Node, ids: Ids, descriptors: &Descriptors) -> io::Result<
     }
     // `chown` clears capabilities and the setuid and setgid bits, so they are set again.
     let file = node.open_file(descriptors)?;
+    // The buffer also has room for revision 3. Any error counts as a missing attribute.
     let mut capability = [0; 2 * CAPABILITY_BYTES];
     let has_capability = fgetxattr(&file, CAPABILITY, &mut capability).is_ok();
     change_owner()?;

@@ -19,7 +19,7 @@ const HOSTNAME: &str = "buildkitsandbox";
 /// If the node has no memory left, the kernel kills a build before a service.
 const OOM_SCORE_ADJ: i32 = 800;
 
-/// The specification of the container. The caller adds layers, mounts and `/etc/hosts` entries.
+/// Specifies a container whose changes become a layer. The caller adds layers, mounts and hosts.
 pub(super) fn spec(step: &RunStep, request: &BuildRequest) -> Result<RuntimeSpec, Error> {
     let hostname = request.args.get("BUILDKIT_SANDBOX_HOSTNAME");
     let mut spec = RuntimeSpec {
@@ -47,7 +47,8 @@ pub(super) fn spec(step: &RunStep, request: &BuildRequest) -> Result<RuntimeSpec
     Ok(spec)
 }
 
-/// The `--add-host` entries. `gateway` is the address of the node on the program's own network.
+/// The `--add-host` entries. `gateway` is the node's address on the container's own network. In the
+/// network of the host, the node is the loopback address.
 pub(super) fn hosts(step: &RunStep, gateway: Option<IpAddr>) -> Result<Vec<HostEntry>, Error> {
     let loopback = (step.network == Network::Host).then_some(Ipv4Addr::LOCALHOST.into());
     let mut entries = vec![];
@@ -55,7 +56,7 @@ pub(super) fn hosts(step: &RunStep, gateway: Option<IpAddr>) -> Result<Vec<HostE
         let alias = parse_host(text)?;
         let address = match alias.address {
             HostAddress::Ip(address) => Some(address),
-            // If the program has no route to the node, `host-gateway` adds no entry.
+            // If the container has no route to the node, `host-gateway` adds no entry.
             HostAddress::HostGateway => gateway.or(loopback),
         };
         let names = vec![alias.name];
@@ -65,7 +66,7 @@ pub(super) fn hosts(step: &RunStep, gateway: Option<IpAddr>) -> Result<Vec<HostE
 }
 
 /// Rejects invalid settings before the first step runs.
-pub(crate) fn check(request: &BuildRequest) -> Result<(), Error> {
+pub(crate) fn check_hosts_and_ulimits(request: &BuildRequest) -> Result<(), Error> {
     request.hosts.iter().try_for_each(|text| parse_host(text).map(drop))?;
     request.ulimits.iter().try_for_each(|limit| rlimit(limit).map(drop))
 }
@@ -79,21 +80,22 @@ fn remove_protection(spec: &mut RuntimeSpec) {
     spec.writable_sys = true;
     spec.masked_paths.clear();
     spec.readonly_paths.clear();
-    let all = |kind| DeviceRule { kind, major: None, minor: None, access: Cow::Borrowed("rwm") };
-    spec.resources.devices = [DeviceKind::Character, DeviceKind::Block].map(all).to_vec();
+    let any = |kind| DeviceRule { kind, major: None, minor: None, access: Cow::Borrowed("rwm") };
+    spec.resources.devices = [DeviceKind::Character, DeviceKind::Block].map(any).to_vec();
 }
 
 fn parse_host(text: &str) -> Result<HostAlias, Error> {
-    let entry = text.split_once([':', '=']).and_then(|(name, address)| {
+    let alias = text.split_once([':', '=']).and_then(|(name, address)| {
         let address: HostAddress = address.trim_matches(['[', ']']).parse().ok()?;
-        let is_name = !name.is_empty() && name.chars().all(|char| char.is_ascii_graphic());
+        let is_name = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_graphic());
         is_name.then(|| HostAlias { address, name: name.to_owned() })
     });
-    entry.ok_or_else(|| {
+    alias.ok_or_else(|| {
         Error::Refused(format!("invalid host {text:?}: use NAME:IP or NAME:host-gateway"))
     })
 }
 
+/// Converts a limit. Rejects unknown names and invalid values.
 fn rlimit(limit: &Ulimit) -> Result<Rlimit, Error> {
     let name = limit.name.to_string();
     let invalid = |problem: String| Error::Refused(format!("invalid ulimit {name:?}: {problem}"));

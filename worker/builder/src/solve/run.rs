@@ -1,4 +1,4 @@
-//! Steps with a program: their mounts, their layer, and the shell after a failure.
+//! `RUN` steps: their mounts, their layer, and the shell after a failure.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -25,23 +25,24 @@ pub(super) struct Failed {
 }
 
 impl Solver<'_> {
-    /// Runs a `RUN` step on top of `layers`, and returns its layer. `number` labels its output.
+    /// Runs a `RUN` step on top of `layers`, and returns its layer, without the mount points.
     pub(super) async fn run_program(
         &self,
         step: &RunStep,
         mut layers: Vec<LayerPin>,
         source_files: Vec<Files>,
-        number: u32,
+        step_number: u32,
     ) -> Result<LayerPin, Error> {
         let base = Files::Layers(layers.clone());
         let program = self.prepare_program(step, &base, &source_files).await?;
         let cleanup = self.cleanup().with_mounts(program.mounts.targets());
-        let mut ended = program.run(self.job, number).await?;
+        let mut ended = program.run(self.job, step_number).await?;
         // The layer of a failed program is only stored if the user wants a shell in it.
-        let failure = match ended.failure.take() {
-            Some(error) if self.job.request.shell.is_none() => return Err(error),
-            failure => failure,
-        };
+        if self.job.request.shell.is_none()
+            && let Some(error) = ended.failure.take()
+        {
+            return Err(error);
+        }
         let resources = Arc::clone(self.job.resources);
         let added = blocking(move || {
             ended.restore_owners()?;
@@ -50,9 +51,10 @@ impl Solver<'_> {
             // `ended` is returned, because its drop spawns the async removal of the container.
             Ok::<_, Error>((layer, ended))
         });
-        let (layer, _ended) = added.await?;
-        let Some(error) = failure else { return Ok(layer) };
+        let (layer, ended) = added.await?;
+        let Some(error) = ended.failure else { return Ok(layer) };
         layers.push(layer);
+        // Only the first of several failures gets the shell.
         self.failed.get_or_init(|| Failed {
             step: step.clone(),
             files: Files::Layers(layers),
@@ -62,7 +64,7 @@ impl Solver<'_> {
     }
 
     /// Gives the user a shell with the files, variables and mounts of the program that has failed.
-    pub(super) async fn open_shell(&self) {
+    pub(super) async fn open_requested_shell(&self) {
         let (Some(failed), Some(options)) = (self.failed.get(), self.job.request.shell) else {
             return;
         };
@@ -86,13 +88,12 @@ impl Solver<'_> {
         let mut mounts = Mounts::new(resources.temp_dir()?);
         mounts.script.clone_from(&step.script);
         mounts.locks = resources.cache_mounts.lock(&step.mounts).await;
-        let mut source_files = source_files.iter();
+        let mut remaining_sources = source_files.iter();
         for mount in &step.mounts {
-            let files = if mount.from.is_some() { source_files.next() } else { None };
+            let files = if mount.from.is_some() { remaining_sources.next() } else { None };
+            let needs_copy = !mount.is_read_only && resources.programs.has_user_namespace();
             match (mount.kind, files) {
-                (MountKind::Bind, Some(files))
-                    if !mount.is_read_only && resources.programs.has_user_namespace() =>
-                {
+                (MountKind::Bind, Some(files)) if needs_copy => {
                     self.add_copy(&mut mounts, mount, files).await?;
                 }
                 (MountKind::Bind, Some(files)) => {
@@ -100,7 +101,7 @@ impl Solver<'_> {
                 }
                 (MountKind::Cache, files) => self.add_cache(&mut mounts, mount, files).await?,
                 (MountKind::Tmpfs, _) => mounts.tmpfs.push(mount.clone()),
-                (MountKind::Ssh, _) => mounts.add_agent(self.job, mount).await?,
+                (MountKind::Ssh, _) => mounts.add_ssh_agent(self.job, mount).await?,
                 // The plan gives every bind mount a source.
                 (MountKind::Bind, None) => {}
                 (MountKind::Secret, _) => match self.job.secret(&mount.id).await? {
@@ -126,6 +127,7 @@ impl Solver<'_> {
         let files = files.cloned();
         let mut mount = mount.clone();
         let created = blocking(move || {
+            // The path only selects the first files. The mount then shows the whole cache.
             let source = std::mem::take(&mut mount.path);
             let fill = |directory: &Path| {
                 let Some(files) = &files else { return Ok(()) };
@@ -148,15 +150,17 @@ impl Solver<'_> {
         mount: &StepMount,
         files: &Files,
     ) -> Result<(), Error> {
+        // The copy can be a single file, so it needs a name inside the mounted directory.
         const NAME: &str = "copy";
         let resources = Arc::clone(self.job.resources);
         let files = files.clone();
         let directory = mounts.scratch().join(format!("{NAME}-{}", mounts.directories.len()));
-        let step =
+        let copy_step =
             CopyStep { destination: format!("/{NAME}"), ..CopyStep::content_of(&mount.path) };
         let copied = blocking(move || {
-            std::fs::create_dir(&directory).map_err(|e| Error::file("create", &directory, e))?;
-            copy::copy(&step, &files.open(&resources)?, &LayerMount::directory(&directory)?)?;
+            std::fs::create_dir(&directory)
+                .map_err(|error| Error::file("create", &directory, error))?;
+            copy::copy(&copy_step, &files.open(&resources)?, &LayerMount::directory(&directory)?)?;
             Ok::<_, Error>(directory)
         });
         let mount = StepMount { path: NAME.to_owned(), ..mount.clone() };

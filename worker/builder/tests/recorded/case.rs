@@ -1,4 +1,5 @@
 //! Replays a build of `tests/builds`, and compares it with BuildKit's result in `expected.json`.
+//! That has its `exit` code, `output`, `files`, `layers`, `history`, and a `second` build's steps.
 //!
 //! Optional files of a case: `args` has flags of `docker build`, one word per line, and `env` the
 //! variables for them. The script `setup` prepares the context. The script `again` changes it for a
@@ -12,11 +13,11 @@ use dockerfile::Ignore;
 use serde_json::{Value, json};
 use swarm_builder::{BuildRequest, Built, Error, NamedContext, StepState};
 
-use crate::client::CaseClient;
+use crate::client::{CaseClient, MAIN_CONTEXT};
 use crate::differences::is_intended;
 use crate::{BASE_LAYERS, Node, files};
 
-/// Files that describe the case and are not in its context.
+/// Files that describe the case and are not in its context. Most are optional.
 const OWN_FILES: [&str; 6] = ["args", "args2", "again", "env", "setup", "expected.json"];
 
 pub(crate) struct Case {
@@ -35,10 +36,11 @@ impl Case {
         }
     }
 
-    /// Runs the builds of the case, and returns how the last one differs from the recording.
+    /// Builds the case on the test's builder, and returns how the last build differs from the
+    /// recording, except for the intended differences that `differences` lists.
     pub(crate) async fn run(&self, node: &Node) -> Vec<String> {
-        let context = tempfile::tempdir().unwrap();
-        let context = context.path().join(&self.name);
+        let temp_dir = tempfile::tempdir().unwrap();
+        let context = temp_dir.path().join(&self.name);
         let copied = Command::new("cp").arg("-r").arg(&self.directory).arg(&context).status();
         assert!(copied.unwrap().success());
         for file in OWN_FILES {
@@ -53,33 +55,37 @@ impl Case {
             (client, built) = self.build(node, &context, args).await;
         }
         let mut problems = Vec::new();
-        let mut check = |part: &str, found: Vec<String>| {
+        let mut record = |part: &str, differences: Vec<String>| {
             if is_intended(&self.name, part) {
-                if found.is_empty() {
+                if differences.is_empty() {
                     problems.push(format!("{part}: the intended difference does not occur"));
                 }
             } else {
-                problems.extend(found.into_iter().map(|problem| format!("{part}: {problem}")));
+                problems.extend(differences.into_iter().map(|text| format!("{part}: {text}")));
             }
         };
-        check("warnings", self.compare_warnings(&client));
-        check("steps", self.compare_steps(&client));
-        let expects_success = self.expected["exit"] == json!(0) || self.is_check();
+        record("warnings", self.compare_warnings(&client));
+        record("steps", self.compare_steps(&client));
+        let expects_success = self.has_succeeded() || self.is_check();
         match (&built, expects_success) {
             (Ok(built), true) => {
                 if let Some(image) = built.image {
-                    check("files", self.compare_files(node, image));
-                    check("config", self.compare_config(node, image));
+                    record("files", self.compare_files(node, image));
+                    record("config", self.compare_config(node, image));
                 }
             }
-            (Err(error), false) => check("error", self.compare_error(error)),
-            (Ok(_), false) => check("error", vec!["the build succeeds".to_owned()]),
+            (Err(error), false) => record("error", self.compare_error(error)),
+            (Ok(_), false) => record("error", vec!["the build succeeds".to_owned()]),
             (Err(error), true) => {
                 let output = String::from_utf8_lossy(&client.output.lock()).into_owned();
-                check("error", vec![format!("{} {output}", failure::chain(error))]);
+                record("error", vec![format!("{} {output}", failure::chain(error))]);
             }
         }
         problems
+    }
+
+    fn has_succeeded(&self) -> bool {
+        self.expected["exit"] == json!(0)
     }
 
     /// Whether the case uses `--check`, for which the printed output was recorded.
@@ -106,15 +112,13 @@ impl Case {
         context: &Path,
         args_file: &str,
     ) -> (CaseClient, Result<Built, Error>) {
-        let env: BTreeMap<String, String> = self
-            .read_lines("env")
-            .iter()
-            .filter_map(|line| line.split_once('=').map(|(k, v)| (k.to_owned(), v.to_owned())))
-            .collect();
+        let env_lines = self.read_lines("env");
+        let env: BTreeMap<_, _> =
+            env_lines.iter().filter_map(|line| line.split_once('=')).collect();
         let mut request = BuildRequest::default();
         let mut client = CaseClient::default();
-        client.contexts.insert(String::new(), context.to_owned());
-        let mut file = "Dockerfile".to_owned();
+        client.contexts.insert(MAIN_CONTEXT.to_owned(), context.to_owned());
+        let mut dockerfile = "Dockerfile".to_owned();
         let lines = self.read_lines(args_file);
         let mut args = lines.iter();
         while let Some(flag) = args.next() {
@@ -125,44 +129,42 @@ impl Case {
                     let value = args.next().unwrap();
                     let (name, rest) = value.split_once('=').unwrap_or((value, ""));
                     match flag {
-                        "-f" => file.clone_from(value),
+                        "-f" => dockerfile.clone_from(value),
                         "--target" => request.target.clone_from(value),
                         "--platform" => {
                             request.platform = Some(swarm_builder::parse_platform(value).unwrap());
                         }
+                        "--build-arg" if value.contains('=') => {
+                            request.args.insert(name.to_owned(), rest.to_owned());
+                        }
                         "--build-arg" => {
-                            let setting = if value.contains('=') {
-                                Some(rest.to_owned())
-                            } else {
-                                env.get(name).cloned()
-                            };
-                            request.args.extend(setting.map(|text| (name.to_owned(), text)));
+                            let from_env = env.get(name).copied().map(str::to_owned);
+                            request.args.extend(from_env.map(|text| (name.to_owned(), text)));
                         }
                         "--build-context" => {
-                            let context = match rest.strip_prefix("docker-image://") {
+                            let named = match rest.strip_prefix("docker-image://") {
                                 Some(image) => NamedContext::Image(image.to_owned()),
                                 None => NamedContext::Files,
                             };
-                            request.contexts.insert(name.to_owned(), context);
+                            request.contexts.insert(name.to_owned(), named);
                             client.contexts.insert(name.to_owned(), self.directory.join(rest));
                         }
                         "--secret" => {
                             let (id, variable) = value.split_once(',').unwrap();
-                            let variable = variable.trim_start_matches("env=");
-                            let value = env[variable].clone().into_bytes();
-                            client.secrets.insert(id.trim_start_matches("id=").to_owned(), value);
+                            let secret = env[variable.trim_start_matches("env=")].into();
+                            client.secrets.insert(id.trim_start_matches("id=").to_owned(), secret);
                         }
                         other => panic!("{}: unknown flag {other}", self.name),
                     }
                 }
             }
         }
-        let specific_ignore = context.join(format!("{file}.dockerignore"));
+        let specific_ignore = context.join(format!("{dockerfile}.dockerignore"));
         let ignore = std::fs::read_to_string(specific_ignore)
             .or_else(|_| std::fs::read_to_string(context.join(".dockerignore")));
         request.ignore = ignore.unwrap_or_default();
         client.ignore = Ignore::parse(&request.ignore).unwrap();
-        request.dockerfile = std::fs::read(context.join(file)).unwrap();
+        request.dockerfile = std::fs::read(context.join(dockerfile)).unwrap();
         let built = node.builder.build(request, &client).await;
         (client, built)
     }
@@ -173,17 +175,16 @@ impl Case {
             warnings.map(|warning| warning["text"].as_str().unwrap().to_owned()).collect();
         if let Some(output) = self.expected["output"].as_str() {
             // A printed warning has three lines: the rule, the message, and `FILE:LINE`.
-            let parts: Vec<&str> = output.split("\nWARNING: ").skip(1).collect();
-            expected.extend(parts.iter().map(|part| {
-                let lines: Vec<&str> = part.lines().collect();
+            for warning in output.split("\nWARNING: ").skip(1) {
+                let lines: Vec<&str> = warning.lines().collect();
                 let rule = lines[0].split(' ').next().unwrap();
-                let line = lines[2].rsplit(':').next().unwrap();
-                format!("{rule}: {} (line {line})", lines[1])
-            }));
+                let line_number = lines[2].rsplit(':').next().unwrap();
+                expected.push(format!("{rule}: {} (line {line_number})", lines[1]));
+            }
         }
         let mut found = client.warnings.lock().clone();
         // A failed build of BuildKit can end before its checks.
-        let is_recorded = !expected.is_empty() || self.expected["exit"] == json!(0);
+        let is_recorded = !expected.is_empty() || self.has_succeeded();
         expected.sort_unstable();
         found.sort_unstable();
         if is_recorded && expected != found {
@@ -193,15 +194,16 @@ impl Case {
         }
     }
 
-    /// Compares which steps of the second build were cached.
+    /// Compares which steps of the second build were cached. Skips those that only BuildKit has.
     fn compare_steps(&self, client: &CaseClient) -> Vec<String> {
         let steps = self.expected["second"]["steps"].as_array().into_iter().flatten();
-        let found = client.steps.lock();
+        let states = client.steps.lock();
         let mut problems = Vec::new();
         for step in steps {
-            // BuildKit sometimes calls a single stage `stage-0`, which this builder omits.
+            // The two builders differ in when a title names `stage-0`, so both forms are tried.
             let name = step["name"].as_str().unwrap().replace("[stage-0 ", "[");
-            let found = found.get(&name).or_else(|| found.get(&name.replacen('[', "[stage-0 ", 1)));
+            let found =
+                states.get(&name).or_else(|| states.get(&name.replacen('[', "[stage-0 ", 1)));
             let is_cached = step["cached"] == json!(true);
             if found.is_some_and(|state| (*state == StepState::Cached) != is_cached) {
                 problems.push(format!("{name}: expected cached = {is_cached}"));
@@ -215,28 +217,29 @@ impl Case {
         // The imported base image is recognized by its command or its empty history entry.
         let has_base = self.expected["config"]["Cmd"] == json!(["sh"])
             || parts.history.first().is_some_and(|entry| entry.created_by.is_empty());
-        let new = &parts.layers[if has_base { BASE_LAYERS } else { 0 }..];
-        let directories: Vec<PathBuf> =
-            new.iter().map(|&id| node.images.layer_directories(&[id]).unwrap().remove(0)).collect();
+        let new_layers = if has_base { &parts.layers[BASE_LAYERS..] } else { &parts.layers[..] };
+        let directory_of = |&id| node.images.layer_directories(&[id]).unwrap().remove(0);
+        let directories: Vec<PathBuf> = new_layers.iter().map(directory_of).collect();
         let mut problems =
             files::compare(&files::recorded(&self.expected["files"]), &files::built(&directories));
         let expected_count = &self.expected["layers"];
-        if *expected_count != json!(new.len()) {
-            problems.push(format!("expected {expected_count} layers, found {}", new.len()));
+        if *expected_count != json!(new_layers.len()) {
+            problems.push(format!("expected {expected_count} layers, found {}", new_layers.len()));
         }
         problems
     }
 
+    /// Compares the configuration, the history, the time and the author.
     fn compare_config(&self, node: &Node, image: image::ImageId) -> Vec<String> {
         let parts = node.images.parts(image).unwrap();
         let mut problems = Vec::new();
-        let mut found = serde_json::to_value(&parts.config).unwrap();
+        let mut config = serde_json::to_value(&parts.config).unwrap();
         // The recordings omit the fields of a health check that are zero.
-        if let Some(check) = found.get_mut("Healthcheck").and_then(Value::as_object_mut) {
+        if let Some(check) = config.get_mut("Healthcheck").and_then(Value::as_object_mut) {
             check.retain(|_, value| *value != json!(0));
         }
-        if found != self.expected["config"] {
-            problems.push(format!("expected {}, found {found}", self.expected["config"]));
+        if config != self.expected["config"] {
+            problems.push(format!("expected {}, found {config}", self.expected["config"]));
         }
         let entries = self.expected["history"].as_array().into_iter().flatten();
         let expected: Vec<(&str, bool)> = entries
@@ -273,15 +276,15 @@ impl Case {
             .filter(|line| line.contains("| >>>"))
             .filter_map(|line| line.split('|').next()?.trim().parse().ok())
             .collect();
-        let lines =
+        let found_lines =
             error.lines().map_or_else(Vec::new, |lines| (lines.first..=lines.last).collect());
         let found = failure::chain(error);
         // `ROOT` stands for BuildKit's temporary directory, which messages here do not have.
         let message = message.replace("ROOT", "");
-        if found == message && (marked.is_empty() || lines == marked) {
+        if found == message && (marked.is_empty() || found_lines == marked) {
             Vec::new()
         } else {
-            vec![format!("expected {message:?} in {marked:?}, found {found:?} in {lines:?}")]
+            vec![format!("expected {message:?} in {marked:?}, found {found:?} in {found_lines:?}")]
         }
     }
 }

@@ -6,14 +6,19 @@ use std::path::{Path, PathBuf};
 
 use dockerfile::Ignore;
 use parking_lot::Mutex;
-use swarm_builder::{Client, ContextFile, Event, FileChunk, FileKind, Listing, StepState};
+use swarm_builder::{
+    Client, ContextFile, Event, FileChunk, FileChunks, FileKind, Listing, StepState,
+};
 use tokio::sync::mpsc;
 use zeroize::Zeroizing;
 
-/// The user of a recorded build.
+pub(crate) const MAIN_CONTEXT: &str = "";
+const NANOS_PER_SEC: u64 = 1_000_000_000;
+
+/// The client of a test's build, which also collects what the build reports.
 #[derive(Default)]
 pub(crate) struct CaseClient {
-    /// The directory of each context by its name, which is empty for the main context.
+    /// The directory of each context by its name. `ignore` only applies to [`MAIN_CONTEXT`].
     pub(crate) contexts: BTreeMap<String, PathBuf>,
     pub(crate) ignore: Ignore,
     pub(crate) secrets: BTreeMap<String, Vec<u8>>,
@@ -26,7 +31,7 @@ pub(crate) struct CaseClient {
 impl CaseClient {
     fn files(&self, context: &str) -> Vec<ContextFile> {
         let mut files = Vec::new();
-        let ignore = if context.is_empty() { self.ignore.clone() } else { Ignore::default() };
+        let ignore = if context == MAIN_CONTEXT { self.ignore.clone() } else { Ignore::default() };
         if let Some(directory) = self.contexts.get(context) {
             list_directory(directory, "", &ignore, &mut files);
         }
@@ -34,6 +39,7 @@ impl CaseClient {
     }
 }
 
+/// Lists `directory`, which is `parent` in the context, in a fixed order that `read` relies on.
 fn list_directory(directory: &Path, parent: &str, ignore: &Ignore, files: &mut Vec<ContextFile>) {
     let entries = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap());
     let mut names: Vec<_> = entries.map(|entry| entry.file_name().into_string().unwrap()).collect();
@@ -57,8 +63,8 @@ fn list_directory(directory: &Path, parent: &str, ignore: &Ignore, files: &mut V
                 path: path.clone(),
                 kind,
                 mode: metadata.mode() & 0o7777,
-                modified_ns: metadata.mtime().cast_unsigned() * 1_000_000_000,
-                changed_ns: metadata.ctime().cast_unsigned() * 1_000_000_000
+                modified_ns: metadata.mtime().cast_unsigned() * NANOS_PER_SEC,
+                changed_ns: metadata.ctime().cast_unsigned() * NANOS_PER_SEC
                     + metadata.ctime_nsec().cast_unsigned(),
                 inode: metadata.ino(),
             });
@@ -84,18 +90,14 @@ impl Client for CaseClient {
         })
     }
 
-    async fn read(
-        &self,
-        context: &str,
-        files: Vec<u32>,
-    ) -> Result<mpsc::Receiver<Result<FileChunk, String>>, String> {
+    async fn read(&self, context: &str, indexes: Vec<u32>) -> Result<FileChunks, String> {
         let directory = self.contexts[context].clone();
         let listed = self.files(context);
-        let (sender, receiver) = mpsc::channel(files.len());
-        for file in files {
-            let path = &listed[file as usize].path;
+        let (sender, receiver) = mpsc::channel(indexes.len());
+        for index in indexes {
+            let path = &listed[index as usize].path;
             let data = std::fs::read(directory.join(path)).unwrap().into();
-            let chunk = FileChunk { file, data, is_last: true };
+            let chunk = FileChunk { file: index, data, is_last: true };
             sender.try_send(Ok(chunk)).unwrap();
         }
         Ok(receiver)

@@ -6,9 +6,9 @@ use std::path::Path;
 
 use serde_json::Value;
 
-/// A file as the recording describes it.
+/// A file as `expected.json` describes it, with a mode like `0644` and an owner like `0:0`.
 #[derive(Debug)]
-pub(crate) struct Described {
+pub(crate) struct FileDescription {
     /// `file`, `dir` or `symlink`.
     kind: String,
     mode: String,
@@ -17,35 +17,37 @@ pub(crate) struct Described {
     content: Option<String>,
 }
 
-/// Files by path.
-type Files = BTreeMap<String, Described>;
+type Files = BTreeMap<String, FileDescription>;
 
 /// The recorded files of all layers together.
 pub(crate) fn recorded(layers: &Value) -> Files {
     let mut files = Files::new();
-    for entry in layers.as_array().into_iter().flatten().flat_map(|layer| layer.as_array().unwrap())
-    {
+    let entries =
+        layers.as_array().into_iter().flatten().flat_map(|layer| layer.as_array().unwrap());
+    for entry in entries {
         let text = |key: &str| entry[key].as_str().map(str::to_owned);
         let path = text("path").unwrap();
         // An entry `.wh.NAME`, called a whiteout, removes `NAME` of the lower layers.
         if let Some((parent, hidden)) = path.rsplit_once("/.wh.") {
-            let hidden = format!("{parent}/{hidden}");
-            files.retain(|path, _| *path != hidden && !path.starts_with(&format!("{hidden}/")));
+            remove_subtree(&mut files, &format!("{parent}/{hidden}"));
             continue;
         }
-        let mut kind = text("type").unwrap();
-        let mut content = text("text").or_else(|| text("link"));
-        if kind == "hardlink" {
-            "file".clone_into(&mut kind);
-            content = None;
-        }
+        let (kind, content) = match text("type").unwrap() {
+            // On disk, a hard link is a regular file. Its entry has a target instead of a text.
+            kind if kind == "hardlink" => ("file".to_owned(), None),
+            kind => (kind, text("text").or_else(|| text("link"))),
+        };
         let owner = format!("{}:{}", entry["uid"], entry["gid"]);
-        files.insert(path, Described { kind, mode: text("mode").unwrap(), owner, content });
+        files.insert(path, FileDescription { kind, mode: text("mode").unwrap(), owner, content });
     }
     files
 }
 
-/// The files of layers in the format of overlayfs, lowest first.
+fn remove_subtree(files: &mut Files, top: &str) {
+    files.retain(|path, _| path != top && !path.starts_with(&format!("{top}/")));
+}
+
+/// The files of `layers`, which are in the format of overlayfs and start with the lowest.
 pub(crate) fn built(layers: &[std::path::PathBuf]) -> Files {
     let mut files = Files::new();
     for layer in layers {
@@ -62,7 +64,7 @@ fn add_directory(directory: &Path, parent: &str, files: &mut Files) {
         let file_type = metadata.file_type();
         // In overlayfs, a whiteout is a character device.
         if file_type.is_char_device() {
-            files.retain(|old, _| *old != path && !old.starts_with(&format!("{path}/")));
+            remove_subtree(files, &path);
             continue;
         }
         let (kind, content) = if file_type.is_dir() {
@@ -71,19 +73,19 @@ fn add_directory(directory: &Path, parent: &str, files: &mut Files) {
             let target = std::fs::read_link(entry.path()).unwrap();
             ("symlink", Some(target.into_os_string().into_string().unwrap()))
         } else {
-            let text = std::fs::read(entry.path()).unwrap();
-            ("file", String::from_utf8(text).ok())
+            ("file", String::from_utf8(std::fs::read(entry.path()).unwrap()).ok())
         };
         let mode = format!("{:04o}", metadata.mode() & 0o7777);
         let owner = format!("{}:{}", metadata.uid(), metadata.gid());
-        files.insert(path.clone(), Described { kind: kind.to_owned(), mode, owner, content });
+        files.insert(path.clone(), FileDescription { kind: kind.to_owned(), mode, owner, content });
         if metadata.is_dir() {
             add_directory(&entry.path(), &path, files);
         }
     }
 }
 
-/// Describes all differences. Directories without changes can be missing.
+/// Describes all differences. It ignores directories that only one side has, because a layer may or
+/// may not include unchanged ones.
 pub(crate) fn compare(recorded: &Files, built: &Files) -> Vec<String> {
     let mut problems = Vec::new();
     for (path, expected) in recorded {
@@ -93,8 +95,8 @@ pub(crate) fn compare(recorded: &Files, built: &Files) -> Vec<String> {
                 == (&expected.kind, &expected.mode, &expected.owner)
                 && (expected.content.is_none() || found.content == expected.content)
         });
-        let is_implied = found.is_none() && expected.kind == "dir";
-        if !is_same && !is_implied {
+        let is_omitted_directory = found.is_none() && expected.kind == "dir";
+        if !is_same && !is_omitted_directory {
             problems.push(format!("{path}: expected {expected:?}, found {found:?}"));
         }
     }

@@ -26,11 +26,11 @@ use test_machine::{has_containers, leftovers};
 
 use case::Case;
 
-/// Number of history entries and layers of the base image.
+/// Number of layers of the base image, which the comparison of a case's files skips.
 const BASE_LAYERS: usize = 1;
 
-/// Number of recorded builds.
-const CASES: usize = 116;
+/// Number of recorded builds, so that a lost case is noticed.
+const CASE_COUNT: usize = 116;
 
 /// A builder with its own image store, which contains the base image `busybox`.
 struct Node {
@@ -43,6 +43,7 @@ struct Node {
 impl Drop for Node {
     fn drop(&mut self) {
         for cgroup in leftovers::cgroups(&self.cgroup_parent) {
+            // A cgroup that is still in use cannot be removed, which must not fail the test.
             drop(std::fs::remove_dir(cgroup));
         }
     }
@@ -55,8 +56,8 @@ impl Node {
     }
 
     fn with_userns_remap(userns_remap: Option<IdRange>) -> Self {
-        static COUNT: AtomicUsize = AtomicUsize::new(0);
-        let number = COUNT.fetch_add(1, Ordering::Relaxed);
+        static NEXT_CGROUP_NUMBER: AtomicUsize = AtomicUsize::new(0);
+        let number = NEXT_CGROUP_NUMBER.fetch_add(1, Ordering::Relaxed);
         let dir = tempfile::tempdir().unwrap();
         let images =
             ImageStore::open(&dir.path().join("images"), image::Options::default()).unwrap();
@@ -68,20 +69,20 @@ impl Node {
         changes.config.cmd = vec!["sh".to_owned()];
         let name = Some("busybox".parse().unwrap());
         let archive = std::fs::File::open(&base).unwrap();
-        images.import(archive, name, changes, &mut |_| {}).unwrap();
-        let registry = registry::Client::new(registry::Options {
-            proxies: registry::Proxies::default(),
-            ..registry::Options::default()
-        });
+        images.import(archive, name, changes, &mut |_progress| {}).unwrap();
+        // The proxies of the environment are ignored.
+        let proxies = registry::Proxies::default();
+        let registry = registry::Client::new(registry::Options { proxies, ..Default::default() });
         let cgroup_parent = format!("swarm-builder-test-{}-{number}", std::process::id());
         let programs = ProgramOptions {
-            shim: ProgramSource::Path(shim()),
+            shim: ProgramSource::Path(shim_path()),
             cgroup_parent: cgroup_parent.clone(),
             userns_remap,
             selinux_enabled: false,
             networks: None,
         };
-        let puller = ImagePuller::new(images.clone(), registry, None);
+        let no_peers = None;
+        let puller = ImagePuller::new(images.clone(), registry, no_peers);
         let builds = dir.path().join("builds");
         let builder = Builder::open(&builds, images.clone(), puller, programs).unwrap();
         Self { dir, images, builder, cgroup_parent }
@@ -92,8 +93,8 @@ fn cases_directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/builds")
 }
 
-/// The program that `cargo build -p swarm-shim` creates, next to the `deps` directory of this test.
-fn shim() -> PathBuf {
+/// The shim in `SWARM_BIN_DIR`, or next to the `deps` directory of this test, as Cargo builds it.
+fn shim_path() -> PathBuf {
     let directory = std::env::var_os("SWARM_BIN_DIR").map(PathBuf::from).unwrap_or_else(|| {
         let test_program = std::env::current_exe().unwrap();
         test_program.ancestors().nth(2).unwrap().to_owned()
@@ -105,22 +106,24 @@ fn shim() -> PathBuf {
 #[tokio::test(flavor = "multi_thread")]
 async fn recorded_builds_have_the_same_result() {
     let Some(node) = Node::new() else { return };
-    let selected = std::env::var("BUILD_CASE").unwrap_or_default();
+    let name_filter = std::env::var("BUILD_CASE").unwrap_or_default();
     let mut names: Vec<String> = std::fs::read_dir(cases_directory())
         .unwrap()
         .map(|entry| entry.unwrap())
         .filter(|entry| entry.path().is_dir())
         .map(|entry| entry.file_name().into_string().unwrap())
-        .filter(|name| name.contains(&selected))
+        .filter(|name| name.contains(&name_filter))
         .collect();
     names.sort_unstable();
-    assert!(!names.is_empty(), "no case has a name with {selected}");
-    assert!(!selected.is_empty() || names.len() == CASES, "all recorded cases are found");
+    assert!(!names.is_empty(), "no case has a name with {name_filter}");
+    if name_filter.is_empty() {
+        assert_eq!(names.len(), CASE_COUNT, "recorded cases were lost or added");
+    }
     let mut problems = Vec::new();
     for name in &names {
         let case = Case::read(&cases_directory().join(name));
-        let found = case.run(&node).await;
-        problems.extend(found.into_iter().map(|problem| format!("{name}: {problem}")));
+        let case_problems = case.run(&node).await;
+        problems.extend(case_problems.into_iter().map(|problem| format!("{name}: {problem}")));
     }
     let report = problems.join("\n");
     assert!(problems.is_empty(), "{} of {} cases: {report}", problems.len(), names.len());

@@ -19,6 +19,7 @@ use crate::trial::{request, shell};
 struct Server {
     url: String,
     files: tempfile::TempDir,
+    /// Dropping it stops the server.
     _task: JoinSet<()>,
 }
 
@@ -42,6 +43,7 @@ async fn serve(listener: TcpListener, root: PathBuf) {
             let mut head = String::new();
             // The head ends with an empty line, which only has the two bytes CR and LF.
             while stream.read_line(&mut head).await.is_ok_and(|length| length > 2) {}
+            // The head starts with a line like `GET /a.txt?query HTTP/1.1`.
             let path = head.split([' ', '?']).nth(1).unwrap_or_default();
             let is_permitted =
                 !path.starts_with("/private") || head.contains("Basic dXNlcjpoaWRkZW4=");
@@ -52,16 +54,15 @@ async fn serve(listener: TcpListener, root: PathBuf) {
                 }
                 _ => ("404 Not Found", Vec::new()),
             };
-            let head = format!(
-                "HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
-                body.len()
-            );
-            drop(stream.write_all(&[head.as_bytes(), &body].concat()).await);
+            let headers = format!("Connection: close\r\nContent-Length: {}", body.len());
+            let response_head = format!("HTTP/1.1 {status}\r\n{headers}\r\n\r\n");
+            drop(stream.write_all(&[response_head.as_bytes(), &body].concat()).await);
         });
     }
 }
 
-/// A request with the host's network, without which a build cannot reach loopback.
+/// A request with the host's network, without which a build cannot reach loopback. An empty
+/// Dockerfile is taken from the context.
 fn with_host_network(dockerfile: &str) -> BuildRequest {
     BuildRequest { network: Network::Host, ..request(dockerfile) }
 }
@@ -83,39 +84,33 @@ async fn downloads_are_added_and_used_as_contexts() {
         ADD --chmod=644 --chown=7 {url}/moved {private}/private/p /d/
         COPY --from=named f /named"
     );
-    let mut downloads = with_host_network(&text);
-    downloads.contexts.insert("named".to_owned(), NamedContext::Url(format!("{url}/c.tgz")));
-    let image = node.build(downloads.clone(), &client).await.unwrap();
+    let mut add_request = with_host_network(&text);
+    add_request.contexts.insert("named".to_owned(), NamedContext::Url(format!("{url}/c.tgz")));
+    let image = node.build(add_request.clone(), &client).await.unwrap();
     let expected = ["d/moved 644 7:7 a", "d/p 644 7:7 p", "named 644 0:0 f", "pinned 600 0:0 a"];
     assert_eq!(node.files(image), expected);
     let shown = format!("{:?} {:?}", node.images.parts(image), client.steps.lock());
     assert!(!shown.contains("hidden"), "the password is not shown: {shown}");
     let layer = node.images.layers(&image).unwrap().pop().unwrap();
     assert_eq!(shell(&layer, "stat -c %Y pinned"), "1445412480", "the time of Last-Modified");
-    assert_eq!(node.build(downloads.clone(), &client).await, Ok(image), "the ID is the same");
+    assert_eq!(node.build(add_request.clone(), &client).await, Ok(image), "the ID is the same");
     // After a change on the server, only the download with a checksum stays cached.
     shell(server.files.path(), "echo b >a.txt");
-    let files = node.files(node.build(downloads, &client).await.unwrap());
+    let files = node.files(node.build(add_request, &client).await.unwrap());
     assert_eq!([&files[0], &files[3]], ["d/moved 644 7:7 b", "pinned 600 0:0 a"]);
 
-    let context = BuildRequest {
-        context: ContextSource::Url(format!("{url}/c.tgz")),
-        ..with_host_network("")
-    };
-    assert_eq!(node.files(node.build(context, &client).await.unwrap()), ["x/f 644 0:0 f"]);
+    let context = ContextSource::Url(format!("{url}/c.tgz"));
+    let url_request = BuildRequest { context, ..with_host_network("") };
+    assert_eq!(node.files(node.build(url_request, &client).await.unwrap()), ["x/f 644 0:0 f"]);
 
-    for (request, expected) in [
-        (
-            with_host_network(&format!("FROM scratch\nADD {url}/private/p /")),
-            "invalid response status 404",
-        ),
-        (
-            with_host_network(&format!("FROM scratch\nADD --checksum={digest} {url}/c.tgz /")),
-            "digest mismatch",
-        ),
+    let without_login = format!("FROM scratch\nADD {url}/private/p /");
+    let wrong_checksum = format!("FROM scratch\nADD --checksum={digest} {url}/c.tgz /");
+    for (failing, expected) in [
+        (with_host_network(&without_login), "invalid response status 404"),
+        (with_host_network(&wrong_checksum), "digest mismatch"),
         (request(&format!("FROM scratch\nADD {url}/a.txt /")), "only builds with `--network host`"),
     ] {
-        let error = node.build(request, &client).await.unwrap_err();
+        let error = node.build(failing, &client).await.unwrap_err();
         assert!(error.contains(expected), "{error}");
     }
 }
@@ -128,12 +123,14 @@ async fn repositories_are_added_and_used_as_contexts() {
     }
     let server = Server::start().await;
     let client = CaseClient::default();
+    // `sub/f` is 1 in the commit `v1` and 2 in the next one. The link `out` leaves the repository.
     let script = "git init -q -b main work; cd work; git config user.name a; git config user.email a@example.com
         mkdir sub; echo 1 >sub/f; ln -s .. out; printf 'FROM scratch\\nCOPY sub /x' >Dockerfile
         git add .; git commit -qm 1; git tag v1; echo 2 >sub/f; git commit -qam 2
         git clone -q --bare . ../private/r.git; git -C ../private/r.git update-server-info; git rev-parse v1";
     let first_commit = shell(server.files.path(), script);
     let url = format!("{}/private/r.git", server.url.replace("//", "//user:hidden@"));
+    // Prefixes of any length identify a commit.
     let text = format!(
         "FROM scratch
         ADD --checksum={} {url}#v1:sub /tag
@@ -149,10 +146,12 @@ async fn repositories_are_added_and_used_as_contexts() {
     {
         assert!(files.iter().any(|file| file.starts_with(expected)), "{expected}: {files:?}");
     }
-    assert_eq!(shell(node.dir.path(), "grep -rl user:hidden images builds/steps.json || true"), "");
-    let context =
+    let with_password =
+        shell(node.dir.path(), "grep -rl user:hidden images builds/steps.json || true");
+    assert_eq!(with_password, "", "the password is not stored");
+    let url_request =
         BuildRequest { context: ContextSource::Url(url.clone()), ..with_host_network("") };
-    assert_eq!(node.files(node.build(context, &client).await.unwrap()), ["x/f 644 0:0 2"]);
+    assert_eq!(node.files(node.build(url_request, &client).await.unwrap()), ["x/f 644 0:0 2"]);
     for (options, expected) in [
         ("#nope", "repository does not contain ref nope"),
         ("#main:out", "has no directory \"out\""),

@@ -12,13 +12,13 @@ use super::*;
 use crate::LogStream;
 
 /// Records the requests and returns `answer` for each. If that is `Ok`, `wait` returns `exit`.
-struct Scripted {
+struct ScriptedController {
     answer: Result<(), Error>,
     exit: Exit,
     requests: Mutex<Vec<&'static str>>,
 }
 
-impl Scripted {
+impl ScriptedController {
     fn new(answer: Result<(), Error>, exit: Exit) -> Self {
         Self { answer, exit, requests: Mutex::new(vec![]) }
     }
@@ -30,7 +30,7 @@ impl Scripted {
 }
 
 #[boxed::future]
-impl Controller for Scripted {
+impl Controller for ScriptedController {
     async fn update(&self, _: Arc<Task>) -> Result<(), Error> {
         self.note("update")
     }
@@ -57,14 +57,15 @@ impl Controller for Scripted {
         None
     }
     fn problem(&self) -> watch::Receiver<String> {
-        watch::channel(String::new()).1
+        let (_sender, receiver) = watch::channel(String::new());
+        receiver
     }
     fn logs(&self, _: LogOptions) -> LogStream {
         Box::pin(futures::stream::empty())
     }
 }
 
-fn task(state: TaskState, desired: TaskState) -> Task {
+fn task_in_state(state: TaskState, desired: TaskState) -> Task {
     Task {
         status: TaskStatus { state, ..TaskStatus::default() },
         desired_state: desired,
@@ -72,14 +73,14 @@ fn task(state: TaskState, desired: TaskState) -> Task {
     }
 }
 
-/// Advances a task until it waits or needs a retry. Returns the state, message and error of
-/// each step. A retry has the message `retry`.
-async fn run(
+/// Advances a task until it rests or needs a retry. Returns the state, message and error (empty for
+/// none) of each step. A retry has the message `retry`.
+async fn advance(
     from: TaskState,
     desired: TaskState,
-    controller: &Scripted,
+    controller: &ScriptedController,
 ) -> Vec<(TaskState, &'static str, String)> {
-    let mut task = task(from, desired);
+    let mut task = task_in_state(from, desired);
     let mut steps = vec![];
     loop {
         match step(&task, controller).await {
@@ -97,7 +98,7 @@ async fn run(
     }
 }
 
-/// The result of [`run`] with borrowed errors, so that it can be compared with literals.
+/// The result of [`advance`] with borrowed errors, so that it can be compared with literals.
 type History<'a> = Vec<(TaskState, &'static str, &'a str)>;
 
 fn history<'a>(steps: &'a [(TaskState, &'static str, String)]) -> History<'a> {
@@ -107,8 +108,8 @@ fn history<'a>(steps: &'a [(TaskState, &'static str, String)]) -> History<'a> {
 #[tokio::test]
 async fn successful_task_passes_all_states() {
     use TaskState::*;
-    let controller = Scripted::new(Ok(()), Exit::default());
-    let steps = run(Assigned, Running, &controller).await;
+    let controller = ScriptedController::new(Ok(()), Exit::default());
+    let steps = advance(Assigned, Running, &controller).await;
     assert_eq!(
         history(&steps),
         [
@@ -125,8 +126,8 @@ async fn successful_task_passes_all_states() {
 
 #[tokio::test]
 async fn task_with_desired_state_ready_is_not_started() {
-    let controller = Scripted::new(Ok(()), Exit::default());
-    let steps = run(TaskState::Assigned, TaskState::Ready, &controller).await;
+    let controller = ScriptedController::new(Ok(()), Exit::default());
+    let steps = advance(TaskState::Assigned, TaskState::Ready, &controller).await;
     let (last_state, ..) = steps.last().unwrap();
     assert_eq!(*last_state, TaskState::Ready);
     assert_eq!(*controller.requests.lock(), ["prepare"]);
@@ -136,17 +137,17 @@ async fn task_with_desired_state_ready_is_not_started() {
 async fn errors_reject_task_before_start_and_fail_it_afterwards() {
     use TaskState::*;
     let fatal = || Err(Error::Fatal("no such image: x".to_owned()));
-    let table = [
+    // The message names the step that has failed, or for a running task its last one.
+    for (from, desired, to, message) in [
         (Preparing, Running, Rejected, "preparing"),
         (Starting, Running, Failed, "starting"),
         (Running, Running, Failed, "started"),
         (Running, Shutdown, Failed, "shutdown"),
         (Accepted, Remove, Rejected, "shutdown"),
-    ];
-    for (from, desired, to, message) in table {
-        let controller = Scripted::new(fatal(), Exit::default());
+    ] {
+        let controller = ScriptedController::new(fatal(), Exit::default());
         assert_eq!(
-            history(&run(from, desired, &controller).await),
+            history(&advance(from, desired, &controller).await),
             [(to, message, "no such image: x")],
             "{from} -> {desired}"
         );
@@ -154,39 +155,40 @@ async fn errors_reject_task_before_start_and_fail_it_afterwards() {
 }
 
 #[tokio::test]
-async fn temporary_errors_are_retried_in_every_state() {
+async fn temporary_errors_of_the_controller_are_retried() {
     use TaskState::*;
     for (from, desired) in
         [(Preparing, Running), (Starting, Running), (Running, Running), (Running, Shutdown)]
     {
-        let controller = Scripted::new(Err(Error::Temporary("busy".to_owned())), Exit::default());
-        assert_eq!(history(&run(from, desired, &controller).await), [(from, "retry", "busy")]);
+        let controller =
+            ScriptedController::new(Err(Error::Temporary("busy".to_owned())), Exit::default());
+        assert_eq!(history(&advance(from, desired, &controller).await), [(from, "retry", "busy")]);
     }
 }
 
 #[tokio::test]
 async fn exit_code_determines_final_state() {
-    let table = [
+    // Only the code decides: with code 0, the process that ran out of memory was not the main one.
+    for (code, reason, expected_state, expected_err) in [
         (0, "", TaskState::Complete, ""),
         (0, "out of memory", TaskState::Complete, ""),
         (3, "", TaskState::Failed, "task: non-zero exit (3)"),
         (137, "out of memory", TaskState::Failed, "task: non-zero exit (137): out of memory"),
-    ];
-    for (code, reason, state, err) in table {
+    ] {
         let exit = Exit { code, reason: reason.to_owned() };
-        let controller = Scripted::new(Ok(()), exit);
-        let steps = run(TaskState::Running, TaskState::Running, &controller).await;
-        let (new_state, _, new_err) = history(&steps)[0];
-        assert_eq!((new_state, new_err), (state, err));
+        let controller = ScriptedController::new(Ok(()), exit);
+        let steps = advance(TaskState::Running, TaskState::Running, &controller).await;
+        let (state, _, err) = history(&steps)[0];
+        assert_eq!((state, err), (expected_state, expected_err));
     }
 }
 
 #[tokio::test]
-async fn shutdown_is_reported_from_every_active_state() {
+async fn shutdown_is_reported_unless_the_state_is_final() {
     for from in TaskState::ALL {
         for desired in [TaskState::Shutdown, TaskState::Remove] {
-            let controller = Scripted::new(Ok(()), Exit::default());
-            let steps = run(from, desired, &controller).await;
+            let controller = ScriptedController::new(Ok(()), Exit::default());
+            let steps = advance(from, desired, &controller).await;
             if from.is_terminal() {
                 assert!(steps.is_empty(), "{from} is a final state");
             } else {

@@ -6,7 +6,7 @@ use dockerfile::{
 };
 use types::container_spec::clean_path;
 
-use super::{Planner, StageState};
+use super::{Evaluator, StageState};
 use crate::mode::FileMode;
 use crate::plan::history;
 use crate::plan::names::{self, Resolved};
@@ -16,7 +16,7 @@ use crate::step::{CopyStep, Operation, RunStep, Source, Step, StepMount};
 /// Directory for secrets whose mount names no target.
 const SECRETS: &str = "/run/secrets";
 
-impl Planner<'_> {
+impl Evaluator<'_> {
     /// Finds the files that a copy or mount uses, and evaluates their stage.
     fn resolve_source(
         &mut self,
@@ -51,48 +51,48 @@ impl Planner<'_> {
             self.check_ignored(at, &sources);
         }
         let mut documents = Vec::new();
-        for document in &copy.documents {
-            let content = document.content();
-            let content = if document.expands {
-                self.expand(state, at, |expander| expander.document(&content))?
-            } else {
-                content
-            };
-            documents.push((document.name.clone(), content));
+        for here_document in &copy.documents {
+            let mut content = here_document.content();
+            if here_document.expands {
+                content = self.expand(state, at, |expander| expander.document(&content))?;
+            }
+            documents.push((here_document.name.clone(), content));
         }
         let destination = self.expand_word(state, at, &copy.destination)?;
         let mode = self.expand_word(state, at, &copy.mode)?;
+        // The mode is only parsed to reject an invalid one before any step runs.
         if !mode.is_empty() {
             FileMode::parse(&mode).map_err(|problem| Error::new(at.lines, problem))?;
         }
-        let mut local = CopyStep {
+        let mut local_copy = CopyStep {
             from,
             sources,
             documents,
-            destination: copy_target(&state.config.working_dir, &destination),
+            destination: copy_destination(&state.config.working_dir, &destination),
             owner: self.expand_word(state, at, &copy.owner)?,
             mode,
             excluded: copy.excluded.clone(),
             keeps_parents: copy.keeps_parents,
+            // By default, `ADD` unpacks local archives, but no downloads.
             unpacks: keyword == "ADD" && copy.unpacks.unwrap_or(true),
         };
-        let created_by = history::copy(keyword, &local, &destination);
+        let created_by = history::copy(keyword, &local_copy, &destination);
         let mut copies = Vec::new();
         if keyword == "ADD" {
             let checksum = self.expand_word(state, at, &copy.checksum)?;
-            copies = self.remote_copies(&mut local, copy, &checksum, at.lines)?;
+            copies = self.take_remote_copies(&mut local_copy, copy, &checksum, at.lines)?;
         }
-        if local.sources.is_empty() {
+        if local_copy.sources.is_empty() {
             // Without local sources, the context need not be transferred for this step.
-            local.from = Source::Scratch;
+            local_copy.from = Source::Scratch;
         }
-        copies.insert(0, local);
+        copies.insert(0, local_copy);
         self.add_step(state, at, Operation::Copy(copies), created_by);
         Ok(())
     }
 
     /// Removes the URLs from the sources of an `ADD`, and returns a copy step for each download.
-    fn remote_copies(
+    fn take_remote_copies(
         &mut self,
         local: &mut CopyStep,
         copy: &Copy,
@@ -101,7 +101,7 @@ impl Planner<'_> {
     ) -> Result<Vec<CopyStep>, Error> {
         let fail = |problem: &str| Error::new(lines, problem);
         let sources = std::mem::take(&mut local.sources);
-        let count = sources.len() + local.documents.len();
+        let source_count = sources.len() + local.documents.len();
         let mut copies = Vec::new();
         for source in sources {
             let Some(mut remote) =
@@ -111,14 +111,14 @@ impl Planner<'_> {
                 continue;
             };
             // A download is the only file of its layer, whereas a repository is a whole tree.
-            let mut selected = "*";
+            let mut pattern = "*";
             if let RemoteKind::Git(checkout) = &mut remote.kind {
                 checkout.keeps_git_directory |= copy.keeps_git_directory;
-                selected = ".";
+                pattern = ".";
             }
             copies.push(CopyStep {
                 from: self.add_download(remote, lines)?,
-                sources: vec![selected.to_owned()],
+                sources: vec![pattern.to_owned()],
                 destination: local.destination.clone(),
                 owner: local.owner.clone(),
                 mode: local.mode.clone(),
@@ -127,10 +127,10 @@ impl Planner<'_> {
                 ..CopyStep::default()
             });
         }
-        if !checksum.is_empty() && (count != 1 || copies.is_empty()) {
+        if !checksum.is_empty() && (source_count != 1 || copies.is_empty()) {
             return Err(fail("--checksum needs a single source, which is a URL"));
         }
-        if count > 1 && !copies.is_empty() && !local.destination.ends_with('/') {
+        if source_count > 1 && !copies.is_empty() && !local.destination.ends_with('/') {
             return Err(fail("with several sources, the destination must end with a slash"));
         }
         Ok(copies)
@@ -165,8 +165,8 @@ impl Planner<'_> {
     /// Warns about sources that `.dockerignore` excludes.
     fn check_ignored(&mut self, at: &Located<Instruction>, sources: &[String]) {
         for source in sources {
-            let path = absolute_path("", source);
-            let path = path.trim_start_matches('/');
+            let absolute = absolute_path("/", source);
+            let path = absolute.trim_start_matches('/');
             if !path.is_empty() && self.options.ignore.line(path).is_some() {
                 let message =
                     format!("Attempting to Copy file {source:?} that is excluded by .dockerignore");
@@ -205,7 +205,7 @@ impl Planner<'_> {
             args,
             script,
             env: state.scope.env(),
-            proxies: state.scope.proxies(&self.options.args),
+            proxies: state.scope.proxy_env(&self.options.args),
             cwd: state.config.working_dir.clone(),
             user: state.config.user.clone(),
             mounts,
@@ -214,6 +214,7 @@ impl Planner<'_> {
             platform: state.platform.clone(),
             is_insecure: run.is_insecure,
         };
+        // Each step has a copy of all variables, which counts against the size limit of the plan.
         self.usage.add_text(state.scope.bytes(), at.lines)?;
         let created_by = history::run(&step, &state.scope.arguments());
         self.add_step(state, at, Operation::Run(Box::new(step)), created_by);
@@ -224,9 +225,9 @@ impl Planner<'_> {
         &mut self,
         state: &StageState,
         at: &Located<Instruction>,
-        options: &MountOptions,
+        written: &MountOptions,
     ) -> Result<StepMount, Error> {
-        let mut options = options.clone();
+        let mut options = written.clone();
         for value in options.values_mut() {
             *value = self.expand_word(state, at, value.as_str())?;
         }
@@ -240,9 +241,8 @@ impl Planner<'_> {
             _ => absolute_path(&state.config.working_dir, &mount.target),
         };
         if target == "/" {
-            return Err(fail(
-                "invalid mount target \"/\": use another target or WORKDIR".to_owned(),
-            ));
+            let problem = "invalid mount target \"/\": use another target or WORKDIR";
+            return Err(fail(problem.to_owned()));
         }
         let is_read_only = mount.is_read_only.unwrap_or(mount.kind == MountKind::Bind);
         match mount.kind {
@@ -285,7 +285,8 @@ impl Planner<'_> {
     }
 }
 
-/// Returns advice for a `RUN` with a here-document of several lines that lacks `set -e`.
+/// Returns advice for a `RUN` with a here-document of several lines that lacks `set -e`. Any flag
+/// of `set` counts as that, and a script with its own `#!` line is exempt.
 pub(super) fn missing_set_e_note(instruction: &Instruction) -> Option<&'static str> {
     let Instruction::Run(run) = instruction else { return None };
     let (args, script) = run.program(&[]);
@@ -304,8 +305,8 @@ pub(super) fn absolute_path(directory: &str, path: &str) -> String {
 }
 
 /// The destination of a copy. A slash at its end stays, because it marks a directory.
-fn copy_target(directory: &str, path: &str) -> String {
-    let target = absolute_path(directory, path);
+fn copy_destination(directory: &str, path: &str) -> String {
+    let absolute = absolute_path(directory, path);
     let is_directory = path.ends_with('/') || matches!(path.rsplit('/').next(), Some("." | ".."));
-    if is_directory && target != "/" { target + "/" } else { target }
+    if is_directory && absolute != "/" { absolute + "/" } else { absolute }
 }

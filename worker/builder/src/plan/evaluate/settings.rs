@@ -1,34 +1,33 @@
-//! Instructions that change the configuration of the image. A parameter `at` is the current
-//! instruction with its lines, to which errors and warnings refer.
+//! Dispatches all instructions, and evaluates those that change the configuration of the image. A
+//! parameter `at` is the current instruction with its lines, to which errors and warnings refer.
 
 use dockerfile::{Command, Error, Instruction, Located, Rule};
 use types::container_spec::Signal;
 
-use super::{Planner, StageState, limits};
+use super::{Evaluator, StageState, limits};
 use crate::plan::{history, ports, scope};
-use crate::step::{HistoryText, Operation};
+use crate::step::{HistoryEntry, Operation};
 
-/// Default shell for commands in shell form.
-const SHELL: [&str; 2] = ["/bin/sh", "-c"];
+const SHELL_DEFAULT: [&str; 2] = ["/bin/sh", "-c"];
 
 impl StageState {
     /// The program that runs commands in shell form.
     pub(super) fn shell(&self) -> Vec<String> {
         match self.config.shell.as_slice() {
-            [] => SHELL.map(str::to_owned).to_vec(),
+            [] => SHELL_DEFAULT.map(str::to_owned).to_vec(),
             shell => shell.to_vec(),
         }
     }
 
     /// Adds an entry without a layer to the image history.
     fn record(&mut self, created_by: String) {
-        self.history.push(HistoryText { created_by, step: None });
+        self.history.push(HistoryEntry { created_by, step: None });
     }
 
     fn set_env(&mut self, name: &str, value: &str) {
         let prefix = format!("{name}=");
         let variable = prefix.clone() + value;
-        // The environment of an image can set a variable twice, and the last value applies.
+        // An image can set a variable twice. The last value applies, so that one is replaced.
         let mut variables = self.config.env.iter_mut();
         match variables.rfind(|old| old.starts_with(&prefix)) {
             Some(old) => *old = variable,
@@ -38,7 +37,7 @@ impl StageState {
     }
 }
 
-impl Planner<'_> {
+impl Evaluator<'_> {
     pub(super) fn apply_instruction(
         &mut self,
         state: &mut StageState,
@@ -56,11 +55,11 @@ impl Planner<'_> {
                 for (name, value) in &pairs {
                     state.set_env(name, value);
                 }
-                state.record(history::pairs("ENV", pairs.iter().map(|(k, v)| (k, Some(&**v)))));
+                state.record(history::assignments("ENV", &pairs));
             }
             Instruction::Label { pairs, .. } => {
                 let pairs = self.expand_pairs(state, at, pairs)?;
-                state.record(history::pairs("LABEL", pairs.iter().map(|(k, v)| (k, Some(&**v)))));
+                state.record(history::assignments("LABEL", &pairs));
                 state.config.labels.extend(pairs);
             }
             Instruction::Cmd(command) => {
@@ -145,6 +144,7 @@ impl Planner<'_> {
             .collect()
     }
 
+    /// A value comes from the user, or else the default, a global argument or a predefined one.
     fn declare_args(
         &mut self,
         state: &mut StageState,
@@ -165,10 +165,10 @@ impl Planner<'_> {
             };
             values.push((name.clone(), value));
         }
-        state.record(history::pairs(
-            "ARG",
-            values.iter().map(|(k, v)| (k, v.as_ref().map(|v| scope::redacted(k, v)))),
-        ));
+        let shown = values
+            .iter()
+            .map(|(name, value)| (name, value.as_ref().map(|text| scope::redacted(name, text))));
+        state.record(history::pairs("ARG", shown));
         for (name, value) in values {
             state.scope.declare(&name, value);
         }
@@ -181,6 +181,7 @@ impl Planner<'_> {
         at: &Located<Instruction>,
         texts: &[String],
     ) -> Result<(), Error> {
+        // The history has the arguments in sorted order, as in BuildKit.
         let mut texts = texts.to_vec();
         texts.sort_unstable();
         let mut words = Vec::new();
@@ -189,8 +190,8 @@ impl Planner<'_> {
             // A variable can contain several ports.
             words.extend(expanded.split_whitespace().map(str::to_owned));
         }
-        let exposed = ports::exposed(&words);
-        let (ports, warnings) = exposed.map_err(|problem| Error::new(at.lines, problem))?;
+        let (ports, warnings) =
+            ports::parse(&words).map_err(|problem| Error::new(at.lines, problem))?;
         for (rule, message) in warnings {
             self.warn(rule, at, message);
         }
@@ -205,18 +206,16 @@ impl Planner<'_> {
         at: &Located<Instruction>,
         text: &str,
     ) -> Result<(), Error> {
-        let path = self.expand_word(state, at, text)?;
-        let path = if path.starts_with('/') {
-            path
-        } else {
+        let mut path = self.expand_word(state, at, text)?;
+        if !path.starts_with('/') {
             if !state.has_work_dir {
                 let message = format!(
                     "Relative workdir {path:?} can have unexpected results if the base image changes"
                 );
                 self.warn(Rule::WorkdirRelativePath, at, message);
             }
-            super::files::absolute_path(&state.config.working_dir, &path)
-        };
+            path = super::files::absolute_path(&state.config.working_dir, &path);
+        }
         state.has_work_dir = true;
         state.config.working_dir.clone_from(&path);
         let created_by = format!("WORKDIR {path}");

@@ -25,15 +25,15 @@ use worker_api::{ContainerParts, MachineApi};
 
 use crate::{Error, Images};
 
-/// ID of the installed system.
-const MACHINE_ID: &str = "/etc/machine-id";
+/// The file with the random ID that identifies this installation of the operating system.
+const MACHINE_ID_PATH: &str = "/etc/machine-id";
 
-/// Runs tasks and connects them. Clones share all state.
+/// Runs tasks and connects them to networks. Clones share all state.
 #[derive(Clone)]
 pub struct Engine {
     pub executor: Arc<dyn Executor>,
     pub networks: Arc<dyn NodeNetworks>,
-    /// `None` if the executor does not run real containers, as in simulations.
+    /// Local containers, builds and plugins. `None` without real containers, as in simulations.
     pub containers: Option<ContainerParts>,
 }
 
@@ -77,8 +77,8 @@ pub struct EngineOptions {
 
 impl Engine {
     /// Opens the container runtime and the node's networks. Existing containers keep running, and
-    /// local ones start if their restart policy wants it. Blocks for some milliseconds. The engine
-    /// no longer works if one of `tasks` fails.
+    /// local ones start if their restart policy requires it. Blocks for some milliseconds. The
+    /// engine no longer works if one of the background `tasks` fails.
     ///
     /// # Errors
     /// If a directory, the cgroups or the networks are unusable, or the shim is missing.
@@ -99,11 +99,10 @@ impl Engine {
             bridge_defaults: options.bridge_defaults,
             events: options.events.clone(),
         };
-        let networks = Networks::open(network_options, tasks);
-        let networks = Arc::new(networks.map_err(|error| Error::Network(Box::new(error)))?);
-        let uname = rustix::system::uname();
-        let local_dir = options.state_dir.join("local");
-        let programs = ProgramOptions {
+        let networks = Networks::open(network_options, tasks)
+            .map(Arc::new)
+            .map_err(|error| Error::Network(Box::new(error)))?;
+        let build_step_options = ProgramOptions {
             shim: options.shim.clone(),
             cgroup_parent: format!("{}-builds", options.cgroup_parent),
             userns_remap: options.userns_remap,
@@ -112,7 +111,8 @@ impl Engine {
         };
         let builds_dir = options.state_dir.join("builds");
         let puller = images.puller.clone();
-        let builder = Builder::open(&builds_dir, images.store.clone(), puller, programs)?;
+        let builder = Builder::open(&builds_dir, images.store.clone(), puller, build_step_options)?;
+        let local_dir = options.state_dir.join("local");
         let executor = ContainerExecutor::open(containers::Options {
             state_dir: options.state_dir,
             run_dir: options.run_dir,
@@ -125,7 +125,7 @@ impl Engine {
             puller: Some(images.puller.clone()),
             image_permissions: images.permissions.clone(),
             volumes: options.volumes,
-            hostname: uname.nodename().to_string_lossy().into_owned(),
+            hostname: rustix::system::uname().nodename().to_string_lossy().into_owned(),
             engine_labels: options.engine_labels,
             resources: options.resources,
             log_driver: options.log_driver,
@@ -161,15 +161,14 @@ impl Engine {
     }
 
     /// Drops the endpoints, image signing keys and volume moves of any swarm, and gives the
-    /// networks a node ID that is derived from the machine's ID.
-    fn use_without_swarm(&self) {
+    /// networks a node ID that is derived from the machine's ID, or else a random one.
+    fn configure_without_swarm(&self) {
         self.networks.set_endpoints(Arc::default());
         self.executor.set_local_keys(vec![]);
         if let Some(parts) = &self.containers {
             parts.executor.volumes().set_moves(&BTreeSet::new());
         }
-        let node = derive_node_id(&std::fs::read_to_string(MACHINE_ID).unwrap_or_default())
-            .unwrap_or_else(|| NodeId::generate(&mut OsRandom));
+        let node = node_id_of_machine().unwrap_or_else(|| NodeId::generate(&mut OsRandom));
         let data_path = Vec::new();
         self.networks.set_node_addresses(node, data_path, MANAGER_PORT_DEFAULT);
     }
@@ -177,9 +176,9 @@ impl Engine {
     /// Configures a machine that is in no swarm, and restores DNS in its running containers.
     ///
     /// # Errors
-    /// If names do not resolve in containers that already run.
+    /// If DNS cannot be restored in the containers that already run.
     pub async fn resume_without_swarm(&self) -> Result<(), executor::Error> {
-        self.use_without_swarm();
+        self.configure_without_swarm();
         match &self.containers {
             Some(parts) => parts.executor.resume_networks().await,
             None => Ok(()),
@@ -210,7 +209,7 @@ impl Engine {
         if let Some(parts) = &self.containers {
             parts.local.leave_swarm().await;
         }
-        self.use_without_swarm();
+        self.configure_without_swarm();
         // No image and no task needs to be kept.
         self.executor.keep_images(vec![]);
         self.executor.retain(&BTreeSet::new()).await
@@ -222,7 +221,7 @@ fn open_plugins(
     images: &Images,
     tasks: &Arc<TaskGroup>,
 ) -> Result<Plugins, plugin::Error> {
-    let options = plugin::Options {
+    let plugin_options = plugin::Options {
         dir: options.state_dir.join("plugins"),
         run_dir: options.run_dir.join("plugins"),
         shim: options.shim.clone(),
@@ -230,11 +229,11 @@ fn open_plugins(
         puller: images.puller.clone(),
         volumes: options.volumes.clone(),
     };
-    Plugins::open(options, tasks)
+    Plugins::open(plugin_options, tasks)
 }
 
-/// Derives a node ID from the content of `/etc/machine-id`.
-fn derive_node_id(machine_id: &str) -> Option<NodeId> {
-    let number = u128::from_str_radix(machine_id.trim(), 16).ok();
-    number.map(NodeId::from_number)
+/// Derives a node ID from `/etc/machine-id`; `None` if that is missing or invalid.
+fn node_id_of_machine() -> Option<NodeId> {
+    let machine_id = std::fs::read_to_string(MACHINE_ID_PATH).ok()?;
+    u128::from_str_radix(machine_id.trim(), 16).ok().map(NodeId::from_number)
 }

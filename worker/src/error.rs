@@ -1,4 +1,4 @@
-//! Errors of the worker side.
+//! Errors of starting a worker's components.
 
 /// Errors of opening an [`crate::Engine`], [`crate::Images`] or a [`crate::VolumeStore`].
 #[derive(Debug, thiserror::Error)]

@@ -1,15 +1,15 @@
 //! The worker side of a node, which runs tasks.
 //!
-//! An [`Engine`] runs containers on the machine and connects them, [`Images`] stores their images,
-//! and a [`VolumeStore`] their data. All of them exist as long as the daemon, because containers,
+//! An [`Engine`] runs containers and connects them to networks, [`Images`] stores their images, and
+//! a [`VolumeStore`] their data. All of them exist as long as the daemon, because containers,
 //! images and volumes outlive its restarts and its membership in a swarm. While the node is in a
-//! swarm, a [`Worker`] lets the managers use the engine. It has no sockets, directories or clock of
-//! its own. Front ends only use the [`worker_api::MachineApi`] of the engine.
+//! swarm, a [`Worker`] lets the managers use the engine. The worker has no sockets, directories or
+//! clock of its own. Front ends only use the [`worker_api::MachineApi`] of the engine.
 //!
-//! | spawned task | module | ends |
+//! | async task | spawned by | ends |
 //! |---|---|---|
 //! | agent: session with the leader, task runners | `worker` | [`Worker::stop`] |
-//! | tasks of front ends, such as a listener and [`VolumeMoves::run`] | [`Worker::tasks`] | [`Worker::stop`] |
+//! | tasks of front ends, such as [`VolumeMoves::run`] | [`Worker::tasks`] | [`Worker::stop`] |
 //! | networks: kernel state, DNS, gossip, encryption | `engine` | with the daemon |
 //! | writing images to disk | `images` | with the daemon |
 //!
@@ -22,6 +22,7 @@ mod images;
 mod moves;
 mod worker;
 
+// `swarmd` reaches the components of a worker through these re-exports, some as whole crates.
 pub use agent::{
     Announcement, AnnouncementService, ContainerPermissions, DialError, Files, ManagerDialer,
     NodeEvents, NodeNotice,

@@ -1,4 +1,4 @@
-//! Moves volumes between nodes, as the managers order in their notices to this node.
+//! Moves volumes between nodes, as the managers order in notices: their messages about this node.
 //!
 //! The managers send the same order to the source and the target, and advance its phase. The target
 //! reads the volumes from the source in one stream, and reports its progress in the description of
@@ -99,8 +99,8 @@ impl VolumeMoves {
 
     /// The moves in the latest notice; `None` before the first one for this node.
     fn orders(&self) -> Option<Vec<MoveOrder>> {
-        let notice = self.notices.borrow();
-        let notice = notice.as_ref().filter(|notice| notice.node.id == self.node)?;
+        let latest = self.notices.borrow();
+        let notice = latest.as_ref().filter(|notice| notice.node.id == self.node)?;
         Some(notice.volume_moves.clone())
     }
 
@@ -108,7 +108,7 @@ impl VolumeMoves {
         self.orders()?.into_iter().find(|order| order.id == id)
     }
 
-    /// Waits until the order of a move, or its absence, meets a condition, and returns it.
+    /// Waits until a move's order, or its absence, meets a condition. `None` also at a shutdown.
     async fn until(&self, id: u64, is_met: fn(Option<&MoveOrder>) -> bool) -> Option<MoveOrder> {
         let mut notices = self.notices.clone();
         loop {
@@ -122,8 +122,8 @@ impl VolumeMoves {
 
     /// Waits until the managers have switched or canceled a move. `None` if they no longer know it.
     async fn decision(&self, id: u64) -> Option<MovePhase> {
-        let order = self.until(id, |order| order.is_none_or(|order| order.phase.is_decided()));
-        Some(order.await?.phase)
+        let decided = self.until(id, |order| order.is_none_or(|order| order.phase.is_decided()));
+        Some(decided.await?.phase)
     }
 
     /// Receives the volumes if this node is the target. Then applies the decision of the managers,
@@ -132,7 +132,7 @@ impl VolumeMoves {
         let id = order.id;
         if order.to == self.node && !order.phase.is_decided() {
             tokio::select! {
-                received = self.receive(&order) => self.report_copy(id, received),
+                received = self.receive(&order) => self.report_receipt(id, received),
                 _ = self.decision(id) => {}
             }
         }
@@ -141,11 +141,13 @@ impl VolumeMoves {
             let is_switched = phase == MovePhase::Switched;
             let names = order.volumes.clone();
             let has_old_copy = is_switched && order.from == self.node;
-            if has_old_copy && let Err(error) = self.note_idle_containers().await {
+            if has_old_copy && let Err(error) = self.note_stopped_volume_users().await {
+                // This is safe: the volumes then count as in use, and the attempt is repeated.
                 tracing::debug!(%error, "failed to find the containers that have ended");
             }
             let settle = move || {
                 if has_old_copy {
+                    // A fence marks a copy for this move. One that an import has replaced lacks it.
                     volumes.fence_replaced(id, &names)?;
                 }
                 volumes.settle_move(id, &names, phase)
@@ -153,19 +155,21 @@ impl VolumeMoves {
             match blocking(settle).await {
                 Ok(()) => {
                     tracing::info!(volumes = ?order.volumes, is_switched, "move of volumes ended");
-                    return self.volumes.report_move(id, |report| report.step = MoveStep::Finished);
+                    self.volumes.report_move(id, |report| report.step = MoveStep::Finished);
+                    return;
                 }
                 Err(error) if error.is_temporary() => tokio::time::sleep(BUSY_PAUSE).await,
                 Err(error) => {
                     let error = chain(&error);
-                    tracing::error!(volumes = ?order.volumes, error, "failed to end a move of volumes, retrying");
+                    let volumes = &order.volumes;
+                    tracing::error!(?volumes, error, "failed to end a move of volumes, retrying");
                     tokio::time::sleep(ERROR_PAUSE).await;
                 }
             }
         }
     }
 
-    fn report_copy(&self, id: u64, received: Result<(), String>) {
+    fn report_receipt(&self, id: u64, received: Result<(), String>) {
         self.volumes.report_move(id, |report| match received {
             Ok(()) => report.step = MoveStep::Verified,
             Err(mut error) => {
@@ -178,7 +182,7 @@ impl VolumeMoves {
 
     /// Reports to the volume store which containers from before the last restart of the daemon have
     /// ended, and so no longer use their volumes.
-    async fn note_idle_containers(&self) -> Result<(), executor::Error> {
+    async fn note_stopped_volume_users(&self) -> Result<(), executor::Error> {
         match &self.executor {
             Some(executor) => executor.note_idle_volume_users().await,
             None => Ok(()),

@@ -15,6 +15,7 @@ use types::{Activity, NodeId, System};
 
 use crate::Engine;
 
+/// Time for the background tasks to end after a stop, before they are dropped.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The parts of a worker. None of them requires a socket or a directory.
@@ -26,8 +27,8 @@ pub struct Parts {
     pub manager_port: u16,
     /// `host:port` of known managers.
     pub managers: Vec<String>,
-    /// Managers that contacted this node. The worker also records here the latest recovery of the
-    /// swarm that its manager has reported.
+    /// Managers that have announced themselves to this node. The worker also records here when the
+    /// swarm was last recovered, that is, when a single manager replaced all others.
     pub announcements: watch::Sender<Announcement>,
     pub dialer: Arc<dyn ManagerDialer>,
     pub engine: Engine,
@@ -37,7 +38,7 @@ pub struct Parts {
     pub records: Files,
     /// Receives the latest notice from the managers, with this node's object and its volume moves.
     pub notices: watch::Sender<Option<NodeNotice>>,
-    /// Receives the permissions for requests that managers send to containers of this node.
+    /// Receives the managers' permissions for requests such as exec, attach and copy on this node.
     pub permissions: ContainerPermissions,
     /// Events of this node for the leader.
     pub events: NodeEvents,
@@ -51,7 +52,7 @@ pub struct Parts {
     pub system: System,
 }
 
-/// A running worker. If it is dropped, it stops without notice; containers keep running.
+/// A running worker. Dropping it stops it without notifying the managers; containers keep running.
 pub struct Worker {
     tasks: TaskGroup,
     /// Canceled before the stop, to make the agent report that the node leaves the swarm.
@@ -88,7 +89,7 @@ impl Worker {
         Self { tasks, leaving }
     }
 
-    /// The background tasks, to which front ends add theirs. The worker fails if any task fails.
+    /// The background tasks, to which front ends add theirs. The worker fails if one of them fails.
     pub fn tasks(&self) -> &TaskGroup {
         &self.tasks
     }

@@ -1,4 +1,4 @@
-//! RPCs for join tokens, remote clients and the credentials of registries.
+//! RPCs for join tokens, remote clients and registry credentials. Times are in nanoseconds.
 
 use std::time::Duration;
 
@@ -21,14 +21,14 @@ pub(crate) async fn create_join_token(
     api: &ControlApi,
     request: wire::CreateJoinTokenRequest,
 ) -> Result<wire::CreateJoinTokenResponse, Error> {
-    let new = NewJoinToken {
+    let new_token = NewJoinToken {
         name: request.name,
         role: enum_value::<objects::NodeRole, _>("role", request.role)?,
         expires_in: request.expires_in.map(Duration::from_nanos),
         uses_max: request.uses_max,
         node: Some(request.node).filter(|node| !node.is_empty()),
     };
-    let token = Some(join_token(&api.create_join_token(new).await?));
+    let token = Some(join_token_to_wire(&api.create_join_token(new_token).await?));
     Ok(wire::CreateJoinTokenResponse { token })
 }
 
@@ -36,7 +36,7 @@ pub(crate) async fn list_join_tokens(
     api: &ControlApi,
     _: wire::ListJoinTokensRequest,
 ) -> Result<wire::ListJoinTokensResponse, Error> {
-    let tokens = api.list_join_tokens()?.iter().map(join_token).collect();
+    let tokens = api.list_join_tokens()?.iter().map(join_token_to_wire).collect();
     Ok(wire::ListJoinTokensResponse { tokens })
 }
 
@@ -52,15 +52,15 @@ pub(crate) async fn create_client(
     api: &ControlApi,
     request: wire::CreateClientRequest,
 ) -> Result<wire::CreateClientResponse, Error> {
-    let new = NewClient {
+    let new_client = NewClient {
         name: request.name,
         role: enum_value::<objects::ClientRole, _>("role", request.role)?,
         expires_in: Duration::from_nanos(request.expires_in),
         csr_pem: request.csr_pem,
     };
-    let issued = api.create_client(new).await?;
+    let issued = api.create_client(new_client).await?;
     Ok(wire::CreateClientResponse {
-        client: Some(client(&issued.view)),
+        client: Some(client_to_wire(&issued.view)),
         certificate_pem: issued.certificate_pem,
         root_cert_pem: issued.root_cert_pem,
         cluster_id: issued.cluster_id.to_string(),
@@ -72,7 +72,7 @@ pub(crate) async fn list_clients(
     api: &ControlApi,
     _: wire::ListClientsRequest,
 ) -> Result<wire::ListClientsResponse, Error> {
-    let clients = api.list_clients()?.iter().map(client).collect();
+    let clients = api.list_clients()?.iter().map(client_to_wire).collect();
     Ok(wire::ListClientsResponse { clients })
 }
 
@@ -113,7 +113,7 @@ pub(crate) async fn list_registries(
     Ok(wire::ListRegistriesResponse { registries: registries.collect() })
 }
 
-fn join_token(view: &JoinTokenView) -> wire::JoinTokenView {
+fn join_token_to_wire(view: &JoinTokenView) -> wire::JoinTokenView {
     wire::JoinTokenView {
         name: view.name.clone(),
         role: objects::NodeRole::from(view.token.role).into(),
@@ -127,6 +127,6 @@ fn join_token(view: &JoinTokenView) -> wire::JoinTokenView {
     }
 }
 
-fn client(view: &ClientView) -> wire::ClientView {
+fn client_to_wire(view: &ClientView) -> wire::ClientView {
     wire::ClientView { id: view.id.to_string(), client: Some((&view.client).into()) }
 }

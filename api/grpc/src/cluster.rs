@@ -12,7 +12,7 @@ pub(crate) async fn get(
     api: &ControlApi,
     _: wire::GetClusterRequest,
 ) -> Result<wire::GetClusterResponse, Error> {
-    let cluster = Some(view(&api.cluster()?));
+    let cluster = Some(cluster_to_wire(&api.cluster()?));
     Ok(wire::GetClusterResponse { cluster, state_version: api.state_version().index })
 }
 
@@ -21,7 +21,7 @@ pub(crate) async fn update(
     request: wire::UpdateClusterRequest,
 ) -> Result<wire::UpdateClusterResponse, Error> {
     let mut spec = request.spec.map(ClusterSpec::try_from).transpose().map_err(malformed)?;
-    // Older clients do not know the keys for image signatures, and each update would remove them.
+    // Older clients know neither the signing keys nor this flag, so the stored keys are kept.
     if !request.replace_trusted_keys
         && let Some(spec) = &mut spec
     {
@@ -32,7 +32,7 @@ pub(crate) async fn update(
         rotate_unlock_key: request.rotate_unlock_key,
         rotate_data_keys: request.rotate_data_keys,
     };
-    let cluster = Some(view(&api.update_cluster(update).await?));
+    let cluster = Some(cluster_to_wire(&api.update_cluster(update).await?));
     Ok(wire::UpdateClusterResponse { cluster })
 }
 
@@ -53,21 +53,21 @@ pub(crate) async fn rotate_root(
         api.skip_unreachable().await?
     } else {
         let external_cas = request.external_cas.into_iter().map(TryInto::try_into);
-        let expiry = Some(request.node_cert_expiry).filter(|expiry| *expiry != 0);
+        // Zero keeps the present validity of node certificates.
+        let expiry_nanos = Some(request.node_cert_expiry).filter(|nanos| *nanos != 0);
         let rotation = RotateRoot {
             cert_pem: request.ca_cert_pem,
             key_pem: request.ca_key_pem,
             external_cas: external_cas.collect::<Result<_, _>>().map_err(malformed)?,
-            node_cert_expiry: expiry.map(Duration::from_nanos),
+            node_cert_expiry: expiry_nanos.map(Duration::from_nanos),
             skip_unreachable: request.skip_unreachable,
         };
         Box::pin(api.rotate_root(rotation)).await?
     };
-    let cluster = Some(view(&cluster));
-    Ok(wire::RotateRootResponse { cluster })
+    Ok(wire::RotateRootResponse { cluster: Some(cluster_to_wire(&cluster)) })
 }
 
-fn view(view: &ClusterView) -> wire::ClusterView {
+fn cluster_to_wire(view: &ClusterView) -> wire::ClusterView {
     let issuer = view.issuer.as_ref();
     wire::ClusterView {
         id: view.id.to_string(),
@@ -78,14 +78,14 @@ fn view(view: &ClusterView) -> wire::ClusterView {
         manager_token: view.manager_token.clone(),
         managers: view.managers.clone(),
         timeout_factor: view.timeout_factor,
-        root_rotation: view.root_rotation.as_ref().map(rotation),
+        root_rotation: view.root_rotation.as_ref().map(rotation_to_wire),
         trust_root_digest: view.trust_root_digest.clone(),
         issuer_subject: issuer.map(|issuer| issuer.subject.clone()).unwrap_or_default(),
         issuer_public_key: issuer.map(|issuer| issuer.public_key.clone()).unwrap_or_default(),
     }
 }
 
-fn rotation(rotation: &RootRotationView) -> wire::RootRotationView {
+fn rotation_to_wire(rotation: &RootRotationView) -> wire::RootRotationView {
     wire::RootRotationView {
         cert_pem: rotation.cert_pem.clone(),
         skip_unreachable: rotation.skip_unreachable,

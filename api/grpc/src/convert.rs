@@ -1,4 +1,4 @@
-//! Reads the fields of requests. The `proto` crate converts the objects.
+//! Converts single fields of requests and responses. `field` names the field in errors.
 
 use std::fmt::Display;
 use std::str::FromStr;
@@ -13,11 +13,11 @@ pub(crate) fn required<T>(field: &str, value: Option<T>) -> Result<T, Error> {
 }
 
 /// Converts a required message to an object.
-pub(crate) fn object<T, M>(field: &str, message: Option<M>) -> Result<T, Error>
+pub(crate) fn object<Wire, Domain>(field: &str, message: Option<Wire>) -> Result<Domain, Error>
 where
-    T: TryFrom<M, Error = ConvertError>,
+    Domain: TryFrom<Wire, Error = ConvertError>,
 {
-    T::try_from(required(field, message)?).map_err(malformed)
+    Domain::try_from(required(field, message)?).map_err(malformed)
 }
 
 /// Parses an ID or another value with a text form.
@@ -25,14 +25,14 @@ pub(crate) fn parse<T: FromStr<Err: Display>>(field: &str, text: &str) -> Result
     text.parse().map_err(|error| Invalid::new(field, error).into())
 }
 
-/// Converts the number of the protobuf enum `M` to the domain type `T`.
-pub(crate) fn enum_value<M, T>(field: &str, number: i32) -> Result<T, Error>
+/// Converts the number of a protobuf enum to its domain type.
+pub(crate) fn enum_value<Wire, Domain>(field: &str, number: i32) -> Result<Domain, Error>
 where
-    M: TryFrom<i32>,
-    T: From<M>,
+    Wire: TryFrom<i32>,
+    Domain: From<Wire>,
 {
-    let value = M::try_from(number).map(T::from);
-    value.map_err(|_| Invalid::new(field, format!("{number} is not a {field}")).into())
+    let unknown = |_| Error::from(Invalid::new(field, format!("{number} is not a {field}")));
+    Wire::try_from(number).map(Domain::from).map_err(unknown)
 }
 
 /// Reports a message that cannot be converted as an invalid field of the request.

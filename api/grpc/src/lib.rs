@@ -17,7 +17,7 @@ pub mod status;
 mod volume_move;
 
 use control_api::{ControlApi, Unconfirmed};
-use futures::StreamExt as _;
+use futures::{StreamExt as _, TryStreamExt as _};
 use proto::control as wire;
 use proto::control::control_server::{Control, ControlServer, SERVICE_NAME};
 use proto::rpc::Responses;
@@ -55,17 +55,18 @@ impl ControlService {
     fn api<T>(&self, request: &Request<T>, request_type: &'static str) -> ControlApi {
         match authorize::origin(request) {
             Ok(origin) => self.api.on_behalf_of(origin, rpc_name(request_type)),
+            // The request has not passed the authorization layer, so it gets the fewest rights.
             Err(_) => self.api.as_caller(Caller::Anyone),
         }
     }
 }
 
-/// Brings the state up to date, unless the caller accepts a stale one. `Some` means no quorum.
-async fn catch_up(api: &ControlApi, metadata: &MetadataMap) -> Option<Unconfirmed> {
+/// Brings the state up to date, unless the metadata has `STALE_KEY`. `Some` means no quorum.
+async fn catch_up_unless_stale_ok(api: &ControlApi, metadata: &MetadataMap) -> Option<Unconfirmed> {
     if metadata.contains_key(proto::STALE_KEY) { None } else { api.catch_up().await.err() }
 }
 
-/// Builds the response. If no quorum has confirmed the state, the metadata contains its age.
+/// Builds the response. If no quorum has confirmed the state, the metadata `AGE_KEY` has its age.
 fn respond<T>(
     result: Result<T, Status>,
     unconfirmed: Option<Unconfirmed>,
@@ -73,7 +74,7 @@ fn respond<T>(
     let mut response = result.map(Response::new);
     let metadata = match &mut response {
         Ok(response) => Some(response.metadata_mut()),
-        // A missing object may have been created after the stale state, so this error has the age.
+        // A missing object may be newer than the stale state, so the caller also needs the age.
         Err(status) if status.code() == Code::NotFound => Some(status.metadata_mut()),
         Err(_) => None,
     };
@@ -89,7 +90,7 @@ fn rpc_name(request_type: &'static str) -> &'static str {
     request_type.strip_suffix("Request").unwrap_or(request_type)
 }
 
-/// The tracing span of an RPC, which continues the caller's trace if the request names one.
+/// The serving side's tracing span of an RPC. It continues the trace that the request names.
 fn span<T>(request: &Request<T>, request_type: &'static str) -> Span {
     let header = request.metadata().get(trace::HEADER);
     let name = || format!("{SERVICE_NAME}/{}", rpc_name(request_type));
@@ -103,7 +104,7 @@ macro_rules! control_service {
             $($rpc:ident($request:ident) -> $response:ident = $function:path;)*
         }
         streams {
-            $($stream:ident($query:ident) -> $item:ident = $source:path;)*
+            $($stream:ident($stream_request:ident) -> $item:ident = $stream_function:path;)*
         }
     ) => {
         #[boxed::future]
@@ -115,7 +116,7 @@ macro_rules! control_service {
                 ) -> Result<Response<wire::$response>, Status> {
                     let api = self.api(&request, stringify!($request));
                     let span = span(&request, stringify!($request));
-                    let unconfirmed = catch_up(&api, request.metadata()).await;
+                    let unconfirmed = catch_up_unless_stale_ok(&api, request.metadata()).await;
                     let response = span.run($function(&api, request.into_inner())).await;
                     respond(response.map_err(status::of), unconfirmed)
                 }
@@ -123,12 +124,12 @@ macro_rules! control_service {
             $(
                 async fn $stream(
                     &self,
-                    request: Request<wire::$query>,
+                    request: Request<wire::$stream_request>,
                 ) -> Result<Response<Responses<wire::$item>>, Status> {
-                    let api = self.api(&request, stringify!($query));
-                    let unconfirmed = catch_up(&api, request.metadata()).await;
-                    let opened = $source(&api, request.into_inner()).await;
-                    let messages = opened.map(|stream| stream.map(|result| result.map_err(status::of)).boxed());
+                    let api = self.api(&request, stringify!($stream_request));
+                    let unconfirmed = catch_up_unless_stale_ok(&api, request.metadata()).await;
+                    let opened = $stream_function(&api, request.into_inner()).await;
+                    let messages = opened.map(|stream| stream.map_err(status::of).boxed());
                     respond(messages.map_err(status::of), unconfirmed)
                 }
             )*
@@ -160,7 +161,7 @@ control_service! {
         plan_node(PlanNodeRequest) -> PlanNodeResponse = node::plan;
         remove_node(RemoveNodeRequest) -> RemoveNodeResponse = node::remove;
         abandon_volumes(AbandonVolumesRequest) -> AbandonVolumesResponse = node::abandon_volumes;
-        move_volume(MoveVolumeRequest) -> MoveVolumeResponse = volume_move::start;
+        move_volume(MoveVolumeRequest) -> MoveVolumeResponse = volume_move::start_or_cancel;
         get_volume_move(GetVolumeMoveRequest) -> GetVolumeMoveResponse = volume_move::get;
         list_needed_volumes(ListNeededVolumesRequest) -> ListNeededVolumesResponse = volume_move::list_needed;
 

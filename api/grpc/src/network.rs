@@ -24,8 +24,7 @@ pub(crate) async fn list(
     request: wire::ListNetworksRequest,
 ) -> Result<wire::ListNetworksResponse, Error> {
     let networks = api.list_networks(&filters(request.filters))?;
-    let networks = networks.iter().map(view).collect();
-    Ok(wire::ListNetworksResponse { networks })
+    Ok(wire::ListNetworksResponse { networks: networks.iter().map(view_to_wire).collect() })
 }
 
 pub(crate) async fn get(
@@ -34,9 +33,9 @@ pub(crate) async fn get(
 ) -> Result<wire::GetNetworkResponse, Error> {
     let details = api.get_network(&request.key)?;
     Ok(wire::GetNetworkResponse {
-        network: Some(view(&details.view)),
-        services: details.services.iter().map(service).collect(),
-        peers: details.peers.iter().map(peer).collect(),
+        network: Some(view_to_wire(&details.view)),
+        services: details.services.iter().map(service_to_wire).collect(),
+        peers: details.peers.iter().map(peer_to_wire).collect(),
     })
 }
 
@@ -60,19 +59,19 @@ pub(crate) async fn connect(
     api: &ControlApi,
     request: wire::ConnectNetworkRequest,
 ) -> Result<wire::ConnectNetworkResponse, Error> {
-    let address = |text: &String| {
-        let problem = || format!("{text:?} is not a valid IP address");
-        text.parse().map_err(|_| Error::from(Invalid::new("IPAddress", problem())))
-    };
-    let addresses = request.addresses.iter().map(address);
     let options = ConnectOptions {
-        addresses: addresses.collect::<Result<_, _>>()?,
+        addresses: request.addresses.iter().map(|text| parse_ip(text)).collect::<Result<_, _>>()?,
         network: request.network,
         task: request.task,
         aliases: request.aliases,
     };
-    let attachment = Some((&api.connect_network(&options).await?).into());
-    Ok(wire::ConnectNetworkResponse { attachment })
+    let attachment = api.connect_network(&options).await?;
+    Ok(wire::ConnectNetworkResponse { attachment: Some((&attachment).into()) })
+}
+
+fn parse_ip(text: &str) -> Result<std::net::IpAddr, Error> {
+    let problem = || format!("{text:?} is not a valid IP address");
+    text.parse().map_err(|_| Invalid::new("IPAddress", problem()).into())
 }
 
 pub(crate) async fn disconnect(
@@ -93,32 +92,32 @@ pub(crate) async fn verify(
     Ok(wire::VerifyNetworksResponse { nodes })
 }
 
-fn view(view: &NetworkView) -> wire::NetworkView {
+fn view_to_wire(view: &NetworkView) -> wire::NetworkView {
     wire::NetworkView {
         network: Some((&*view.network).into()),
-        subnets: view.subnets.iter().map(usage).collect(),
+        subnets: view.subnets.iter().map(usage_to_wire).collect(),
         in_use: view.in_use,
         error: view.problem.clone(),
         predefined: view.predefined,
     }
 }
 
-fn usage(used: &SubnetUsage) -> wire::SubnetUsage {
+fn usage_to_wire(usage: &SubnetUsage) -> wire::SubnetUsage {
     let count = |number: u128| u64::try_from(number).unwrap_or(u64::MAX);
-    wire::SubnetUsage { addresses: count(used.addresses), free: count(used.free) }
+    wire::SubnetUsage { addresses: count(usage.addresses), free: count(usage.free) }
 }
 
-fn service(service: &NetworkService) -> wire::NetworkService {
+fn service_to_wire(service: &NetworkService) -> wire::NetworkService {
     wire::NetworkService {
         id: service.id.to_string(),
         name: service.name.clone(),
         virtual_ips: texts(&service.virtual_ips),
         ports: service.ports.iter().map(Into::into).collect(),
-        tasks: service.tasks.iter().map(task).collect(),
+        tasks: service.tasks.iter().map(task_to_wire).collect(),
     }
 }
 
-fn task(task: &NetworkTask) -> wire::NetworkTask {
+fn task_to_wire(task: &NetworkTask) -> wire::NetworkTask {
     wire::NetworkTask {
         id: task.id.to_string(),
         name: task.name.clone(),
@@ -129,7 +128,7 @@ fn task(task: &NetworkTask) -> wire::NetworkTask {
     }
 }
 
-fn peer(peer: &NetworkPeer) -> wire::NetworkPeer {
+fn peer_to_wire(peer: &NetworkPeer) -> wire::NetworkPeer {
     wire::NetworkPeer {
         node_id: peer.node.to_string(),
         name: peer.name.clone(),

@@ -9,10 +9,10 @@ pub(crate) async fn list(
     api: &ControlApi,
     request: wire::ListNodesRequest,
 ) -> Result<wire::ListNodesResponse, Error> {
-    let list = api.list_nodes(&filters(request.filters))?;
+    let listed = api.list_nodes(&filters(request.filters))?;
     Ok(wire::ListNodesResponse {
-        nodes: list.nodes.iter().map(view).collect(),
-        self_id: list.self_id.to_string(),
+        nodes: listed.nodes.iter().map(view_to_wire).collect(),
+        self_id: listed.self_id.to_string(),
     })
 }
 
@@ -20,7 +20,7 @@ pub(crate) async fn get(
     api: &ControlApi,
     request: wire::GetNodeRequest,
 ) -> Result<wire::GetNodeResponse, Error> {
-    let node = Some(view(&api.get_node(&request.key)?));
+    let node = Some(view_to_wire(&api.get_node(&request.key)?));
     Ok(wire::GetNodeResponse { node })
 }
 
@@ -31,8 +31,7 @@ pub(crate) async fn update(
     let spec = object("spec", request.spec)?;
     let id = parse("id", &request.id)?;
     let node = api.update_node(id, version(request.version), spec).await?;
-    let node = Some(view(&node));
-    Ok(wire::UpdateNodeResponse { node })
+    Ok(wire::UpdateNodeResponse { node: Some(view_to_wire(&node)) })
 }
 
 pub(crate) async fn plan(
@@ -41,8 +40,7 @@ pub(crate) async fn plan(
 ) -> Result<wire::PlanNodeResponse, Error> {
     let spec = object("spec", request.spec)?;
     let plan = api.plan_node_update(&request.key, spec).await?;
-    let plan = Some((&plan).into());
-    Ok(wire::PlanNodeResponse { plan })
+    Ok(wire::PlanNodeResponse { plan: Some((&plan).into()) })
 }
 
 pub(crate) async fn remove(
@@ -64,7 +62,7 @@ pub(crate) async fn abandon_volumes(
     Ok(wire::AbandonVolumesResponse {})
 }
 
-fn view(view: &NodeView) -> wire::NodeView {
+fn view_to_wire(view: &NodeView) -> wire::NodeView {
     wire::NodeView {
         node: Some((&*view.node).into()),
         leader: view.leader,

@@ -16,7 +16,7 @@ pub(crate) async fn create(
     request: wire::CreateServiceRequest,
 ) -> Result<wire::CreateServiceResponse, Error> {
     let spec = object("spec", request.spec)?;
-    let created = api.create_service_with(spec, image_options(request.image)).await?;
+    let created = api.create_service_with(spec, image_options_from_wire(request.image)).await?;
     Ok(wire::CreateServiceResponse {
         service: Some((&*created.service).into()),
         warnings: created.warnings,
@@ -28,15 +28,14 @@ pub(crate) async fn list(
     request: wire::ListServicesRequest,
 ) -> Result<wire::ListServicesResponse, Error> {
     let services = api.list_services(&filters(request.filters))?;
-    let services = services.iter().map(view).collect();
-    Ok(wire::ListServicesResponse { services })
+    Ok(wire::ListServicesResponse { services: services.iter().map(view_to_wire).collect() })
 }
 
 pub(crate) async fn get(
     api: &ControlApi,
     request: wire::GetServiceRequest,
 ) -> Result<wire::GetServiceResponse, Error> {
-    let service = Some(view(&api.get_service(&request.key)?));
+    let service = Some(view_to_wire(&api.get_service(&request.key)?));
     Ok(wire::GetServiceResponse { service })
 }
 
@@ -44,7 +43,7 @@ pub(crate) async fn update(
     api: &ControlApi,
     request: wire::UpdateServiceRequest,
 ) -> Result<wire::UpdateServiceResponse, Error> {
-    let changed = api.update_service(read_update(request)?).await?;
+    let changed = api.update_service(update_from_wire(request)?).await?;
     Ok(wire::UpdateServiceResponse {
         service: Some((&*changed.service).into()),
         warnings: changed.warnings,
@@ -55,8 +54,8 @@ pub(crate) async fn run_job(
     api: &ControlApi,
     request: wire::RunJobRequest,
 ) -> Result<wire::RunJobResponse, Error> {
-    let service = Some((&*api.run_job(&request.key).await?).into());
-    Ok(wire::RunJobResponse { service })
+    let service = api.run_job(&request.key).await?;
+    Ok(wire::RunJobResponse { service: Some((&*service).into()) })
 }
 
 /// Advances the canary or blue-green deployment of a service or stack.
@@ -64,11 +63,11 @@ pub(crate) async fn promote(
     api: &ControlApi,
     request: wire::PromoteRequest,
 ) -> Result<wire::PromoteResponse, Error> {
-    let services = match required("of", request.of)? {
+    let promoted = match required("of", request.of)? {
         wire::promote_request::Of::Service(key) => api.promote_service(&key, request.all).await?,
         wire::promote_request::Of::Stack(name) => api.promote_stack(&name, request.all).await?,
     };
-    let services = services.iter().map(|service| (&**service).into()).collect();
+    let services = promoted.iter().map(|service| (&**service).into()).collect();
     Ok(wire::PromoteResponse { services })
 }
 
@@ -76,7 +75,8 @@ pub(crate) async fn list_routes(
     api: &ControlApi,
     request: wire::ListRoutesRequest,
 ) -> Result<wire::ListRoutesResponse, Error> {
-    Ok((&api.list_routes(request.checks_dns).await).into())
+    let routes = api.list_routes(request.checks_dns).await;
+    Ok((&routes).into())
 }
 
 pub(crate) async fn retry_certificate(
@@ -106,15 +106,14 @@ pub(crate) async fn plan(
     request: wire::PlanServiceRequest,
 ) -> Result<wire::PlanServiceResponse, Error> {
     let plan = match required("change", request.change)? {
-        Change::Create(request) => {
-            let spec = object("spec", request.spec)?;
-            let image = image_options(request.image);
+        Change::Create(create) => {
+            let spec = object("spec", create.spec)?;
+            let image = image_options_from_wire(create.image);
             api.plan_creation(spec, image).await?
         }
-        Change::Update(request) => api.plan_update(read_update(request)?).await?,
+        Change::Update(update) => api.plan_update(update_from_wire(update)?).await?,
     };
-    let plan = Some((&plan).into());
-    Ok(wire::PlanServiceResponse { plan })
+    Ok(wire::PlanServiceResponse { plan: Some((&plan).into()) })
 }
 
 pub(crate) async fn remove(
@@ -129,18 +128,16 @@ pub(crate) async fn list_tasks(
     api: &ControlApi,
     request: wire::ListTasksRequest,
 ) -> Result<wire::ListTasksResponse, Error> {
-    let wire::ListTasksRequest { services, nodes, filters: selected } = request;
-    let tasks = api.list_tasks(&services, &nodes, &filters(selected))?;
-    let tasks = tasks.iter().map(|task| (&**task).into()).collect();
-    Ok(wire::ListTasksResponse { tasks })
+    let tasks = api.list_tasks(&request.services, &request.nodes, &filters(request.filters))?;
+    Ok(wire::ListTasksResponse { tasks: tasks.iter().map(|task| (&**task).into()).collect() })
 }
 
 pub(crate) async fn get_task(
     api: &ControlApi,
     request: wire::GetTaskRequest,
 ) -> Result<wire::GetTaskResponse, Error> {
-    let task = Some((&*api.get_task(&request.key)?).into());
-    Ok(wire::GetTaskResponse { task })
+    let task = api.get_task(&request.key)?;
+    Ok(wire::GetTaskResponse { task: Some((&*task).into()) })
 }
 
 pub(crate) async fn watch(
@@ -149,7 +146,7 @@ pub(crate) async fn watch(
 ) -> Result<BoxStream<'static, Result<wire::ServiceProgress, Error>>, Error> {
     let watch = api.watch_service(&request.key)?;
     let reports = stream::unfold(watch, |mut watch| async {
-        let report = progress(&watch.next().await?);
+        let report = progress_to_wire(&watch.next().await?);
         Some((Ok(report), watch))
     });
     Ok(reports.boxed())
@@ -164,24 +161,23 @@ pub(crate) async fn logs(
     Ok(batches.map(|batch| batch.map(Into::into)).boxed())
 }
 
-fn read_update(request: wire::UpdateServiceRequest) -> Result<UpdateService, Error> {
+fn update_from_wire(request: wire::UpdateServiceRequest) -> Result<UpdateService, Error> {
     let id = parse("id", &request.id)?;
-    let version = version(request.version);
+    let base_version = version(request.version);
     let mut update = if request.rollback {
-        UpdateService::rollback(id, version)
+        let mut rollback = UpdateService::rollback(id, base_version);
+        if let Some(number) = request.rollback_to {
+            rollback.to = UpdateTo::Deployment(number);
+        }
+        rollback
     } else {
-        UpdateService::to(id, version, object("spec", request.spec)?)
+        UpdateService::to(id, base_version, object("spec", request.spec)?)
     };
-    if request.rollback
-        && let Some(number) = request.rollback_to
-    {
-        update.to = UpdateTo::Deployment(number);
-    }
-    update.image = image_options(request.image);
+    update.image = image_options_from_wire(request.image);
     Ok(update)
 }
 
-fn image_options(options: Option<wire::ImageOptions>) -> ImageOptions {
+fn image_options_from_wire(options: Option<wire::ImageOptions>) -> ImageOptions {
     let options = options.unwrap_or_default();
     ImageOptions {
         no_resolve: options.no_resolve,
@@ -190,7 +186,7 @@ fn image_options(options: Option<wire::ImageOptions>) -> ImageOptions {
     }
 }
 
-fn view(view: &ServiceView) -> wire::ServiceView {
+fn view_to_wire(view: &ServiceView) -> wire::ServiceView {
     wire::ServiceView {
         service: Some((&*view.service).into()),
         running_tasks: view.running_tasks,
@@ -204,14 +200,14 @@ fn view(view: &ServiceView) -> wire::ServiceView {
     }
 }
 
-fn progress(progress: &ServiceProgress) -> wire::ServiceProgress {
+fn progress_to_wire(progress: &ServiceProgress) -> wire::ServiceProgress {
     wire::ServiceProgress {
-        service: progress.service.as_ref().map(view),
-        tasks: progress.tasks.iter().map(task_progress).collect(),
+        service: progress.service.as_ref().map(view_to_wire),
+        tasks: progress.tasks.iter().map(task_progress_to_wire).collect(),
     }
 }
 
-fn task_progress(task: &TaskProgress) -> wire::TaskProgress {
+fn task_progress_to_wire(task: &TaskProgress) -> wire::TaskProgress {
     wire::TaskProgress {
         id: task.id.to_string(),
         slot: task.slot,

@@ -15,7 +15,7 @@ pub(crate) async fn deploy(
         wire::ResolveImages::Changed => ResolveImages::Changed,
         wire::ResolveImages::Never => ResolveImages::Never,
     };
-    let request = DeployStack {
+    let deployment = DeployStack {
         spec: object("spec", request.spec)?,
         prune: request.prune,
         dry_run: request.dry_run,
@@ -23,12 +23,12 @@ pub(crate) async fn deploy(
         credentials: request.credentials,
         store_credentials: request.store_credentials,
     };
-    match api.deploy_stack(request).await {
+    match api.deploy_stack(deployment).await {
         Ok(plan) => Ok(wire::DeployStackResponse { plan: Some((&plan).into()), problems: vec![] }),
         // Problems are returned as data, so that the client can locate them in its compose files.
         Err(Error::Objects(problems)) => Ok(wire::DeployStackResponse {
             plan: None,
-            problems: problems.into_iter().map(problem).collect(),
+            problems: problems.into_iter().map(problem_to_wire).collect(),
         }),
         Err(error) => Err(error),
     }
@@ -38,9 +38,8 @@ pub(crate) async fn roll_back(
     api: &ControlApi,
     request: wire::RollbackStackRequest,
 ) -> Result<wire::RollbackStackResponse, Error> {
-    let plan = api.roll_back_stack(&request.name, request.to, request.dry_run);
-    let plan = Some((&plan.await?).into());
-    Ok(wire::RollbackStackResponse { plan })
+    let plan = api.roll_back_stack(&request.name, request.to, request.dry_run).await?;
+    Ok(wire::RollbackStackResponse { plan: Some((&plan).into()) })
 }
 
 pub(crate) async fn remove(
@@ -48,8 +47,7 @@ pub(crate) async fn remove(
     request: wire::RemoveStackRequest,
 ) -> Result<wire::RemoveStackResponse, Error> {
     let plan = api.remove_stack(&request.name, request.wait).await?;
-    let plan = Some((&plan).into());
-    Ok(wire::RemoveStackResponse { plan })
+    Ok(wire::RemoveStackResponse { plan: Some((&plan).into()) })
 }
 
 pub(crate) async fn list_deployments(
@@ -64,7 +62,7 @@ pub(crate) async fn list_deployments(
     Ok(wire::ListDeploymentsResponse { deployments })
 }
 
-fn problem(problem: ObjectProblem) -> wire::ObjectProblem {
+fn problem_to_wire(problem: ObjectProblem) -> wire::ObjectProblem {
     wire::ObjectProblem {
         kind: problem.kind.to_string(),
         name: problem.name,

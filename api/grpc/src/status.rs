@@ -18,10 +18,11 @@ fn code(error: &Error) -> Code {
         | Error::Unknown { .. }
         | Error::NoImage { .. } => Code::NotFound,
         Error::NameTaken { .. } | Error::Exists { .. } => Code::AlreadyExists,
-        // Docker Swarm returns Unknown, which clients cannot distinguish from an internal error.
+        // The client can retry with the new version. Docker Swarm returns the vague Unknown.
         Error::Stale { .. } => Code::Aborted,
         Error::Precondition(_) | Error::Registry(_) => Code::FailedPrecondition,
         Error::Unsupported(_) => Code::Unimplemented,
+        // The last three are failures of requests that are passed to the leader.
         Error::NotReady | Error::Logs(_) | Error::Checks(_) | Error::Container(_) => {
             Code::Unavailable
         }

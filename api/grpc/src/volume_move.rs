@@ -1,10 +1,10 @@
-//! RPCs for moves of volumes.
+//! RPCs for moves of volumes, and for the volumes that must move.
 
 use control_api::{ControlApi, Error};
 use proto::control as wire;
 
 /// Starts the move of a volume to another node, or cancels it if the request says so.
-pub(crate) async fn start(
+pub(crate) async fn start_or_cancel(
     api: &ControlApi,
     request: wire::MoveVolumeRequest,
 ) -> Result<wire::MoveVolumeResponse, Error> {
@@ -31,6 +31,7 @@ pub(crate) async fn get(
     })
 }
 
+/// The volumes that must leave the node `request.key`, so that their services can run without it.
 pub(crate) async fn list_needed(
     api: &ControlApi,
     request: wire::ListNeededVolumesRequest,
@@ -39,7 +40,7 @@ pub(crate) async fn list_needed(
     Ok(wire::ListNeededVolumesResponse { volumes })
 }
 
-/// In a request, an empty text means that the user has named no node.
+/// The key of a node; `None` for an empty text, with which a request names no node.
 fn node_key(text: &str) -> Option<&str> {
     Some(text).filter(|text| !text.is_empty())
 }

@@ -1,4 +1,4 @@
-//! Tests for the gRPC service on a Unix socket.
+//! Tests for `ControlService` on a Unix socket.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
@@ -33,13 +33,13 @@ impl MembershipStatus for SingleManager {
     fn leader(&self) -> Option<u64> {
         Some(1)
     }
-    fn reachable(&self, _: u64) -> bool {
+    fn reachable(&self, _raft_id: u64) -> bool {
         true
     }
     fn managers(&self) -> Vec<RaftMember> {
         vec![]
     }
-    async fn remove_member(&self, _: u64) -> Result<(), String> {
+    async fn remove_member(&self, _raft_id: u64) -> Result<(), String> {
         Err("member is the last one".to_owned())
     }
 }
@@ -53,7 +53,7 @@ impl LeaderRequests for FakeLeader {
         Err(Error::Container("no nodes are connected here".to_owned()))
     }
 
-    async fn check_networks(&self, _: bool) -> Result<Vec<NodeCheck>, Error> {
+    async fn check_networks(&self, _with_hosts: bool) -> Result<Vec<NodeCheck>, Error> {
         Ok(vec![])
     }
 
@@ -80,7 +80,7 @@ impl LeaderRequests for FakeLeader {
 struct TestServer {
     client: ControlClient,
     proposer: Arc<LocalProposer>,
-    /// Dropping these stops the server and removes its socket.
+    /// Dropping this stops the server.
     _server: JoinSet<()>,
     _dir: tempfile::TempDir,
 }
@@ -91,7 +91,7 @@ async fn serve() -> TestServer {
     let api =
         ControlApi::new(store, proposer.clone(), Arc::new(SingleManager), Arc::new(FakeLeader));
     let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join("s");
+    let path = dir.path().join("socket");
     let listener = UnixListenerStream::new(UnixListener::bind(&path).unwrap());
     let mut server = JoinSet::new();
     server.spawn(async move {
@@ -103,12 +103,12 @@ async fn serve() -> TestServer {
 
 async fn connect(path: &Path) -> ControlClient {
     let path = path.to_owned();
-    let connect = tower::service_fn(move |_| {
+    let connector = tower::service_fn(move |_| {
         let path = path.clone();
         async move { UnixStream::connect(path).await.map(TokioIo::new) }
     });
     let endpoint = Endpoint::from_static("http://swarmd");
-    ControlClient::new(endpoint.connect_with_connector(connect).await.unwrap())
+    ControlClient::new(endpoint.connect_with_connector(connector).await.unwrap())
 }
 
 fn spec(name: &str) -> ServiceSpec {
@@ -121,6 +121,11 @@ fn create_request(spec: &ServiceSpec) -> wire::CreateServiceRequest {
     wire::CreateServiceRequest { spec: Some(spec.into()), image: None }
 }
 
+fn update_request(id: &str, version: u64, spec: &ServiceSpec) -> wire::UpdateServiceRequest {
+    let spec = Some(spec.into());
+    wire::UpdateServiceRequest { id: id.to_owned(), version, spec, ..Default::default() }
+}
+
 #[tokio::test]
 async fn service_is_created_watched_updated_and_removed() {
     let mut server = serve().await;
@@ -129,21 +134,14 @@ async fn service_is_created_watched_updated_and_removed() {
     let service = types::Service::try_from(created.service.unwrap()).unwrap();
     assert_eq!(service.spec, spec("web"));
 
-    let watched = wire::WatchServiceRequest { key: "web".into() };
-    let mut watch = client.watch_service(watched).await.unwrap();
+    let watch_request = wire::WatchServiceRequest { key: "web".into() };
+    let mut watch = client.watch_service(watch_request).await.unwrap();
     let initial_view = watch.message().await.unwrap().unwrap().service.unwrap();
     assert_eq!((initial_view.running_tasks, initial_view.desired_tasks), (0, 1));
 
     let mut changed = service.spec.clone();
     changed.labels.insert("a".into(), "b".into());
-    let update = wire::UpdateServiceRequest {
-        id: service.id.to_string(),
-        version: service.meta.version.index,
-        spec: Some((&changed).into()),
-        rollback: false,
-        rollback_to: None,
-        image: None,
-    };
+    let update = update_request(&service.id.to_string(), service.meta.version.index, &changed);
     client.update_service(update.clone()).await.unwrap();
     let progress = tokio::time::timeout(Duration::from_secs(10), watch.message()).await.unwrap();
     let updated_view = progress.unwrap().unwrap().service.unwrap();
@@ -155,8 +153,8 @@ async fn service_is_created_watched_updated_and_removed() {
     assert_eq!(stale.code(), Code::Aborted);
     assert!(stale.message().contains("update out of sequence: service web"), "{stale}");
 
-    let removed = wire::RemoveServiceRequest { key: "web".into() };
-    let id = client.remove_service(removed).await.unwrap().id;
+    let remove_request = wire::RemoveServiceRequest { key: "web".into() };
+    let id = client.remove_service(remove_request).await.unwrap().id;
     assert_eq!(id.parse::<ServiceId>().unwrap(), service.id);
     assert!(watch.message().await.unwrap().unwrap().service.is_none());
     assert!(watch.message().await.unwrap().is_none(), "the stream ends with the service");
@@ -164,42 +162,33 @@ async fn service_is_created_watched_updated_and_removed() {
 
 #[tokio::test]
 async fn errors_have_status_codes() {
-    let mut server = serve().await;
-    let client = &mut server.client;
+    let server = serve().await;
+    let client = &server.client;
     client.create_service(create_request(&spec("web"))).await.unwrap();
-    let code = |result: Result<_, tonic::Status>| result.map(drop).unwrap_err().code();
-    let new_client = || client.clone();
-    let get = |key: &str| wire::GetServiceRequest { key: key.into() };
+    let get_request = |key: &str| wire::GetServiceRequest { key: key.into() };
 
-    let taken = new_client().create_service(create_request(&spec("web"))).await;
-    assert_eq!(code(taken), Code::AlreadyExists);
-    let invalid_name = new_client().create_service(create_request(&spec("web!"))).await;
-    assert_eq!(code(invalid_name), Code::InvalidArgument);
-    let empty = new_client().create_service(wire::CreateServiceRequest::default()).await;
+    let taken = client.create_service(create_request(&spec("web"))).await;
+    assert_eq!(taken.unwrap_err().code(), Code::AlreadyExists);
+    let invalid_name = client.create_service(create_request(&spec("web!"))).await;
+    assert_eq!(invalid_name.unwrap_err().code(), Code::InvalidArgument);
+    let empty = client.create_service(wire::CreateServiceRequest::default()).await;
     assert_eq!(empty.unwrap_err().message(), "spec: is missing");
-    assert_eq!(new_client().get_service(get("nope")).await.unwrap_err().code(), Code::NotFound);
-    let found = new_client().get_service(get("web")).await.unwrap();
+    assert_eq!(client.get_service(get_request("nope")).await.unwrap_err().code(), Code::NotFound);
+    let found = client.get_service(get_request("web")).await.unwrap();
     let service = found.service.unwrap().service.unwrap();
     let version = service.meta.unwrap().version;
     // A service cannot be renamed, and a new one has no earlier spec to roll back to.
-    let update = |spec: &ServiceSpec| wire::UpdateServiceRequest {
-        id: service.id.clone(),
-        version,
-        spec: Some(spec.into()),
-        rollback: false,
-        rollback_to: None,
-        image: None,
-    };
-    let renamed = new_client().update_service(update(&spec("api"))).await.unwrap_err();
+    let update = |spec: &ServiceSpec| update_request(&service.id, version, spec);
+    let renamed = client.update_service(update(&spec("api"))).await.unwrap_err();
     assert_eq!(renamed.code(), Code::Unimplemented);
     let rollback = wire::UpdateServiceRequest { rollback: true, ..update(&spec("web")) };
-    let rolled_back = new_client().update_service(rollback).await.unwrap_err();
+    let rolled_back = client.update_service(rollback).await.unwrap_err();
     assert_eq!(rolled_back.code(), Code::FailedPrecondition);
     // The store of this test has no cluster object, like that of a manager that is starting.
-    let no_cluster = new_client().get_cluster(wire::GetClusterRequest {}).await.unwrap_err();
+    let no_cluster = client.get_cluster(wire::GetClusterRequest {}).await.unwrap_err();
     assert_eq!(no_cluster.code(), Code::Unavailable);
     let request = wire::RotateJoinTokenRequest { role: 9 };
-    let unknown_role = new_client().rotate_join_token(request).await.unwrap_err();
+    let unknown_role = client.rotate_join_token(request).await.unwrap_err();
     assert_eq!(unknown_role.message(), "role: 9 is not a role");
 }
 
@@ -207,6 +196,7 @@ async fn errors_have_status_codes() {
 async fn oversized_requests_are_rejected() {
     let server = serve().await;
     let mut huge = spec("web");
+    // The limit for requests is 3 MiB, twice that for transactions.
     Arc::make_mut(&mut huge.task).container.args = vec!["x".repeat(8 << 20)];
     let error = server.client.create_service(create_request(&huge)).await.unwrap_err();
     assert_eq!(error.code(), Code::OutOfRange, "{error}");
@@ -226,27 +216,26 @@ async fn logs_report_missing_nodes() {
 }
 
 #[tokio::test]
-async fn earlier_clients_do_not_remove_trusted_keys() {
+async fn older_clients_do_not_remove_trusted_keys() {
     let server = serve().await;
     let mut cluster = types::testing::cluster();
     cluster.spec.trusted_keys.push(types::trust::TrustedKey {
         public_key: include_str!("../../../base/image/signature/src/tests/cosign.pub").to_owned(),
-        ..Default::default()
+        ..types::trust::TrustedKey::default()
     });
-    let created = server.proposer.propose(vec![Action::Create(cluster.into())]);
-    created.await.unwrap();
+    server.proposer.propose(vec![Action::Create(cluster.into())]).await.unwrap();
     // An older client sends a spec without keys, and never sets `replace_trusted_keys`.
-    for (replace_trusted_keys, remaining) in [(false, 1), (true, 0)] {
-        let read =
+    for (replace_trusted_keys, expected_keys) in [(false, 1), (true, 0)] {
+        let stored_cluster =
             server.client.get_cluster(wire::GetClusterRequest {}).await.unwrap().cluster.unwrap();
         let request = wire::UpdateClusterRequest {
-            version: read.meta.unwrap().version,
+            version: stored_cluster.meta.unwrap().version,
             spec: Some((&types::ClusterSpec::default()).into()),
             replace_trusted_keys,
-            ..Default::default()
+            ..wire::UpdateClusterRequest::default()
         };
         let updated = server.client.update_cluster(request).await.unwrap();
         let spec = updated.cluster.unwrap().spec.unwrap();
-        assert_eq!(spec.trusted_keys.len(), remaining);
+        assert_eq!(spec.trusted_keys.len(), expected_keys);
     }
 }

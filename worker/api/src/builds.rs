@@ -8,16 +8,19 @@ pub use builder::{
 };
 pub use runtime::spec::Resources;
 
-use crate::{ContainerParts, ErrorKind, required};
+use crate::{ContainerParts, ErrorKind, require_container_parts};
 
-/// The builds of this machine. It contains `None` if the node runs no containers.
+/// The builds of this machine. The re-exported [`Error`] is that of a build, not of this API.
 #[derive(Clone)]
-pub struct Builds(pub(crate) Option<ContainerParts>);
+pub struct Builds {
+    /// `None` if the node runs no containers.
+    pub(crate) parts: Option<ContainerParts>,
+}
 
 impl Builds {
-    /// The builder. A front end passes it a [`Client`], which provides files and receives progress.
+    /// The builder, to which a front end passes a [`Client`]. Fails on a node without containers.
     pub fn builder(&self) -> Result<&Builder, crate::Error> {
-        Ok(&required(self.0.as_ref())?.builder)
+        Ok(&require_container_parts(self.parts.as_ref())?.builder)
     }
 
     /// The size of the cache, which is empty on a node without a builder.
@@ -26,7 +29,7 @@ impl Builds {
         blocking(move || builder.usage()).await
     }
 
-    /// Empties the cache, except for `kept`. Returns the number of bytes that became free.
+    /// Empties the cache except for `kept`. Returns the freed bytes, 0 on a node without a builder.
     pub async fn prune(&self, kept: KeptCache) -> Result<u64, crate::Error> {
         let Ok(builder) = self.builder().cloned() else { return Ok(0) };
         blocking(move || builder.prune_except(kept))

@@ -23,15 +23,15 @@ pub use local::{Created, LocalContainer, PreparedRun, StopOptions, WaitCondition
 use runtime::Runtime;
 use tokio_util::task::TaskTracker;
 
-use crate::{ContainerParts, Error, Parts, required};
+use crate::{ContainerParts, Error, Parts, require_container_parts};
 pub use commit::Commit;
 pub use list::ListOptions;
 pub use lookup::FoundContainer;
 pub use processes::ProcessList;
-use processes::ProcessReader;
-use statistics::Measurements;
-pub use statistics::{StatisticsQuery, Usage};
-pub use streams::Attachment;
+use processes::ReadPermits;
+use statistics::LatestMeasurement;
+pub use statistics::{RequestCounts, StatisticsQuery, Usage};
+pub use streams::AttachTarget;
 pub use wait::Exit;
 
 /// The containers of this machine. Clones share all state.
@@ -45,8 +45,8 @@ pub struct Containers {
     /// Running `docker commit`s, which unpause their container even if the client disconnects.
     commits: TaskTracker,
     /// The latest resource usage of all containers, which clients share.
-    measurements: Arc<Measurements>,
-    process_reader: ProcessReader,
+    latest_measurement: Arc<LatestMeasurement>,
+    process_read_permits: ReadPermits,
 }
 
 impl Containers {
@@ -56,17 +56,17 @@ impl Containers {
             records: parts.records.clone(),
             events: parts.events.clone(),
             commits: TaskTracker::new(),
-            measurements: Arc::default(),
-            process_reader: ProcessReader::default(),
+            latest_measurement: Arc::default(),
+            process_read_permits: ReadPermits::default(),
         }
     }
 
     fn executor(&self) -> Result<&ContainerExecutor, Error> {
-        Ok(&required(self.parts.as_ref())?.executor)
+        Ok(&require_container_parts(self.parts.as_ref())?.executor)
     }
 
     fn local(&self) -> Result<&LocalContainers, Error> {
-        Ok(&required(self.parts.as_ref())?.local)
+        Ok(&require_container_parts(self.parts.as_ref())?.local)
     }
 
     fn runtime(&self) -> Result<&Runtime, Error> {

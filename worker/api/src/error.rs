@@ -13,7 +13,7 @@ pub struct Error {
     pub message: String,
 }
 
-/// The reason for an [`Error`].
+/// The class of an [`Error`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ErrorKind {
     /// The request itself is invalid.
@@ -29,7 +29,7 @@ pub enum ErrorKind {
     },
     /// The network is predefined or in use, or the node cannot provide it.
     NetworkRefused,
-    /// The program of a container was not executed. The code is as in a shell: 127 if not found.
+    /// A program was not executed. The code is as in a shell; `None` if no container was created.
     NotStarted {
         exit_code: Option<i32>,
     },
@@ -66,6 +66,7 @@ impl From<selection::Error> for Error {
 impl From<&runtime::Error> for Error {
     fn from(error: &runtime::Error) -> Self {
         let kind = match error {
+            // The container has ended, or an older daemon has started it and it must be replaced.
             runtime::Error::Ended(_) | runtime::Error::EarlierVersion(_) => ErrorKind::Conflict,
             _ => ErrorKind::Internal,
         };
@@ -82,10 +83,10 @@ impl From<runtime::Error> for Error {
 impl From<local::Error> for Error {
     fn from(error: local::Error) -> Self {
         use local::Error as Cause;
-        let text = chain(&error);
+        let message = chain(&error);
         let kind = match error {
             Cause::Network(error) => return error.into(),
-            Cause::Unknown(_) | Cause::NoImage(_) => ErrorKind::NotFound,
+            Cause::NoSuchContainer(_) | Cause::NoSuchImage(_) => ErrorKind::NotFound,
             Cause::Ambiguous { .. }
             | Cause::InvalidName(_)
             | Cause::Invalid(_)
@@ -100,7 +101,7 @@ impl From<local::Error> for Error {
             | Cause::File(_)
             | Cause::Unrecorded { .. } => ErrorKind::Internal,
         };
-        kind.error(text)
+        kind.error(message)
     }
 }
 
@@ -124,9 +125,11 @@ impl From<image::Error> for Error {
 impl From<volume::Error> for Error {
     fn from(error: volume::Error) -> Self {
         use volume::Error as Cause;
-        let text = chain(&error);
+        let message = chain(&error);
+        if error.is_disk_full() {
+            return ErrorKind::NoSpace.error(message);
+        }
         let kind = match error {
-            _ if error.is_disk_full() => ErrorKind::NoSpace,
             Cause::InvalidName(_) | Cause::InvalidDriver { .. } | Cause::Archive(_) => {
                 ErrorKind::Invalid
             }
@@ -140,7 +143,7 @@ impl From<volume::Error> for Error {
                 ErrorKind::Internal
             }
         };
-        kind.error(text)
+        kind.error(message)
     }
 }
 
@@ -150,7 +153,7 @@ impl From<plugin::Error> for Error {
         let kind = match &error {
             Cause::Invalid(_) | Cause::Pull(PullError::NoPlugin { .. }) => ErrorKind::Invalid,
             Cause::Unknown(_) => ErrorKind::NotFound,
-            // Many registries also deny access to repositories that do not exist.
+            // Many registries deny access to missing repositories, so that counts as not found.
             Cause::Pull(PullError::Registry(cause))
                 if cause.is_not_found() || cause.is_denied() =>
             {

@@ -24,14 +24,14 @@ use crate::{Error, ErrorKind, Parts};
 pub use disk::LayerSizes;
 pub use registries::{PulledImage, PushedImage, PushedLayer};
 pub use signatures::NewSignature;
-use users::{InUse, images_in_use};
+use users::{FindImagesInUse, images_in_use};
 
 /// The images of this machine, with their transfers from and to registries. Clones share all state.
 #[derive(Clone)]
 pub struct Images {
     store: ImageStore,
-    /// A function that returns the images in use, each with the names of its containers.
-    in_use: InUse,
+    /// Returns the images in use, each with the names of its containers.
+    find_users: FindImagesInUse,
     puller: ImagePuller,
     registry: Client,
     events: Journal,
@@ -59,7 +59,7 @@ impl Images {
     pub(crate) fn new(parts: &Parts) -> Self {
         Self {
             store: parts.images.clone(),
-            in_use: images_in_use(parts),
+            find_users: images_in_use(parts),
             puller: parts.puller.clone(),
             registry: parts.registry.clone(),
             events: parts.events.clone(),
@@ -76,18 +76,18 @@ impl Images {
     }
 
     pub async fn list(&self) -> Result<ImageList, Error> {
-        let in_use = self.in_use.clone();
+        let find_users = self.find_users.clone();
         self.with_store(move |store| {
-            let used = in_use();
-            // The managers want these images on this node, so they are not reclaimable.
+            let users = find_users();
+            // The managers have ordered copies of these images here, so they are not reclaimable.
             let kept = store.kept()?;
             let (disk_bytes, reclaimable_bytes) =
-                store.disk_usage(&|id| used.contains_key(id) || kept.contains(id));
+                store.disk_usage(&|id| users.contains_key(id) || kept.contains(id));
             let images = store.list().into_iter().map(|image| ListedImage {
                 // The image may have been removed in the meantime.
                 labels: store.config(&image.id).unwrap_or_default().labels,
                 origin: store.origin(image.id),
-                containers: used.get(&image.id).map_or(0, Vec::len),
+                containers: users.get(&image.id).map_or(0, Vec::len),
                 image,
             });
             Ok(ImageList { images: images.collect(), disk_bytes, reclaimable_bytes })
@@ -99,9 +99,9 @@ impl Images {
     /// `reference` filter, each image only lists its matching names.
     pub async fn select(&self, filters: Filters<'_>) -> Result<Vec<ListedImage>, Error> {
         let patterns = Patterns::new(filters.values("reference"))?;
-        let selection = selection::prune::Selection::new(filters, Timestamp::now())?;
+        let criteria = selection::prune::Selection::new(filters, Timestamp::now())?;
         let mut images = self.list().await?.images;
-        selection::image::retain(&mut images, &selection, candidate)?;
+        selection::image::retain(&mut images, &criteria, candidate)?;
         if !patterns.is_empty() {
             images.retain_mut(|listed| retain_names(&mut listed.image, &patterns));
         }
@@ -152,23 +152,23 @@ impl Images {
         self.with_store(move |store| store.tag(&key, name)).await
     }
 
-    /// Removes a name of an image, and the image with its last name.
+    /// Removes a name, and the image with its last one. `force` permits several names or users.
     pub async fn remove(&self, key: String, force: bool) -> Result<Removed, Error> {
         let store = self.store.clone();
-        let in_use = self.in_use.clone();
-        let removing = blocking(move || {
-            let used = in_use();
-            let removed = store.remove(&key, force, &|id| used.contains_key(id));
+        let find_users = self.find_users.clone();
+        blocking(move || {
+            let users = find_users();
+            let removed = store.remove(&key, force, &|id| users.contains_key(id));
             removed.map_err(|error| {
-                let id = store.resolve(&key).ok();
-                match (&error, id.and_then(|id| used.get(&id)?.first())) {
-                    (image::Error::InUse { .. }, Some(user)) => ErrorKind::Conflict
-                        .error(format!("{error}: {user} uses it; remove it or its service")),
+                let first_user = store.resolve(&key).ok().and_then(|id| users.get(&id)?.first());
+                match (&error, first_user) {
+                    (image::Error::InUse { .. }, Some(container)) => ErrorKind::Conflict
+                        .error(format!("{error}: {container} uses it; remove it or its service")),
                     _ => error.into(),
                 }
             })
-        });
-        removing.await
+        })
+        .await
     }
 
     /// Removes the unused images that `is_selected` accepts: only dangling ones, unless `all` is
@@ -190,14 +190,14 @@ impl Images {
         all: bool,
         is_selected: impl Fn(&ImageId) -> bool + Send + 'static,
     ) -> Result<(Removed, u64), Error> {
-        let in_use = self.in_use.clone();
-        let pruned = self.with_store(move |store| {
-            let used = in_use();
+        let find_users = self.find_users.clone();
+        self.with_store(move |store| {
+            let users = find_users();
             let kept = store.kept()?;
             // The closure returns true for the images that must stay.
-            store.prune(all, &|id| used.contains_key(id) || kept.contains(id) || !is_selected(id))
-        });
-        pruned.await
+            store.prune(all, &|id| users.contains_key(id) || kept.contains(id) || !is_selected(id))
+        })
+        .await
     }
 }
 
@@ -218,9 +218,9 @@ fn retain_names(image: &mut ImageSummary, patterns: &Patterns) -> bool {
     let digests: Vec<String> = image.digests.iter().map(Digest::to_string).collect();
     image.names.retain(|name| patterns.matches(name, &digests));
     // Docker's clients show a row for each repository digest, so those are filtered too.
-    image.repo_digests.retain(|known| {
-        image.names.iter().any(|name| name.is_same_repository(known))
-            || patterns.matches(known, &[])
+    image.repo_digests.retain(|repo_digest| {
+        image.names.iter().any(|name| name.is_same_repository(repo_digest))
+            || patterns.matches(repo_digest, &[])
     });
     !(image.names.is_empty() && image.repo_digests.is_empty())
 }

@@ -73,14 +73,14 @@ impl MachineApi {
         Self {
             containers: containers::Containers::new(&parts),
             images: images::Images::new(&parts),
-            networks: networks::Networks(parts.containers.clone()),
+            networks: networks::Networks { parts: parts.containers.clone() },
             volumes: volumes::Volumes::new(&parts),
-            plugins: plugins::Plugins(parts.containers.clone()),
-            builds: builds::Builds(parts.containers),
+            plugins: plugins::Plugins { parts: parts.containers.clone() },
+            builds: builds::Builds { parts: parts.containers },
         }
     }
 }
 
-fn required(parts: Option<&ContainerParts>) -> Result<&ContainerParts, Error> {
+fn require_container_parts(parts: Option<&ContainerParts>) -> Result<&ContainerParts, Error> {
     parts.ok_or_else(|| ErrorKind::Unsupported.error("this node runs no containers"))
 }

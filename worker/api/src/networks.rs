@@ -9,15 +9,18 @@ use types::local::NetworkEndpoint;
 use types::network::predefined::canonical_key;
 use types::{NetworkId, NetworkSpec};
 
-use crate::{ContainerParts, Error, ErrorKind, required};
+use crate::{ContainerParts, Error, ErrorKind, require_container_parts};
 
-/// The networks of this machine. It contains `None` if the node runs no containers.
+/// The networks of this machine.
 #[derive(Clone)]
-pub struct Networks(pub(crate) Option<ContainerParts>);
+pub struct Networks {
+    /// `None` if the node runs no containers. Methods without a `Result` then find nothing.
+    pub(crate) parts: Option<ContainerParts>,
+}
 
 impl Networks {
     fn parts(&self) -> Result<&ContainerParts, Error> {
-        required(self.0.as_ref())
+        require_container_parts(self.parts.as_ref())
     }
 
     pub async fn create(&self, spec: NetworkSpec) -> Result<NetworkId, Error> {
@@ -27,19 +30,19 @@ impl Networks {
     /// The predefined networks, such as `bridge` and `host`, then the others sorted by name.
     pub fn list(&self) -> Result<Vec<LocalNetwork>, Error> {
         let mut networks = self.parts()?.networks.list_networks();
-        for local in networks.iter_mut().filter(|local| local.is_predefined) {
-            // Users see a fixed ID for a predefined network, not the stored one.
-            let id = selection::network::id(&local.network, local.is_predefined);
-            Arc::make_mut(&mut local.network).id = id;
+        for entry in networks.iter_mut().filter(|entry| entry.is_predefined) {
+            // Users see the same fixed ID for a predefined network on all nodes.
+            let id = selection::network::id(&entry.network, entry.is_predefined);
+            Arc::make_mut(&mut entry.network).id = id;
         }
         Ok(networks)
     }
 
-    /// The address at which containers on the default bridge reach this machine.
+    /// The IPv4 gateway of the default bridge, the only predefined network with address pools.
     pub fn host_gateway(&self) -> Option<IpAddr> {
         let networks = self.list().ok()?;
-        let predefined = networks.iter().filter(|local| local.is_predefined);
-        let pools = predefined.flat_map(|local| &local.network.spec.pools);
+        let predefined = networks.iter().filter(|entry| entry.is_predefined);
+        let pools = predefined.flat_map(|entry| &entry.network.spec.pools);
         pools.filter_map(|pool| pool.gateway).find(IpAddr::is_ipv4)
     }
 
@@ -85,13 +88,13 @@ impl Networks {
     ) -> Result<(), Error> {
         match self.parts()?.local.disconnect(container, network).await {
             // The removal of the container has already disconnected it.
-            Err(local::Error::Unknown(_)) if force => Ok(()),
+            Err(local::Error::NoSuchContainer(_)) if force => Ok(()),
             disconnected => Ok(disconnected?),
         }
     }
 
-    /// The names of the local containers that use networks of the cluster.
+    /// The names of the local containers that use networks of the swarm.
     pub fn containers_on_swarm(&self) -> Vec<String> {
-        self.parts().map(|parts| parts.local.on_swarm()).unwrap_or_default()
+        self.parts().map(|parts| parts.local.names_on_swarm_networks()).unwrap_or_default()
     }
 }

@@ -3,16 +3,18 @@
 pub use plugin::{Installed, NewPlugin, Plugin, Privilege};
 use registry::Credentials;
 
-use crate::{ContainerParts, Error, required};
+use crate::{ContainerParts, Error, require_container_parts};
 
-/// The plugins of this machine; it contains `None` if the node runs no containers. A `key` is a
-/// name, an ID, or a unique prefix of one.
+/// The plugins of this machine. A `key` is a name, an ID, or a unique ID prefix.
 #[derive(Clone)]
-pub struct Plugins(pub(crate) Option<ContainerParts>);
+pub struct Plugins {
+    /// `None` if the node runs no containers. It then has no plugins, and changes fail.
+    pub(crate) parts: Option<ContainerParts>,
+}
 
 impl Plugins {
     fn plugins(&self) -> Result<&plugin::Plugins, Error> {
-        Ok(&required(self.0.as_ref())?.plugins)
+        Ok(&require_container_parts(self.parts.as_ref())?.plugins)
     }
 
     /// The privileges that a plugin needs. `remote` is its name in a registry.
@@ -51,7 +53,7 @@ impl Plugins {
         Ok(self.plugins()?.disable(key, force).await?)
     }
 
-    /// Changes the settings of a disabled plugin: all of them, or none.
+    /// Changes settings of a disabled plugin atomically. Each has the form `KEY=VALUE`.
     pub async fn set(&self, key: &str, settings: Vec<String>) -> Result<(), Error> {
         Ok(self.plugins()?.set(key, settings).await?)
     }

@@ -14,10 +14,11 @@ pub use volume::{NewVolume, VolumeSummary};
 
 use crate::{ContainerParts, Error, Parts};
 
-/// The volumes of this machine.
+/// Manages this machine's volumes for users. Clones share all state.
 #[derive(Clone)]
 pub struct Volumes {
     store: VolumeStore,
+    /// `None` if the node runs no containers.
     parts: Option<ContainerParts>,
     /// Running exports, which unpause their containers even if the client disconnects.
     exports: TaskTracker,
@@ -63,7 +64,7 @@ impl Volumes {
         let store = self.store.clone();
         let mut volumes = blocking(move || store.list()).await;
         volumes.extend(self.store.of_plugins_only().await);
-        volumes.sort_by(|a, b| a.volume.name.cmp(&b.volume.name));
+        volumes.sort_by(|left, right| left.volume.name.cmp(&right.volume.name));
         volumes
     }
 
@@ -97,8 +98,8 @@ impl Volumes {
 
     /// The names of the unused volumes that pruning selects: only anonymous ones, unless `all`.
     pub async fn unused(&self, all: bool, filters: &Filters<'_>) -> Vec<String> {
-        let volumes = self.select(filters).await.into_iter();
-        volumes
+        let matching = self.select(filters).await.into_iter();
+        matching
             .filter(|summary| candidate(summary).is_pruned(all, filters))
             .map(|summary| summary.volume.name)
             .collect()

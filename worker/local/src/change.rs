@@ -1,4 +1,5 @@
-//! Changes of containers: stop, kill, pause and rename. A `key` is a name, ID or ID prefix.
+//! Stops, restarts, kills, pauses, renames and unlinks containers. A `key` is a name, ID or ID
+//! prefix. Each change runs in a background task, so that it completes if its caller goes away.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,12 +10,12 @@ use tokio::time::timeout;
 use types::container_spec::Signal;
 
 use crate::container::{Activity, Goal, LocalContainer, State};
-use crate::containers::register;
+use crate::containers::register_with_executor;
 use crate::entry::Entry;
 use crate::step::crash_point;
 use crate::{Error, LocalContainers, names};
 
-/// Time limit for the end of a container to be recorded after its program has exited.
+/// Time for which `rename` waits until the end of an exiting container is recorded.
 const END_RECORD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Settings of a stop that override those of the container.
@@ -31,27 +32,28 @@ impl LocalContainers {
     pub async fn stop(&self, key: &str, options: StopOptions) -> Result<bool, Error> {
         let this = self.clone();
         let entry = self.entry(key)?;
-        let stopped = async move {
+        let stopping = async move {
             let was_running = this.stop_entry(&entry, options).await?;
             entry.flush().await.map(|()| was_running)
         };
-        self.run_to_completion(stopped).await
+        self.run_to_completion(stopping).await
     }
 
     /// Stops a container if it runs, and starts it.
     pub async fn restart(&self, key: &str, options: StopOptions) -> Result<(), Error> {
         let this = self.clone();
         let entry = self.entry(key)?;
-        let restarted = async move {
-            entry.has_manual_restart.store(true, Ordering::Relaxed);
+        let restarting = async move {
+            // Set before the stop, this keeps the stop from removing a container with `--rm`.
+            entry.is_restarted_by_user.store(true, Ordering::Relaxed);
             let was_running = this.stop_entry(&entry, options).await?;
             // If nothing was stopped, the start is an ordinary one.
-            entry.has_manual_restart.store(was_running, Ordering::Relaxed);
+            entry.is_restarted_by_user.store(was_running, Ordering::Relaxed);
             this.start_entry(&entry).await?;
             this.emit_event(&entry.get(), "restart");
             Ok(())
         };
-        self.run_to_completion(restarted).await
+        self.run_to_completion(restarting).await
     }
 
     /// Like [`Self::stop`], but it succeeds even if the stop cannot be written to disk.
@@ -60,17 +62,15 @@ impl LocalContainers {
         entry: &Arc<Entry>,
         options: StopOptions,
     ) -> Result<bool, Error> {
-        entry.wait_until_resumed().await;
+        entry.wait_for_adoption().await;
         let mut was_restarting = false;
         let request_stop = |container: &mut LocalContainer| {
-            if matches!(container.status.goal, Goal::Removed { .. }) {
-                return Err(container.conflict("is being removed"));
-            }
+            container.refuse_if_removing()?;
             if container.status.goal != Goal::Created {
                 container.status.goal = Goal::Stopped;
             }
             was_restarting = container.state() == State::Restarting;
-            // The count keeps including a restart that was pending.
+            // `restart_count()` adds a pending restart, which ending the activity would lose.
             container.status.restart_count = container.restart_count();
             container.status.end_activity(Activity::Restarting);
             Ok(())
@@ -105,11 +105,11 @@ impl LocalContainers {
     pub async fn kill(&self, key: &str, signal: Signal) -> Result<(), Error> {
         let this = self.clone();
         let entry = self.entry(key)?;
-        let killed = async move {
+        let killing = async move {
             let container = entry.get();
             let prevents_restart = signal == Signal::KILL || signal == container.stop_signal();
             // The program can exit on its own at any point below, and its restart policy then plans
-            // another run. A signal cannot cancel that run, so these cases fall back to a stop.
+            // another run. A signal cannot cancel that run, so the kill then becomes a stop.
             let stop = async || {
                 this.stop_entry(&entry, StopOptions { signal: Some(signal), grace: None }).await?;
                 entry.flush().await
@@ -117,15 +117,15 @@ impl LocalContainers {
             if prevents_restart && container.state() == State::Restarting {
                 return stop().await;
             }
-            let has_restarted =
+            let needs_stop =
                 || prevents_restart && entry.get().restart_count() > container.restart_count();
             let running = match this.running_container(&container).await? {
                 Some(running) => running,
-                None if has_restarted() => return stop().await,
+                None if needs_stop() => return stop().await,
                 None => return Err(container.conflict("is not running")),
             };
             if prevents_restart {
-                entry.is_killed.store(true, Ordering::Relaxed);
+                entry.is_killed_by_user.store(true, Ordering::Relaxed);
             }
             let signal_number = signal.number();
             this.emit_event_with(&container, "kill", |event| event.with("signal", signal_number));
@@ -141,16 +141,16 @@ impl LocalContainers {
                 entry.wait_for_end(&container).await;
                 entry.flush().await?;
             }
-            if has_restarted() { stop().await } else { Ok(()) }
+            if needs_stop() { stop().await } else { Ok(()) }
         };
-        self.run_to_completion(killed).await
+        self.run_to_completion(killing).await
     }
 
     /// Pauses or unpauses all processes of a running container.
     pub async fn set_paused(&self, key: &str, is_paused: bool) -> Result<(), Error> {
         let this = self.clone();
         let entry = self.entry(key)?;
-        let paused = async move {
+        let pausing = async move {
             let _guard = entry.operation_lock.lock().await;
             let container = entry.get();
             let running = this.running_container(&container).await?;
@@ -172,14 +172,14 @@ impl LocalContainers {
             this.emit_event(&container, if is_paused { "pause" } else { "unpause" });
             entry.flush().await
         };
-        self.run_to_completion(paused).await
+        self.run_to_completion(pausing).await
     }
 
     pub async fn rename(&self, key: &str, name: &str) -> Result<(), Error> {
         let this = self.clone();
         let entry = self.entry(key)?;
         let name = names::parse(name)?;
-        let renamed = async move {
+        let renaming = async move {
             let _guard = entry.operation_lock.lock().await;
             let old_name = entry.get().name.clone();
             if name == old_name {
@@ -188,9 +188,7 @@ impl LocalContainers {
             }
             this.reserve_name(Some(name.clone()), entry.get().id)?;
             let rename = |container: &mut LocalContainer| {
-                if matches!(container.status.goal, Goal::Removed { .. }) {
-                    return Err(container.conflict("is being removed"));
-                }
+                container.refuse_if_removing()?;
                 container.name.clone_from(&name);
                 Ok(())
             };
@@ -202,9 +200,9 @@ impl LocalContainers {
             this.index().names.remove(unused_name);
             saved?;
             let container = entry.get();
-            let old = format!("/{old_name}");
-            this.emit_event_with(&container, "rename", |event| event.with("oldName", old));
-            register(&this.shared.executor, &container)?;
+            let slashed_name = format!("/{old_name}");
+            this.emit_event_with(&container, "rename", |event| event.with("oldName", slashed_name));
+            register_with_executor(&this.shared.executor, &container)?;
             this.rename_links(&old_name, &name).await?;
             // Networks of the swarm also know the container by its name.
             let applied = this.apply_networks(&container).await;
@@ -218,7 +216,7 @@ impl LocalContainers {
             }
             applied
         };
-        self.run_to_completion(renamed).await
+        self.run_to_completion(renaming).await
     }
 
     /// Removes a link, given as `CONTAINER/ALIAS`. Both containers remain.
@@ -229,9 +227,10 @@ impl LocalContainers {
         let this = self.clone();
         let entry = self.entry(key)?;
         let missing = Error::Invalid(format!("container {key} has no link {alias}"));
+        // Links are stored as `NAME:ALIAS`.
         let suffix = format!(":{alias}");
         let alias = alias.to_owned();
-        let unlinked = async move {
+        let unlinking = async move {
             let _guard = entry.operation_lock.lock().await;
             let remove = |container: &mut LocalContainer| {
                 let links = &mut container.spec.links;
@@ -242,9 +241,9 @@ impl LocalContainers {
             entry.save(remove).await?;
             let container = entry.get();
             this.set_hosts_line(&container, &alias, None).await;
-            register(&this.shared.executor, &container)
+            register_with_executor(&this.shared.executor, &container)
         };
-        self.run_to_completion(unlinked).await
+        self.run_to_completion(unlinking).await
     }
 
     /// The runtime's handle of a container; `None` if its program does not run.
@@ -262,8 +261,8 @@ impl LocalContainers {
 }
 
 /// Unpauses a container, because frozen processes cannot handle a signal.
-async fn unpause(entry: &Entry, container: &Container) -> Result<(), Error> {
-    match container.set_paused(false).await {
+async fn unpause(entry: &Entry, running: &Container) -> Result<(), Error> {
+    match running.set_paused(false).await {
         // With cgroup version 2, SIGKILL also ends a paused container.
         Ok(()) | Err(runtime::Error::Ended(_)) => {}
         Err(error) => return Err(error.into()),

@@ -34,7 +34,7 @@ pub struct LocalContainer {
     /// Time of creation, in nanoseconds since 1970.
     pub created_at: u64,
     pub image: ImageId,
-    /// The image of each image mount, as resolved when the container was created.
+    /// The image for the source of each image mount, as resolved when the container was created.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) mounted_images: BTreeMap<String, ImageId>,
     pub spec: LocalSpec,
@@ -62,7 +62,7 @@ pub struct Status {
     /// Whether its network mode is `none` only because it has left its last network.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_disconnected: bool,
-    /// Names or IDs of the networks that were connected since its creation or its last run.
+    /// Names or IDs of the networks connected while it did not run. The next start clears them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub added_networks: Vec<String>,
     #[serde(skip)]
@@ -157,7 +157,7 @@ impl LocalContainer {
         Ok(container)
     }
 
-    /// Replaces the file atomically, and syncs it to disk if `is_durable` is set. Blocks.
+    /// Replaces the file atomically. `is_durable` syncs it, except with `auto_remove`. Blocks.
     pub(crate) fn write(&self, path: &Path, is_durable: bool) -> io::Result<()> {
         let mut text = serde_json::to_vec(self)?;
         text.resize(text.len() + PADDING_BYTES, b' ');
@@ -180,8 +180,9 @@ impl LocalContainer {
         file.read_to_end(&mut old)?;
         // Grow the file with spaces first: if that fails, it still contains the old, valid JSON.
         file.write_all(&vec![b' '; new.len().saturating_sub(old.len())])?;
+        // If the old text is longer, spaces blank its rest.
         new.resize(new.len().max(old.trim_ascii_end().len()), b' ');
-        let common_len = old.iter().zip(&new).take_while(|(old, new)| old == new).count();
+        let common_len = old.iter().zip(&new).take_while(|(left, right)| left == right).count();
         file.write_all_at(&new[common_len..], common_len as u64)?;
         file.sync_data()
     }
@@ -221,7 +222,11 @@ impl LocalContainer {
         }
     }
 
-    /// Whether its program runs.
+    pub fn has_ever_started(&self) -> bool {
+        self.status.started_at > 0
+    }
+
+    /// Whether its program runs. Unlike [`Status`], this excludes a run that is still starting.
     pub fn is_running(&self) -> bool {
         self.status.is_running && self.status.activity != Activity::Starting
     }
@@ -243,6 +248,11 @@ impl LocalContainer {
         Error::Conflict { name: self.name.clone(), problem }
     }
 
+    pub(crate) fn refuse_if_removing(&self) -> Result<(), Error> {
+        let is_removing = matches!(self.status.goal, Goal::Removed { .. });
+        if is_removing { Err(self.conflict("is being removed")) } else { Ok(()) }
+    }
+
     pub(crate) fn stop_signal(&self) -> Signal {
         match self.spec.task.container.stop_signal.optional() {
             Ok(Some(signal)) => *signal,
@@ -253,6 +263,7 @@ impl LocalContainer {
     /// The container as a task without a service, which `ServiceId::MIN` stands for.
     pub fn task(&self) -> Task {
         let mut spec = self.spec.task.clone();
+        // Image mounts use the IDs from the creation, because their tags may have moved since.
         for (index, mount) in self.spec.task.container.mounts.iter().enumerate() {
             if mount.kind == MountKind::Image
                 && let Some(id) = self.mounted_images.get(&mount.source)
@@ -304,7 +315,7 @@ impl Status {
 
     /// Decides after a run of this duration whether there is another one.
     pub(crate) fn restart_if_due(&mut self, policy: RestartPolicy, run_time: Duration) {
-        if restart::is_due(policy, self) {
+        if restart::should_restart(policy, self) {
             self.restart_delay = restart::next_delay(self.restart_delay, run_time);
             self.activity = Activity::Restarting;
         }
@@ -316,14 +327,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn containers_of_earlier_versions_are_complete() {
+    fn containers_of_earlier_versions_lose_no_field() {
         for (version, dir) in stored::copies(&["worker/state/worker/local"]) {
             for entry in std::fs::read_dir(dir.path().join("local")).unwrap() {
                 let text = std::fs::read(entry.unwrap().path()).unwrap();
                 let container: LocalContainer = serde_json::from_slice(&text).expect(&version);
                 let old = serde_json::from_slice(&text).unwrap();
                 let new = serde_json::to_value(container).unwrap();
-                let lost = stored::lost_fields(&old, &new, &[]);
+                let ignored_fields = [];
+                let lost = stored::lost_fields(&old, &new, &ignored_fields);
                 assert!(lost.is_empty(), "{version}: {lost:?}");
             }
         }

@@ -54,26 +54,21 @@ impl LocalContainers {
     pub fn open(
         dir: &Path,
         executor: ContainerExecutor,
-        tasks: &Arc<TaskGroup>,
+        background: &Arc<TaskGroup>,
     ) -> Result<Self, Error> {
         files::create_private_dir(dir).map_err(failed_to("create", dir))?;
         let mut index = Index::default();
         let write_failed = Arc::default();
         for file in std::fs::read_dir(dir).map_err(failed_to("read", dir))? {
             let path = file.map_err(failed_to("read", dir))?.path();
-            let name = path.file_name().and_then(|name| name.to_str());
-            let Some(name) = name.and_then(|name| name.strip_suffix(SUFFIX)) else {
+            let file_name = path.file_name().and_then(|name| name.to_str());
+            let Some(id_text) = file_name.and_then(|name| name.strip_suffix(SUFFIX)) else {
                 // This is the temporary file of a write that a crash has interrupted.
                 files::remove(&path).map_err(failed_to("remove", &path))?;
                 continue;
             };
-            let Ok(id) = name.parse::<TaskId>() else { continue };
-            let container = LocalContainer::read(&path).map_err(failed_to("read", &path));
-            let registered = container.map_err(Error::from).and_then(|container| {
-                register(&executor, &container)?;
-                Ok(container)
-            });
-            match registered {
+            let Ok(id) = id_text.parse::<TaskId>() else { continue };
+            match read_and_register(&path, &executor) {
                 Ok(container) => {
                     // A container that is being removed needs no name.
                     if !matches!(container.status.goal, Goal::Removed { .. }) {
@@ -95,7 +90,7 @@ impl LocalContainers {
                 executor,
                 write_failed,
                 index: Mutex::new(index),
-                background: Arc::clone(tasks),
+                background: Arc::clone(background),
             }),
         })
     }
@@ -104,7 +99,6 @@ impl LocalContainers {
         self.shared.index.lock()
     }
 
-    /// Path of the file of a container.
     pub(crate) fn path(&self, id: TaskId) -> PathBuf {
         self.shared.dir.join(format!("{id}{SUFFIX}"))
     }
@@ -122,12 +116,12 @@ impl LocalContainers {
         }
         let ids: Vec<(TaskId, String)> =
             index.entries.keys().map(|id| (*id, container_id(*id))).collect();
-        let is_id = |(id, docker_id): &&(TaskId, String)| id.as_str() == key || docker_id == key;
+        let by_docker_id = ids.iter().find(|(_, docker_id)| docker_id == key).map(|(id, _)| *id);
         let name = key.strip_prefix('/').unwrap_or(key);
-        let found = ids.iter().find(is_id).map(|(id, _)| *id);
-        if let Some(id) = found.or_else(|| index.names.get(name).copied()) {
+        if let Some(id) = by_docker_id.or_else(|| index.names.get(name).copied()) {
+            // A container that is being created has a name, but no entry yet.
             let entry = index.entries.get(&id).cloned();
-            return entry.ok_or_else(|| Error::Unknown(key.to_owned()));
+            return entry.ok_or_else(|| Error::NoSuchContainer(key.to_owned()));
         }
         // Only Docker's ID is matched by prefix. Users never see the task ID, so a mistyped name
         // must not select a container through a prefix of it.
@@ -135,7 +129,7 @@ impl LocalContainers {
         let matches = ids.iter().filter(|(_, docker_id)| has_prefix(docker_id));
         let found: Vec<&Arc<Entry>> = matches.filter_map(|(id, _)| index.entries.get(id)).collect();
         if found.is_empty() {
-            return Err(Error::Unknown(key.to_owned()));
+            return Err(Error::NoSuchContainer(key.to_owned()));
         }
         // Users also see the containers of service tasks, so a match there makes the key ambiguous.
         let all_ids = self.shared.executor.container_images().into_keys();
@@ -147,13 +141,13 @@ impl LocalContainers {
         match found[..] {
             [entry] if service_matches.is_empty() => Ok(Arc::clone(entry)),
             _ => {
-                let names: Vec<String> = found
+                let candidates: Vec<String> = found
                     .iter()
                     .map(|entry| entry.get().name.clone())
                     .chain(service_matches)
                     .take(CANDIDATES_MAX)
                     .collect();
-                Err(Error::Ambiguous { key: key.to_owned(), candidates: names.join(", ") })
+                Err(Error::Ambiguous { key: key.to_owned(), candidates: candidates.join(", ") })
             }
         }
     }
@@ -179,11 +173,11 @@ impl LocalContainers {
     pub(crate) fn spawn(
         &self,
         name: &'static str,
-        task: impl Future<Output = ()> + Send + 'static,
+        work: impl Future<Output = ()> + Send + 'static,
     ) {
         let stopping = self.shared.background.stopping();
         self.shared.background.spawn(name, async move {
-            stopping.run_until_cancelled_owned(task).await;
+            stopping.run_until_cancelled_owned(work).await;
             Ok(())
         });
     }
@@ -203,13 +197,19 @@ impl LocalContainers {
     }
 }
 
+fn read_and_register(path: &Path, executor: &ContainerExecutor) -> Result<LocalContainer, Error> {
+    let container = LocalContainer::read(path).map_err(failed_to("read", path))?;
+    register_with_executor(executor, &container)?;
+    Ok(container)
+}
+
 /// Makes the executor aware of an existing container: its names, networks, image and volumes.
-pub(crate) fn register(
+pub(crate) fn register_with_executor(
     executor: &ContainerExecutor,
     container: &LocalContainer,
 ) -> Result<(), Error> {
     executor.networks().set_container(container.id, container.networks()?);
-    let has_run = if container.status.started_at > 0 { HasRun::Possibly } else { HasRun::Never };
+    let has_run = if container.has_ever_started() { HasRun::Possibly } else { HasRun::Never };
     executor.restore_local(&container.task(), container.image, has_run);
     Ok(())
 }

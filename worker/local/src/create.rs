@@ -19,7 +19,7 @@ use crate::container::{Goal, LocalContainer};
 use crate::entry::Entry;
 use crate::limits::check_limits;
 use crate::run::retry_temporary;
-use crate::sharing::own_options;
+use crate::sharing::independent_options;
 use crate::step::crash_point;
 use crate::{Error, LocalContainers, names};
 
@@ -56,8 +56,9 @@ impl LocalContainers {
         let images = self.shared.executor.images().clone();
         let image_name = spec.task.container.image.clone();
         let lookup = blocking(move || {
-            let image =
-                images.resolve(&image_name).map_err(|_| Error::NoImage(with_tag(&image_name)))?;
+            let image = images
+                .resolve(&image_name)
+                .map_err(|_| Error::NoSuchImage(with_tag(&image_name)))?;
             let config =
                 images.config(&image).map_err(|error| Error::Invalid(failure::chain(&error)))?;
             Ok::<_, Error>((image, config))
@@ -117,7 +118,7 @@ impl LocalContainers {
         let path = self.path(id);
         let task = Arc::new(container.task());
         let networks = container.networks()?;
-        let options = own_options(&container);
+        let options = independent_options(&container);
         let image = container.image;
         let entry = Entry::new(path, container, Arc::clone(&self.shared.write_failed));
         // With this goal, the next daemon removes the container if this one ends too early.
@@ -126,7 +127,7 @@ impl LocalContainers {
         crash_point();
         let executor = &self.shared.executor;
         executor.networks().set_container(id, networks);
-        let stored = async {
+        let storing = async {
             executor.create_local(Arc::clone(&task), options).await?;
             crash_point();
             for mount in &task.spec.container.mounts {
@@ -142,7 +143,7 @@ impl LocalContainers {
             };
             entry.save(mark_created).await
         };
-        let stored = stored.await;
+        let stored = storing.await;
         if stored.is_err() {
             executor.remove_local(&task).await?;
             executor.networks().remove_container(id);
@@ -190,7 +191,7 @@ impl LocalContainers {
 /// object is the image, and would pull it.
 fn as_invalid_setting(error: Error) -> Error {
     match error {
-        Error::Unknown(_) => Error::Invalid(error.to_string()),
+        Error::NoSuchContainer(_) => Error::Invalid(error.to_string()),
         other => other,
     }
 }
@@ -249,12 +250,12 @@ fn check_values(spec: &LocalSpec) -> Result<(), String> {
         return Err(format!("the OOM score adjustment {score} is not from -1000 to 1000"));
     }
     let mut subpaths =
-        (container.mounts.iter()).flat_map(|mount| [&mount.volume.subpath, &mount.image.subpath]);
+        container.mounts.iter().flat_map(|mount| [&mount.volume.subpath, &mount.image.subpath]);
     if let Some(path) = subpaths.find(|path| has_dot_dot(path)) {
         return Err(format!("the subpath {path:?} must not contain \"..\""));
     }
     let mut protected =
-        (spec.system_paths.iter()).flat_map(|paths| paths.masked.iter().chain(&paths.readonly));
+        spec.system_paths.iter().flat_map(|paths| paths.masked.iter().chain(&paths.readonly));
     match protected.find(|path| !path.starts_with('/') || path.contains('\0')) {
         Some(path) => {
             Err(format!("the masked or read-only path {path:?} must be an absolute path"))

@@ -1,4 +1,5 @@
-//! A known container: its latest state, and the order of its changes.
+//! A known container: its latest state, and the order of its changes. The `save` methods take a
+//! change that can reject the state, the `record` methods one that cannot. Both write its file.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -22,8 +23,8 @@ enum WriteMode {
     Required,
     /// The change also takes effect if it cannot be written. [`Entry::flush`] tries again.
     BestEffort,
-    /// The write does not wait for the disk, so a power loss can leave an empty file.
-    Volatile,
+    /// The write does not wait for the disk, so a power loss can lose it, or empty the file.
+    Unsynced,
     /// The change is only made in memory.
     Skipped,
 }
@@ -43,10 +44,10 @@ pub(crate) struct Entry {
     /// Clients that connect to the program of the next run before it starts.
     waiting_clients: Mutex<Vec<oneshot::Sender<PreparedRun>>>,
     /// Whether a user has killed the present run.
-    pub(crate) is_killed: AtomicBool,
+    pub(crate) is_killed_by_user: AtomicBool,
     /// Whether a user is restarting the container, so that the stop must not trigger `auto_remove`.
-    pub(crate) has_manual_restart: AtomicBool,
-    /// Whether a `cp` command has created the directories that the first start would create.
+    pub(crate) is_restarted_by_user: AtomicBool,
+    /// Whether a `cp` has already created its directories and filled its volumes, as a start does.
     pub(crate) is_prepared: AtomicBool,
 }
 
@@ -59,8 +60,8 @@ impl Entry {
             write_failed,
             operation_lock: tokio::sync::Mutex::default(),
             waiting_clients: Mutex::default(),
-            is_killed: AtomicBool::new(false),
-            has_manual_restart: AtomicBool::new(false),
+            is_killed_by_user: AtomicBool::new(false),
+            is_restarted_by_user: AtomicBool::new(false),
             is_prepared: AtomicBool::new(false),
         }
     }
@@ -80,14 +81,14 @@ impl Entry {
         let _ = self.watch().wait_for(|container| is_met(container)).await;
     }
 
-    /// Waits for the end of the run that the snapshot `run` shows, even if a later run has begun.
-    pub(crate) async fn wait_for_end(&self, run: &LocalContainer) {
-        let run_count = run.status.run_count;
-        self.until(|now| !now.status.is_running || now.status.run_count != run_count).await;
+    /// Waits for the end of the run that `snapshot` shows, even if a later run has begun.
+    pub(crate) async fn wait_for_end(&self, snapshot: &LocalContainer) {
+        let run_count = snapshot.status.run_count;
+        self.until(|state| !state.status.is_running || state.status.run_count != run_count).await;
     }
 
     /// Waits until it is known whether the container still runs after a restart of the daemon.
-    pub(crate) async fn wait_until_resumed(&self) {
+    pub(crate) async fn wait_for_adoption(&self) {
         self.until(|container| container.status.activity != Activity::Resuming).await;
     }
 
@@ -99,7 +100,7 @@ impl Entry {
         &self,
         change: impl FnOnce(&mut LocalContainer) -> Result<()>,
     ) -> Result<()> {
-        self.change(change, WriteMode::Required, || {}).await
+        self.try_change(change, WriteMode::Required, no_report).await
     }
 
     /// Like [`Self::save`], but the change also takes effect if the disk is full.
@@ -107,59 +108,59 @@ impl Entry {
         &self,
         change: impl FnOnce(&mut LocalContainer) -> Result<()>,
     ) -> Result<()> {
-        self.change(change, WriteMode::BestEffort, || {}).await
+        self.try_change(change, WriteMode::BestEffort, no_report).await
     }
 
     /// Like [`Self::save_best_effort`], for a change that cannot be rejected.
     pub(crate) async fn record(&self, change: impl FnOnce(&mut LocalContainer)) {
-        self.record_and_report(change, || {}).await;
+        self.record_and_report(change, no_report).await;
     }
 
-    /// Like [`Self::record`], and calls `report` just as the new state becomes visible. A
-    /// reader of the reported event thus sees the new state, and a reader of that state cannot
-    /// report an event before this one. `report` must not read this entry.
+    /// Like [`Self::record`], and calls `report` just as the new state becomes visible. So a client
+    /// that receives the event `die` sees the container as ended, and a `stop` that sees the end
+    /// reports its own event after `die`. `report` must not read this entry.
     pub(crate) async fn record_and_report(
         &self,
         change: impl FnOnce(&mut LocalContainer),
         report: impl FnOnce(),
     ) {
-        self.apply(change, WriteMode::BestEffort, report).await;
+        self.change_infallibly(change, WriteMode::BestEffort, report).await;
     }
 
-    /// Like [`Self::record`], but without waiting for the disk: a power loss can lose the change.
+    /// Like [`Self::record`], but without waiting for the disk: see [`WriteMode::Unsynced`].
     pub(crate) async fn record_without_sync(&self, change: impl FnOnce(&mut LocalContainer)) {
-        self.apply(change, WriteMode::Volatile, || {}).await;
+        self.change_infallibly(change, WriteMode::Unsynced, no_report).await;
     }
 
     /// Changes the container only in memory, for state that the next daemon does not need.
     pub(crate) async fn set_in_memory(&self, change: impl FnOnce(&mut LocalContainer)) {
-        self.apply(change, WriteMode::Skipped, || {}).await;
+        self.change_infallibly(change, WriteMode::Skipped, no_report).await;
     }
 
-    async fn apply(
+    async fn change_infallibly(
         &self,
         change: impl FnOnce(&mut LocalContainer),
         mode: WriteMode,
         report: impl FnOnce(),
     ) {
-        let change = |container: &mut LocalContainer| {
+        let accept = |container: &mut LocalContainer| {
             change(container);
             Ok(())
         };
-        // This cannot fail: the closure succeeds, and no caller passes `WriteMode::Required`.
-        let _ = self.change(change, mode, report).await;
+        self.try_change(accept, mode, report).await.expect("only a required write can fail");
     }
 
-    async fn change(
+    async fn try_change(
         &self,
         change: impl FnOnce(&mut LocalContainer) -> Result<()>,
         mode: WriteMode,
         report: impl FnOnce(),
     ) -> Result<()> {
         let mut is_unwritten = self.is_unwritten.lock().await;
-        let mut container = LocalContainer::clone(&self.get());
-        change(&mut container)?;
-        let container = Arc::new(container);
+        let mut draft = LocalContainer::clone(&self.get());
+        change(&mut draft)?;
+        let container = Arc::new(draft);
+        // A write would create the file of a removed container again.
         if mode != WriteMode::Skipped && !container.is_removed() {
             match self.write(&container, mode).await {
                 Err(error) if mode == WriteMode::Required => return Err(error.into()),
@@ -197,34 +198,37 @@ impl Entry {
     ) -> std::result::Result<(), FileError> {
         let path = self.path.clone();
         let container = Arc::clone(container);
-        let written = blocking(move || {
-            let mut written = container.write(&path, mode != WriteMode::Volatile);
+        let is_durable = mode != WriteMode::Unsynced;
+        blocking(move || {
+            let mut written = container.write(&path, is_durable);
             if mode == WriteMode::BestEffort {
-                // Overwriting needs no free space. If it fails too, the first error names the
-                // cause.
+                // On a full disk the replacement fails, but overwriting needs no free space. If
+                // that fails too, the first error names the cause.
                 written = written.or_else(|error| container.overwrite(&path).or(Err(error)));
             }
             written.map_err(failed_to("write", path))
-        });
-        written.await
+        })
+        .await
     }
 
-    /// Removes the file of the container.
     pub(crate) async fn remove_file(&self) -> Result<()> {
         let mut is_unwritten = self.is_unwritten.lock().await;
         *is_unwritten = false;
         let path = self.path.clone();
         let is_durable = !self.get().spec.auto_remove;
-        let removed = blocking(move || {
-            let dir_to_sync = if is_durable { path.parent() } else { None };
-            let removed =
-                files::remove(&path).and_then(|()| dir_to_sync.map_or(Ok(()), files::sync_dir));
-            removed.map_err(failed_to("remove", &path))
+        let removal = blocking(move || {
+            let remove = || match path.parent() {
+                Some(dir) if is_durable => files::remove(&path).and_then(|()| files::sync_dir(dir)),
+                _ => files::remove(&path),
+            };
+            remove().map_err(failed_to("remove", &path))
         });
-        Ok(removed.await?)
+        Ok(removal.await?)
     }
 
     pub(crate) fn waiting_clients(&self) -> MutexGuard<'_, Vec<oneshot::Sender<PreparedRun>>> {
         self.waiting_clients.lock()
     }
 }
+
+fn no_report() {}

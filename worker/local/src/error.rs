@@ -4,9 +4,9 @@
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("No such container: {0}")]
-    Unknown(String),
+    NoSuchContainer(String),
     #[error("No such image: {0}")]
-    NoImage(String),
+    NoSuchImage(String),
     /// An ID prefix is not unique.
     #[error("{key:?} matches several containers: {candidates}")]
     Ambiguous {
@@ -15,12 +15,13 @@ pub enum Error {
         candidates: String,
     },
     #[error(
-        "Invalid container name ({0}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed, 2 to 255 characters"
+        "Invalid container name ({0}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed, 2 to 255 \
+         characters"
     )]
     InvalidName(String),
     #[error(
-        "Conflict. The container name \"/{name}\" is already in use by container \"{id}\". You have to \
-         remove (or rename) that container to be able to reuse that name."
+        "Conflict. The container name \"/{name}\" is already in use by container \"{id}\". You \
+         have to remove (or rename) that container to be able to reuse that name."
     )]
     NameInUse { name: String, id: String },
     /// A setting is invalid.
@@ -36,7 +37,7 @@ pub enum Error {
     /// Another request removes the container.
     #[error("removal of container {0} is already in progress")]
     Removing(String),
-    /// The program was not executed.
+    /// The container's program could not be started.
     #[error("{reason}")]
     Start {
         reason: String,
@@ -58,26 +59,27 @@ pub enum Error {
     Volume(#[from] volume::Error),
     #[error(transparent)]
     File(#[from] files::FileError),
-    /// A request has taken effect, but could not be written to the file of the container.
+    /// A request has taken effect, but its file could not be written, usually due to a full disk.
     #[error(
-        "container {name} has changed, but a restart of swarmd would undo it until the disk has space"
+        "container {name} has changed, but a restart of swarmd would undo it until the disk has \
+         space"
     )]
     Unrecorded { name: String, source: files::FileError },
     #[error("the daemon is stopping")]
     Stopping,
 }
 
-/// Exit code of a container that could not be created, as in Docker.
-const NOT_CREATED: i32 = 128;
-/// Exit code with which the runtime reports that it could not create a container.
-const RUNTIME_FAULT: i32 = 125;
+/// Exit code that is stored for a container that could not be created, as in Docker.
+const EXIT_NOT_CREATED: i32 = 128;
+/// Exit code of the runtime for its own failure. In Docker, only the client exits with it.
+const EXIT_RUNTIME_FAULT: i32 = 125;
 
 impl Error {
     /// The exit code of a container whose start has failed.
     pub(crate) fn exit_code(&self) -> i32 {
         match self {
-            Self::Start { exit_code: Some(code), .. } if *code != RUNTIME_FAULT => *code,
-            _ => NOT_CREATED,
+            Self::Start { exit_code: Some(code), .. } if *code != EXIT_RUNTIME_FAULT => *code,
+            _ => EXIT_NOT_CREATED,
         }
     }
 }

@@ -14,23 +14,23 @@ impl LocalContainers {
     /// Prepares a container for copies from and to it, whether it runs, has ended or was never
     /// started.
     pub async fn files(&self, container: Container) -> Result<ContainerFiles, Error> {
-        let this = self.clone();
         let entry = self.entry(container.id())?;
-        entry.wait_until_resumed().await;
+        entry.wait_for_adoption().await;
         if entry.get().is_running() {
             return Ok(container.into());
         }
-        let opened = async move {
+        let this = self.clone();
+        let opening = async move {
             let _guard = entry.operation_lock.lock().await;
             let stored = entry.get();
             // It may have started during the wait for the lock.
             if stored.is_running() {
                 return Ok(container.into());
             }
-            // A container that has never run (`started_at` is 0) lacks some directories. Only the
-            // first copy creates them, because that waits for all other copies to the container.
+            // A container that has never run lacks some directories. Only the first copy creates
+            // them, because their creation waits for all other copies to the container.
             let is_prepared = entry.is_prepared.load(Ordering::Relaxed);
-            let needs_preparation = stored.status.started_at == 0 && !is_prepared;
+            let needs_preparation = !stored.has_ever_started() && !is_prepared;
             let executor = &this.shared.executor;
             let task = Arc::new(stored.task());
             let files =
@@ -39,7 +39,7 @@ impl LocalContainers {
             entry.is_prepared.store(true, Ordering::Relaxed);
             Ok(files)
         };
-        self.run_to_completion(opened).await
+        self.run_to_completion(opening).await
     }
 
     /// Creates the working directory of a container that has never run. Docker does this when it
@@ -49,19 +49,19 @@ impl LocalContainers {
         let stored = entry.get();
         let cwd = stored.spec.task.container.dir.to_string();
         let is_prepared = entry.is_prepared.load(Ordering::Relaxed);
-        if cwd.is_empty() || stored.status.started_at > 0 || is_prepared {
+        if cwd.is_empty() || stored.has_ever_started() || is_prepared {
             return Ok(());
         }
         let without_mounts = container.clone().with_mounts(FileMounts::default());
-        let made = async move {
+        let creating = async move {
             let _guard = entry.operation_lock.lock().await;
-            if entry.get().status.started_at == 0 {
+            if !entry.get().has_ever_started() {
                 let mut transfer = without_mounts.transfer_files(&FileRequest::Prepare { cwd })?;
                 // If the directory cannot be created, the start of the container reports the error.
                 drop(transfer.finish().await);
             }
             Ok::<_, Error>(())
         };
-        self.run_to_completion(made).await
+        self.run_to_completion(creating).await
     }
 }

@@ -14,7 +14,7 @@ use crate::container::LocalContainer;
 const HOSTS_BYTES_MAX: u64 = 1 << 20;
 
 impl LocalContainers {
-    /// Edits the container's `/etc/hosts`, if the container runs. A failure is only logged.
+    /// Edits the container's `/etc/hosts`, if it can be opened and runs. A failed edit is logged.
     pub(crate) async fn change_hosts(
         &self,
         container: &LocalContainer,
@@ -31,13 +31,14 @@ impl LocalContainers {
 
 /// Changes the text of a file in place. Blocks.
 fn rewrite(path: &Path, change: impl FnOnce(&str) -> String) -> io::Result<()> {
-    // Linked containers that start at the same time would overwrite each other's changes.
+    // Concurrent starts of `--link` targets would overwrite each other's changes of one file.
     static REWRITING: Mutex<()> = Mutex::new(());
     let _rewriting = REWRITING.lock();
     let mut text = String::new();
-    let mut file = std::fs::File::open(path)?.take(HOSTS_BYTES_MAX);
-    file.read_to_string(&mut text)?;
-    if file.limit() == 0 {
+    let mut limited = std::fs::File::open(path)?.take(HOSTS_BYTES_MAX);
+    limited.read_to_string(&mut text)?;
+    let has_reached_limit = limited.limit() == 0;
+    if has_reached_limit {
         return Err(io::ErrorKind::FileTooLarge.into());
     }
     let changed = change(&text);
@@ -51,13 +52,13 @@ fn rewrite(path: &Path, change: impl FnOnce(&str) -> String) -> io::Result<()> {
     file.set_len(changed.len() as u64)
 }
 
-pub(crate) fn line(entry: &HostEntry) -> String {
+pub(crate) fn format_line(entry: &HostEntry) -> String {
     format!("{}\t{}", entry.address, entry.names.join(" "))
 }
 
 /// Replaces the lines of the `old` entries with those of `new`, and keeps all other lines.
-pub(crate) fn replaced(hosts: &str, old: &[HostEntry], new: &[HostEntry]) -> String {
-    let managed_lines: Vec<String> = old.iter().chain(new).map(line).collect();
-    let kept = hosts.lines().map(str::to_owned).filter(|text| !managed_lines.contains(text));
-    kept.chain(new.iter().map(line)).map(|text| text + "\n").collect()
+pub(crate) fn replace_entries(hosts: &str, old: &[HostEntry], new: &[HostEntry]) -> String {
+    let managed_lines: Vec<String> = old.iter().chain(new).map(format_line).collect();
+    let kept = hosts.lines().map(str::to_owned).filter(|line| !managed_lines.contains(line));
+    kept.chain(new.iter().map(format_line)).map(|line| line + "\n").collect()
 }

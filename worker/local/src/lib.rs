@@ -1,13 +1,13 @@
 //! Containers of this node without a service, with or without a swarm.
 //!
-//! [`LocalContainers`] stores what users have requested, one file for each container, and drives
-//! the same controllers as the agent. A container keeps its files when it ends, and can start
-//! again. Its task has no service (see [`Task::is_local`](types::Task::is_local)), so that
-//! the executor and the runtime treat it like any other task.
+//! [`LocalContainers`] stores what users have requested, one file for each container. Like the
+//! agent, it drives a controller for each: the executor's object that runs one container. Unlike a
+//! task, a container keeps its files when it ends, and can start again. To the executor and the
+//! runtime, it is a task without a service (see [`Task::is_local`](types::Task::is_local)).
 //!
-//! | spawned task | ends |
+//! | background task | ends |
 //! |---|---|
-//! | supervisor of a container: waits for its end and restarts it | with the last run |
+//! | supervisor of a container: waits for its end and restarts it | when no restart follows |
 //! | change that a user has requested | when it is complete, even if the client disconnects |
 
 // The test fixture shared with `worker/containers` refers to that crate by this name.

@@ -1,4 +1,4 @@
-//! Limits and restart policies of containers: checks and changes.
+//! Checks and updates limits, restart policies and the settings that only `inspect` shows.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use types::resources::{BlockIoKind, MEMORY_LIMIT_MIN, ResourceRequirements};
 
 use crate::container::LocalContainer;
 use crate::entry::Entry;
-use crate::sharing::own_options;
+use crate::sharing::independent_options;
 use crate::{Error, LocalContainers};
 
 impl LocalContainers {
@@ -22,7 +22,7 @@ impl LocalContainers {
     ) -> Result<(), Error> {
         let this = self.clone();
         let entry = self.entry(key)?;
-        let updated = async move {
+        let updating = async move {
             let _guard = entry.operation_lock.lock().await;
             let old = entry.get();
             let mut container = LocalContainer::clone(&old);
@@ -42,22 +42,22 @@ impl LocalContainers {
             this.emit_event(&entry.get(), "update");
             Ok(())
         };
-        self.run_to_completion(updated).await
+        self.run_to_completion(updating).await
     }
 
     /// Records settings that have no effect, but that `inspect` shows as the client sent them.
     pub async fn note_requested(&self, key: &str, fields: Requested) -> Result<(), Error> {
         let entry = self.entry(key)?;
-        let noted = async move {
+        let noting = async move {
             let _guard = entry.operation_lock.lock().await;
             let add = |container: &mut LocalContainer| container.spec.requested.extend(fields);
             entry.record(add).await;
             Ok(())
         };
-        self.run_to_completion(noted).await
+        self.run_to_completion(noting).await
     }
 
-    /// Refuses new limits that would have no effect.
+    /// Refuses new limits that would have no effect, and removes such older ones from `new`.
     async fn check_update(
         &self,
         old: &LocalContainer,
@@ -65,11 +65,11 @@ impl LocalContainers {
     ) -> Result<(), Error> {
         check_limits(&new.spec)?;
         for limit in self.discard_unsupported(new).await? {
-            // Refuse a limit only if the container did not have it yet: an older daemon may
-            // have accepted it. If discarding it leaves the old resources equal, the limit is new.
+            // An older daemon may have accepted the limit, and then it is tolerated.
             let mut old_without_limit = old.spec.task.resources.clone();
             discard(limit, &mut old_without_limit);
-            if old_without_limit == old.spec.task.resources {
+            let had_limit = old_without_limit != old.spec.task.resources;
+            if !had_limit {
                 return Err(Error::Invalid(format!("{limit}: omit this limit")));
             }
         }
@@ -81,7 +81,7 @@ impl LocalContainers {
         let executor = &self.shared.executor;
         let old = entry.get();
         let changes_cgroup = old.is_running();
-        let applied = async {
+        let applying = async {
             if changes_cgroup {
                 executor.update_local(&new.task(), new.spec.cpu_period_us).await?;
             }
@@ -91,7 +91,7 @@ impl LocalContainers {
             };
             entry.save(update).await
         };
-        let applied = applied.await;
+        let applied = applying.await;
         if applied.is_err()
             && changes_cgroup
             && let Err(error) = executor.update_local(&old.task(), old.spec.cpu_period_us).await
@@ -108,7 +108,7 @@ impl LocalContainers {
         container: &mut LocalContainer,
     ) -> Result<Vec<Unsupported>, Error> {
         let executor = &self.shared.executor;
-        let options = own_options(container);
+        let options = independent_options(container);
         let tried = executor.try_local_limits(container.task(), &options).await;
         let unsupported = tried.map_err(|error| Error::Invalid(error.to_string()))?;
         for limit in &unsupported {
@@ -125,27 +125,27 @@ fn discard(limit: Unsupported, resources: &mut ResourceRequirements) {
         Unsupported::Swap => resources.swap_bytes = None,
         Unsupported::Reservation => resources.reservations.memory_bytes = 0,
         Unsupported::IoWeight => io.weight = 0,
-        Unsupported::DeviceWeight => io.limits.retain(|limit| limit.kind != BlockIoKind::Weight),
+        Unsupported::DeviceWeight => io.limits.retain(|device| device.kind != BlockIoKind::Weight),
     }
 }
 
-/// Checks limits that no node accepts, with Docker's texts.
+/// Refuses limits that no node accepts, with Docker's texts.
 pub(crate) fn check_limits(spec: &LocalSpec) -> Result<(), Error> {
     if let Some(period) = spec.cpu_period_us.filter(|period| !CPU_PERIODS.contains(period)) {
         return Err(Error::Invalid(format!("the CPU period {period} is not from 1000 to 1000000")));
     }
     let resources = &spec.task.resources;
-    let problem = match resources.limits.memory_bytes {
-        // Zero means no memory limit.
-        0 => return Ok(()),
-        1..MEMORY_LIMIT_MIN => {
-            format!("Minimum memory limit allowed is {}MB", MEMORY_LIMIT_MIN >> 20)
-        }
-        limit if limit < resources.reservations.memory_bytes => format!(
+    let limit = resources.limits.memory_bytes;
+    let has_limit = limit > 0;
+    if has_limit && limit < MEMORY_LIMIT_MIN {
+        let minimum_mib = MEMORY_LIMIT_MIN >> 20;
+        return Err(Error::Invalid(format!("Minimum memory limit allowed is {minimum_mib}MB")));
+    }
+    if has_limit && limit < resources.reservations.memory_bytes {
+        return Err(Error::Invalid(format!(
             "Minimum memory limit can not be less than memory reservation limit: reserve at most \
              {limit} bytes"
-        ),
-        _ => return Ok(()),
-    };
-    Err(Error::Invalid(problem))
+        )));
+    }
+    Ok(())
 }

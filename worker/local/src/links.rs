@@ -1,7 +1,7 @@
-//! Links between containers (`--link NAME:ALIAS`). The *owner* of a link uses the alias.
+//! Links (`--link NAME:ALIAS`), with which their *owner* reaches the *target* `NAME` by an alias.
 //!
 //! On all networks, DNS resolves the alias of a link. As in Docker, a link on the default bridge
-//! also follows its container when that is renamed, and appears in `/etc/hosts` and in variables.
+//! also follows a renamed target, and appears in `/etc/hosts` and in environment variables.
 
 mod variables;
 
@@ -16,7 +16,7 @@ use types::id::SHORT_ID_LEN;
 use types::local::{LocalSpec, NetworkMode};
 
 use crate::container::LocalContainer;
-use crate::containers::register;
+use crate::containers::register_with_executor;
 use crate::{Error, LocalContainers, hosts};
 
 impl LocalContainer {
@@ -35,16 +35,16 @@ impl LocalContainers {
         for link in &mut spec.links {
             let (key, alias) = split_link(link);
             // A name such as `db` can mean a container that does not exist yet, although it also
-            // matches the start of an existing ID.
+            // matches the start of an existing ID. So only a key of ID length counts as an ID.
             let may_be_created_later =
                 own_networks.has_user_defined_network() && key.len() < SHORT_ID_LEN;
             if may_be_created_later && self.find_by_name(key).is_none() {
                 *link = format!("{key}:{alias}");
                 continue;
             }
-            let other = match self.get(key) {
-                Ok(other) => other,
-                Err(Error::Unknown(_)) if own_networks.has_user_defined_network() => {
+            let target = match self.get(key) {
+                Ok(target) => target,
+                Err(Error::NoSuchContainer(_)) if own_networks.has_user_defined_network() => {
                     *link = format!("{key}:{alias}");
                     continue;
                 }
@@ -53,25 +53,25 @@ impl LocalContainers {
                     return Err(Error::Invalid(problem));
                 }
             };
-            let target_networks = self.namespace_holder(&other).networks()?;
+            let target_networks = self.namespace_holder(&target).networks()?;
             if !own_networks.has_user_defined_network() && !target_networks.is_on_default_bridge() {
                 return Err(Error::Invalid(format!(
                     "Cannot link to /{}, as it does not belong to the default network",
-                    other.name
+                    target.name
                 )));
             }
-            *link = format!("{}:{alias}", other.name);
+            *link = format!("{}:{alias}", target.name);
         }
         Ok(())
     }
 
-    /// The further names that links on the default bridge give to containers, as `OWNER/ALIAS`.
+    /// The additional names that links on the default bridge give to containers, as `OWNER/ALIAS`.
     pub fn link_names(&self) -> BTreeMap<String, Arc<LocalContainer>> {
         let mut names = BTreeMap::new();
         for entry in self.entries() {
             let owner = entry.get();
-            for (alias, other) in self.bridge_links(&owner) {
-                names.insert(format!("{}/{alias}", owner.name), other);
+            for (alias, target) in self.bridge_links(&owner) {
+                names.insert(format!("{}/{alias}", owner.name), target);
             }
         }
         names
@@ -108,12 +108,12 @@ impl LocalContainers {
     }
 
     /// The line of `/etc/hosts` for a link; `None` unless its container runs on the default bridge.
-    fn host_entry(&self, alias: &str, other: &Arc<LocalContainer>) -> Option<HostEntry> {
+    fn host_entry(&self, alias: &str, target: &Arc<LocalContainer>) -> Option<HostEntry> {
         let networks = self.shared.executor.networks();
-        let address = networks.default_bridge_address(self.namespace_holder(other).id)?;
-        let mut names = vec![alias.to_owned(), self.hostname(other)];
-        if other.name != alias {
-            names.push(other.name.clone());
+        let address = networks.default_bridge_address(self.namespace_holder(target).id)?;
+        let mut names = vec![alias.to_owned(), self.hostname(target)];
+        if target.name != alias {
+            names.push(target.name.clone());
         }
         Some(HostEntry { address, names })
     }
@@ -124,17 +124,17 @@ impl LocalContainers {
         // A link for a user-defined network must not reveal the variables of the other container.
         let has_variables =
             container.networks().is_ok_and(|own_networks| !own_networks.has_user_defined_network());
-        for (alias, other) in self.bridge_links(container) {
-            let Some(entry) = self.host_entry(alias, &other) else { continue };
+        for (alias, target) in self.bridge_links(container) {
+            let Some(host_entry) = self.host_entry(alias, &target) else { continue };
             if has_variables {
                 let images = self.shared.executor.images().clone();
-                let image = other.image;
+                let image = target.image;
                 let config = blocking(move || images.config(&image)).await;
                 let link =
-                    variables::Link { owner: &container.name, alias, address: entry.address };
-                settings.env.extend(link.variables(&other.spec, &config.unwrap_or_default().env));
+                    variables::Link { owner: &container.name, alias, address: host_entry.address };
+                settings.env.extend(link.variables(&target.spec, &config.unwrap_or_default().env));
             }
-            settings.hosts.push(entry);
+            settings.hosts.push(host_entry);
         }
         settings
     }
@@ -143,10 +143,10 @@ impl LocalContainers {
     pub(crate) async fn announce_address(&self, started: &LocalContainer) {
         for entry in self.entries() {
             let container = entry.get();
-            for (alias, other) in self.bridge_links(&container) {
-                if other.id == started.id || self.namespace_holder(&other).id == started.id {
-                    let line = self.host_entry(alias, &other);
-                    self.set_hosts_line(&container, alias, line).await;
+            for (alias, target) in self.bridge_links(&container) {
+                if target.id == started.id || self.namespace_holder(&target).id == started.id {
+                    let host_entry = self.host_entry(alias, &target);
+                    self.set_hosts_line(&container, alias, host_entry).await;
                 }
             }
         }
@@ -157,16 +157,16 @@ impl LocalContainers {
         &self,
         container: &LocalContainer,
         alias: &str,
-        line: Option<HostEntry>,
+        host_entry: Option<HostEntry>,
     ) {
         let alias = alias.to_owned();
-        let change = move |hosts: &str| with_line(hosts, &alias, line.as_ref());
+        let change = move |hosts: &str| with_line(hosts, &alias, host_entry.as_ref());
         self.change_hosts(container, change).await;
     }
 
     /// Makes the links on the default bridge follow a container that was renamed.
     pub(crate) async fn rename_links(&self, old: &str, new: &str) -> Result<(), Error> {
-        let is_old = |link: &String| split_link(link).0 == old;
+        let is_old = |link: &String| matches!(split_link(link), (name, _) if name == old);
         for entry in self.entries() {
             let container = entry.get();
             if !container.spec.links.iter().any(is_old) || !container.has_links_on_default_bridge()
@@ -178,13 +178,14 @@ impl LocalContainers {
             let rename = |container: &mut LocalContainer| {
                 for link in &mut container.spec.links {
                     if is_old(link) {
-                        *link = format!("{new}:{}", split_link(link).1);
+                        let (_, alias) = split_link(link);
+                        *link = format!("{new}:{alias}");
                     }
                 }
-                Ok(())
             };
-            if entry.save_best_effort(rename).await.is_ok() && !entry.get().is_removed() {
-                register(&self.shared.executor, &entry.get())?;
+            entry.record(rename).await;
+            if !entry.get().is_removed() {
+                register_with_executor(&self.shared.executor, &entry.get())?;
             }
         }
         Ok(())
@@ -192,13 +193,13 @@ impl LocalContainers {
 }
 
 /// Replaces the line of a link. Lines of `--add-host` have only one name, and stay.
-fn with_line(hosts: &str, alias: &str, line: Option<&HostEntry>) -> String {
+fn with_line(content: &str, alias: &str, new_entry: Option<&HostEntry>) -> String {
     let is_link_line = |line: &str| {
         let mut names = line.split_ascii_whitespace().skip(1);
         names.next() == Some(alias) && names.next().is_some()
     };
-    let kept = hosts.lines().filter(|line| !is_link_line(line)).map(str::to_owned);
-    let added = line.map(hosts::line);
+    let kept = content.lines().filter(|line| !is_link_line(line)).map(str::to_owned);
+    let added = new_entry.map(hosts::format_line);
     kept.chain(added).map(|line| line + "\n").collect()
 }
 

@@ -5,9 +5,10 @@ use types::id::RandomSource;
 use crate::Error;
 
 /// Number of random names that are tried before a number is appended.
-const ATTEMPTS_MAX: u32 = 8;
+const ATTEMPTS_WITHOUT_NUMBER: u32 = 8;
 
-/// Longest name in bytes. It is limited because names appear in DNS and in file names.
+/// Length of a name. The minimum is Docker's; a maximum is needed for DNS and file names.
+const BYTES_MIN: usize = 2;
 const BYTES_MAX: usize = 255;
 
 const ADJECTIVES: [&str; 64] = [
@@ -40,9 +41,11 @@ pub(crate) fn generate(random: &mut impl RandomSource, is_taken: impl Fn(&str) -
     loop {
         let [adjective_byte, surname_high, surname_low, ..] = random.bytes();
         let adjective = ADJECTIVES[usize::from(adjective_byte) % ADJECTIVES.len()];
+        // With only one byte, some surnames would be favored, because 84 does not divide 256.
         let surname_number = u16::from_be_bytes([surname_high, surname_low]);
         let surname = SURNAMES[usize::from(surname_number) % SURNAMES.len()];
-        let suffix = if attempts < ATTEMPTS_MAX { String::new() } else { attempts.to_string() };
+        let suffix =
+            if attempts < ATTEMPTS_WITHOUT_NUMBER { String::new() } else { attempts.to_string() };
         let name = format!("{adjective}_{surname}{suffix}");
         if !is_taken(&name) {
             return name;
@@ -55,7 +58,7 @@ pub(crate) fn generate(random: &mut impl RandomSource, is_taken: impl Fn(&str) -
 pub(crate) fn parse(name: &str) -> Result<String, Error> {
     let plain = name.strip_prefix('/').unwrap_or(name);
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
-    let is_valid = (2..=BYTES_MAX).contains(&plain.len())
+    let is_valid = (BYTES_MIN..=BYTES_MAX).contains(&plain.len())
         && plain.starts_with(|first: char| first.is_ascii_alphanumeric())
         && plain.bytes().all(is_allowed);
     if is_valid { Ok(plain.to_owned()) } else { Err(Error::InvalidName(name.to_owned())) }

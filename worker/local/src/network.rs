@@ -1,4 +1,4 @@
-//! Networks of containers.
+//! Connects local containers to networks, and disconnects them.
 
 use network_services::{ContainerNetworks, LocalNetworkError, Networks};
 use types::local::{LocalSpec, NetworkEndpoint, NetworkMode};
@@ -7,40 +7,40 @@ use crate::container::LocalContainer;
 use crate::{Error, LocalContainers, hosts};
 
 impl LocalContainer {
-    /// Whether its user has chosen `--network none`.
+    /// Whether its user has chosen `--network none`, and has not left that network since.
     fn has_mode_none(&self) -> bool {
         self.spec.network_mode == NetworkMode::None && !self.status.is_disconnected
     }
 
     /// Whether it shows its ports: as in Docker, only while it runs on a network of its own.
-    pub fn has_ports(&self) -> bool {
-        let lacks_network = matches!(
+    pub fn shows_ports(&self) -> bool {
+        let lacks_own_network = matches!(
             self.spec.network_mode,
             NetworkMode::Host | NetworkMode::None | NetworkMode::Container(_)
         );
-        self.is_running() && !lacks_network
+        self.is_running() && !lacks_own_network
     }
 
-    /// The networks of `spec` that were connected since the last run; none while it runs.
+    /// The networks of the new `spec` that were connected since the last run; none while it runs.
     fn added_networks(&self, spec: &LocalSpec) -> Result<Vec<String>, Error> {
         if self.is_running() {
             return Ok(vec![]);
         }
-        let present = self.networks()?;
-        let added = &self.status.added_networks;
+        let old_networks = self.networks()?;
+        let earlier = &self.status.added_networks;
         let keys = spec.networks.iter().map(|endpoint| endpoint.network.clone());
-        Ok(keys.filter(|key| added.contains(key) || !present.has_network(key)).collect())
+        Ok(keys.filter(|key| earlier.contains(key) || !old_networks.has_network(key)).collect())
     }
 
     /// Its networks and published ports.
     pub(crate) fn networks(&self) -> Result<ContainerNetworks, Error> {
-        let mut names = vec![self.name.clone(), self.short_id()];
+        let mut dns_names = vec![self.name.clone(), self.short_id()];
         let hostname = self.hostname();
-        if !names.contains(&hostname) {
-            names.push(hostname);
+        if !dns_names.contains(&hostname) {
+            dns_names.push(hostname);
         }
         // No ports of the image are passed, because the creation has copied them into the spec.
-        Ok(ContainerNetworks::new(names, &self.spec, &[])?)
+        Ok(ContainerNetworks::new(dns_names, &self.spec, &[])?)
     }
 }
 
@@ -54,12 +54,12 @@ impl LocalContainers {
         links: Vec<String>,
     ) -> Result<(), Error> {
         // A temporary spec lets `resolve_links` check the links against the new network alone.
-        let mut linked =
+        let mut link_spec =
             LocalSpec { networks: vec![endpoint.clone()], links, ..LocalSpec::default() };
-        if !linked.links.is_empty() {
-            self.resolve_links(&mut linked)?;
+        if !link_spec.links.is_empty() {
+            self.resolve_links(&mut link_spec)?;
         }
-        let links = linked.links;
+        let links = link_spec.links;
         let change = move |networks: &Networks, container: &LocalContainer| {
             if container.has_mode_none() {
                 return Err(LocalNetworkError::Invalid(format!(
@@ -90,6 +90,7 @@ impl LocalContainers {
         self.change_networks(key, change).await
     }
 
+    /// Applies and saves the spec that `change` returns. An error restores the old networks.
     async fn change_networks(
         &self,
         key: &str,
@@ -99,7 +100,7 @@ impl LocalContainers {
     ) -> Result<(), Error> {
         let this = self.clone();
         let entry = self.entry(key)?;
-        let changed = async move {
+        let changing = async move {
             let _guard = entry.operation_lock.lock().await;
             let old_container = entry.get();
             let spec = change(this.shared.executor.networks(), &old_container)?;
@@ -129,15 +130,15 @@ impl LocalContainers {
             }
             result
         };
-        self.run_to_completion(changed).await
+        self.run_to_completion(changing).await
     }
 
     /// Names of the containers on networks of the swarm.
-    pub fn on_swarm(&self) -> Vec<String> {
+    pub fn names_on_swarm_networks(&self) -> Vec<String> {
         let networks = self.shared.executor.networks();
         let containers = self.entries().into_iter().map(|entry| entry.get());
         let connected = containers.filter(|container| {
-            // `None` means that the container has no such network.
+            // `None` means that it has no such network. An error means that its spec is invalid.
             matches!(networks.without_swarm(&container.spec), Ok(Some(_)))
         });
         connected.map(|container| container.name.clone()).collect()
@@ -145,15 +146,15 @@ impl LocalContainers {
 
     /// Disconnects all containers from the networks of the swarm, which the node leaves.
     pub async fn leave_swarm(&self) {
-        for container in self.on_swarm() {
+        for name in self.names_on_swarm_networks() {
             let change = |networks: &Networks, container: &LocalContainer| {
                 let reduced_spec = networks.without_swarm(&container.spec)?;
                 Ok(reduced_spec.unwrap_or_else(|| container.spec.clone()))
             };
-            if let Err(error) = self.change_networks(&container, change).await {
+            if let Err(error) = self.change_networks(&name, change).await {
                 let error = failure::chain(&error);
                 tracing::error!(
-                    container,
+                    container = name,
                     error,
                     "failed to disconnect a container from the swarm"
                 );
@@ -171,7 +172,7 @@ impl LocalContainers {
             executor.adjust_local(&task, &running).await?;
             let new_hosts = executor.own_hosts(&task);
             if new_hosts != old_hosts {
-                let change = move |text: &str| hosts::replaced(text, &old_hosts, &new_hosts);
+                let change = move |text: &str| hosts::replace_entries(text, &old_hosts, &new_hosts);
                 self.change_hosts(container, change).await;
             }
         }

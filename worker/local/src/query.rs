@@ -1,4 +1,4 @@
-//! Lists of containers, and waiting for them.
+//! Lists containers, waits for them, measures their files, and prunes the stopped ones.
 
 use std::sync::Arc;
 
@@ -24,8 +24,7 @@ pub enum WaitCondition {
 impl LocalContainers {
     /// All containers, the newest first.
     pub fn list(&self) -> Vec<Arc<LocalContainer>> {
-        let entries = self.entries().into_iter();
-        let mut containers: Vec<_> = entries.map(|entry| entry.get()).collect();
+        let mut containers: Vec<_> = self.entries().iter().map(|entry| entry.get()).collect();
         containers.sort_by_key(|container| std::cmp::Reverse(container.created_at));
         containers
     }
@@ -54,8 +53,8 @@ impl LocalContainers {
 
     /// Waits for an event, and returns the result of the last run.
     pub async fn wait(&self, key: &str, condition: WaitCondition) -> Result<Exit, Error> {
-        let mut state = self.watch(key)?;
-        let last_finished_at = state.borrow().status.finished_at;
+        let mut updates = self.watch(key)?;
+        let last_finished_at = updates.borrow().status.finished_at;
         let is_met = |container: &Arc<LocalContainer>| {
             let status = &container.status;
             match condition {
@@ -68,9 +67,9 @@ impl LocalContainers {
                 WaitCondition::Removed => false,
             }
         };
-        // Waiting only fails after the container was removed.
-        let container = state.wait_for(is_met).await;
-        Ok(container.map_or_else(|_| Exit::default(), |container| container.status.exit.clone()))
+        // The wait only fails if the entry is dropped without a last state, which leaves no exit.
+        let Ok(container) = updates.wait_for(is_met).await else { return Ok(Exit::default()) };
+        Ok(container.status.exit.clone())
     }
 
     /// Removes the stopped containers that match the filters `label`, `label!` and `until` (a time,
@@ -101,7 +100,7 @@ impl LocalContainers {
                     reclaimed_bytes += size;
                 }
                 // Another client has started or removed it.
-                Err(Error::Conflict { .. } | Error::Removing(_) | Error::Unknown(_)) => {}
+                Err(Error::Conflict { .. } | Error::Removing(_) | Error::NoSuchContainer(_)) => {}
                 Err(error) => return Err(error),
             }
         }

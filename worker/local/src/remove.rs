@@ -1,4 +1,4 @@
-//! Removes containers.
+//! Removes containers. Tests can kill the daemon at each `crash_point` between the steps.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,7 +60,7 @@ impl LocalContainers {
         options: RemoveOptions,
     ) -> Result<(), Error> {
         let RemoveOptions { force, with_volumes } = options;
-        entry.wait_until_resumed().await;
+        entry.wait_for_adoption().await;
         let mark_removing = |container: &mut LocalContainer| {
             if container.status.activity == Activity::Removing {
                 return Err(Error::Removing(container.name.clone()));

@@ -13,7 +13,7 @@ const DELAY_MAX: Duration = Duration::from_mins(1);
 const STABLE_AFTER: Duration = Duration::from_secs(10);
 
 /// Whether a container starts again after the end of a run.
-pub(crate) fn is_due(policy: RestartPolicy, status: &Status) -> bool {
+pub(crate) fn should_restart(policy: RestartPolicy, status: &Status) -> bool {
     let is_unlimited = policy.max_retries == 0;
     let may_retry = is_unlimited || status.restart_count < policy.max_retries;
     status.goal == Goal::Running
@@ -26,9 +26,9 @@ pub(crate) fn is_due(policy: RestartPolicy, status: &Status) -> bool {
 
 /// Whether a container that has ended starts when the daemon starts. With the policy `always`, it
 /// does so even if a user had stopped it.
-pub(crate) fn is_due_with_daemon(policy: RestartPolicy, status: &Status) -> bool {
+pub(crate) fn should_start_with_daemon(policy: RestartPolicy, status: &Status) -> bool {
     let was_stopped = status.goal == Goal::Stopped;
-    is_due(policy, status) || (was_stopped && policy.condition == RestartCondition::Always)
+    should_restart(policy, status) || (was_stopped && policy.condition == RestartCondition::Always)
 }
 
 /// The delay before the next run, after a run of this duration.
@@ -49,7 +49,7 @@ mod tests {
     fn policies_decide_after_each_end() {
         use Goal::{Created, Running, Stopped};
         use RestartCondition::{Always, No, OnFailure, UnlessStopped};
-        // Columns: policy, last request, exit code, (restarts, starts with the daemon).
+        // Columns: condition, goal (the last request), exit code, (restarts, starts with daemon).
         for (condition, goal, code, expected) in [
             (No, Running, 1, (false, false)),
             (OnFailure, Running, 1, (true, true)),
@@ -65,24 +65,27 @@ mod tests {
             let policy = RestartPolicy { condition, max_retries: 0 };
             // Without `max_retries`, the number of earlier restarts does not matter.
             let status = status(goal, code, 7);
-            let found = (is_due(policy, &status), is_due_with_daemon(policy, &status));
+            let found =
+                (should_restart(policy, &status), should_start_with_daemon(policy, &status));
             assert_eq!(found, expected, "{condition:?} {goal:?} {code}");
         }
     }
 
     #[test]
-    fn failures_are_limited() {
+    fn retries_after_failures_are_limited() {
         let policy = RestartPolicy { condition: RestartCondition::OnFailure, max_retries: 2 };
-        let is_due = [0, 1, 2].map(|count| is_due(policy, &status(Goal::Running, 1, count)));
-        assert_eq!(is_due, [true, true, false]);
+        let decisions =
+            [0, 1, 2].map(|count| should_restart(policy, &status(Goal::Running, 1, count)));
+        assert_eq!(decisions, [true, true, false]);
     }
 
     #[test]
     fn delays_double_until_a_run_is_stable() {
+        let unstable_run = STABLE_AFTER.saturating_sub(Duration::from_secs(1));
         let mut delay = Duration::ZERO;
         let mut delays = vec![];
         for _ in 0..12 {
-            delay = next_delay(delay, Duration::from_secs(9));
+            delay = next_delay(delay, unstable_run);
             delays.push(delay.as_millis());
         }
         let first = [100, 200, 400, 800, 1600, 3200, 6400, 12_800, 25_600, 51_200];

@@ -52,7 +52,7 @@ impl LocalContainers {
     }
 
     pub(crate) async fn start_entry(&self, entry: &Arc<Entry>) -> Result<bool, Error> {
-        entry.wait_until_resumed().await;
+        entry.wait_for_adoption().await;
         let _guard = entry.operation_lock.lock().await;
         let container = entry.get();
         match container.state() {
@@ -61,7 +61,8 @@ impl LocalContainers {
             State::Removing | State::Dead => return Err(container.conflict("is being removed")),
             State::Created | State::Exited => {}
         }
-        let begun = self.begin_run(entry, 0).await;
+        let restart_count = 0;
+        let begun = self.begin_run(entry, restart_count).await;
         if begun.is_err() && container.spec.auto_remove {
             self.auto_remove(entry);
         }
@@ -76,15 +77,14 @@ impl LocalContainers {
         restart_count: u32,
     ) -> Result<(), Error> {
         let previous = entry.get().status.clone();
+        let is_by_policy = restart_count > 0;
         // A restart, by the policy or by a user, keeps the published ports of the last run.
         let keeps_ports =
-            previous.goal == Goal::Running || entry.has_manual_restart.load(Ordering::Relaxed);
-        let start = |container: &mut LocalContainer| {
-            if matches!(container.status.goal, Goal::Removed { .. }) {
-                return Err(container.conflict("is being removed"));
-            }
+            previous.goal == Goal::Running || entry.is_restarted_by_user.load(Ordering::Relaxed);
+        let mark_starting = |container: &mut LocalContainer| {
+            container.refuse_if_removing()?;
             // A user may have stopped the container since the caller has decided to restart it.
-            if restart_count > 0 && container.status.goal != Goal::Running {
+            if is_by_policy && container.status.goal != Goal::Running {
                 return Err(container.conflict("was stopped"));
             }
             container.status = Status {
@@ -103,12 +103,12 @@ impl LocalContainers {
             };
             Ok(())
         };
-        entry.save(start).await?;
+        entry.save(mark_starting).await?;
         crash_point();
-        entry.is_killed.store(false, Ordering::Relaxed);
-        entry.has_manual_restart.store(false, Ordering::Relaxed);
+        entry.is_killed_by_user.store(false, Ordering::Relaxed);
+        entry.is_restarted_by_user.store(false, Ordering::Relaxed);
         let container = entry.get();
-        let launched = async {
+        let launching = async {
             let options = self.options(&container).await?;
             let networks = container.networks()?.keeping_ports(keeps_ports);
             let executor = &self.shared.executor;
@@ -116,16 +116,16 @@ impl LocalContainers {
             executor.networks().set_container(container.id, networks);
             self.launch(entry, self.controller(&container, options)?).await
         };
-        let launched = launched.await;
+        let launched = launching.await;
         if let Err(error) = &launched {
             let exit =
                 Exit { code: error.exit_code(), error: error.to_string(), ..Exit::default() };
-            let failed = |container: &mut LocalContainer| {
+            let mark_failed = |container: &mut LocalContainer| {
                 let status = &mut container.status;
                 status.is_running = false;
                 // A restart that a user has stopped is not a failure, so the result of the last run
                 // remains.
-                if restart_count == 0 || status.goal == Goal::Running {
+                if !is_by_policy || status.goal == Goal::Running {
                     status.exit = exit;
                 }
                 status.started_at = previous.started_at;
@@ -137,7 +137,7 @@ impl LocalContainers {
                 }
                 status.end_activity(Activity::Starting);
             };
-            entry.record(failed).await;
+            entry.record(mark_failed).await;
         }
         launched
     }
@@ -156,25 +156,23 @@ impl LocalContainers {
             }
         };
         let status = controller.status();
-        let Err(reason) = started else {
-            let running = |container: &mut LocalContainer| {
-                container.status.exit = Exit::default();
-                container.status.end_activity(Activity::Starting);
-            };
-            entry.set_in_memory(running).await;
-            self.emit_event(&entry.get(), "start");
-            self.supervise(entry, controller);
-            self.announce_address(&entry.get()).await;
-            return Ok(());
-        };
-        if let Err(error) = controller.terminate().await {
-            let name = &entry.get().name;
-            tracing::warn!(container = name, %error, "failed to clean up after a failed start");
+        if let Err(reason) = started {
+            if let Err(error) = controller.terminate().await {
+                let name = &entry.get().name;
+                tracing::warn!(container = name, %error, "failed to clean up after a failed start");
+            }
+            let exit_code = status.and_then(|status| status.exit_code);
+            return Err(Error::Start { reason: reason.to_string(), exit_code });
         }
-        Err(Error::Start {
-            reason: reason.to_string(),
-            exit_code: status.and_then(|status| status.exit_code),
-        })
+        let mark_running = |container: &mut LocalContainer| {
+            container.status.exit = Exit::default();
+            container.status.end_activity(Activity::Starting);
+        };
+        entry.set_in_memory(mark_running).await;
+        self.emit_event(&entry.get(), "start");
+        self.supervise(entry, controller);
+        self.announce_address(&entry.get()).await;
+        Ok(())
     }
 
     /// The controller for a run: the executor's object that prepares, starts and awaits it.
@@ -199,13 +197,14 @@ impl LocalContainers {
     ) -> Result<(), executor::Error> {
         retry_temporary(|| controller.prepare()).await?;
         crash_point();
-        // The next daemon must know the published ports as soon as the program runs.
+        // A restarted daemon must know the published ports as soon as the program runs.
         let ports = controller.status().map(|status| status.ports).unwrap_or_default();
         if !ports.is_empty() {
             entry.record(|container| container.status.ports = ports).await;
         }
         let waiting = std::mem::take(&mut *entry.waiting_clients());
         let runtime = self.shared.executor.runtime();
+        // If the container cannot be opened, the clients are dropped, and the start continues.
         if !waiting.is_empty()
             && let Ok(Some(container)) = runtime.attach(entry.get().id.as_str()).await
         {

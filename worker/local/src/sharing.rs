@@ -1,4 +1,4 @@
-//! Namespaces that containers share with the node or with each other.
+//! The options of a run, above all the namespaces that it shares with the node or other containers.
 
 use containers::{LocalOptions, SharedNetwork};
 use runtime::spec::{Namespace, TerminalSize};
@@ -17,8 +17,8 @@ impl LocalContainers {
         self.resolve_ipc(spec)?;
         let has_user_namespaces = self.shared.executor.runtime().ids().is_some();
         if has_user_namespaces && spec.privileged && spec.userns_mode != HostMode::Host {
-            let problem = "privileged mode is incompatible with user namespaces (--userns-remap): you \
-                           must run the container in the host namespace with --userns=host";
+            let problem = "privileged mode is incompatible with user namespaces (--userns-remap): \
+                           you must run the container in the host namespace with --userns=host";
             return Err(Error::Invalid(problem.to_owned()));
         }
         Ok(())
@@ -64,7 +64,7 @@ impl LocalContainers {
                 IpcMode::Host => Namespace::Host,
                 IpcMode::Container(key) => self.namespace_of(key, "ipc").await?,
             },
-            ..own_options(container)
+            ..independent_options(container)
         })
     }
 
@@ -72,7 +72,7 @@ impl LocalContainers {
         Ok(Namespace::Join(namespace_path(&self.require_running(key).await?, kind)))
     }
 
-    /// The hostname to set in a container. It is empty if the container uses that of the node.
+    /// The hostname to set in a container. An empty text keeps that of the node.
     pub(crate) fn hostname(&self, container: &LocalContainer) -> String {
         let spec = &container.spec;
         if spec.uts_mode == HostMode::Host || spec.network_mode == NetworkMode::Host {
@@ -97,7 +97,7 @@ impl LocalContainers {
 }
 
 /// The options of a run that do not depend on other containers.
-pub(crate) fn own_options(container: &LocalContainer) -> LocalOptions {
+pub(crate) fn independent_options(container: &LocalContainer) -> LocalOptions {
     // The pattern has no `..`, so that a new field of `LocalSpec` cannot be forgotten here.
     let LocalSpec {
         auto_remove,
@@ -127,7 +127,7 @@ pub(crate) fn own_options(container: &LocalContainer) -> LocalOptions {
         publish_all: _,
         exposed_ports: _,
         links: _,
-        // The supervisor applies the restart policy.
+        // The module `supervise` applies the restart policy.
         restart: _,
         // These settings have no effect, and only `inspect` shows them.
         requested: _,

@@ -1,4 +1,4 @@
-//! Waits for the ends of runs, and decides what follows: nothing, another run, or the removal.
+//! Waits for the end of each run of a program, and then restarts or removes its container.
 //!
 //! The file of a container stores the `Goal` of the last request, and whether a run has begun. The
 //! `Activity` of the daemon is only in memory. A container with a restart policy, for example:
@@ -29,21 +29,21 @@ use types::{Event, Timestamp};
 
 use crate::container::{Activity, Exit, Goal, LocalContainer, State};
 use crate::entry::Entry;
-use crate::sharing::own_options;
+use crate::sharing::independent_options;
 use crate::{Error, LocalContainers, RemoveOptions, StopOptions, restart};
 
 /// Delay before another attempt to wait for a container whose state is unknown.
-const WAIT_PAUSE: Duration = Duration::from_secs(1);
+const WAIT_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Delay between attempts to write the file of a container.
-const WRITE_PAUSE: Duration = Duration::from_secs(1);
+const WRITE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Exit code of a container that was lost with its machine, as in Docker.
 const LOST_EXIT_CODE: i32 = 255;
 
 impl LocalContainers {
     /// Continues with the containers of an earlier daemon: supervises those that run, and starts
-    /// those that their restart policy wants. Requires an async runtime.
+    /// those whose restart policy requires it. Needs an async runtime.
     pub fn resume(&self) {
         self.spawn("files of containers", self.clone().retry_failed_writes());
         for entry in self.entries() {
@@ -56,11 +56,11 @@ impl LocalContainers {
         }
     }
 
-    /// Retries failed writes of container files until they succeed, as when a full disk has space.
+    /// Retries failed writes of container files, for example until a full disk has space again.
     async fn retry_failed_writes(self) {
         loop {
             self.shared.write_failed.notified().await;
-            tokio::time::sleep(WRITE_PAUSE).await;
+            tokio::time::sleep(WRITE_RETRY_DELAY).await;
             for entry in self.entries() {
                 // The error is not logged, because `Entry` has logged the original failure.
                 if entry.flush().await.is_err() {
@@ -83,10 +83,10 @@ impl LocalContainers {
             if !matches!(adopted, Ok(true)) {
                 self.end_run(entry, None).await;
             }
-            entry.set_in_memory(|stored| stored.status.end_activity(Activity::Resuming)).await;
+            entry.set_in_memory(|state| state.status.end_activity(Activity::Resuming)).await;
             return adopted.map(drop);
         }
-        if restart::is_due_with_daemon(policy, status) {
+        if restart::should_start_with_daemon(policy, status) {
             let plan_restart = |container: &mut LocalContainer| {
                 container.status.goal = Goal::Running;
                 container.status.activity = Activity::Restarting;
@@ -104,11 +104,11 @@ impl LocalContainers {
         let _guard = entry.operation_lock.lock().await;
         let container = entry.get();
         let runtime = self.shared.executor.runtime();
-        let Some(found) = runtime.attach(container.id.as_str()).await? else { return Ok(false) };
-        let controller = self.controller(&container, own_options(&container))?;
-        match found.phase().await? {
+        let Some(handle) = runtime.attach(container.id.as_str()).await? else { return Ok(false) };
+        let controller = self.controller(&container, independent_options(&container))?;
+        match handle.phase().await? {
             Phase::Exited => return Ok(false),
-            // The earlier daemon has ended between the creation and the start.
+            // The earlier daemon has ended between creation and start, so the start is repeated.
             Phase::Created => {
                 controller.terminate().await?;
                 if container.status.goal != Goal::Running {
@@ -141,12 +141,12 @@ impl LocalContainers {
                 while let Err(executor::Error::Temporary(problem)) = controller.wait().await {
                     let name = &entry.get().name;
                     tracing::warn!(container = name, problem, "failed to wait for a container");
-                    tokio::time::sleep(WAIT_PAUSE).await;
+                    tokio::time::sleep(WAIT_RETRY_DELAY).await;
                 }
             };
             tokio::select! {
                 () = ended => {}
-                never = this.watch_memory(&entry, is_adopted) => match never {},
+                never = this.report_oom_kills(&entry, is_adopted) => match never {},
             }
             let code = controller.status().and_then(|status| status.exit_code);
             this.end_run(&entry, code).await;
@@ -154,14 +154,14 @@ impl LocalContainers {
     }
 
     /// Reports OOM kills of processes in the container for as long as it runs.
-    async fn watch_memory(&self, entry: &Entry, is_adopted: bool) -> Infallible {
+    async fn report_oom_kills(&self, entry: &Entry, is_adopted: bool) -> Infallible {
         let runtime = self.shared.executor.runtime();
         let id = entry.get().id;
-        let Ok(Some(found)) = runtime.attach(id.as_str()).await else {
+        let Ok(Some(handle)) = runtime.attach(id.as_str()).await else {
             return std::future::pending().await;
         };
         let mark_oom = |container: &mut LocalContainer| container.status.exit.is_oom_killed = true;
-        let mut kills = found.oom_kills().await;
+        let mut kills = handle.oom_kills().await;
         // The earlier daemon has reported the past OOM kills, so they only set the flag.
         if is_adopted && kills.take_new() {
             entry.set_in_memory(mark_oom).await;
@@ -178,19 +178,20 @@ impl LocalContainers {
     async fn end_run(&self, entry: &Arc<Entry>, code: Option<i32>) {
         let exit = self.exit_status(entry, code).await;
         let container = entry.get();
+        // `report_oom_kills` may not have noticed the kill that has ended the run.
         if exit.oom_killed && !container.status.exit.is_oom_killed {
             self.emit_event(&container, "oom");
         }
-        let run_time = exit.finished_at_ns.saturating_sub(container.status.started_at);
-        let run_time = Duration::from_nanos(run_time);
+        let run_time_ns = exit.finished_at_ns.saturating_sub(container.status.started_at);
+        let run_time = Duration::from_nanos(run_time_ns);
         let executor = &self.shared.executor;
         executor.report_unmounts(container.id);
         let die_event = executor
             .event(&container.task(), Some(container.image), "die")
             .with("exitCode", exit.code)
             .with("execDuration", run_time.as_secs());
-        let is_killed = entry.is_killed.load(Ordering::Relaxed);
-        let ended = |container: &mut LocalContainer| {
+        let is_killed_by_user = entry.is_killed_by_user.load(Ordering::Relaxed);
+        let record_exit = |container: &mut LocalContainer| {
             let policy = container.spec.restart;
             let status = &mut container.status;
             status.finished_at = exit.finished_at_ns;
@@ -202,7 +203,7 @@ impl LocalContainers {
                 is_oom_killed: exit.oom_killed,
                 error: exit.error.map_or_else(String::new, |fault| fault.to_string()),
             };
-            if is_killed && status.goal == Goal::Running {
+            if is_killed_by_user && status.goal == Goal::Running {
                 status.goal = Goal::Stopped;
             }
             status.restart_if_due(policy, run_time);
@@ -213,31 +214,31 @@ impl LocalContainers {
             let time = Timestamp::now();
             executor.report(Event { time, ..die_event });
         };
-        entry.record_and_report(ended, report).await;
+        entry.record_and_report(record_exit, report).await;
         let container = entry.get();
         if container.state() == State::Restarting {
             self.restart_later(entry).await;
-        } else if container.spec.auto_remove && !entry.has_manual_restart.load(Ordering::Relaxed) {
+        } else if container.spec.auto_remove && !entry.is_restarted_by_user.load(Ordering::Relaxed)
+        {
             self.auto_remove(entry);
         }
     }
 
     async fn exit_status(&self, entry: &Arc<Entry>, code: Option<i32>) -> ExitStatus {
         let runtime = self.shared.executor.runtime();
-        let found = runtime.attach(entry.get().id.as_str()).await;
-        let status = found.and_then(|found| found.map_or(Ok(None), |found| found.exit_status()));
-        match status {
-            Ok(Some(status)) => status,
-            // The shim has stored no exit status: the machine has crashed, or the disk is full.
-            Ok(None) | Err(_) => ExitStatus {
-                code: code.unwrap_or(LOST_EXIT_CODE),
-                finished_at_ns: Timestamp::now().0,
-                ..ExitStatus::default()
-            },
-        }
+        let status = match runtime.attach(entry.get().id.as_str()).await {
+            Ok(Some(handle)) => handle.exit_status().ok().flatten(),
+            Ok(None) | Err(_) => None,
+        };
+        // The shim has stored no exit status if the machine has crashed, or the disk is full.
+        status.unwrap_or_else(|| ExitStatus {
+            code: code.unwrap_or(LOST_EXIT_CODE),
+            finished_at_ns: Timestamp::now().0,
+            ..ExitStatus::default()
+        })
     }
 
-    /// Starts a container again after its delay, unless a user has changed it until then.
+    /// Starts a container again after its delay, unless a user has changed it in the meantime.
     async fn restart_later(&self, entry: &Arc<Entry>) {
         loop {
             let run_count = entry.get().status.run_count;
@@ -259,11 +260,11 @@ impl LocalContainers {
             }
             log_failure(entry, &error);
             // A failed start counts like a failed run.
-            let failed = |container: &mut LocalContainer| {
+            let schedule_retry = |container: &mut LocalContainer| {
                 let policy = container.spec.restart;
                 container.status.restart_if_due(policy, Duration::ZERO);
             };
-            entry.set_in_memory(failed).await;
+            entry.set_in_memory(schedule_retry).await;
         }
     }
 }

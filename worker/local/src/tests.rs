@@ -10,6 +10,7 @@ use executor::Executor as _;
 use test_machine::{until, with_timeout};
 use types::TaskSpec;
 use types::container_spec::Signal;
+use types::id::SHORT_ID_LEN;
 use types::local::{LocalSpec, NetworkMode, RestartCondition, RestartPolicy};
 
 use crate::container::{Goal, LocalContainer};
@@ -26,7 +27,6 @@ mod machine;
 
 const FORCE_WITH_VOLUMES: RemoveOptions = RemoveOptions { force: true, with_volumes: true };
 
-/// A node with local containers.
 struct Node {
     machine: Machine,
     daemon: Option<(LocalContainers, Arc<TaskGroup>)>,
@@ -103,7 +103,6 @@ impl Node {
     }
 }
 
-/// Changes the task of a spec.
 fn with_task(mut spec: LocalSpec, change: impl FnOnce(&mut TaskSpec)) -> LocalSpec {
     change(Arc::make_mut(&mut spec.task));
     spec
@@ -119,6 +118,17 @@ fn spec(script: &str) -> LocalSpec {
     }
 }
 
+fn log_lines(dir: &Path) -> Vec<String> {
+    use runtime::log::{Reader, Start};
+    let since_epoch_ns = 0;
+    let mut reader = Reader::open(dir, Start::Oldest, since_epoch_ns).unwrap();
+    let mut lines = vec![];
+    while let Some(record) = reader.next().unwrap() {
+        lines.push(String::from_utf8(record.text).unwrap());
+    }
+    lines
+}
+
 #[tokio::test]
 async fn containers_keep_their_files_and_logs() {
     let Some(mut node) = Node::new() else { return };
@@ -131,7 +141,7 @@ async fn containers_keep_their_files_and_logs() {
         assert!(started.unwrap());
         assert_eq!(exit.unwrap().code, 7);
         let dir = node.handle("job").await.log_dir();
-        assert_eq!(log_lines(&dir), (1..=run).map(|run| run.to_string()).collect::<Vec<_>>());
+        assert_eq!(log_lines(&dir), (1..=run).map(|count| count.to_string()).collect::<Vec<_>>());
         assert!(local.size(local.get("job").unwrap().id) > 0);
         node.restart().await;
         assert_eq!(node.local().get("job").unwrap().state(), State::Exited);
@@ -140,31 +150,20 @@ async fn containers_keep_their_files_and_logs() {
     node.check_clean("removed");
 }
 
-fn log_lines(dir: &Path) -> Vec<String> {
-    use runtime::log::{Reader, Start};
-    let mut reader = Reader::open(dir, Start::Oldest, 0).unwrap();
-    let mut lines = vec![];
-    while let Some(record) = reader.next().unwrap() {
-        lines.push(String::from_utf8(record.text).unwrap());
-    }
-    lines
-}
-
 #[tokio::test]
 async fn restart_policies_survive_the_daemon() {
-    let Some(mut node) = Node::new() else { return };
     use RestartCondition::{Always, OnFailure, UnlessStopped};
-    for (name, condition, script) in [
-        ("failing", OnFailure, "exit 3"),
-        ("steady", UnlessStopped, "exec sleep 1000"),
-        ("stopped", UnlessStopped, "exec sleep 1000"),
-        ("always", Always, "exec sleep 1000"),
-        ("new", Always, "exec sleep 1000"),
+    use State::{Created, Exited, Running};
+    let Some(mut node) = Node::new() else { return };
+    for (name, condition, max_retries, script) in [
+        ("failing", OnFailure, 2, "exit 3"),
+        ("steady", UnlessStopped, 0, "exec sleep 1000"),
+        ("stopped", UnlessStopped, 0, "exec sleep 1000"),
+        ("always", Always, 0, "exec sleep 1000"),
+        ("new", Always, 0, "exec sleep 1000"),
     ] {
-        let mut spec = spec(script);
-        spec.restart =
-            RestartPolicy { condition, max_retries: if condition == OnFailure { 2 } else { 0 } };
-        node.local().create(name, spec).await.unwrap();
+        let restart = RestartPolicy { condition, max_retries };
+        node.local().create(name, LocalSpec { restart, ..spec(script) }).await.unwrap();
     }
     for name in ["failing", "steady", "stopped", "always"] {
         node.local().start(name).await.unwrap();
@@ -185,7 +184,6 @@ async fn restart_policies_survive_the_daemon() {
         ["failing", "steady", "stopped", "always", "new"]
             .map(|name| local.get(name).unwrap().state())
     };
-    use State::{Created, Exited, Running};
     assert_eq!(states(&local), [Exited, Running, Exited, Exited, Created]);
     drop(local);
     node.restart().await;
@@ -202,7 +200,6 @@ async fn restart_policies_survive_the_daemon() {
         assert!(refused.to_string().contains("stop the container before"), "{refused}");
         local.remove(name, RemoveOptions { force: true, with_volumes: false }).await.unwrap();
     }
-    drop(local);
     node.check_clean("removed");
 }
 
@@ -234,19 +231,20 @@ async fn names_and_prefixes_select_one_container() {
     assert_eq!(ids.len(), 1, "{created:?}");
     let conflict = created.into_iter().find_map(Result::err).unwrap();
     assert!(conflict.to_string().contains("is already in use by container"), "{conflict}");
+    // With these randomly named ones, there are more containers than hex digits.
     for _ in 0..17 {
         ids.push(local.create("", spec("true")).await.unwrap().id);
     }
     // A name has precedence over an ID that starts with it.
-    local.rename("same", &ids[1][..12]).await.unwrap();
-    assert_eq!(local.get(&ids[1][..12]).unwrap().container_id(), ids[0]);
-    assert_eq!(local.get(&ids[1][..13]).unwrap().container_id(), ids[1]);
-    assert!(matches!(local.get("same"), Err(Error::Unknown(_))));
+    local.rename("same", &ids[1][..SHORT_ID_LEN]).await.unwrap();
+    assert_eq!(local.get(&ids[1][..SHORT_ID_LEN]).unwrap().container_id(), ids[0]);
+    assert_eq!(local.get(&ids[1][..=SHORT_ID_LEN]).unwrap().container_id(), ids[1]);
+    assert!(matches!(local.get("same"), Err(Error::NoSuchContainer(_))));
     // Users never see the task ID, so a prefix of it selects nothing.
     let task_id = local.get(&ids[1]).unwrap().id;
     let removed = local.remove(&task_id.as_str()[..20], FORCE_WITH_VOLUMES).await;
-    assert!(matches!(removed, Err(Error::Unknown(_))), "{removed:?}");
-    // Of eighteen IDs, at least two start with the same hex digit.
+    assert!(matches!(removed, Err(Error::NoSuchContainer(_))), "{removed:?}");
+    // At least two of the IDs start with the same hex digit.
     let mut lookups = (0..16).map(|digit| local.get(&format!("{digit:x}")));
     assert!(lookups.any(|found| matches!(found, Err(Error::Ambiguous { .. }))));
     let removals = ids.iter().map(|id| local.remove(id, RemoveOptions::default()));

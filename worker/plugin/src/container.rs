@@ -24,7 +24,7 @@ const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 const CONNECT_PAUSE: Duration = Duration::from_millis(25);
 /// Time that a plugin has for its exit, as in Docker.
 const STOP_GRACE: Duration = Duration::from_secs(10);
-/// Number and length in characters of the last lines of output in an error.
+/// Number of the last lines of output in an error, and their length in characters.
 const LINES_MAX: usize = 3;
 const LINE_LEN_MAX: usize = 300;
 
@@ -58,8 +58,8 @@ impl Containers {
         self.dirs.sockets(&plugin.id).join(&plugin.config.interface.socket)
     }
 
-    /// Starts a plugin unless it runs, and waits until it accepts connections. The error is the
-    /// reason for the user, in which the output of the plugin is escaped.
+    /// Starts a plugin unless it runs, and waits until it accepts connections. The error is a text
+    /// for the user, in which the output of the plugin is escaped.
     pub(crate) async fn start(&self, record: &Record) -> Result<Container, String> {
         let started_at = Timestamp::now();
         let container =
@@ -82,10 +82,10 @@ impl Containers {
         // Errors are ignored: if the container still runs, the next start adopts it.
         drop(container.kill().await);
         drop(container.wait().await);
-        let name = &record.plugin.config.interface.socket;
+        let socket_name = &record.plugin.config.interface.socket;
         let seconds = timeout.as_secs();
         let output = last_output(&container, started_at).await;
-        Err(format!("it did not open its socket {name} within {seconds} s{output}"))
+        Err(format!("it did not open its socket {socket_name} within {seconds} s{output}"))
     }
 
     /// Returns the running container of a plugin, which is created or started first if necessary.
@@ -113,11 +113,11 @@ impl Containers {
         let spec = blocking(move || prepare(&owned_record, &dirs, socket)).await?;
         let runtime = self.runtime().await.map_err(describe)?;
         let id = &record.plugin.id;
-        let container = match existing {
+        let created = match existing {
             Some(_) => runtime.restart(id, &spec, ContainerSecrets::default()).await,
             None => runtime.create(id, &spec).await,
         };
-        let container = container.map_err(describe)?;
+        let container = created.map_err(describe)?;
         container.start().await.map_err(describe)?;
         Ok(container)
     }
@@ -144,8 +144,8 @@ impl Containers {
     }
 }
 
-/// Redirects bind mounts from `/var/lib/docker/plugins`, which only Docker creates, to
-/// `state_dir`. A source that exists is kept, unless its replacement in `state_dir` exists too.
+/// Redirects bind mounts from Docker's `/var/lib/docker/plugins` to directories that it creates in
+/// `state_dir`, unless `..` could lead out of it, or only the original source exists.
 fn replace_docker_dir(
     spec: &mut RuntimeSpec,
     state_dir: &std::path::Path,
@@ -167,18 +167,17 @@ fn replace_docker_dir(
 fn prepare(record: &Record, dirs: &Directories, socket: PathBuf) -> Result<RuntimeSpec, String> {
     let uname = rustix::system::uname();
     let mut spec = spec::plan(record, dirs, uname.nodename().to_string_lossy().into());
-    let devices = record.plugin.settings.devices.iter();
-    for path in devices.filter_map(|device| device.path.as_ref().filter(|path| !path.is_empty())) {
+    let paths = record.plugin.settings.devices.iter().filter_map(|device| device.path.as_ref());
+    for path in paths.filter(|path| !path.is_empty()) {
         containers::share_device(&mut spec, path)?;
     }
     replace_docker_dir(&mut spec, &dirs.plugin_dir(&record.plugin.id).join("state"))
         .map_err(|error| chain(&error))?;
-    let sockets = dirs.sockets(&record.plugin.id);
-    files::create_private_dir(&sockets)
-        .and_then(|()| files::remove_tree(&socket))
-        .map_err(failed_to("prepare", &sockets))
-        .and_then(|()| mounts::share(&dirs.mounts(&record.plugin.id)))
-        .map_err(|error| chain(&error))?;
+    let socket_dir = dirs.sockets(&record.plugin.id);
+    // The plugin could not bind its socket while that of its last run exists.
+    let cleared = files::create_private_dir(&socket_dir).and_then(|()| files::remove_tree(&socket));
+    cleared.map_err(failed_to("prepare", &socket_dir)).map_err(|error| chain(&error))?;
+    mounts::share(&dirs.mounts(&record.plugin.id)).map_err(|error| chain(&error))?;
     Ok(spec)
 }
 
@@ -195,7 +194,7 @@ pub(crate) async fn wait_for_exit(container: &Container, since: Timestamp) -> St
     format!("{}{output}", escape::value(&reason))
 }
 
-/// The last lines of a plugin's output as a suffix for an error: `: LINE; LINE`, or nothing.
+/// The last readable lines of a plugin's output as a suffix for an error: `: LINE; LINE`, or none.
 async fn last_output(container: &Container, since: Timestamp) -> String {
     let dir = container.log_dir();
     blocking(move || {

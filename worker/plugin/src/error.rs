@@ -9,7 +9,7 @@ pub enum Error {
     Unknown(String),
     #[error("plugin {0} already exists: remove it, or choose another name with --alias")]
     Exists(String),
-    /// The state of the plugin does not permit the request.
+    /// The state does not permit the request. `problem` ends the sentence, such as "is enabled".
     #[error("plugin {name} {problem}")]
     Conflict { name: String, problem: String },
     #[error("plugin {name} failed to start: {reason}")]

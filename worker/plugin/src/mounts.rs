@@ -1,5 +1,5 @@
-//! The shared mount on the node through which the volumes that a plugin mounts propagate to
-//! containers. All functions block.
+//! A shared mount on the node for each plugin. Through it, the volumes that the plugin mounts
+//! propagate to containers. All functions block.
 
 use std::ffi::OsString;
 use std::fs::Permissions;
@@ -13,19 +13,20 @@ use rustix::mount::{MountPropagationFlags, UnmountFlags, mount_bind, mount_chang
 
 const MOUNT_LIST: &str = "/proc/self/mounts";
 
-/// Makes `dir` a shared mount before a plugin starts. Mounts of its last run remain, except FUSE
-/// mounts: their server has ended with the plugin, and they would prevent new mounts there.
+/// Makes `dir` a shared mount before a plugin starts. Mounts of the plugin's last run remain,
+/// except FUSE mounts below `dir`: their server has ended, and they would prevent new mounts there.
 pub(crate) fn share(dir: &Path) -> Result<(), FileError> {
     let mounts = mounts_below(dir)?;
     let is_fuse = |fs_type: &str| matches!(fs_type.split('.').next(), Some("fuse" | "fuseblk"));
     for (path, _) in mounts.iter().filter(|(path, fs_type)| path != dir && is_fuse(fs_type)) {
-        detach(path);
+        detach_or_warn(path);
     }
     let make_shared = || -> io::Result<()> {
-        if !mounts.iter().any(|(path, _)| path == dir) {
+        let is_mount_point = mounts.iter().any(|(path, _)| path == dir);
+        if !is_mount_point {
             if !dir.exists() {
                 std::fs::create_dir(dir)?;
-                // The daemon's umask permits only root.
+                // The daemon's umask would lock out all users except root.
                 std::fs::set_permissions(dir, Permissions::from_mode(0o755))?;
             }
             mount_bind(dir, dir)?;
@@ -41,8 +42,9 @@ pub(crate) fn share(dir: &Path) -> Result<(), FileError> {
 /// Detaches everything at and below `dir`. Containers keep their own mounts.
 pub(crate) fn detach_all(dir: &Path) -> Result<(), FileError> {
     let mut mounts = mounts_below(dir)?;
+    // Inner mounts go with the outermost one, but mounts can be stacked, so the list is read again.
     while let Some((outermost, _)) = mounts.last() {
-        detach(outermost);
+        detach_or_warn(outermost);
         let remaining = mounts_below(dir)?;
         if remaining.len() >= mounts.len() {
             let problem = io::Error::other("it is still mounted");
@@ -53,7 +55,7 @@ pub(crate) fn detach_all(dir: &Path) -> Result<(), FileError> {
     Ok(())
 }
 
-fn detach(path: &Path) {
+fn detach_or_warn(path: &Path) {
     if let Err(error) = unmount(path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW) {
         tracing::warn!(?path, %error, "failed to detach a mount of a plugin");
     }
@@ -77,6 +79,7 @@ fn parse_mounts_below(list: &[u8], dir: &Path) -> Vec<(PathBuf, String)> {
         })
         .filter(|(path, _)| path.starts_with(dir))
         .collect();
+    // A path sorts after its parent, so the reverse order has the inner mounts first.
     mounts.sort_by(|(path, _), (other, _)| other.cmp(path));
     mounts
 }
@@ -87,7 +90,9 @@ fn unescape(field: &[u8]) -> PathBuf {
     let mut path = parts.next().unwrap_or_default().to_vec();
     for part in parts {
         let (digits, rest) = part.split_at(part.len().min(3));
-        path.extend(u8::from_str_radix(&String::from_utf8_lossy(digits), 8));
+        if let Ok(byte) = u8::from_str_radix(&String::from_utf8_lossy(digits), 8) {
+            path.push(byte);
+        }
         path.extend(rest);
     }
     OsString::from_vec(path).into()
@@ -99,8 +104,10 @@ mod tests {
 
     #[test]
     fn mounts_are_found_below_a_path_with_spaces() {
-        let list = b"/dev/a / ext4 rw 0 0\n/dev/a /a\\040b ext4 rw 0 0\n\
-                     x: /a\\040b/c\\134d fuse.rclone rw 0 0\nx /a\\040bc tmpfs rw 0 0\n";
+        let list = b"/dev/a / ext4 rw 0 0\n\
+                     /dev/a /a\\040b ext4 rw 0 0\n\
+                     x: /a\\040b/c\\134d fuse.rclone rw 0 0\n\
+                     x /a\\040bc tmpfs rw 0 0\n";
         let expected = [("/a b/c\\d", "fuse.rclone"), ("/a b", "ext4")]
             .map(|(path, fs_type)| (PathBuf::from(path), fs_type.to_owned()));
         assert_eq!(parse_mounts_below(list, Path::new("/a b")), expected);

@@ -20,12 +20,12 @@ use crate::container::Containers;
 use crate::record::{Directories, Record};
 use crate::supervisor::{Command, Handle, Supervisor};
 
-const TIMEOUT_SECONDS_MAX: u32 = 600;
+const ENABLE_TIMEOUT_SECONDS_MAX: u32 = 600;
 
 pub struct Options {
     /// Directory for all files of plugins. Its parent must exist.
     pub dir: PathBuf,
-    /// Directory for their sockets, on a tmpfs.
+    /// Directory for the sockets of plugins, on a tmpfs.
     pub run_dir: PathBuf,
     /// The program that runs as the parent process of each container.
     pub shim: ProgramSource,
@@ -42,7 +42,7 @@ pub struct NewPlugin {
     /// Its name on this node; if empty, the name in the registry is used.
     pub alias: String,
     pub credentials: Option<Credentials>,
-    /// Must include all privileges of the plugin, which can have changed since the user saw them.
+    /// The privileges that the user has accepted. They must include all that the plugin needs now.
     pub granted: Vec<Privilege>,
     /// Changes of its default settings, each as `KEY=VALUE`.
     pub settings: Vec<String>,
@@ -54,8 +54,7 @@ pub struct Installed {
     pub digest: String,
 }
 
-/// The plugins of a node. A `key` is a name, an ID, or a unique ID prefix. Clones share all
-/// state.
+/// The plugins of a node. A `key` is a name, an ID, or a unique ID prefix. Clones share all state.
 #[derive(Clone)]
 pub struct Plugins {
     shared: Arc<Shared>,
@@ -72,7 +71,7 @@ struct Shared {
 }
 
 impl Plugins {
-    /// Opens the installed plugins, and starts the enabled ones in `tasks` unless they run. Blocks.
+    /// Opens the installed plugins. Enabled ones start in `tasks` unless they already run. Blocks.
     pub fn open(options: Options, tasks: &Arc<TaskGroup>) -> Result<Self, Error> {
         let dirs = Directories::open(&options.dir, options.run_dir)?;
         let records = dirs.read()?;
@@ -92,9 +91,9 @@ impl Plugins {
             handles: Mutex::default(),
             installing: Mutex::default(),
         });
-        let this = Self { shared };
-        records.into_iter().for_each(|record| this.supervise(record));
-        Ok(this)
+        let plugins = Self { shared };
+        records.into_iter().for_each(|record| plugins.supervise(record));
+        Ok(plugins)
     }
 
     fn supervise(&self, record: Record) {
@@ -122,25 +121,25 @@ impl Plugins {
     }
 
     fn find(&self, key: &str) -> Result<(Plugin, Handle), Error> {
-        let mut all = self.all();
+        let mut matching = self.all();
         let name = plugin_name(key);
         let has_name = |plugin: &Plugin| Some(&plugin.name) == name.as_ref();
-        if all.iter().any(|(plugin, _)| has_name(plugin)) {
-            all.retain(|(plugin, _)| has_name(plugin));
+        if matching.iter().any(|(plugin, _)| has_name(plugin)) {
+            matching.retain(|(plugin, _)| has_name(plugin));
         } else {
-            all.retain(|(plugin, _)| !key.is_empty() && plugin.id.starts_with(key));
+            matching.retain(|(plugin, _)| !key.is_empty() && plugin.id.starts_with(key));
         }
-        if all.len() > 1 {
+        if matching.len() > 1 {
             let problem = format!("{key:?} matches several plugins: use a complete ID");
             return Err(Error::Invalid(problem));
         }
-        all.pop().ok_or_else(|| Error::Unknown(key.to_owned()))
+        matching.pop().ok_or_else(|| Error::Unknown(key.to_owned()))
     }
 
     /// All plugins, sorted by name.
     pub fn list(&self) -> Vec<Plugin> {
         let mut all: Vec<Plugin> = self.all().into_iter().map(|(plugin, _)| plugin).collect();
-        all.sort_by(|a, b| a.name.cmp(&b.name));
+        all.sort_by(|left, right| left.name.cmp(&right.name));
         all
     }
 
@@ -163,10 +162,10 @@ impl Plugins {
         remote: &Reference,
         credentials: Option<&Credentials>,
     ) -> Result<(RemotePlugin, Config), Error> {
-        let found = Box::pin(self.shared.puller.find_plugin(remote, credentials)).await?;
-        let config = Config::parse(&found.config);
+        let remote_plugin = Box::pin(self.shared.puller.find_plugin(remote, credentials)).await?;
+        let config = Config::parse(&remote_plugin.config);
         let refused = |reason| Error::Invalid(format!("cannot install plugin {remote}: {reason}"));
-        Ok((found, config.map_err(refused)?))
+        Ok((remote_plugin, config.map_err(refused)?))
     }
 
     /// Downloads a plugin, which is disabled afterwards. Nothing remains after an error.
@@ -174,14 +173,15 @@ impl Plugins {
         let remote = parse_reference(&new.remote)?;
         let credentials = new.credentials.as_ref();
         let name = local_name(&remote, &new.alias)?;
+        // This only fails early, before the download. `add` checks again under a lock.
         self.check_unused(&name)?;
-        let (found, config) = self.fetch_config(&remote, credentials).await?;
+        let (remote_plugin, config) = self.fetch_config(&remote, credentials).await?;
         let mut required = config.privileges().into_iter();
-        if let Some(Privilege { name, value, .. }) =
+        if let Some(Privilege { name: kind, value, .. }) =
             required.find(|privilege| !privilege.is_among(&new.granted))
         {
             return Err(Error::Invalid(format!(
-                "plugin {remote} needs the privilege {name}: {value:?}, which was not granted"
+                "plugin {remote} needs the privilege {kind}: {value:?}, which was not granted"
             )));
         }
         let settings = Settings::of(&config).with(&config, &new.settings);
@@ -197,16 +197,17 @@ impl Plugins {
         let id = plugin.id.clone();
         let dir = blocking(move || dirs.create_temporary(&id).map(RemoveOnDrop::new)).await?;
         let puller = &self.shared.puller;
-        let layers = Box::pin(puller.unpack_plugin(&found, credentials, dir.path())).await;
-        let this = self.clone();
-        // The installation is completed even if the client disconnects.
+        let layers = Box::pin(puller.unpack_plugin(&remote_plugin, credentials, dir.path())).await;
+        let plugins = self.clone();
+        // The installation is completed even if the client disconnects. An error of the download is
+        // also passed in, so that the directory is removed on a thread that may block.
         let added = blocking(move || {
             // Dropping this removes the temporary directory, unless `add` has renamed it.
             let _temporary_dir = dir;
-            this.add(Record { plugin, layers: layers?, ..Record::default() })
+            plugins.add(Record { plugin, layers: layers?, ..Record::default() })
         });
         added.await?;
-        Ok(Installed { name, digest: found.digest.to_string() })
+        Ok(Installed { name, digest: remote_plugin.digest.to_string() })
     }
 
     /// Adds a plugin that is in its temporary directory. Blocks.
@@ -230,9 +231,10 @@ impl Plugins {
 
     /// Starts a plugin, and waits until it accepts requests. A timeout of 0 selects the default.
     pub async fn enable(&self, key: &str, timeout_seconds: u32) -> Result<(), Error> {
-        if timeout_seconds > TIMEOUT_SECONDS_MAX {
+        if timeout_seconds > ENABLE_TIMEOUT_SECONDS_MAX {
             return Err(Error::Invalid(format!(
-                "the timeout is {timeout_seconds} seconds: it must be at most {TIMEOUT_SECONDS_MAX}"
+                "the timeout is {timeout_seconds} seconds: it must be at most \
+                 {ENABLE_TIMEOUT_SECONDS_MAX}"
             )));
         }
         self.execute(key, Command::Enable { timeout_seconds }).await

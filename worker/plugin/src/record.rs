@@ -12,13 +12,13 @@ use types::id::short_id;
 
 use crate::mounts;
 
-const VERSION: u32 = 1;
-const FILE: &str = "plugin.json";
+const FORMAT_VERSION: u32 = 1;
+const RECORD_FILE: &str = "plugin.json";
 
 /// A plugin, as it is stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
-    pub(crate) version: FormatVersion<VERSION>,
+    pub(crate) version: FormatVersion<FORMAT_VERSION>,
     pub(crate) plugin: Plugin,
     /// Names of the directories with its files, the topmost first.
     pub(crate) layers: Vec<String>,
@@ -28,10 +28,11 @@ pub(crate) struct Record {
 
 impl Record {
     fn read(dir: &Path) -> Result<Self, FileError> {
-        let path = dir.join(FILE);
+        let path = dir.join(RECORD_FILE);
         let read = || -> io::Result<Self> {
             let record: Self = serde_json::from_slice(&fs::read(&path)?)?;
-            if dir.file_name().is_some_and(|name| *name == *record.plugin.id) {
+            let is_in_own_dir = dir.file_name().is_some_and(|name| *name == *record.plugin.id);
+            if is_in_own_dir {
                 Ok(record)
             } else {
                 Err(io::Error::other("it has the ID of another plugin"))
@@ -41,13 +42,12 @@ impl Record {
     }
 
     fn write(&self, dir: &Path) -> Result<(), FileError> {
-        let path = dir.join(FILE);
-        let json = serde_json::to_vec_pretty(self).expect("all keys are texts");
+        let path = dir.join(RECORD_FILE);
+        let json = serde_json::to_vec_pretty(self).expect("all maps have the string keys of JSON");
         files::replace(&path, &json).map_err(failed_to("write", &path))
     }
 }
 
-/// The directories of all plugins.
 #[derive(Clone, Debug)]
 pub(crate) struct Directories {
     /// Has no symbolic links, so that it can be compared with the paths in `/proc/self/mounts`.
@@ -60,6 +60,7 @@ impl Directories {
     /// Opens the directories, and removes the files of interrupted operations. Creates nothing in
     /// `root`, so that a daemon also starts on a full disk.
     pub(crate) fn open(root: &Path, run_dir: PathBuf) -> Result<Self, FileError> {
+        // `root` itself may not exist yet, so only its parent can be resolved.
         let parent = root.parent().unwrap_or(root);
         let name = root.file_name();
         let parent = parent.canonicalize().map_err(failed_to("open", parent))?;
@@ -105,7 +106,7 @@ impl Directories {
         self.plugin_dir(id).join("mounts")
     }
 
-    /// The directory with the socket of a plugin.
+    /// The directory with the socket of a plugin. Socket paths are limited, so the ID is short.
     pub(crate) fn sockets(&self, id: &str) -> PathBuf {
         self.run_dir.join(short_id(id))
     }
@@ -117,8 +118,8 @@ impl Directories {
 
     pub(crate) fn create_temporary(&self, id: &str) -> Result<PathBuf, FileError> {
         let dir = self.temporary(id);
-        for dir in [&dir, &self.installed()] {
-            files::create_private_dir(dir).map_err(failed_to("create", dir))?;
+        for path in [&dir, &self.installed()] {
+            files::create_private_dir(path).map_err(failed_to("create", path))?;
         }
         Ok(dir)
     }
@@ -140,7 +141,7 @@ impl Directories {
         record.write(&self.plugin_dir(&record.plugin.id))
     }
 
-    /// Removes the files of a plugin that does not run, but never those of a mounted volume.
+    /// Atomically removes the files of a stopped plugin. Its volumes are detached first, and stay.
     pub(crate) fn remove(&self, id: &str) -> Result<(), FileError> {
         mounts::detach_all(&self.plugin_dir(id))?;
         let trash = self.create_temporary(id)?;
@@ -184,7 +185,7 @@ mod tests {
         let newer = with_id_d.replace(r#""version": 1"#, r#""version": 2"#);
         // `a` is valid, `b` is damaged, `c` contains the ID of `a`, and `d` has a newer format.
         for (id, text) in [("a", FIRST_FORMAT), ("b", "{"), ("c", FIRST_FORMAT), ("d", &newer)] {
-            fs::write(dirs.create_temporary(id).unwrap().join(FILE), text).unwrap();
+            fs::write(dirs.create_temporary(id).unwrap().join(RECORD_FILE), text).unwrap();
             dirs.commit(id).unwrap();
         }
         // The installation of `e` is never committed, so the next `open` removes its files.

@@ -31,7 +31,7 @@ pub(crate) fn plan(record: &Record, dirs: &Directories, hostname: String) -> Run
         cwd: config.work_dir.clone(),
         // Plugins identify their node by the hostname.
         hostname,
-        // The files of the container survive a crash of the machine.
+        // A plugin can keep state in its files, so they must survive a crash of the machine.
         keeps_files: true,
         mounts: settings.mounts.iter().filter_map(convert_mount).collect(),
         network: namespace(config.has_host_network()),
@@ -44,6 +44,7 @@ pub(crate) fn plan(record: &Record, dirs: &Directories, hostname: String) -> Run
         },
         ..RuntimeSpec::default()
     };
+    // The plugin mounts its volumes in `propagated_mount`, from where they must reach the node.
     for (target, path, propagation) in [
         (&*config.propagated_mount, dirs.mounts(&plugin.id), Propagation::Shared),
         (SOCKETS, dirs.sockets(&plugin.id), Propagation::Private),
@@ -76,28 +77,30 @@ pub(crate) fn plan(record: &Record, dirs: &Directories, hostname: String) -> Run
 
 /// Converts a mount with OCI options; `None` for an optional mount whose source is not set.
 fn convert_mount(mount: &Mount) -> Option<RuntimeMount> {
-    let has = |names: &[&str]| mount.options.iter().any(|option| names.contains(&option.as_str()));
-    let source = mount.source.as_ref()?;
-    let source = if mount.kind == "bind" || has(&["bind", "rbind"]) {
-        let propagation = if has(&["shared", "rshared"]) {
+    let has_any =
+        |names: &[&str]| mount.options.iter().any(|option| names.contains(&option.as_str()));
+    let given = mount.source.as_ref()?;
+    let source = if mount.kind == "bind" || has_any(&["bind", "rbind"]) {
+        if given.is_empty() {
+            return None;
+        }
+        let propagation = if has_any(&["shared", "rshared"]) {
             Propagation::Shared
-        } else if has(&["slave", "rslave"]) {
+        } else if has_any(&["slave", "rslave"]) {
             Propagation::Slave
         } else {
             Propagation::Private
         };
-        if source.is_empty() {
-            return None;
-        }
-        bind(source.into(), propagation, has(&["rbind"]))
+        let recursive = has_any(&["rbind"]);
+        bind(given.into(), propagation, recursive)
     } else {
         let mut options = mount.options.clone();
-        // The runtime applies these options itself, and a file system would reject them.
-        options
-            .retain(|option| !["ro", "rw", "nosuid", "nodev", "exec"].contains(&option.as_str()));
-        MountSource::Filesystem { fs_type: mount.kind.clone(), source: source.clone(), options }
+        // A file system would reject these flags. The runtime sets them, and is passed `ro` below.
+        let mount_flags = ["ro", "rw", "nosuid", "nodev", "exec"];
+        options.retain(|option| !mount_flags.contains(&option.as_str()));
+        MountSource::Filesystem { fs_type: mount.kind.clone(), source: given.clone(), options }
     };
-    Some(RuntimeMount { target: mount.destination.clone(), source, readonly: has(&["ro"]) })
+    Some(RuntimeMount { target: mount.destination.clone(), source, readonly: has_any(&["ro"]) })
 }
 
 fn bind(path: PathBuf, propagation: Propagation, recursive: bool) -> MountSource {
@@ -115,19 +118,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plugin_without_privileges_is_confined() {
+    fn plugin_is_confined_unless_it_has_privileges() {
         let dirs = Directories::open("/plugins-of-a-test".as_ref(), "/run".into()).unwrap();
         let mut record = Record::default();
         let spec = plan(&record, &dirs, String::new());
         assert_eq!([&spec.network, &spec.pid, &spec.ipc], [&Namespace::Own; 3]);
-        assert!(spec.seccomp == Seccomp::Default && !spec.without_apparmor);
-        assert!(spec.resources.devices.is_empty() && spec.capabilities.add.is_empty());
+        assert!(spec.seccomp == Seccomp::Default);
+        assert!(!spec.without_apparmor);
+        assert!(spec.resources.devices.is_empty());
+        assert!(spec.capabilities.add.is_empty());
         let config = &mut record.plugin.config;
         config.pid_host = true;
         config.linux.allow_all_devices = true;
         config.linux.capabilities = vec!["CAP_SYS_ADMIN".to_owned()];
         let spec = plan(&record, &dirs, String::new());
-        assert!(spec.pid == Namespace::Host && spec.without_apparmor);
+        assert_eq!(spec.pid, Namespace::Host);
+        assert!(spec.without_apparmor);
         assert_eq!(spec.resources.devices.len(), 2, "all character and all block devices");
     }
 

@@ -26,12 +26,12 @@ use crate::Error;
 use crate::container::{Containers, wait_for_exit};
 use crate::record::Record;
 
-/// Mean delays between the starts of a plugin that keeps failing.
+/// Bounds of the delays between the starts of a failing plugin, before a random jitter is applied.
 const DELAY_MIN: Duration = Duration::from_millis(100);
 const DELAY_MAX: Duration = Duration::from_secs(20);
 /// Duration of a run after which the next delay is the shortest one.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
-/// Maximum number of commands that wait for a plugin. Further clients wait to be queued.
+/// Maximum number of commands that wait for a plugin. Further senders block until there is room.
 const COMMANDS_MAX: usize = 8;
 
 pub(crate) enum Command {
@@ -63,7 +63,7 @@ impl Handle {
         self.plugin.borrow().clone()
     }
 
-    /// Executes a command, which is completed even if the caller drops this future.
+    /// Executes a command, even if the caller drops this future. `key` is only used in errors.
     pub(crate) async fn execute(&self, key: &str, command: Command) -> Result<(), Error> {
         let (respond, response) = oneshot::channel();
         // If the supervisor has ended, this drops `respond`, and the next line reports the error.
@@ -107,7 +107,7 @@ impl Supervisor {
     ) -> (Self, Handle) {
         let (published, plugin) = watch::channel(None);
         let (sender, commands) = mpsc::channel(COMMANDS_MAX);
-        let this = Self {
+        let supervisor = Self {
             state: if record.plugin.enabled {
                 State::Waiting(Instant::now())
             } else {
@@ -121,15 +121,15 @@ impl Supervisor {
             published,
             commands,
         };
-        this.publish();
-        (this, Handle { plugin, commands: sender })
+        supervisor.publish();
+        (supervisor, Handle { plugin, commands: sender })
     }
 
     /// Ends after the removal of the plugin.
     pub(crate) async fn run(mut self) {
         if !self.record.plugin.enabled {
-            // An earlier daemon may have ended during `enable` or `disable`, leaving it running.
-            self.clean_up().await;
+            // An earlier daemon may have left the container running during `enable` or `disable`.
+            self.stop_container().await;
         }
         while !matches!(self.state, State::Removed) {
             tokio::select! {
@@ -202,22 +202,23 @@ impl Supervisor {
     }
 
     async fn execute(&mut self, command: Command) -> Result<(), Error> {
-        match (command, self.record.plugin.enabled) {
-            (Command::Enable { .. }, true) => Err(self.conflict("is already enabled")),
-            (Command::Enable { timeout_seconds }, false) => self.enable(timeout_seconds).await,
-            (Command::Disable { .. }, false) => Err(self.conflict("is already disabled")),
-            (Command::Disable { force }, true) => self.disable(force).await,
-            (Command::Set(_) | Command::Remove { force: false }, true) => {
+        let is_enabled = self.record.plugin.enabled;
+        match command {
+            Command::Enable { .. } if is_enabled => Err(self.conflict("is already enabled")),
+            Command::Enable { timeout_seconds } => self.enable(timeout_seconds).await,
+            Command::Disable { force } if is_enabled => self.disable(force).await,
+            Command::Disable { .. } => Err(self.conflict("is already disabled")),
+            Command::Set(_) | Command::Remove { force: false } if is_enabled => {
                 Err(self.conflict("is enabled: disable it first"))
             }
-            (Command::Set(changes), false) => {
+            Command::Set(changes) => {
                 let mut record = self.record.clone();
                 let plugin = &mut record.plugin;
                 let settings = plugin.settings.clone().with(&plugin.config, &changes);
                 plugin.settings = settings.map_err(Error::Invalid)?;
                 self.save(record).await
             }
-            (Command::Remove { force }, _) => self.remove(force).await,
+            Command::Remove { force } => self.remove(force).await,
         }
     }
 
@@ -225,19 +226,20 @@ impl Supervisor {
         let mut record = self.record.clone();
         record.plugin.enabled = true;
         record.timeout_seconds = timeout_seconds;
-        let enabled = match self.containers.start(&record).await {
+        let started = match self.containers.start(&record).await {
             Ok(container) => self.save(record).await.map(|()| container),
             Err(reason) => Err(Error::Start { name: record.plugin.name, reason }),
         };
-        if enabled.is_err() {
-            self.clean_up().await;
+        if started.is_err() {
+            self.stop_container().await;
         }
         self.backoff.reset();
-        enabled.map(|container| self.note_running(container))
+        self.note_running(started?);
+        Ok(())
     }
 
     async fn disable(&mut self, force: bool) -> Result<(), Error> {
-        // This fails if a container that may run has mounted a volume of the plugin.
+        // This atomically blocks new mounts, or fails if a container that may run has one.
         if !force && let Err(error) = self.volumes.disable_unused_plugin(&self.record.plugin.name) {
             return Err(self.conflict(&format!("is in use: {error}")));
         }
@@ -250,6 +252,7 @@ impl Supervisor {
         record.plugin.enabled = false;
         self.save(record).await?;
         self.state = State::Disabled;
+        // The stop can take a while, and no volume may be requested from the plugin meanwhile.
         self.publish();
         self.containers.stop(&self.record).await
     }
@@ -269,7 +272,7 @@ impl Supervisor {
     }
 
     /// Stops a container that must not run.
-    async fn clean_up(&self) {
+    async fn stop_container(&self) {
         if let Err(error) = self.containers.stop(&self.record).await {
             let plugin = &self.record.plugin.name;
             let error = chain(&error);

@@ -19,12 +19,12 @@ use super::VolumeMoves;
 /// How long a request waits for the order of its move, which may reach the target before this node.
 const ORDER_WAIT_MAX: Duration = Duration::from_secs(15);
 /// Size of a chunk. gRPC's buffers grow to twice the size of a message, and must stay below 256
-/// KiB, from which the allocator maps fresh pages for each buffer.
+/// KiB, because the allocator maps fresh pages for each larger buffer.
 const CHUNK_BYTES: usize = 120 << 10;
 /// Maximum number of chunks that wait for the target.
 const CHUNKS_MAX: usize = 8;
 
-type Chunk = Result<ReadVolumesResponse, Status>;
+type ChunkResult = Result<ReadVolumesResponse, Status>;
 
 /// The server must add the [`NodeId`] of the caller to the extensions of each request.
 #[boxed::future]
@@ -40,27 +40,30 @@ impl VolumeTransfer for VolumeMoves {
             Ok(Some(order)) if may_read(&order, self.node, caller) => order,
             _ => return Err(Status::permission_denied("the source has no order for this move")),
         };
-        self.note_idle_containers()
+        self.note_stopped_volume_users()
             .await
             .map_err(|error| Status::unavailable(error.to_string()))?;
         let outgoing = self
             .volumes
             .begin_send(id, &order.volumes)
             .map_err(|error| Status::failed_precondition(chain(&error)))?;
-        let (chunks, stream) = mpsc::channel(CHUNKS_MAX);
-        let link = Link { moves: self.clone(), id, chunks, runtime: Handle::current() };
+        let (chunks, receiver) = mpsc::channel(CHUNKS_MAX);
+        let target =
+            TargetStream { moves: self.clone(), move_id: id, chunks, runtime: Handle::current() };
         // The thread ends with the stream or the move. After a panic, the target notices that the
         // stream is incomplete.
-        let send = move || {
-            let writer = ChunkWriter { link: &link, chunk: Vec::new() };
-            if let Err(error) = outgoing.send(writer, || link.phase()) {
+        let send_volumes = move || {
+            let writer = ChunkWriter { target: &target, chunk: Vec::new() };
+            if let Err(error) = outgoing.send(writer, || target.phase()) {
                 // The target may have disconnected.
-                drop(link.send(Err(Status::aborted(chain(&error)))));
+                drop(target.send(Err(Status::aborted(chain(&error)))));
             }
         };
-        let thread = std::thread::Builder::new().name("volume move".to_owned());
-        thread.spawn(send).map_err(|error| Status::resource_exhausted(error.to_string()))?;
-        Ok(streamed(ReceiverStream::new(stream)))
+        let builder = std::thread::Builder::new().name("volume move".to_owned());
+        builder
+            .spawn(send_volumes)
+            .map_err(|error| Status::resource_exhausted(error.to_string()))?;
+        Ok(streamed(ReceiverStream::new(receiver)))
     }
 }
 
@@ -69,28 +72,28 @@ fn may_read(order: &MoveOrder, source: NodeId, caller: Option<NodeId>) -> bool {
 }
 
 /// The stream to the target, for a thread that may block.
-struct Link {
+struct TargetStream {
     moves: VolumeMoves,
-    id: u64,
-    chunks: mpsc::Sender<Chunk>,
+    move_id: u64,
+    chunks: mpsc::Sender<ChunkResult>,
     runtime: Handle,
 }
 
-impl Link {
+impl TargetStream {
     /// The phase of the move; `None` if its order is gone or the target has disconnected.
     fn phase(&self) -> Option<MovePhase> {
-        let order = self.moves.order(self.id)?;
+        let order = self.moves.order(self.move_id)?;
         if self.chunks.is_closed() { None } else { Some(order.phase) }
     }
 
-    /// Waits for the target only until the move is canceled, so that a target that hangs cannot
-    /// keep the volumes locked.
-    fn send(&self, chunk: Chunk) -> io::Result<()> {
+    /// Waits for the target only until the managers switch or cancel the move, so that a target
+    /// that hangs cannot keep the volumes locked.
+    fn send(&self, chunk: ChunkResult) -> io::Result<()> {
         let is_sent = self.runtime.block_on(async {
             tokio::select! {
                 biased;
                 sent = self.chunks.send(chunk) => sent.is_ok(),
-                _ = self.moves.decision(self.id) => false,
+                _ = self.moves.decision(self.move_id) => false,
             }
         });
         if is_sent { Ok(()) } else { Err(io::ErrorKind::BrokenPipe.into()) }
@@ -99,7 +102,7 @@ impl Link {
 
 /// Collects small writes in chunks.
 struct ChunkWriter<'a> {
-    link: &'a Link,
+    target: &'a TargetStream,
     chunk: Vec<u8>,
 }
 
@@ -117,7 +120,7 @@ impl Write for ChunkWriter<'_> {
 
     fn flush(&mut self) -> io::Result<()> {
         let chunk = std::mem::take(&mut self.chunk);
-        self.link.send(Ok(ReadVolumesResponse { chunk }))
+        self.target.send(Ok(ReadVolumesResponse { chunk }))
     }
 }
 

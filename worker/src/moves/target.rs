@@ -14,18 +14,18 @@ use types::volume_move::{MoveOrder, MovePhase};
 
 use super::VolumeMoves;
 
-/// Time between two reports of the progress. The managers store each one.
+/// Time between two reports of the progress, which must be rare: the managers store each one.
 const PROGRESS_PERIOD: Duration = Duration::from_secs(2);
 
 impl VolumeMoves {
-    /// Returns when the copy is verified and on disk. Dropping the future ends the transfer.
+    /// Copies the volumes until they are verified and on disk. Dropping the future cancels that.
     pub(super) async fn receive(&self, order: &MoveOrder) -> Result<(), String> {
-        // A later phase means that this node has restarted during the move, and lost the stream.
+        // A transfer starts in `Copying`, so a later phase means that a restart has lost it.
         if order.phase != MovePhase::Copying {
             return Err("the target has restarted".to_owned());
         }
         let id = order.id;
-        self.note_idle_containers().await.map_err(|error| error.to_string())?;
+        self.note_stopped_volume_users().await.map_err(|error| error.to_string())?;
         let incoming =
             self.volumes.begin_receive(id, &order.volumes).map_err(|error| chain(&error))?;
         let addr = order.addr.ok_or("the address of the source is unknown")?;
@@ -33,22 +33,22 @@ impl VolumeMoves {
             format!("failed to connect to the source at {addr}: {}", chain(&*error))
         })?;
         let client = VolumeTransferClient::new(channel);
-        let response = client.read_volumes(ReadVolumesRequest { move_id: id }).await;
-        let mut messages = response.map_err(|status| status.message().to_owned())?;
+        let call = client.read_volumes(ReadVolumesRequest { move_id: id });
+        let mut stream = call.await.map_err(|status| status.message().to_owned())?;
 
         // A thread writes the files, while `feeding` passes the chunks of the source to it.
-        let (feed, input) = chunk_channel();
-        let receiving = on_thread(move || incoming.receive(BufReader::new(input)));
+        let (chunk_sender, chunk_reader) = chunk_channel();
+        let receiving = on_thread(move || incoming.receive(BufReader::new(chunk_reader)));
         let volumes = self.volumes.clone();
         let feeding = async move {
             let mut copied_bytes = 0_u64;
             let mut report_at = Instant::now() + PROGRESS_PERIOD;
-            while let Some(message) = messages.message().await.transpose() {
-                let chunk = message.map(|message| message.chunk).map_err(|status| {
+            while let Some(received) = stream.message().await.transpose() {
+                let chunk = received.map(|message| message.chunk).map_err(|status| {
                     io::Error::other(format!("on the source: {}", status.message()))
                 });
                 copied_bytes += chunk.as_ref().map_or(0, Vec::len) as u64;
-                if feed.send(chunk.map(Into::into)).await.is_err() {
+                if chunk_sender.send(chunk.map(Into::into)).await.is_err() {
                     break;
                 }
                 if report_at <= Instant::now() {
@@ -56,7 +56,7 @@ impl VolumeMoves {
                     volumes.report_move(id, |report| report.copied_bytes = copied_bytes);
                 }
             }
-            drop(feed);
+            drop(chunk_sender);
             // The receiving thread sees the end of its input, and its result ends the `select!`.
             std::future::pending::<Infallible>().await
         };

@@ -43,7 +43,7 @@ use crate::streams::{RESPONSES_MAX, exec};
 use crate::{ExitCode, TasksOnly, status};
 use client::RemoteClient;
 use delivery::Delivery;
-use shells::Shells;
+use shells::{Shell, Shells};
 
 /// Maximum size in bytes of the chunks in which archives and cached steps are sent.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -113,8 +113,8 @@ async fn build(
             reason = client.receive(requests) => Err(Error::Client(reason)),
         };
         let response = Some(match built {
-            Ok(built) => Event::Built(convert::built(&built)),
-            Err(error) => Event::Failure(convert::failure(&error)),
+            Ok(built) => Event::Built(convert::built_to_wire(&built)),
+            Err(error) => Event::Failure(convert::failure_to_wire(&error)),
         });
         Ok(Some(wire::BuildResponse { response }))
     }))
@@ -127,7 +127,8 @@ async fn shell(
 ) -> Reply<Responses<ExecResponse>> {
     let key = request.metadata().get(SHELL_KEY).and_then(|value| value.to_str().ok());
     let shell = key.and_then(|key| state.shells.take(key));
-    let (process, in_use) = shell.ok_or_else(|| Status::not_found("the build has no shell"))?;
+    let Shell { process, in_use } =
+        shell.ok_or_else(|| Status::not_found("the build has no shell"))?;
     Ok(state.responder.respond(|responses| async move {
         let unread_code = ExitCode::default();
         let result = exec::connect(process, request.into_inner(), &responses, &unread_code).await;
@@ -147,7 +148,7 @@ async fn read_step(
         request.key.parse().map_err(|_| Status::invalid_argument("the key is not a digest"))?;
     Ok(state.responder.respond(|responses| async move {
         let message = |data| wire::ReadStepResponse { data };
-        let sent = send_written(responses, message, move |out| builder.write_step(key, out));
+        let sent = send_output(responses, message, move |out| builder.write_step(key, out));
         sent.await.map_err(|error| internal_status(&error))?;
         Ok(None)
     }))
@@ -177,7 +178,7 @@ fn internal_status(error: &Error) -> Status {
 }
 
 /// Runs `write` on its own thread, and sends its output in chunks, each wrapped by `message`.
-async fn send_written<T: Send + 'static>(
+async fn send_output<T: Send + 'static>(
     responses: mpsc::Sender<Result<T, Status>>,
     message: impl Fn(Vec<u8>) -> T + Send + 'static,
     write: impl FnOnce(&mut dyn Write) -> Result<(), Error> + Send + 'static,

@@ -6,13 +6,15 @@ use std::time::Duration;
 use futures::{StreamExt as _, TryStreamExt as _};
 use proto::CONTAINER_KEY;
 use proto::containers as wire;
-use proto::containers::containers_server::Containers as Rpc;
+use proto::containers::containers_server::Containers as ContainersRpc;
 use proto::logs::{LogLine, LogStream};
 use proto::rpc::{Responses, Streaming};
 use tokio::time::{MissedTickBehavior, interval};
 use tonic::{Request, Response, Status};
 use types::container_spec::Signal;
-use worker_api::containers::{Containers, StatisticsQuery, StopOptions, Usage, WaitCondition};
+use worker_api::containers::{
+    Containers, RequestCounts, StatisticsQuery, StopOptions, Usage, WaitCondition,
+};
 
 use crate::service::{Reply, service};
 use crate::status;
@@ -35,7 +37,7 @@ impl ContainersService {
 }
 
 /// The name, ID or ID prefix of the container that the request's metadata selects.
-pub(crate) fn key<T>(request: &Request<T>) -> Result<String, Status> {
+pub(crate) fn selected_key<T>(request: &Request<T>) -> Result<String, Status> {
     let key = request.metadata().get(CONTAINER_KEY).and_then(|key| key.to_str().ok());
     let missing =
         || Status::invalid_argument(format!("the header {CONTAINER_KEY} must select a container"));
@@ -43,7 +45,7 @@ pub(crate) fn key<T>(request: &Request<T>) -> Result<String, Status> {
 }
 
 service! {
-    impl Rpc for ContainersService;
+    impl ContainersRpc for ContainersService;
     requests with metadata {
         exec(Streaming<wire::ExecRequest>) -> Responses<wire::ExecResponse>;
         attach(Streaming<wire::ExecRequest>) -> Responses<wire::ExecResponse>;
@@ -62,61 +64,58 @@ service! {
     }
 }
 
+/// Returns a whole `Response`, because its metadata has the PID of the program.
 async fn exec(
     streams: &Streams,
     request: Request<Streaming<wire::ExecRequest>>,
 ) -> Reply<Response<Responses<wire::ExecResponse>>> {
-    let key = key(&request)?;
-    let exit_code = ExitCode::of(&request);
-    streams.execute(&key, request.into_inner(), exit_code).await
+    let key = selected_key(&request)?;
+    let exit_code_slot = ExitCode::of(&request);
+    streams.execute(&key, request.into_inner(), exit_code_slot).await
 }
 
 async fn attach(
     streams: &Streams,
     request: Request<Streaming<wire::ExecRequest>>,
 ) -> Reply<Responses<wire::ExecResponse>> {
-    let key = key(&request)?;
-    let exit_code = ExitCode::of(&request);
-    streams.attach_client(&key, request.into_inner(), exit_code).await
+    let key = selected_key(&request)?;
+    let exit_code_slot = ExitCode::of(&request);
+    streams.attach_client(&key, request.into_inner(), exit_code_slot).await
 }
 
 async fn forward(
     streams: &Streams,
     request: Request<Streaming<wire::ForwardRequest>>,
 ) -> Reply<Responses<wire::ForwardResponse>> {
-    let key = key(&request)?;
-    streams.connect_to_port(&key, request.into_inner()).await
+    streams.connect_to_port(&selected_key(&request)?, request.into_inner()).await
 }
 
 async fn get_file(
     streams: &Streams,
     request: Request<wire::GetFileRequest>,
 ) -> Reply<wire::GetFileResponse> {
-    let key = key(&request)?;
-    streams.describe_file(&key, request.into_inner().path).await
+    streams.describe_file(&selected_key(&request)?, request.into_inner().path).await
 }
 
 async fn read_files(
     streams: &Streams,
     request: Request<wire::ReadFilesRequest>,
 ) -> Reply<Responses<wire::ReadFilesResponse>> {
-    let key = key(&request)?;
-    streams.send_files(key, request.into_inner()).await
+    streams.send_files(selected_key(&request)?, request.into_inner()).await
 }
 
 async fn write_files(
     streams: &Streams,
     request: Request<Streaming<wire::WriteFilesRequest>>,
 ) -> Reply<wire::WriteFilesResponse> {
-    let key = key(&request)?;
-    streams.receive_files(&key, request.into_inner()).await
+    streams.receive_files(&selected_key(&request)?, request.into_inner()).await
 }
 
 async fn list_changes(
     streams: &Streams,
     request: Request<wire::ListChangesRequest>,
 ) -> Reply<Responses<wire::ListChangesResponse>> {
-    streams.send_changes(&key(&request)?).await
+    streams.send_changes(&selected_key(&request)?).await
 }
 
 async fn watch_statistics(
@@ -124,7 +123,7 @@ async fn watch_statistics(
     request: Request<wire::WatchStatisticsRequest>,
 ) -> Reply<Responses<wire::WatchStatisticsResponse>> {
     // Here the metadata is optional. If no container is named, all running ones are measured.
-    let selected = key(&request).ok();
+    let selected = selected_key(&request).ok();
     let tasks_only = request.extensions().get::<TasksOnly>().is_some();
     let request = request.into_inner();
     let query = StatisticsQuery {
@@ -132,15 +131,15 @@ async fn watch_statistics(
         interval: Duration::from_nanos(request.interval),
         tasks_only,
     };
+    // Even with an interval, this measurement is needed: it refuses keys that select nothing.
     let first_usage = streams.api.measure_first(&query).await.map_err(status::of)?;
     let api = streams.api.clone();
     Ok(streams.responder.respond(|responses| async move {
         if query.interval.is_zero() {
-            // Without an interval, the client wants a single measurement.
+            // Without an interval, the client wants a single measurement as the only response.
             return Ok(Some(statistics_response(first_usage, api.routed_requests(&query).await)));
         }
-        // The period is the requested interval, raised to a minimum.
-        let mut ticks = interval(query.period());
+        let mut ticks = interval(query.effective_interval());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
@@ -156,7 +155,7 @@ async fn list_processes(
     streams: &Streams,
     request: Request<wire::ListProcessesRequest>,
 ) -> Reply<wire::ListProcessesResponse> {
-    let key = key(&request)?;
+    let key = selected_key(&request)?;
     let list = streams.api.processes(&key, &request.get_ref().ps_args).await.map_err(status::of)?;
     let processes = list.processes.into_iter().map(|values| wire::Process { values });
     Ok(wire::ListProcessesResponse { titles: list.titles, processes: processes.collect() })
@@ -167,7 +166,8 @@ async fn inspect(
     request: Request<wire::InspectRequest>,
 ) -> Reply<wire::InspectResponse> {
     let with_size = request.get_ref().with_size;
-    let document = streams.api.describe(&key(&request)?, with_size).await.map_err(status::of)?;
+    let document =
+        streams.api.describe(&selected_key(&request)?, with_size).await.map_err(status::of)?;
     let json = document.to_json().to_string();
     Ok(wire::InspectResponse { json })
 }
@@ -176,17 +176,17 @@ async fn read_logs(
     streams: &Streams,
     request: Request<wire::ReadLogsRequest>,
 ) -> Reply<Responses<wire::ReadLogsResponse>> {
-    let key = key(&request)?;
+    let key = selected_key(&request)?;
     let options = request.into_inner().options.unwrap_or_default();
     let batches = streams.api.logs(&key, options.into()).await.map_err(status::of)?;
-    let batches = batches.map_ok(|lines| wire::ReadLogsResponse {
+    let responses = batches.map_ok(|lines| wire::ReadLogsResponse {
         lines: lines.into_iter().map(log_line).collect(),
     });
-    Ok(batches.map_err(status::of).boxed())
+    Ok(responses.map_err(status::of).boxed())
 }
 
 async fn wait(streams: &Streams, request: Request<wire::WaitRequest>) -> Reply<wire::WaitResponse> {
-    let key = key(&request)?;
+    let key = selected_key(&request)?;
     let condition = match request.get_ref().condition() {
         wire::WaitCondition::NotRunning => WaitCondition::NotRunning,
         wire::WaitCondition::NextExit => WaitCondition::NextExit,
@@ -197,25 +197,25 @@ async fn wait(streams: &Streams, request: Request<wire::WaitRequest>) -> Reply<w
 }
 
 async fn stop(streams: &Streams, request: Request<wire::StopRequest>) -> Reply<wire::StopResponse> {
-    let key = key(&request)?;
+    let key = selected_key(&request)?;
     let request = request.into_inner();
     let options = StopOptions {
-        signal: request.signal.map(signal).transpose()?,
+        signal: request.signal.map(signal_from_number).transpose()?,
         grace: request.grace_period.map(Duration::from_nanos),
     };
-    let was_running = streams.api.stop_any(&key, options).await.map_err(status::of)?;
+    let was_running = streams.api.stop_local_or_task(&key, options).await.map_err(status::of)?;
     Ok(wire::StopResponse { was_running })
 }
 
 async fn kill(streams: &Streams, request: Request<wire::KillRequest>) -> Reply<wire::KillResponse> {
-    let key = key(&request)?;
-    let signal = signal(request.get_ref().signal)?;
-    streams.api.kill_any(&key, signal).await.map_err(status::of)?;
+    let key = selected_key(&request)?;
+    let signal = signal_from_number(request.get_ref().signal)?;
+    streams.api.kill_local_or_task(&key, signal).await.map_err(status::of)?;
     Ok(wire::KillResponse {})
 }
 
-fn signal(number: i32) -> Result<Signal, Status> {
-    crate::local::signal(&number.to_string())
+fn signal_from_number(number: i32) -> Result<Signal, Status> {
+    crate::local::parse_signal(&number.to_string())
 }
 
 fn log_line(line: types::logs::LogLine) -> LogLine {
@@ -229,12 +229,12 @@ fn log_line(line: types::logs::LogLine) -> LogLine {
     }
 }
 
-/// `requests` has, for each service, the total and the failed requests through this node's proxy.
+/// `requests` counts the HTTP requests through this node's proxy.
 fn statistics_response(
-    containers: Vec<Usage>,
-    requests: BTreeMap<types::ServiceId, (u64, u64)>,
+    usages: Vec<Usage>,
+    requests: BTreeMap<types::ServiceId, RequestCounts>,
 ) -> wire::WatchStatisticsResponse {
-    let containers = containers.into_iter().map(|usage| wire::ContainerStatistics {
+    let containers = usages.into_iter().map(|usage| wire::ContainerStatistics {
         id: usage.id,
         name: usage.name,
         time: usage.time.0,
@@ -260,11 +260,8 @@ fn statistics_response(
         sent_errors: usage.sent_errors,
         sent_dropped: usage.sent_dropped,
     });
-    wire::WatchStatisticsResponse {
-        containers: containers.collect(),
-        requests: requests
-            .into_iter()
-            .map(|(id, (total, errors))| (id.to_string(), wire::RoutedRequests { total, errors }))
-            .collect(),
-    }
+    let routed = requests.into_iter().map(|(id, RequestCounts { total, errors })| {
+        (id.to_string(), wire::RoutedRequests { total, errors })
+    });
+    wire::WatchStatisticsResponse { containers: containers.collect(), requests: routed.collect() }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use failure::chain;
 use futures::TryFutureExt as _;
-use proto::daemon::images_server::Images as Rpc;
+use proto::daemon::images_server::Images as ImagesRpc;
 use proto::daemon::{
     AddSignatureRequest, AddSignatureResponse, GetHistoryRequest, GetHistoryResponse, HistoryEntry,
     ImageSummary, ImportRequest, ImportResponse, InspectImageRequest, InspectImageResponse,
@@ -26,17 +26,17 @@ use types::Timestamp;
 use types::image::{Reference, ReferenceError};
 use worker_api::images::{ImageId, Images, ImportChanges, NewSignature, Progress, chunk_channel};
 
-use crate::responder::{Responder, or_panicked};
+use crate::responder::{Responder, catch_panic};
 use crate::service::{Reply, service};
 use crate::status;
 
 /// Names the operations of this service in the error after a panic.
-const SUBJECT: &str = "image";
+const PANIC_SUBJECT: &str = "image";
 /// Maximum number of responses that wait for the client.
 const RESPONSES_MAX: usize = 16;
 /// Size of a chunk of a saved archive in bytes.
 const CHUNK_BYTES: usize = 256 << 10;
-/// Number of bytes of a layer between two progress messages.
+/// The progress of a layer is sent when its unpacked bytes are a multiple of this.
 const PROGRESS_BYTES: u64 = 4 << 20;
 
 /// Serves the image store of this node.
@@ -51,12 +51,12 @@ struct State {
 impl ImagesService {
     #[must_use]
     pub fn new(images: Images) -> Self {
-        Self(State { images, responder: Responder::new(SUBJECT, RESPONSES_MAX) })
+        Self(State { images, responder: Responder::new(PANIC_SUBJECT, RESPONSES_MAX) })
     }
 }
 
 service! {
-    impl Rpc for ImagesService;
+    impl ImagesRpc for ImagesService;
     messages {
         pull(PullRequest) -> Responses<PullResponse>;
         push(PushRequest) -> Responses<PushResponse>;
@@ -77,9 +77,8 @@ service! {
 }
 
 async fn pull(state: &State, request: PullRequest) -> Reply<Responses<PullResponse>> {
-    let PullRequest { name, credentials } = request;
-    let name = reference(&name)?;
-    let credentials = credentials_of(&credentials)?;
+    let name = parse_reference(&request.name)?;
+    let credentials = parse_credentials(&request.credentials)?;
     let images = state.images.clone();
     Ok(state.responder.respond(|responses| async move {
         let on_progress = Arc::new(move |step: Progress| {
@@ -104,9 +103,8 @@ async fn pull(state: &State, request: PullRequest) -> Reply<Responses<PullRespon
 }
 
 async fn push(state: &State, request: PushRequest) -> Reply<Responses<PushResponse>> {
-    let PushRequest { name, credentials } = request;
-    let name = reference(&name)?;
-    let credentials = credentials_of(&credentials)?;
+    let name = parse_reference(&request.name)?;
+    let credentials = parse_credentials(&request.credentials)?;
     let images = state.images.clone();
     // An unknown image fails the request itself, before any response.
     images.resolve(&name.canonical()).map_err(status::of)?;
@@ -115,74 +113,67 @@ async fn push(state: &State, request: PushRequest) -> Reply<Responses<PushRespon
         let pushing = images.push(&name, credentials.as_ref(), layer_reports);
         let reporting = async {
             while let Some(layer) = pushed_layers.recv().await {
-                let layer = push_response::Response::Layer(PushedLayer {
+                let report = push_response::Response::Layer(PushedLayer {
                     digest: layer.digest.to_string(),
                     status: layer.status.to_owned(),
                 });
-                let response = PushResponse { response: Some(layer) };
+                let response = PushResponse { response: Some(report) };
                 // If the client has disconnected, the responder ends this task.
                 drop(responses.send(Ok(response)).await);
             }
         };
         let (pushed, ()) = tokio::join!(pushing, reporting);
-        Ok(Some(PushResponse {
-            response: Some(push_response::Response::Digest(
-                pushed.map_err(status::of)?.digest.to_string(),
-            )),
-        }))
+        let digest = pushed.map_err(status::of)?.digest.to_string();
+        Ok(Some(PushResponse { response: Some(push_response::Response::Digest(digest)) }))
     }))
 }
 
 async fn add_signature(state: &State, request: AddSignatureRequest) -> Reply<AddSignatureResponse> {
     let signature = NewSignature {
-        name: reference(&request.name)?,
+        name: parse_reference(&request.name)?,
         signature: request.signature.and_then(|signature| signature.try_into().ok()),
-        key: public_key(&request.public_key)?,
+        key: parse_public_key(&request.public_key)?,
         push: request.push,
     };
-    let credentials = credentials_of(&request.credentials)?;
+    let credentials = parse_credentials(&request.credentials)?;
     call_api(state.images.add_signature(signature, credentials.as_ref())).await?;
     Ok(AddSignatureResponse {})
 }
 
 async fn verify(state: &State, request: VerifyImageRequest) -> Reply<VerifyImageResponse> {
-    let name = reference(&request.name)?;
-    let credentials = credentials_of(&request.credentials)?;
+    let name = parse_reference(&request.name)?;
+    let credentials = parse_credentials(&request.credentials)?;
     let keys: Vec<PublicKey> =
-        request.public_keys.iter().map(|key| public_key(key)).collect::<Result<_, _>>()?;
+        request.public_keys.iter().map(|key| parse_public_key(key)).collect::<Result<_, _>>()?;
     let verified =
         call_api(state.images.verify(name, &keys, request.remote, credentials.as_ref())).await?;
     Ok(VerifyImageResponse { digest: verified.digest.to_string(), key_id: verified.key.id() })
 }
 
 async fn login(state: &State, request: LoginRequest) -> Reply<LoginResponse> {
-    let credentials = credentials_of(&request.credentials)?
+    let credentials = parse_credentials(&request.credentials)?
         .ok_or_else(|| Status::invalid_argument("the request has no credentials"))?;
-    let checked = state
-        .images
-        .registry()
-        .login(&request.registry, &credentials)
-        .await
-        .map_err(|error| Status::unknown(chain(&error)))?;
-    Ok(LoginResponse { credentials: serde_json::to_vec(&checked).expect("texts become JSON") })
+    let login = state.images.registry().login(&request.registry, &credentials).await;
+    let to_store = login.map_err(registry_status)?;
+    let json = serde_json::to_vec(&to_store).expect("credentials only contain strings");
+    Ok(LoginResponse { credentials: json })
 }
 
 async fn list_tags(state: &State, request: ListTagsRequest) -> Reply<ListTagsResponse> {
-    let name = reference(&request.repository)?;
-    let credentials = credentials_of(&request.credentials)?;
-    let tags = state
-        .images
-        .registry()
-        .tags(&name, credentials.as_ref())
-        .await
-        .map_err(|error| Status::unknown(chain(&error)))?;
-    Ok(ListTagsResponse { tags })
+    let name = parse_reference(&request.repository)?;
+    let credentials = parse_credentials(&request.credentials)?;
+    let tags = state.images.registry().tags(&name, credentials.as_ref()).await;
+    Ok(ListTagsResponse { tags: tags.map_err(registry_status)? })
+}
+
+/// Converts an error of the registry client, which some RPCs call directly.
+fn registry_status(error: registry::Error) -> Status {
+    Status::unknown(chain(&error))
 }
 
 async fn tag(state: &State, request: TagImageRequest) -> Reply<TagImageResponse> {
-    let TagImageRequest { key, name } = request;
-    let name = reference(&name)?;
-    call_api(state.images.tag(key, name)).await?;
+    let name = parse_reference(&request.name)?;
+    call_api(state.images.tag(request.key, name)).await?;
     Ok(TagImageResponse {})
 }
 
@@ -199,13 +190,13 @@ async fn save(state: &State, request: SaveRequest) -> Reply<Responses<SaveRespon
 }
 
 async fn get_history(state: &State, request: GetHistoryRequest) -> Reply<GetHistoryResponse> {
-    let entries =
-        call_api(state.images.history(request.key)).await?.into_iter().map(|entry| HistoryEntry {
-            created: entry.created.0,
-            created_by: entry.created_by,
-            comment: entry.comment,
-            size_bytes: entry.size_bytes,
-        });
+    let history = call_api(state.images.history(request.key)).await?;
+    let entries = history.into_iter().map(|entry| HistoryEntry {
+        created: entry.created.0,
+        created_by: entry.created_by,
+        comment: entry.comment,
+        size_bytes: entry.size_bytes,
+    });
     Ok(GetHistoryResponse { entries: entries.collect() })
 }
 
@@ -227,14 +218,15 @@ async fn load(state: &State, mut messages: Streaming<LoadRequest>) -> Reply<Load
     let feeding = async move {
         while let Some(message) = messages.message().await.transpose() {
             let chunk = message.map(|message| message.chunk);
+            // A failed send means that the reader has ended. `unpacking` has its result.
             if feed.send(chunk_or_read_error(chunk)).await.is_err() {
                 break;
             }
         }
     };
-    let (loaded, ()) = tokio::join!(unpacking, feeding);
-    let (loaded, skipped) = loaded?;
-    let warnings = skipped.iter().map(|text| format!("skipped {text}")).collect();
+    let (unpacked, ()) = tokio::join!(unpacking, feeding);
+    let (loaded, skipped) = unpacked?;
+    let warnings = skipped.iter().map(|reason| format!("skipped {reason}")).collect();
     let images = loaded.into_iter().map(|image| load_response::Loaded {
         id: image.id.to_string(),
         names: image.names.iter().map(Reference::to_string).collect(),
@@ -248,7 +240,7 @@ async fn import(state: &State, mut messages: Streaming<ImportRequest>) -> Reply<
     })?;
     let name = match first.name.as_str() {
         "" => None,
-        name => Some(reference(name)?),
+        name => Some(parse_reference(name)?),
     };
     let mut changes = ImportChanges {
         created: Timestamp::now(),
@@ -270,8 +262,8 @@ async fn import(state: &State, mut messages: Streaming<ImportRequest>) -> Reply<
             next = messages.message().await.transpose();
         }
     };
-    let (id, ()) = tokio::join!(unpacking, feeding);
-    Ok(ImportResponse { id: id?.to_string() })
+    let (imported, ()) = tokio::join!(unpacking, feeding);
+    Ok(ImportResponse { id: imported?.to_string() })
 }
 
 async fn list(state: &State, _: ListImagesRequest) -> Reply<ListImagesResponse> {
@@ -316,7 +308,7 @@ async fn remove(state: &State, request: RemoveImageRequest) -> Reply<RemoveImage
 async fn call_api<T>(
     work: impl Future<Output = Result<T, worker_api::Error>>,
 ) -> Result<T, Status> {
-    or_panicked(SUBJECT, work.map_err(status::of)).await
+    catch_panic(PANIC_SUBJECT, work.map_err(status::of)).await
 }
 
 /// Converts a received chunk of an archive. A failure of the stream becomes a read error, so that
@@ -326,7 +318,6 @@ fn chunk_or_read_error(chunk: Result<Vec<u8>, Status>) -> io::Result<Bytes> {
     Ok(chunk.into())
 }
 
-/// Sends an archive in chunks.
 struct ChunkWriter(mpsc::Sender<Result<SaveResponse, Status>>);
 
 impl Write for ChunkWriter {
@@ -343,20 +334,21 @@ impl Write for ChunkWriter {
 }
 
 /// Parses registry credentials. A request without credentials has no bytes.
-pub(crate) fn credentials_of(json: &[u8]) -> Result<Option<Credentials>, Status> {
+pub(crate) fn parse_credentials(json: &[u8]) -> Result<Option<Credentials>, Status> {
     if json.is_empty() {
         return Ok(None);
     }
+    // The error of the parser is dropped, because it could quote a password.
     serde_json::from_slice(json)
         .map(Some)
         .map_err(|_| Status::invalid_argument("the registry credentials are malformed"))
 }
 
-fn public_key(pem: &str) -> Result<PublicKey, Status> {
+fn parse_public_key(pem: &str) -> Result<PublicKey, Status> {
     pem.parse().map_err(|error| Status::invalid_argument(format!("invalid public key: {error}")))
 }
 
-fn reference(name: &str) -> Result<Reference, Status> {
+fn parse_reference(name: &str) -> Result<Reference, Status> {
     name.parse().map_err(|error: ReferenceError| {
         Status::invalid_argument(format!("{name:?} is not an image name: {error}"))
     })

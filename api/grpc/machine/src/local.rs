@@ -3,7 +3,7 @@
 use futures::{StreamExt as _, TryStreamExt as _};
 use proto::CONTAINER_KEY;
 use proto::local as wire;
-use proto::local::local_containers_server::LocalContainers as Rpc;
+use proto::local::local_containers_server::LocalContainers as LocalContainersRpc;
 use proto::rpc::Responses;
 use selection::container::{Container, State};
 use tonic::{Request, Status};
@@ -19,8 +19,9 @@ use crate::{TasksOnly, status};
 #[derive(Clone)]
 pub struct LocalContainersService(pub Containers);
 
+// `commit` and `export` need the metadata, which can select their container.
 service! {
-    impl Rpc for LocalContainersService;
+    impl LocalContainersRpc for LocalContainersService;
     messages {
         create(wire::CreateRequest) -> wire::CreateResponse;
         start(wire::StartRequest) -> wire::StartResponse;
@@ -42,7 +43,7 @@ service! {
 
 async fn create(api: &Containers, request: wire::CreateRequest) -> Reply<wire::CreateResponse> {
     let wire::CreateRequest { name, spec } = request;
-    let spec = LocalSpec::try_from(spec.unwrap_or_default()).map_err(status::invalid)?;
+    let spec = LocalSpec::try_from(spec.unwrap_or_default()).map_err(status::invalid_request)?;
     let created = api.create(&name, spec).await.map_err(status::of)?;
     Ok(wire::CreateResponse { id: created.id, name: created.name, warnings: created.warnings })
 }
@@ -91,20 +92,19 @@ async fn rename(api: &Containers, request: wire::RenameRequest) -> Reply<wire::R
 }
 
 async fn update(api: &Containers, mut request: wire::UpdateRequest) -> Reply<wire::UpdateResponse> {
-    let restart =
-        request.restart.take().map(RestartPolicy::try_from).transpose().map_err(status::invalid)?;
+    let policy = request.restart.take().map(RestartPolicy::try_from);
+    let restart = policy.transpose().map_err(status::invalid_request)?;
     let weight = request
         .block_io_weight
         .map(u16::try_from)
         .transpose()
         .map_err(|_| Status::invalid_argument("block I/O weight: use 10 to 1000"))?;
     let key = std::mem::take(&mut request.key);
-    let updated = api.update(&key, restart, move |resources, cpu_period_us| {
+    let updating = api.update(&key, restart, move |resources, cpu_period_us| {
         // The period belongs to the CPU limit, so a new limit also replaces or resets the period.
         if request.nano_cpus.is_some() {
             *cpu_period_us = request.cpu_period_us;
         }
-        let set_if_given = |value: &mut u64, new: Option<u64>| *value = new.unwrap_or(*value);
         set_if_given(&mut resources.limits.nano_cpus, request.nano_cpus);
         set_if_given(&mut resources.limits.memory_bytes, request.memory_bytes);
         set_if_given(&mut resources.limits.pids, request.pids);
@@ -112,19 +112,18 @@ async fn update(api: &Containers, mut request: wire::UpdateRequest) -> Reply<wir
         set_if_given(&mut reserved.memory_bytes, request.memory_reservation_bytes);
         set_if_given(&mut resources.cpu.shares, request.cpu_shares);
         resources.swap_bytes = request.swap_bytes.or(resources.swap_bytes);
-        for (value, new) in [
-            (&mut resources.cpu.cpuset_cpus, request.cpuset_cpus),
-            (&mut resources.cpu.cpuset_mems, request.cpuset_mems),
-        ] {
-            if let Some(new) = new {
-                *value = new;
-            }
-        }
-        let io = &mut resources.block_io;
-        io.weight = weight.unwrap_or(io.weight);
+        set_if_given(&mut resources.cpu.cpuset_cpus, request.cpuset_cpus);
+        set_if_given(&mut resources.cpu.cpuset_mems, request.cpuset_mems);
+        set_if_given(&mut resources.block_io.weight, weight);
     });
-    updated.await.map_err(status::of)?;
+    updating.await.map_err(status::of)?;
     Ok(wire::UpdateResponse {})
+}
+
+fn set_if_given<T>(field: &mut T, given: Option<T>) {
+    if let Some(value) = given {
+        *field = value;
+    }
 }
 
 async fn list(api: &Containers, request: wire::ListRequest) -> Reply<wire::ListResponse> {
@@ -133,14 +132,13 @@ async fn list(api: &Containers, request: wire::ListRequest) -> Reply<wire::ListR
         with_size: request.with_size,
         with_details: request.with_details,
     };
-    let containers =
-        api.list(options).await.map_err(status::of)?.into_iter().map(container_message).collect();
-    Ok(wire::ListResponse { containers })
+    let listed = api.list(options).await.map_err(status::of)?;
+    Ok(wire::ListResponse { containers: listed.into_iter().map(container_message).collect() })
 }
 
 async fn prune(api: &Containers, request: wire::PruneRequest) -> Reply<wire::PruneResponse> {
     let (ids, reclaimed_bytes) =
-        api.prune(&filters(&request.filters)?).await.map_err(status::of)?;
+        api.prune(&parse_filters(&request.filters)?).await.map_err(status::of)?;
     Ok(wire::PruneResponse { ids, reclaimed_bytes })
 }
 
@@ -155,7 +153,7 @@ async fn commit(
         image: request.image,
         author: request.author,
         message: request.message,
-        healthcheck: healthcheck.map_err(status::invalid)?,
+        healthcheck: healthcheck.map_err(status::invalid_request)?,
         changes: request.changes,
         pause: request.pause,
     };
@@ -173,14 +171,14 @@ async fn export(
     Ok(responses.map_err(status::of).boxed())
 }
 
-/// The name or ID of the container for a request. A remote client, which `TasksOnly` marks, must
-/// use the metadata, because its permission was checked for that key. Others can use `in_message`.
+/// The name or ID of the container for a request. A remote client (`TasksOnly`) is only permitted
+/// the key in the metadata. Other clients can use `in_message`, the key in their message.
 fn container_key<T>(request: &Request<T>, in_message: &str) -> Result<String, Status> {
-    let is_local = request.extensions().get::<TasksOnly>().is_none();
-    if is_local && !request.metadata().contains_key(CONTAINER_KEY) {
+    let is_local_caller = request.extensions().get::<TasksOnly>().is_none();
+    if is_local_caller && !request.metadata().contains_key(CONTAINER_KEY) {
         return Ok(in_message.to_owned());
     }
-    crate::containers::key(request)
+    crate::containers::selected_key(request)
 }
 
 fn stop_options(signal: &str, grace_nanos: Option<u64>) -> Result<StopOptions, Status> {
@@ -192,14 +190,14 @@ fn stop_options(signal: &str, grace_nanos: Option<u64>) -> Result<StopOptions, S
 
 /// Parses a signal; `None` for an empty text.
 fn optional_signal(text: &str) -> Result<Option<Signal>, Status> {
-    if text.is_empty() { Ok(None) } else { signal(text).map(Some) }
+    if text.is_empty() { Ok(None) } else { parse_signal(text).map(Some) }
 }
 
-pub(crate) fn signal(text: &str) -> Result<Signal, Status> {
+pub(crate) fn parse_signal(text: &str) -> Result<Signal, Status> {
     text.parse().map_err(|error| Status::invalid_argument(format!("Invalid signal: {error}")))
 }
 
-pub(crate) fn filters(texts: &[String]) -> Result<Vec<Filter>, Status> {
+pub(crate) fn parse_filters(texts: &[String]) -> Result<Vec<Filter>, Status> {
     let invalid = |problem: String| Status::invalid_argument(format!("invalid filter: {problem}"));
     texts.iter().map(|text| text.parse().map_err(invalid)).collect()
 }

@@ -7,7 +7,7 @@ use types::{NetworkId, NetworkSpec};
 use worker_api::containers::{container_id, endpoint_id};
 use worker_api::networks::{LocalEndpoint, LocalNetwork, Networks};
 
-use crate::local::filters;
+use crate::local::parse_filters;
 use crate::service::{Reply, service};
 use crate::status;
 
@@ -30,10 +30,10 @@ async fn create(
     api: &Networks,
     request: wire::CreateNetworkRequest,
 ) -> Reply<wire::CreateNetworkResponse> {
-    let spec = request.spec.unwrap_or_default();
-    let spec = NetworkSpec::try_from(spec).map_err(status::invalid)?;
-    let id = api.create(spec).await.map_err(status::of)?.to_string();
-    Ok(wire::CreateNetworkResponse { id })
+    let spec =
+        NetworkSpec::try_from(request.spec.unwrap_or_default()).map_err(status::invalid_request)?;
+    let id = api.create(spec).await.map_err(status::of)?;
+    Ok(wire::CreateNetworkResponse { id: id.to_string() })
 }
 
 async fn list(api: &Networks, _: wire::ListNetworksRequest) -> Reply<wire::ListNetworksResponse> {
@@ -53,7 +53,7 @@ async fn prune(
     api: &Networks,
     request: wire::PruneNetworksRequest,
 ) -> Reply<wire::PruneNetworksResponse> {
-    let names = api.prune(&filters(&request.filters)?).await.map_err(status::of)?;
+    let names = api.prune(&parse_filters(&request.filters)?).await.map_err(status::of)?;
     Ok(wire::PruneNetworksResponse { names })
 }
 
@@ -63,7 +63,7 @@ async fn connect_network(
 ) -> Reply<wire::ConnectNetworkResponse> {
     let wire::ConnectNetworkRequest { container, endpoint, links } = request;
     let endpoint =
-        NetworkEndpoint::try_from(endpoint.unwrap_or_default()).map_err(status::invalid)?;
+        NetworkEndpoint::try_from(endpoint.unwrap_or_default()).map_err(status::invalid_request)?;
     api.connect(&container, endpoint, links).await.map_err(status::of)?;
     Ok(wire::ConnectNetworkResponse {})
 }
@@ -88,12 +88,11 @@ fn network_message(local: LocalNetwork) -> wire::LocalNetwork {
 }
 
 fn endpoint_message(endpoint: LocalEndpoint, network: NetworkId) -> wire::LocalEndpoint {
-    let mac = endpoint.mac.map(|byte| format!("{byte:02x}"));
     wire::LocalEndpoint {
         id: endpoint_id(endpoint.container, network),
         container_id: container_id(endpoint.container),
         container_name: endpoint.name,
         addresses: endpoint.addresses.iter().map(ToString::to_string).collect(),
-        mac_address: mac.join(":"),
+        mac_address: endpoint.mac.map(|byte| format!("{byte:02x}")).join(":"),
     }
 }

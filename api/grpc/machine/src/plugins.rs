@@ -4,7 +4,7 @@ use proto::daemon as wire;
 use proto::daemon::plugins_server::Plugins as Rpc;
 use worker_api::plugins::{NewPlugin, Plugin, Plugins, Privilege};
 
-use crate::images::credentials_of;
+use crate::images::parse_credentials;
 use crate::service::{Reply, service};
 use crate::status;
 
@@ -30,7 +30,7 @@ async fn get_privileges(
     api: &Plugins,
     request: wire::GetPluginPrivilegesRequest,
 ) -> Reply<wire::GetPluginPrivilegesResponse> {
-    let credentials = credentials_of(&request.credentials)?;
+    let credentials = parse_credentials(&request.credentials)?;
     let privileges = api
         .privileges(&request.remote, credentials.as_ref())
         .await
@@ -53,7 +53,7 @@ async fn install(
     let plugin = NewPlugin {
         remote: request.remote,
         alias: request.alias,
-        credentials: credentials_of(&request.credentials)?,
+        credentials: parse_credentials(&request.credentials)?,
         granted: request.granted.into_iter().map(privilege).collect(),
         settings: request.settings,
     };

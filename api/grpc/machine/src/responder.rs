@@ -7,7 +7,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::TaskTracker;
 use tonic::Status;
 
-/// Owns the responding tasks of a service. Each of them ends with its request.
+/// Runs the responding tasks of a service. Each ends with its request, so none is awaited.
 #[derive(Clone)]
 pub(crate) struct Responder {
     tasks: TaskTracker,
@@ -22,25 +22,25 @@ impl Responder {
         Self { tasks: TaskTracker::new(), subject, responses_max }
     }
 
-    /// Runs `send` in a task, until it returns or the client disconnects. The response or error
+    /// Runs `produce` in a task, until it returns or the client disconnects. The response or error
     /// that it returns is the last item of the stream; `Ok(None)` adds no item.
     pub(crate) fn respond<T, F>(
         &self,
-        send: impl FnOnce(mpsc::Sender<Result<T, Status>>) -> F,
+        produce: impl FnOnce(mpsc::Sender<Result<T, Status>>) -> F,
     ) -> Responses<T>
     where
         T: Send + 'static,
         F: Future<Output = Result<Option<T>, Status>> + Send + 'static,
     {
-        let (responses, stream) = mpsc::channel(self.responses_max);
-        let sending = or_panicked(self.subject, Box::pin(send(responses.clone())));
+        let (sender, stream) = mpsc::channel(self.responses_max);
+        let producing = catch_panic(self.subject, Box::pin(produce(sender.clone())));
         self.tasks.spawn(async move {
             let result = tokio::select! {
-                result = sending => result,
-                () = responses.closed() => return,
+                result = producing => result,
+                () = sender.closed() => return,
             };
             if let Some(last_item) = result.transpose() {
-                drop(responses.send(last_item).await);
+                drop(sender.send(last_item).await);
             }
         });
         Box::pin(ReceiverStream::new(stream))
@@ -49,7 +49,7 @@ impl Responder {
 
 /// Turns a panic into an error for the client, which would otherwise mistake the end of the
 /// responses for success.
-pub(crate) async fn or_panicked<T>(
+pub(crate) async fn catch_panic<T>(
     subject: &'static str,
     work: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {

@@ -1,25 +1,25 @@
 //! Turns a table of RPCs into the implementation of a gRPC service.
 
-/// The result of the function of an RPC.
+/// The result of the function that implements an RPC.
 pub(crate) type Reply<T> = Result<T, tonic::Status>;
 
-/// Implements a service trait that tonic has generated, for a struct with one unnamed field.
+/// Implements a service trait from `proto/codegen` for a struct with one unnamed field.
 ///
 /// Each row calls the function of the same name with that field and the request. A function under
 /// `messages` receives only the message, and one under `requests with metadata` the whole
 /// [`tonic::Request`]. A function returns its message, or a [`tonic::Response`] to add metadata.
 macro_rules! service {
     (
-        impl $rpcs:ident for $service:ident;
+        impl $service_trait:ident for $service:ident;
         $(messages {
             $($rpc:ident($message:ty) -> $response:ty;)*
         })?
         $(requests with metadata {
-            $($whole_rpc:ident($whole_message:ty) -> $whole_response:ty;)*
+            $($metadata_rpc:ident($metadata_message:ty) -> $metadata_response:ty;)*
         })?
     ) => {
         #[boxed::future]
-        impl $rpcs for $service {
+        impl $service_trait for $service {
             $($(
                 async fn $rpc(
                     &self,
@@ -29,11 +29,11 @@ macro_rules! service {
                 }
             )*)?
             $($(
-                async fn $whole_rpc(
+                async fn $metadata_rpc(
                     &self,
-                    request: tonic::Request<$whole_message>,
-                ) -> Result<tonic::Response<$whole_response>, tonic::Status> {
-                    $whole_rpc(&self.0, request).await.map(Into::into)
+                    request: tonic::Request<$metadata_message>,
+                ) -> Result<tonic::Response<$metadata_response>, tonic::Status> {
+                    $metadata_rpc(&self.0, request).await.map(Into::into)
                 }
             )*)?
         }

@@ -25,13 +25,13 @@ pub fn of(error: impl Into<Error>) -> Status {
         ErrorKind::Internal => Code::Internal,
     };
     let mut status = Status::new(code, message);
-    if let ErrorKind::NotStarted { exit_code: Some(code) } = kind {
-        status.metadata_mut().insert(EXIT_CODE_KEY, MetadataValue::from(code));
+    if let ErrorKind::NotStarted { exit_code: Some(exit_code) } = kind {
+        status.metadata_mut().insert(EXIT_CODE_KEY, MetadataValue::from(exit_code));
     }
     status
 }
 
-/// The error of a message that cannot be converted.
-pub(crate) fn invalid(error: impl ToString) -> Status {
+/// The error for a protobuf request that does not convert to domain types.
+pub(crate) fn invalid_request(error: impl ToString) -> Status {
     Status::invalid_argument(error.to_string())
 }

@@ -22,7 +22,7 @@ pub struct Commit {
     pub healthcheck: Option<Healthcheck>,
     /// Dockerfile instructions, such as `ENV A=1`, that change the configuration of the image.
     pub changes: Vec<String>,
-    /// Whether a local container is paused in the meantime.
+    /// Whether a local container is paused during the commit. The container of a task never is.
     pub pause: bool,
 }
 
@@ -30,8 +30,8 @@ impl Containers {
     /// Creates an image from the settings of a container and the files that it has changed.
     #[boxed::future]
     pub async fn commit(&self, key: &str, request: Commit) -> Result<ImageId, Error> {
-        let found = self.any_container(key).await?;
-        let container = self.layers_of(&found).await?;
+        let target = self.any_container(key).await?;
+        let container = self.layers_of(&target).await?;
         let images = self.executor()?.images().clone();
         let name: Option<Reference> = match request.image.as_str() {
             "" => None,
@@ -39,21 +39,22 @@ impl Containers {
                 ErrorKind::Invalid.error(format!("invalid image name {text:?}: {problem}"))
             })?),
         };
-        let spec = &found.task.spec.container;
-        let local = if found.task.is_local() { self.local().ok() } else { None };
+        let spec = &target.task.spec.container;
+        let local = if target.task.is_local() { Some(self.local()?) } else { None };
         let parent_key = match local {
-            Some(local) => local.get(found.id())?.image.to_string(),
+            // The tag in the spec may have moved to another image since the creation.
+            Some(local) => local.get(target.runtime_id())?.image.to_string(),
             None => spec.image.to_string(),
         };
         let parent = images.inspect(&parent_key)?;
         let mut config = merged_config(parent.config, spec);
         let with_size = false;
-        add_inspected_settings(&mut config, self.describe(found.id(), with_size).await?);
+        add_inspected_settings(&mut config, self.describe(target.runtime_id(), with_size).await?);
         config.healthcheck = request.healthcheck.or(config.healthcheck);
         config.apply_all(&request.changes)?;
-        let id = found.task.id;
+        let task_id = target.task.id;
         let comment = request.message.clone();
-        let tagged = name.clone().map(|name| name.with_default_tag().to_string());
+        let image_ref = name.clone().map(|name| name.with_default_tag().to_string());
         let changes = CommitChanges {
             parent: parent.id,
             created_by: config.cmd.join(" "),
@@ -62,31 +63,32 @@ impl Containers {
             author: request.author,
             message: request.message,
         };
-        let to_pause = if request.pause && found.is_running() { local.cloned() } else { None };
-        // A client that disconnects must not leave the container paused.
-        let committed = self
+        let pausing_store =
+            if request.pause && target.is_running() { local.cloned() } else { None };
+        // The work is spawned, so that a client that disconnects cannot leave the container paused.
+        let joined = self
             .commits
             .spawn(async move {
                 // Pausing fails if the container has ended, or if a user has paused it.
-                let is_paused = match &to_pause {
-                    Some(local) => local.set_paused(found.id(), true).await.is_ok(),
+                let is_paused = match &pausing_store {
+                    Some(local) => local.set_paused(target.runtime_id(), true).await.is_ok(),
                     None => false,
                 };
                 let committed = create_image(&container, images, name, changes).await;
-                if is_paused && let Some(local) = &to_pause {
+                if is_paused && let Some(local) = &pausing_store {
                     // The container may have ended in the meantime.
-                    drop(local.set_paused(found.id(), false).await);
+                    drop(local.set_paused(target.runtime_id(), false).await);
                 }
                 committed
             })
             .await;
-        let image = committed.map_err(|error| ErrorKind::Internal.error(error.to_string()))??;
+        let image = joined.map_err(|error| ErrorKind::Internal.error(error.to_string()))??;
         let attributes = [
             ("comment", comment),
             ("imageID", image.to_string()),
-            ("imageRef", tagged.unwrap_or_default()),
+            ("imageRef", image_ref.unwrap_or_default()),
         ];
-        self.report(id, "commit", &attributes).await;
+        self.report(task_id, "commit", &attributes).await;
         Ok(image)
     }
 }
@@ -119,11 +121,10 @@ fn merged_config(mut config: ImageConfig, spec: &ContainerSpec) -> ImageConfig {
     if !spec.args.is_empty() {
         config.cmd.clone_from(&spec.args);
     }
-    for variable in &spec.env {
-        let name = variable.split('=').next().unwrap_or_default();
-        let is_other = |other: &String| other.split('=').next() != Some(name);
-        config.env.retain(is_other);
-    }
+    // The container's variables come first, and replace those of the image with the same name.
+    let is_same_name =
+        |own: &str, default: &str| own.split('=').next() == default.split('=').next();
+    config.env.retain(|default| !spec.env.iter().any(|own| is_same_name(own, default)));
     config.env = [spec.env.clone(), config.env].concat();
     let check = spec.healthcheck.clone().filter(|check| !check.test.is_empty());
     config.healthcheck = check.or(config.healthcheck);
@@ -139,18 +140,19 @@ fn merged_config(mut config: ImageConfig, spec: &ContainerSpec) -> ImageConfig {
 
 /// Copies settings from the `inspect` document of a container: stop signal, exposed ports and
 /// volumes, which already include those of its image, and `ONBUILD` and `SHELL` if it has its own.
-fn add_inspected_settings(config: &mut ImageConfig, container: ContainerDocument) {
+fn add_inspected_settings(config: &mut ImageConfig, document: ContainerDocument) {
     for (name, list) in [("OnBuild", &mut config.on_build), ("Shell", &mut config.shell)] {
-        let requested = container.requested.get(name).cloned().unwrap_or_default();
-        let requested: Vec<String> = serde_json::from_value(requested).unwrap_or_default();
+        // These fields are the client's unchecked JSON. Anything except a list counts as absent.
+        let json = document.requested.get(name).cloned().unwrap_or_default();
+        let requested: Vec<String> = serde_json::from_value(json).unwrap_or_default();
         if !requested.is_empty() {
             *list = requested;
         }
     }
-    let own = container.config;
-    config.stop_signal = own.stop_signal;
-    config.exposed_ports = own.exposed_ports.into_keys().collect();
-    config.volumes = own.volumes.unwrap_or_default().into_keys().collect();
+    let inspected = document.config;
+    config.stop_signal = inspected.stop_signal;
+    config.exposed_ports = inspected.exposed_ports.into_keys().collect();
+    config.volumes = inspected.volumes.unwrap_or_default().into_keys().collect();
 }
 
 #[cfg(test)]

@@ -22,14 +22,14 @@ impl Containers {
     pub async fn describe(&self, key: &str, with_size: bool) -> Result<ContainerDocument, Error> {
         let found = self.any_container(key).await?;
         let id = found.task.id;
-        let described = self.document(found, with_size).await;
-        if described.is_err() && self.await_removal(id).await {
+        let described = self.build_document(found, with_size).await;
+        if described.is_err() && self.wait_if_removing(id).await {
             return Err(ErrorKind::NotFound.error(format!("No such container: {key}")));
         }
         described
     }
 
-    /// Describes the containers with the selected IDs, by ID. Omits those that no longer exist.
+    /// Describes the selected containers, by ID. Omits those that fail, as during their removal.
     pub(super) async fn describe_each(
         &self,
         is_selected: impl Fn(&str) -> bool,
@@ -38,7 +38,7 @@ impl Containers {
         let mut documents = BTreeMap::new();
         for found in self.containers().await {
             if is_selected(&found.docker_id())
-                && let Ok(document) = self.document(found, with_size).await
+                && let Ok(document) = self.build_document(found, with_size).await
             {
                 documents.insert(document.id.clone(), document);
             }
@@ -46,42 +46,41 @@ impl Containers {
         documents
     }
 
-    async fn document(
+    async fn build_document(
         &self,
         found: NodeContainer,
         with_size: bool,
     ) -> Result<ContainerDocument, Error> {
-        let local = match self.local() {
-            Ok(containers) if found.task.is_local() => Some(containers.get(found.id())?),
-            _ => None,
-        };
+        let executor = self.executor()?;
+        let stored =
+            if found.task.is_local() { Some(self.get_local(found.runtime_id())?) } else { None };
         let container = self.open(&found).await?;
-        // A container is held (paused) during the export of one of its volumes.
+        // The export of a volume holds (pauses) its containers, which their stored state omits.
         let is_paused_for_export = container.is_held();
         let id = found.docker_id();
         let name = format!("/{}", found.docker_name());
-        let image = local.as_ref().map(|local| local.image);
+        let image = stored.as_ref().map(|local| local.image);
         let mut task = found.task;
-        if let Some(local) = &local {
+        if let Some(local) = &stored {
             // The description shows the ports as the user has requested them. The numbers that the
             // node has chosen are in the network settings.
             task.host_ports.clone_from(&local.spec.ports);
             task.spec.clone_from(&local.spec.task);
         }
-        let described = self.executor()?.inspect(task, container, image, with_size);
-        let document = described.await.map_err(|error| ErrorKind::Internal.error(chain(&error)))?;
-        let document = ContainerDocument { id, name, ..document };
-        let owner = local.as_ref().and_then(|local| self.network_owner(local));
-        let networks = self.executor()?.networks();
-        let added_networks: Vec<String> = local
+        let inspected = executor.inspect(task, container, image, with_size).await;
+        let mut document = inspected.map_err(|error| ErrorKind::Internal.error(chain(&error)))?;
+        document.id = id;
+        document.name = name;
+        let owner = stored.as_ref().and_then(|local| self.network_owner(local));
+        let networks = executor.networks();
+        let added_networks: Vec<String> = stored
             .iter()
             .flat_map(|local| &local.status.added_networks)
             .map(|key| network_name(key, networks))
             .collect();
-        let mut document = match local {
-            Some(local) => describe_local(document, &local, networks, &added_networks),
-            None => document,
-        };
+        if let Some(local) = &stored {
+            document = describe_local(document, local, networks, &added_networks);
+        }
         if let Some(owner) = owner {
             document.config.hostname = owner.hostname();
         }
@@ -94,15 +93,11 @@ impl Containers {
         Ok(document)
     }
 
-    /// With `--network container:OWNER`, the owner, whose hostname applies after the first start.
+    /// The container whose network it shares, once it has started. Its hostname then applies.
     fn network_owner(&self, container: &LocalContainer) -> Option<Arc<LocalContainer>> {
         let NetworkMode::Container(key) = &container.spec.network_mode else { return None };
-        if has_ever_started(container) { self.local().ok()?.get(key).ok() } else { None }
+        if container.has_ever_started() { self.get_local(key).ok() } else { None }
     }
-}
-
-fn has_ever_started(container: &LocalContainer) -> bool {
-    container.status.started_at > 0
 }
 
 /// Adds the fields that only local containers have. `added_networks` are the names of networks that
@@ -113,40 +108,37 @@ fn describe_local(
     networks: &Networks,
     added_networks: &[String],
 ) -> ContainerDocument {
-    document.add_local(&with_network_names(&container.spec, networks));
     let spec = &container.spec;
+    document.add_local(&with_network_names(spec, networks));
     let has_hostname_of_node =
         spec.network_mode == NetworkMode::Host && spec.task.container.hostname.is_empty();
     document.config.hostname = if has_hostname_of_node {
-        let names = rustix::system::uname();
-        names.nodename().to_string_lossy().into_owned()
+        rustix::system::uname().nodename().to_string_lossy().into_owned()
     } else {
         container.hostname()
     };
     // As in Docker, the ID of a network is only shown once the container has started on it.
     for (name, endpoint) in &mut document.network_settings.networks {
-        let id = predefined::id(name).or_else(|| networks.find_network(name).ok());
+        let known_id = predefined::id(name).or_else(|| networks.find_network(name).ok());
+        let Some(network_id) = known_id else { continue };
         if endpoint.network_id.is_empty()
-            && has_ever_started(container)
+            && container.has_ever_started()
             && !added_networks.contains(name)
         {
-            endpoint.network_id = id.map_or_else(String::new, |id| id.to_string());
+            endpoint.network_id = network_id.to_string();
         }
         // The networks `host` and `none` have no interface that would provide an endpoint ID.
-        if let Some(id) = id
-            && container.is_running()
-            && endpoint.addresses.endpoint_id.is_empty()
-        {
-            endpoint.addresses.endpoint_id = super::endpoint_id(container.id, id);
+        if container.is_running() && endpoint.addresses.endpoint_id.is_empty() {
+            endpoint.addresses.endpoint_id = super::endpoint_id(container.id, network_id);
         }
     }
     // The first start writes these files.
-    if !has_ever_started(container) {
+    if !container.has_ever_started() {
         document.hostname_path.clear();
         document.hosts_path.clear();
         document.resolv_conf_path.clear();
     }
-    if container.has_ports() {
+    if container.shows_ports() {
         for port in &container.spec.exposed_ports {
             document.network_settings.ports.entry(port.clone()).or_default();
         }
@@ -164,12 +156,10 @@ fn describe_local(
 /// The spec with the names of its networks instead of their IDs, as far as the node knows them.
 fn with_network_names(spec: &LocalSpec, networks: &Networks) -> LocalSpec {
     let mut spec = spec.clone();
-    let mut keys: Vec<&mut String> = vec![];
-    keys.extend(spec.networks.iter_mut().map(|endpoint| &mut endpoint.network));
-    if let NetworkMode::Named(key) = &mut spec.network_mode {
-        keys.push(key);
+    for endpoint in &mut spec.networks {
+        endpoint.network = network_name(&endpoint.network, networks);
     }
-    for key in keys {
+    if let NetworkMode::Named(key) = &mut spec.network_mode {
         *key = network_name(key, networks);
     }
     spec
@@ -212,6 +202,7 @@ fn state_of_local(state: State, container: &LocalContainer) -> State {
         paused: local_state == local::State::Paused,
         restarting: local_state == local::State::Restarting,
         dead: local_state == local::State::Dead,
+        // The OOM kill of a child process also shows while the container still runs.
         oom_killed: status.exit.is_oom_killed,
         exit_code: exit.code,
         error: exit.error,

@@ -14,18 +14,18 @@ use crate::{Error, ErrorKind};
 impl Containers {
     /// Creates a container. An empty name selects a random one.
     pub async fn create(&self, name: &str, mut spec: LocalSpec) -> Result<Created, Error> {
-        // `inspect` must still show the initial network mode after networks are connected.
+        // This records the mode in the spec, for `inspect` to show after other networks connect.
         containers::inspect::keep_network_mode(&mut spec);
         let created = self.local()?.create(name, spec).await;
         created.map_err(|error| match error {
-            // During a creation, these errors of the executor and the volumes mean that the spec is
-            // invalid.
+            // During a creation, these errors mean that the spec is invalid. The last arm would
+            // report them as internal, while a volume error on its own converts to `Invalid`.
             local::Error::Executor(executor::Error::Fatal(problem)) => {
                 ErrorKind::Invalid.error(problem)
             }
             local::Error::Volume(
-                error @ (volume::Error::InvalidName(_) | volume::Error::InvalidDriver { .. }),
-            ) => error.into(),
+                cause @ (volume::Error::InvalidName(_) | volume::Error::InvalidDriver { .. }),
+            ) => cause.into(),
             error => error.into(),
         })
     }

@@ -18,10 +18,10 @@ use types::{Task, TaskId, TaskState, Timestamp};
 use super::Containers;
 use crate::Error;
 
-/// Maximum number of exposed ports in the list of a container.
+/// Maximum number of exposed ports in the list of a container. A range can expose thousands.
 const EXPOSED_MAX: usize = 100;
 
-/// Selects which containers a list has, and which of the fields that are expensive to compute.
+/// Selects the containers of a list, and its expensive fields.
 #[derive(Clone, Copy, Debug)]
 pub struct ListOptions {
     /// Also lists the containers that do not run.
@@ -46,11 +46,11 @@ impl Containers {
                 .filter(|container| options.all || listed_state(container.state()).is_running())
                 .map(|container| local_entry(&local, container, options.with_size, &mut images))
                 .collect();
-            let tasks = tasks
+            let listed_tasks = tasks
                 .iter()
                 .filter(|task| task.status.state > TaskState::Preparing)
                 .filter(|task| options.all || !task.status.state.is_terminal());
-            containers.extend(tasks.map(|task| task_entry(task, &mut images)));
+            containers.extend(listed_tasks.map(|task| task_entry(task, &mut images)));
             containers.sort_by_key(|container| std::cmp::Reverse(container.created));
             containers
         })
@@ -83,7 +83,7 @@ impl Containers {
             containers.iter().map(|container| container.id.as_str()).collect();
         let mut documents = self.describe_each(|id| ids.contains(id)).await;
         let described = containers.into_iter().filter_map(|container| {
-            // A task without a description is omitted, because its container no longer exists.
+            // Without a description, a task has no container. A local one stays until its removal.
             match documents.remove(&container.id) {
                 None if container.is_task => None,
                 document => Some((container, document.unwrap_or_default())),
@@ -101,20 +101,25 @@ fn add_details(container: &mut Container, document: &ContainerDocument) {
     container.mount_targets = targets.collect();
 }
 
-/// Looks up the images of containers, and caches their configurations, which many of them share.
+/// The executor, with a cache of the images, which many containers share.
 struct ImageCache {
     executor: ContainerExecutor,
-    /// The configuration of each image, and its size in bytes.
-    known: BTreeMap<ImageId, (ImageConfig, u64)>,
+    known: BTreeMap<ImageId, CachedImage>,
+}
+
+#[derive(Default)]
+struct CachedImage {
+    config: ImageConfig,
+    size_bytes: u64,
 }
 
 impl ImageCache {
-    fn get(&mut self, id: ImageId) -> &(ImageConfig, u64) {
+    fn get(&mut self, id: ImageId) -> &CachedImage {
         let store = self.executor.images();
         self.known.entry(id).or_insert_with(|| {
-            let details = store.inspect(&id.to_string());
             // The image is unknown after a forced removal.
-            details.map(|details| (details.config, details.size_bytes)).unwrap_or_default()
+            let Ok(details) = store.inspect(&id.to_string()) else { return CachedImage::default() };
+            CachedImage { config: details.config, size_bytes: details.size_bytes }
         })
     }
 
@@ -130,7 +135,7 @@ impl ImageCache {
 
     /// The latest result of a running container's health check; empty without one.
     fn health(&mut self, task: TaskId, spec: &ContainerSpec, image: ImageId) -> String {
-        let (config, _) = self.get(image).clone();
+        let config = self.get(image).config.clone();
         let health = self.executor.health(task, spec, &config);
         health.map_or_else(String::new, |status| status.to_string())
     }
@@ -148,7 +153,7 @@ fn local_entry(
     let image = images.name(&spec.task.container.image, container.image);
     let ancestors = images.executor.images().ancestors(container.image);
     let is_paused_for_export = images.executor.runtime().is_held(container.id.as_str());
-    let (config, image_bytes) = images.get(container.image);
+    let CachedImage { config, size_bytes: image_bytes } = images.get(container.image);
     let size_bytes = if with_size { local.size(container.id) } else { 0 };
     let networks = spec.networks.iter().map(|endpoint| endpoint.network.clone());
     let mode = match spec.network_mode {
@@ -156,7 +161,6 @@ fn local_entry(
         NetworkMode::Listed => spec.networks.is_empty().then_some(&NetworkMode::Bridge),
         _ => Some(&spec.network_mode),
     };
-    let mode = mode.map(ToString::to_string);
     let state = match container.state() {
         State::Running if is_paused_for_export => listed::State::Paused,
         other => listed_state(other),
@@ -173,13 +177,13 @@ fn local_entry(
         state,
         exit_code: status.exit.code,
         health: if container.is_running() { health } else { String::new() },
-        ports: if container.has_ports() {
+        ports: if container.shows_ports() {
             ports(&status.ports, &spec.exposed_ports)
         } else {
             vec![]
         },
         labels: config.labels_with(spec.task.container.labels.clone()),
-        networks: mode.into_iter().chain(networks).collect(),
+        networks: mode.map(ToString::to_string).into_iter().chain(networks).collect(),
         mounts: mounts(&spec.task.container),
         is_task: false,
         size_bytes,
@@ -194,9 +198,9 @@ fn local_entry(
 fn task_entry(task: &Task, images: &mut ImageCache) -> Container {
     let spec = &task.spec.container;
     let status = &task.status;
-    let image = images.executor.images().resolve(&spec.image).ok();
-    let config = image.map(|id| images.get(id).0.clone()).unwrap_or_default();
-    let container = status.container_status.clone().unwrap_or_default();
+    let image_id = images.executor.images().resolve(&spec.image).ok();
+    let config = image_id.map(|id| images.get(id).config.clone()).unwrap_or_default();
+    let reported = status.container_status.clone().unwrap_or_default();
     let has_started = status.state >= TaskState::Starting;
     let has_ended = status.state.is_terminal();
     let is_running = has_started && !has_ended;
@@ -204,7 +208,7 @@ fn task_entry(task: &Task, images: &mut ImageCache) -> Container {
         id: container_id(task.id),
         name: task.container_name(),
         image: spec.image.to_string(),
-        image_id: image.map_or_else(String::new, |id| id.to_string()),
+        image_id: image_id.map_or_else(String::new, |id| id.to_string()),
         command: containers::whole_command(spec, &config),
         created: task.meta.created_at,
         started: if has_started { status.timestamp } else { Timestamp::default() },
@@ -216,17 +220,17 @@ fn task_entry(task: &Task, images: &mut ImageCache) -> Container {
             _ if has_started => listed::State::Running,
             _ => listed::State::Created,
         },
-        exit_code: container.exit_code.unwrap_or_default(),
-        health: match image {
-            Some(image) if is_running => images.health(task.id, spec, image),
+        exit_code: reported.exit_code.unwrap_or_default(),
+        health: match image_id {
+            Some(image_id) if is_running => images.health(task.id, spec, image_id),
             _ => String::new(),
         },
-        ports: if is_running { ports(&container.ports, &config.exposed_ports) } else { vec![] },
+        ports: if is_running { ports(&reported.ports, &config.exposed_ports) } else { vec![] },
         labels: config.labels_with(containers::container_labels(task)),
         networks: networks_of_task(task, &images.executor),
         mounts: mounts(spec),
         is_task: true,
-        ancestors: image.map_or_else(Vec::new, |id| images.executor.images().ancestors(id)),
+        ancestors: image_id.map_or_else(Vec::new, |id| images.executor.images().ancestors(id)),
         ..Container::default()
     }
 }
@@ -266,14 +270,12 @@ fn ports(published: &[PublishedPort], exposed: &[String]) -> Vec<PublishedPort> 
         published.iter().map(|port| (port.protocol, port.target_port)).collect();
     let mut ports = published.to_vec();
     // Invalid ports have no effect.
-    let exposed = exposed
-        .iter()
-        .flat_map(|text| exposed_ports(text))
-        .flat_map(|(protocol, numbers)| numbers.map(move |number| (protocol, number)));
-    let new = exposed.filter(|port| known.insert(*port));
+    let ranges = exposed.iter().filter_map(|text| exposed_ports(text).ok());
+    let new = ranges
+        .flat_map(|(protocol, numbers)| numbers.map(move |number| (protocol, number)))
+        .filter(|port| known.insert(*port));
     for (protocol, target_port) in new.take(EXPOSED_MAX) {
-        let port = PublishedPort { protocol, target_port, ..PublishedPort::default() };
-        ports.push(port);
+        ports.push(PublishedPort { protocol, target_port, ..PublishedPort::default() });
     }
     ports
 }

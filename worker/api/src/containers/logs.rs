@@ -11,17 +11,16 @@ use super::Containers;
 use crate::{Error, ErrorKind};
 
 impl Containers {
-    /// The lines of a container, in batches.
+    /// The lines of a container, local or of a task, in batches.
     pub async fn logs(
         &self,
         key: &str,
         options: LogOptions,
     ) -> Result<BoxStream<'static, Result<Vec<LogLine>, Error>>, Error> {
-        let found = self.any_container(key).await?;
-        let container = self.open(&found).await?;
-        let batches = self.executor()?.logs(found.task.id, container, options).await;
-        let failed = |error| ErrorKind::Internal.error(chain(&error));
-        Ok(batches.map(move |batch| batch.map_err(failed)).boxed())
+        let target = self.any_container(key).await?;
+        let container = self.open(&target).await?;
+        let batches = self.executor()?.logs(target.task.id, container, options).await;
+        Ok(batches.map(|batch| batch.map_err(internal_error)).boxed())
     }
 
     /// The existing lines of a container, rendered in `format`, as non-empty chunks of bytes.
@@ -31,16 +30,19 @@ impl Containers {
         options: LogOptions,
         format: LineFormat,
     ) -> Result<BoxStream<'static, Result<Vec<u8>, Error>>, Error> {
-        let found = self.any_container(key).await?;
-        let container = self.open(&found).await?;
+        let target = self.any_container(key).await?;
+        let container = self.open(&target).await?;
         let executor = self.executor()?;
-        let chunks = executor.formatted_logs(found.task.id, container, options, format);
-        let failed = |error| ErrorKind::Internal.error(chain(&error));
-        Ok(chunks.map(move |chunk| chunk.map_err(failed)).boxed())
+        let chunks = executor.formatted_logs(target.task.id, container, options, format);
+        Ok(chunks.map(|chunk| chunk.map_err(internal_error)).boxed())
     }
 
-    /// The log driver of a local container: its own, or that of the node.
+    /// The log driver of a local container: its own, or else the node's default.
     pub fn log_driver(&self, container: &LocalContainer) -> Result<LogDriver, Error> {
         Ok(self.executor()?.log_driver(&container.spec.task))
     }
+}
+
+fn internal_error(error: impl std::error::Error + 'static) -> Error {
+    ErrorKind::Internal.error(chain(&error))
 }

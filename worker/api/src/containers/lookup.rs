@@ -1,4 +1,5 @@
-//! The containers of this node, and their selection by a key: a name, an ID or an ID prefix.
+//! The containers of this node, their selection by a key (a name, an ID or an ID prefix), and their
+//! events. On a node that runs no containers, searches find nothing instead of failing.
 //!
 //! Each container has two IDs: its task ID, and the Docker ID (`container_id`) derived from it.
 
@@ -24,16 +25,16 @@ pub struct FoundContainer {
     pub is_exact: bool,
 }
 
-/// A container of this node.
+/// A container of this node: a task, with the ID and the name that Docker gives its container.
 #[derive(Clone, Debug)]
 pub(super) struct NodeContainer {
-    /// Local containers are tasks without a service.
+    /// A local container is also represented by a task, which has no service.
     pub(super) task: Task,
 }
 
 impl NodeContainer {
     /// Its task ID, under which the runtime knows it.
-    pub(super) fn id(&self) -> &str {
+    pub(super) fn runtime_id(&self) -> &str {
         self.task.id.as_str()
     }
 
@@ -76,11 +77,11 @@ impl Containers {
             return Ok(Some(FoundContainer { id: found.task.id, is_exact: true }));
         }
         let containers = self.containers().await;
-        let found = select(&containers, key)?;
-        Ok(found.map(|(found, is_exact)| FoundContainer { id: found.task.id, is_exact }))
+        let selected = select(&containers, key)?;
+        Ok(selected.map(|(container, is_exact)| FoundContainer { id: container.task.id, is_exact }))
     }
 
-    /// A local container.
+    /// The local container with this name, ID or ID prefix. Fails if there is none.
     pub fn get_local(&self, key: &str) -> Result<Arc<LocalContainer>, Error> {
         Ok(self.local()?.get(key)?)
     }
@@ -91,7 +92,7 @@ impl Containers {
         all.map(|container| container.id).collect()
     }
 
-    /// The additional names that `--link` gives to local containers, as `OWNER/ALIAS`.
+    /// The additional names that `--link` gives to local containers, as `LINKING_CONTAINER/ALIAS`.
     pub fn link_names(&self) -> BTreeMap<String, Arc<LocalContainer>> {
         self.local().map(LocalContainers::link_names).unwrap_or_default()
     }
@@ -108,7 +109,7 @@ impl Containers {
         let Ok(containers) = self.local() else { return Ok(None) };
         match containers.get(key) {
             Ok(found) if matches_key(&found) => Ok(Some(found)),
-            Ok(_) | Err(local::Error::Unknown(_)) => Ok(None),
+            Ok(_) | Err(local::Error::NoSuchContainer(_)) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }
@@ -137,12 +138,11 @@ impl Containers {
     /// Finds a container by its complete ID, without reading the records of all tasks. Most
     /// keys are such IDs, because the daemon resolves a key before it routes a request to a node.
     async fn by_id(&self, key: &str) -> Option<NodeContainer> {
-        let local = || {
-            let found = self.local().ok()?.get(key).ok()?;
+        let local_task = self.get_local(key).ok().and_then(|found| {
             (found.id.as_str() == key || container_id(found.id) == key).then(|| found.task())
-        };
+        });
         // Local containers come first, because they are in memory.
-        let task = match local() {
+        let task = match local_task {
             Some(task) => task,
             None => {
                 let records = self.records.clone();
@@ -170,7 +170,7 @@ impl Containers {
         self.open(&found).await
     }
 
-    /// The container that a request selects, even if it has ended.
+    /// The container that a request selects, local or of a task, even if it has ended.
     pub(super) async fn any_container(&self, key: &str) -> Result<NodeContainer, Error> {
         if let Some(found) = self.by_id(key).await {
             return Ok(found);
@@ -180,9 +180,8 @@ impl Containers {
         found.ok_or_else(|| ErrorKind::NotFound.error(format!("No such container: {key}")))
     }
 
-    /// Returns the handle of a container.
     pub(super) async fn open(&self, found: &NodeContainer) -> Result<Container, Error> {
-        let container = self.runtime()?.attach(found.id()).await?;
+        let container = self.runtime()?.attach(found.runtime_id()).await?;
         container.ok_or_else(|| {
             let name = found.docker_name();
             ErrorKind::Conflict.error(format!("container {name} was never started"))
@@ -196,7 +195,7 @@ fn select<'a>(
     containers: &'a [NodeContainer],
     key: &str,
 ) -> Result<Option<(&'a NodeContainer, bool)>, Error> {
-    let failed = |problem: String| ErrorKind::Conflict.error(problem);
+    let ambiguous = |problem: String| ErrorKind::Conflict.error(problem);
     // `docker inspect` shows a slash before the name, so a key may have one too.
     let name = key.strip_prefix('/').unwrap_or(key);
     let is_exact = |container: &&NodeContainer| {
@@ -206,10 +205,11 @@ fn select<'a>(
         return Ok(Some((found, true)));
     }
     let tasks: Vec<&Task> = containers.iter().map(|container| &container.task).collect();
-    let selected = task_key::select(&tasks, key).map_err(|error| failed(error.to_string()))?;
+    let selected = task_key::select(&tasks, key).map_err(|error| ambiguous(error.to_string()))?;
     if let Some(selected) = selected {
         let task = selected.task;
-        if !task.is_local() && !has_container(task) && task.name().eq_ignore_ascii_case(key) {
+        let is_slot_name = !task.is_local() && task.name().eq_ignore_ascii_case(key);
+        if is_slot_name && !has_container(task) {
             // The key is the `service.slot` of a task without a container. Only the managers know
             // whether a later task on another node has taken over the slot.
             return Ok(None);
@@ -219,13 +219,13 @@ fn select<'a>(
     }
     let has_prefix =
         |container: &&NodeContainer| !key.is_empty() && container.docker_id().starts_with(key);
-    let found: Vec<_> = containers.iter().filter(has_prefix).collect();
-    match found[..] {
+    let candidates: Vec<_> = containers.iter().filter(has_prefix).collect();
+    match candidates[..] {
         [] => Ok(None),
-        [found] => Ok(Some((found, false))),
-        [first, second, ..] => Err(failed(format!(
+        [only] => Ok(Some((only, false))),
+        [first, second, ..] => Err(ambiguous(format!(
             "{key:?} matches {} containers: select one of them, such as {} or {}",
-            found.len(),
+            candidates.len(),
             first.docker_name(),
             second.docker_name()
         ))),
@@ -252,7 +252,7 @@ mod tests {
     #[test]
     fn containers_are_found_by_names_and_ids() {
         let mut local = container(3, "percy", 0, TaskState::Complete);
-        // This service ID marks a local container.
+        // This service ID marks a local container, which has a name like "percy" and no slot.
         local.task.service_id = ServiceId::MIN;
         let all = [
             container(1, "web", 1, TaskState::Running),
@@ -263,7 +263,7 @@ mod tests {
         let docker_id = all[1].docker_id();
         // A match is the index in `all`, and whether the key is exact.
         for (key, expected) in [
-            (all[0].id(), Ok(Some((0, true)))),
+            (all[0].runtime_id(), Ok(Some((0, true)))),
             ("web.2", Ok(Some((1, true)))),
             (&all[1].docker_name(), Ok(Some((1, true)))),
             (&docker_id, Ok(Some((1, true)))),
@@ -274,15 +274,15 @@ mod tests {
             ("web.3", Ok(None)),
             // The task has ended, so its slot may now be on another node.
             ("web.4", Ok(None)),
-            (all[3].id(), Ok(Some((3, true)))),
+            (all[3].runtime_id(), Ok(Some((3, true)))),
             (&all[3].docker_name(), Ok(Some((3, true)))),
             ("", Ok(None)),
         ] {
             match (select(&all, key), expected) {
                 (Ok(found), Ok(expected)) => {
-                    let expected =
-                        expected.map(|(index, is_exact): (usize, _)| (all[index].id(), is_exact));
-                    let found = found.map(|(found, is_exact)| (found.id(), is_exact));
+                    let expected = expected
+                        .map(|(index, is_exact): (usize, _)| (all[index].runtime_id(), is_exact));
+                    let found = found.map(|(found, is_exact)| (found.runtime_id(), is_exact));
                     assert_eq!(found, expected, "{key}");
                 }
                 (Err(error), Err(text)) => assert!(error.message.contains(text), "{error}"),

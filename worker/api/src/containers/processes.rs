@@ -1,7 +1,7 @@
 //! `ps` for the processes of a container.
 //!
-//! The list is read from `/proc`: the node may have no `ps`, and the container's `ps` must not be
-//! executed outside of the container.
+//! The list is read from `/proc`: the node may have no `ps`, and the container's `ps` is untrusted,
+//! so it must not be executed outside of the container.
 
 mod columns;
 mod process;
@@ -22,7 +22,7 @@ use process::Process;
 
 /// Number of lists that are read at the same time.
 const READERS_MAX: usize = 4;
-/// Time limit for a list: arguments are read from process memory, which a container can block.
+/// Time limit for a list: reading a command line waits while its process locks its memory map.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of all arguments in a list, in bytes.
 const ARGUMENTS_BYTES_MAX: usize = 2 << 20;
@@ -37,9 +37,9 @@ pub struct ProcessList {
 
 /// Limits the threads that read process lists, because a blocked read outlasts its time limit.
 #[derive(Clone)]
-pub(super) struct ProcessReader(Arc<Semaphore>);
+pub(super) struct ReadPermits(Arc<Semaphore>);
 
-impl Default for ProcessReader {
+impl Default for ReadPermits {
     fn default() -> Self {
         Self(Arc::new(Semaphore::new(READERS_MAX)))
     }
@@ -62,9 +62,9 @@ impl Containers {
         let columns =
             columns::parse(ps_args).map_err(|problem| ErrorKind::Invalid.error(problem))?;
         let container = self.running(key).await?;
-        let permits = Arc::clone(&self.process_reader.0);
-        let read = async {
-            let permit = permits.acquire_owned().await;
+        let permits = Arc::clone(&self.process_read_permits.0);
+        let reading = async {
+            let permit = permits.acquire_owned().await.expect("the semaphore is never closed");
             blocking(move || {
                 let _permit = permit;
                 let pids = container.processes()?;
@@ -74,7 +74,7 @@ impl Containers {
         };
         let timed_out =
             |_| ErrorKind::TimedOut.error("the processes of the container do not respond");
-        timeout(READ_TIMEOUT, read).await.map_err(timed_out)?
+        timeout(READ_TIMEOUT, reading).await.map_err(timed_out)?
     }
 }
 
@@ -96,17 +96,17 @@ fn list(pids: &[i32], columns: &[&Column], machine: &Machine) -> ProcessList {
 
 impl Machine {
     fn read() -> Self {
-        let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
-        let memory = rustix::system::sysinfo();
-        let stat = read("/proc/stat");
+        let read_or_empty = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
+        let system = rustix::system::sysinfo();
+        let stat = read_or_empty("/proc/stat");
         let boot_secs = stat.lines().find_map(|line| line.strip_prefix("btime "));
         Self {
             now: Timestamp::now(),
             booted: Timestamp::from_secs(boot_secs.and_then(|text| text.parse().ok()).unwrap_or(0)),
             ticks_per_sec: rustix::param::clock_ticks_per_second(),
             page_bytes: rustix::param::page_size() as u64,
-            memory_bytes: memory.totalram * u64::from(memory.mem_unit),
-            users: users(&read("/etc/passwd")),
+            memory_bytes: system.totalram * u64::from(system.mem_unit),
+            users: users(&read_or_empty("/etc/passwd")),
         }
     }
 }
@@ -116,7 +116,9 @@ fn users(passwd: &str) -> BTreeMap<u32, String> {
     let user = |line: &str| {
         let mut fields = line.split(':');
         let name = fields.next()?.to_owned();
-        Some((fields.nth(1)?.parse().ok()?, name))
+        let _password = fields.next()?;
+        let uid = fields.next()?.parse().ok()?;
+        Some((uid, name))
     };
     // If a UID has several names, the first one counts: in reverse order, it is inserted last.
     passwd.lines().rev().filter_map(user).collect()

@@ -10,14 +10,14 @@ use crate::Error;
 impl Containers {
     /// Sends a signal to a running container, local or of a task. After SIGKILL, waits for its end.
     #[boxed::future]
-    pub async fn kill_any(&self, key: &str, signal: Signal) -> Result<(), Error> {
-        let found = self.any_container(key).await?;
-        if found.task.is_local() {
-            return self.kill(found.id(), signal).await;
+    pub async fn kill_local_or_task(&self, key: &str, signal: Signal) -> Result<(), Error> {
+        let target = self.any_container(key).await?;
+        if target.task.is_local() {
+            return self.kill(target.runtime_id(), signal).await;
         }
         let executor = self.executor()?;
-        let container = self.running(found.id()).await?;
-        let event = executor.event(&found.task, None, "kill");
+        let container = self.running(target.runtime_id()).await?;
+        let event = executor.event(&target.task, None, "kill");
         executor.report(event.with("signal", signal.number()));
         container.signal(signal.number()).await?;
         if signal == Signal::KILL {
@@ -29,24 +29,25 @@ impl Containers {
 
     /// Stops a container, local or of a task. Returns false if it does not run.
     #[boxed::future]
-    pub async fn stop_any(&self, key: &str, options: StopOptions) -> Result<bool, Error> {
-        let found = self.any_container(key).await?;
-        if found.task.is_local() {
-            return self.stop(found.id(), options).await;
+    pub async fn stop_local_or_task(&self, key: &str, options: StopOptions) -> Result<bool, Error> {
+        let target = self.any_container(key).await?;
+        if target.task.is_local() {
+            return self.stop(target.runtime_id(), options).await;
         }
-        if !found.is_running() {
+        if !target.is_running() {
             return Ok(false);
         }
-        let spec = &found.task.spec.container;
+        let spec = &target.task.spec.container;
+        // Unlike the spec, the description includes the image's stop signal. It is empty if unset.
         let with_size = false;
-        let stop_signal = self.describe(found.id(), with_size).await?.config.stop_signal;
-        let signal = options.signal.or(stop_signal.parse().ok()).unwrap_or(Signal::TERM).number();
+        let stop_signal = self.describe(target.runtime_id(), with_size).await?.config.stop_signal;
+        let signal = options.signal.or(stop_signal.parse().ok()).unwrap_or(Signal::TERM);
         let grace = options.grace.unwrap_or_else(|| spec.stop_grace());
         let executor = self.executor()?;
-        let container = self.open(&found).await?;
-        let event = |action| executor.event(&found.task, None, action);
-        executor.report(event("kill").with("signal", signal));
-        container.stop(signal, grace).await?;
+        let container = self.open(&target).await?;
+        let event = |action| executor.event(&target.task, None, action);
+        executor.report(event("kill").with("signal", signal.number()));
+        container.stop(signal.number(), grace).await?;
         executor.report(event("stop"));
         Ok(true)
     }

@@ -15,12 +15,13 @@ use super::Containers;
 use super::lookup::NodeContainer;
 use crate::{Error, ErrorKind};
 
-/// Minimum time between two measurements of a client.
+/// Minimum time between two measurements for one client.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
+const NANO_CPUS_PER_CPU: u64 = 1_000_000_000;
 
 /// The latest measurement. All clients share it, so that many of them cost no more than one.
 #[derive(Default)]
-pub(super) struct Measurements(Mutex<Option<Measurement>>);
+pub(super) struct LatestMeasurement(Mutex<Option<Measurement>>);
 
 #[derive(Clone)]
 struct Measurement {
@@ -37,7 +38,7 @@ struct Measurement {
 struct RunningContainer {
     /// The container's ID in the runtime.
     id: String,
-    /// ID and name in Docker.
+    /// The ID in Docker's API.
     docker_id: String,
     docker_name: String,
     /// The name of its task, such as `web.1`.
@@ -59,21 +60,20 @@ pub struct StatisticsQuery {
 }
 
 impl StatisticsQuery {
-    /// The time between two measurements that applies: `interval`, but at least 100 ms.
-    pub fn period(&self) -> Duration {
+    /// The time between two measurements that applies: `interval`, raised to a minimum.
+    pub fn effective_interval(&self) -> Duration {
         self.interval.max(INTERVAL_MIN)
     }
 }
 
-/// The counters of a container since its start.
+/// The counters of a container since its start. `id` and `name` are those of Docker's API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Usage {
     pub id: String,
     pub name: String,
-    /// Time of the measurement.
     pub time: Timestamp,
     pub cpu_nanos: u64,
-    /// Number of CPUs that it can use, in billionths.
+    /// The limit for its CPU usage, in billionths of a CPU.
     pub nano_cpus: u64,
     pub memory_bytes: u64,
     pub memory_limit_bytes: u64,
@@ -82,17 +82,17 @@ pub struct Usage {
     pub read_bytes: u64,
     pub written_bytes: u64,
     pub processes: u64,
-    /// The parts of `cpu_nanos` in user mode and in kernel mode.
+    // The parts of `cpu_nanos` in user mode and in kernel mode.
     pub cpu_user_nanos: u64,
     pub cpu_kernel_nanos: u64,
-    /// CPU throttling: the elapsed quota periods, those in which the container used up its quota,
-    /// and the total time for which it was throttled.
+    // CPU throttling: the elapsed quota periods, those in which the container used up its quota,
+    // and the total time for which it was throttled.
     pub periods: u64,
     pub throttled_periods: u64,
     pub throttled_nanos: u64,
     /// Number of CPUs of its machine.
     pub machine_cpus: u64,
-    /// This field and the following ones count packets.
+    // The following fields count packets.
     pub received_packets: u64,
     pub received_errors: u64,
     pub received_dropped: u64,
@@ -101,23 +101,31 @@ pub struct Usage {
     pub sent_dropped: u64,
 }
 
+/// Numbers of the HTTP requests to a service. `errors` are those with a 5xx response.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RequestCounts {
+    pub total: u64,
+    pub errors: u64,
+}
+
 impl Containers {
-    /// For each service, the number of requests through the proxy of this node, and the number of
-    /// 5xx responses. Empty if the query has keys.
+    /// The requests through the proxy of this node. They are counted per service and not per
+    /// container, so the result is empty if the query selects containers.
     pub async fn routed_requests(
         &self,
         query: &StatisticsQuery,
-    ) -> BTreeMap<ServiceId, (u64, u64)> {
-        let mut sums = BTreeMap::<_, (u64, u64)>::new();
+    ) -> BTreeMap<ServiceId, RequestCounts> {
+        let mut sums = BTreeMap::<_, RequestCounts>::new();
         if query.keys.is_empty()
             && let Some(parts) = &self.parts
             && let Some(proxy) = parts.networks.proxy_statistics().await
         {
             for route in proxy.routes {
-                let (total, errors) = sums.entry(route.service).or_default();
-                *total += route.responses.iter().sum::<u64>();
+                let counts = sums.entry(route.service).or_default();
+                counts.total += route.responses.iter().sum::<u64>();
                 // Responses are counted by their class, from 1xx to 5xx.
-                *errors += route.responses[4];
+                let [.., server_errors] = route.responses;
+                counts.errors += server_errors;
             }
         }
         sums
@@ -130,7 +138,8 @@ impl Containers {
         let unmatched_key = |measurement: &Measurement| {
             keys.iter().find(|key| select(&measurement.containers, key).is_empty())
         };
-        let mut first = self.recent_measurement(query.period()).await?.visible(tasks_only);
+        let mut first =
+            self.recent_measurement(query.effective_interval()).await?.visible(tasks_only);
         if unmatched_key(&first).is_some() {
             // The container can have started since the measurement of another client.
             first = self.recent_measurement(Duration::ZERO).await?.visible(tasks_only);
@@ -144,15 +153,14 @@ impl Containers {
 
     /// A further measurement, without the containers that have ended.
     pub async fn measure(&self, query: &StatisticsQuery) -> Result<Vec<Usage>, Error> {
-        let latest = self.recent_measurement(query.period()).await?;
+        let latest = self.recent_measurement(query.effective_interval()).await?;
         Ok(latest.visible(query.tasks_only).selected(&query.keys))
     }
 
-    /// The running containers of this node.
     async fn all_running(&self) -> Vec<RunningContainer> {
         let containers = self.containers().await.into_iter();
         let named = |container: NodeContainer| RunningContainer {
-            id: container.id().to_owned(),
+            id: container.runtime_id().to_owned(),
             docker_id: container.docker_id(),
             docker_name: container.docker_name(),
             task_name: container.task.name(),
@@ -162,11 +170,11 @@ impl Containers {
         containers.filter(NodeContainer::is_running).map(named).collect()
     }
 
-    /// Returns the latest measurement if it is younger than half of the client's `period`, and
+    /// Returns the latest measurement if it is younger than half of the client's `interval`, and
     /// otherwise measures again. A client thus never receives the same measurement twice.
-    async fn recent_measurement(&self, period: Duration) -> Result<Measurement, Error> {
-        let mut latest = self.measurements.0.lock().await;
-        let is_current = |measurement: &&Measurement| measurement.started.elapsed() < period / 2;
+    async fn recent_measurement(&self, interval: Duration) -> Result<Measurement, Error> {
+        let mut latest = self.latest_measurement.0.lock().await;
+        let is_current = |measurement: &&Measurement| measurement.started.elapsed() < interval / 2;
         if let Some(current) = latest.as_ref().filter(is_current) {
             return Ok(current.clone());
         }
@@ -186,8 +194,8 @@ impl Containers {
     }
 }
 
-/// Selects the container with this ID or name, those of this service, or those with this ID prefix.
-/// The first rule that matches any container applies.
+/// Selects the container with this ID or name, that of the task with this name, those of this
+/// service, or those with this ID prefix. The first rule that matches any container applies.
 fn select<'a>(containers: &'a [RunningContainer], key: &str) -> Vec<&'a RunningContainer> {
     let rules: [&dyn Fn(&RunningContainer) -> bool; 4] = [
         &|container| {
@@ -210,7 +218,7 @@ fn machine_limits() -> Limits {
     let memory = rustix::system::sysinfo();
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     Limits {
-        nano_cpus: Some(processors as u64 * 1_000_000_000),
+        nano_cpus: Some(processors as u64 * NANO_CPUS_PER_CPU),
         memory_bytes: Some(memory.totalram * u64::from(memory.mem_unit)),
     }
 }
@@ -242,7 +250,7 @@ impl Measurement {
     /// The statistics of a container, if it still runs.
     fn usage(&self, container: &RunningContainer) -> Option<Usage> {
         let ContainerStatistics { usage, limits, traffic } = self.statistics.get(&container.id)?;
-        let limit = |own: Option<u64>, machine: Option<u64>| {
+        let lower_limit = |own: Option<u64>, machine: Option<u64>| {
             own.into_iter().chain(machine).min().unwrap_or_default()
         };
         let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
@@ -251,9 +259,9 @@ impl Measurement {
             name: container.docker_name.clone(),
             time: self.time,
             cpu_nanos: nanos(usage.cpu),
-            nano_cpus: limit(limits.nano_cpus, self.machine.nano_cpus),
+            nano_cpus: lower_limit(limits.nano_cpus, self.machine.nano_cpus),
             memory_bytes: usage.memory_bytes,
-            memory_limit_bytes: limit(limits.memory_bytes, self.machine.memory_bytes),
+            memory_limit_bytes: lower_limit(limits.memory_bytes, self.machine.memory_bytes),
             received_bytes: traffic.received_bytes,
             sent_bytes: traffic.sent_bytes,
             read_bytes: usage.read_bytes,
@@ -264,7 +272,7 @@ impl Measurement {
             periods: usage.periods,
             throttled_periods: usage.throttled_periods,
             throttled_nanos: nanos(usage.throttled),
-            machine_cpus: self.machine.nano_cpus.unwrap_or_default() / 1_000_000_000,
+            machine_cpus: self.machine.nano_cpus.unwrap_or_default() / NANO_CPUS_PER_CPU,
             received_packets: traffic.received_packets,
             received_errors: traffic.received_errors,
             received_dropped: traffic.received_dropped,
@@ -318,13 +326,13 @@ mod tests {
             (&["db.4"], &[]),
         ] {
             let keys: Vec<String> = keys.iter().map(ToString::to_string).collect();
-            let response = measurement.selected(&keys);
-            let found: Vec<_> = response
+            let usages = measurement.selected(&keys);
+            let found: Vec<_> = usages
                 .iter()
                 .map(|usage| (usage.name.as_str(), usage.memory_limit_bytes))
                 .collect();
             assert_eq!(found, expected, "{keys:?}");
-            assert!(response.iter().all(|usage| usage.nano_cpus == 2));
+            assert!(usages.iter().all(|usage| usage.nano_cpus == 2));
         }
         let tasks_only = true;
         let visible = measurement.visible(tasks_only).selected(&[]);

@@ -1,5 +1,5 @@
-//! Selects and checks the container for `exec`, `attach` and file transfers, by its name, ID or ID
-//! prefix (`key`). The front end (gRPC or Docker's API) then connects its client to the container.
+//! Selects and checks the container for `exec`, `attach`, resizing, file transfers and exports, by
+//! its name, ID or ID prefix (`key`). The front end (gRPC or Docker's API) connects its client.
 
 use containers::ContainerFiles;
 use futures::stream::{self, BoxStream, StreamExt as _};
@@ -14,9 +14,9 @@ use super::lookup::NodeContainer;
 use crate::{Error, ErrorKind};
 
 /// The run of a container to which a client attaches.
-pub enum Attachment {
+pub enum AttachTarget {
     Running(Container),
-    /// The next run of a stopped container. Its program only starts when the receiver drops the
+    /// The next run of a stopped container. Its program only starts when the front end drops the
     /// [`PreparedRun`], so that the client can attach first and misses no output.
     Next(oneshot::Receiver<PreparedRun>),
 }
@@ -25,20 +25,22 @@ impl Containers {
     /// Returns the container for an `exec`. Fails if it does not run or is paused.
     pub async fn for_exec(&self, key: &str) -> Result<Container, Error> {
         let container = self.running(key).await?;
-        match self.local()?.get(container.id()) {
-            Ok(local) if local.state() == State::Paused => {
-                let problem = format!("container {} is paused: unpause it first", local.name);
-                Err(ErrorKind::Conflict.error(problem))
-            }
-            // A container is held (paused) during the export of one of its volumes.
-            _ if container.is_held() => {
-                let name = self.any_container(key).await?.docker_name();
-                Err(ErrorKind::Conflict.error(format!(
-                    "container {name} is paused for the export of a volume: try again when that has ended"
-                )))
-            }
-            _ => Ok(container),
+        // This lookup fails for the container of a task, which users cannot pause.
+        if let Ok(local) = self.get_local(container.id())
+            && local.state() == State::Paused
+        {
+            let problem = format!("container {} is paused: unpause it first", local.name);
+            return Err(ErrorKind::Conflict.error(problem));
         }
+        // A container is held (paused) during the export of one of its volumes.
+        if container.is_held() {
+            let name = self.any_container(key).await?.docker_name();
+            return Err(ErrorKind::Conflict.error(format!(
+                "container {name} is paused for the export of a volume: try again when that has \
+                 ended"
+            )));
+        }
+        Ok(container)
     }
 
     /// Refuses a `USER[:GROUP]` that a running container does not have.
@@ -49,7 +51,7 @@ impl Containers {
         }
         let container = self.running(key).await?;
         let user = user.to_owned();
-        // Only a refusal of the user is an error here. The `exec` itself reports other failures.
+        // The check reads these files. Only an unknown user fails here: `exec` reports the rest.
         let Ok(mut check) = container.transfer_files(&FileRequest::CheckUser { user }) else {
             return Ok(());
         };
@@ -62,21 +64,21 @@ impl Containers {
     }
 
     /// Returns the current run of a container, or the next one of a stopped local container.
-    pub async fn for_attach(&self, key: &str) -> Result<Attachment, Error> {
+    pub async fn for_attach(&self, key: &str) -> Result<AttachTarget, Error> {
         let found = self.any_container(key).await?;
         if found.task.is_local() && !found.is_running() {
-            return Ok(Attachment::Next(self.local()?.next_run(found.id())?));
+            return Ok(AttachTarget::Next(self.local()?.next_run(found.runtime_id())?));
         }
-        self.running(key).await.map(Attachment::Running)
+        self.running(key).await.map(AttachTarget::Running)
     }
 
     /// Changes the size of the terminal of a container to which no client is attached.
     pub async fn resize(&self, key: &str, rows: u32, columns: u32) -> Result<(), Error> {
-        let [rows, columns] = [rows, columns].map(|count| u16::try_from(count).unwrap_or(u16::MAX));
+        let clamp = |count: u32| u16::try_from(count).unwrap_or(u16::MAX);
         let has_input = false;
         let process = self.running(key).await?.attach(has_input).await?;
-        // A container that has just exited has no terminal.
-        drop(process.resize(TerminalSize { rows, columns }));
+        // An error is ignored, because a container that has just exited has no terminal.
+        drop(process.resize(TerminalSize { rows: clamp(rows), columns: clamp(columns) }));
         Ok(())
     }
 
@@ -111,8 +113,8 @@ impl Containers {
     ) -> Result<BoxStream<'static, Result<Vec<u8>, Error>>, Error> {
         let transfer = self.layers(key).await?.transfer_files(&FileRequest::Export)?;
         let chunks = stream::try_unfold(transfer, |mut transfer| async move {
-            let chunk = transfer.next().await?;
-            Ok(chunk.map(|chunk| (chunk, transfer)))
+            let next = transfer.next().await?;
+            Ok(next.map(|chunk| (chunk, transfer)))
         });
         Ok(chunks.boxed())
     }

@@ -9,11 +9,11 @@ use super::Containers;
 use crate::Error;
 
 /// Time between two checks whether a container was removed.
-const REMOVAL_INTERVAL: Duration = Duration::from_millis(100);
+const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum time for which a request waits for a removal that has begun.
-const REMOVAL_MAX: Duration = Duration::from_secs(30);
+const REMOVAL_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// The end of a container.
+/// How a container has exited.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Exit {
     /// Exit code, or 128 + signal number.
@@ -32,12 +32,13 @@ impl Containers {
 
     /// Waits for a removal that has begun, and returns whether the container is gone. During its
     /// removal a container can still be found, but requests fail because its files are missing.
-    pub(super) async fn await_removal(&self, id: TaskId) -> bool {
+    pub(super) async fn wait_if_removing(&self, id: TaskId) -> bool {
         if let Ok(found) = self.get_local(id.as_str())
             && found.state() == State::Removing
         {
             let removed = self.wait_local(id.as_str(), WaitCondition::Removed);
-            drop(tokio::time::timeout(REMOVAL_MAX, removed).await);
+            // A timeout or an error is ignored, because the lookup below decides.
+            drop(tokio::time::timeout(REMOVAL_WAIT_MAX, removed).await);
         }
         self.any_container(id.as_str()).await.is_err()
     }
@@ -47,7 +48,7 @@ impl Containers {
     pub async fn wait(&self, key: &str, condition: WaitCondition) -> Result<Exit, Error> {
         let found = self.any_container(key).await?;
         if found.task.is_local() {
-            return self.wait_local(found.id(), condition).await;
+            return self.wait_local(found.runtime_id(), condition).await;
         }
         let container = self.open(&found).await?;
         let earlier_exit = container.exit_status()?;
@@ -60,8 +61,8 @@ impl Containers {
         };
         let runtime = self.runtime()?;
         // `attach` only opens the container, and returns `None` once it was removed.
-        while is_removal_awaited && runtime.attach(found.id()).await?.is_some() {
-            tokio::time::sleep(REMOVAL_INTERVAL).await;
+        while is_removal_awaited && runtime.attach(found.runtime_id()).await?.is_some() {
+            tokio::time::sleep(REMOVAL_CHECK_INTERVAL).await;
         }
         let error = exit.error.map_or_else(String::new, |fault| fault.to_string());
         Ok(Exit { code: exit.code, error })

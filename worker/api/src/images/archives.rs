@@ -1,4 +1,4 @@
-//! Images in archives. Each transfer gets its own thread, because a slow client can block it.
+//! Images in archives. A slow client can block a transfer, so each one needs its own thread.
 
 use std::io::{Read, Write};
 
@@ -9,7 +9,7 @@ use super::Images;
 use crate::Error;
 
 impl Images {
-    /// Like [`Self::save`], but blocks, and includes all names of an image that is given by ID.
+    /// For builds: blocks, unlike [`Self::save`], and includes all names of an image given by ID.
     pub fn write_archive(&self, keys: &[String], archive: impl Write) -> Result<(), Error> {
         Ok(self.store.save_with_names(keys, archive)?)
     }
@@ -43,8 +43,8 @@ impl Images {
         let store = self.store.clone();
         on_thread(move || {
             let mut skipped = Vec::new();
-            let loaded = store.load(archive, &mut |step| {
-                if let Progress::Skipped { image, reason } = step {
+            let loaded = store.load(archive, &mut |progress| {
+                if let Progress::Skipped { image, reason } = progress {
                     skipped.push(format!("{image}: {reason}"));
                 }
             })?;
@@ -60,6 +60,6 @@ impl Images {
         changes: ImportChanges,
     ) -> impl Future<Output = Result<ImageId, Error>> + use<R> {
         let store = self.store.clone();
-        on_thread(move || Ok(store.import(archive, name, changes, &mut |_| {})?))
+        on_thread(move || Ok(store.import(archive, name, changes, &mut |_progress| {})?))
     }
 }

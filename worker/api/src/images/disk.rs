@@ -8,20 +8,20 @@ use super::Images;
 
 impl Images {
     pub fn layer_sizes(&self) -> LayerSizes {
-        let images = self.store.layer_sizes();
+        let layers_by_image = self.store.layer_sizes();
         let mut layers = BTreeMap::new();
-        for (layer, bytes) in images.values().flatten() {
-            let entry = layers.entry(*layer).or_insert(Layer { bytes: *bytes, image_count: 0 });
+        for (digest, bytes) in layers_by_image.values().flatten() {
+            let entry = layers.entry(*digest).or_insert(Layer { bytes: *bytes, image_count: 0 });
             entry.image_count += 1;
         }
-        LayerSizes { images, layers }
+        LayerSizes { layers_by_image, layers }
     }
 }
 
-/// The sizes of the files of layers.
+/// The unpacked sizes of all layers at one moment, for reports such as `docker system df`.
 pub struct LayerSizes {
     /// For each image, the size in bytes of each of its layers.
-    images: BTreeMap<ImageId, BTreeMap<Digest, u64>>,
+    layers_by_image: BTreeMap<ImageId, BTreeMap<Digest, u64>>,
     layers: BTreeMap<Digest, Layer>,
 }
 
@@ -36,10 +36,10 @@ impl LayerSizes {
         self.layers.values().map(|layer| layer.bytes).sum()
     }
 
-    /// Bytes of an image that other images have too.
+    /// Bytes of an image that other images have too; 0 for an unknown image.
     pub fn shared(&self, image: ImageId) -> u64 {
-        let layers = self.images.get(&image).into_iter().flatten();
-        let shared = layers.filter(|(layer, _)| self.layers[layer].image_count > 1);
+        let own_layers = self.layers_by_image.get(&image).into_iter().flatten();
+        let shared = own_layers.filter(|(digest, _)| self.layers[digest].image_count > 1);
         shared.map(|(_, bytes)| bytes).sum()
     }
 }

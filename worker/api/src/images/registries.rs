@@ -83,12 +83,13 @@ impl Images {
         layers: mpsc::Sender<PushedLayer>,
     ) -> Result<PushedImage, Error> {
         // `ImageStore::upload` only collects the manifest and the files to send.
-        let prepared = self.with_store(move |store| {
+        let preparing = self.with_store(move |store| {
             let id = store.resolve(&key)?;
             Ok((id, store.upload(&id.to_string())?))
         });
-        let (id, upload) = prepared.await?;
-        let pushed = self.upload(name, &upload, credentials, &layers).await;
+        let (id, upload) = preparing.await?;
+        let pushed = self.send_blobs_and_manifest(name, &upload, credentials, &layers).await;
+        // A removal of the image deletes the files that are being sent, which explains an error.
         pushed.map_err(|error| match self.store.resolve(&id.to_string()) {
             Ok(_) => ErrorKind::External.error(chain(&error)),
             Err(_) => {
@@ -97,17 +98,17 @@ impl Images {
         })?;
         let pushed_as = name.clone();
         let digest = Digest::of(&upload.manifest);
-        let recorded = self.with_store(move |store| store.record_push(id, &pushed_as, digest));
-        if let Err(error) = recorded.await {
+        let recording = self.with_store(move |store| store.record_push(id, &pushed_as, digest));
+        if let Err(error) = recording.await {
             // The push has succeeded, so a failure to record it, as on a full disk, is no error.
             tracing::warn!(image = %name, %error, "failed to record the digest of a pushed image");
         }
-        // The event of a push has the name of the image as its object ID too.
+        // As in Docker, the event has the name of the image both as its ID and as its name.
         self.store.report("push", name, name);
         Ok(PushedImage { digest, size_bytes: upload.manifest.len() })
     }
 
-    async fn upload(
+    async fn send_blobs_and_manifest(
         &self,
         name: &Reference,
         upload: &Upload,
@@ -161,7 +162,7 @@ impl Images {
         images: &[ImageId],
         credentials: Option<&Credentials>,
     ) -> Result<Digest, Error> {
-        // Only the image for this platform has a name, so a prune may have removed the others.
+        // A build only names the image for this node's platform, so a prune can remove the others.
         if images.iter().any(|id| self.store.resolve(&id.to_string()).is_err()) {
             return Err(ErrorKind::NotFound.error(format!(
                 "the images of {name} for other platforms were removed: build it again with --push"
@@ -181,15 +182,16 @@ impl Images {
                 .map_err(|error| ErrorKind::Invalid.error(error.to_string()))?;
             let (no_progress, _) = mpsc::channel(1);
             self.push(&pinned, credentials, no_progress).await?;
-            let mut target = json!({"os": platform.os, "architecture": platform.architecture});
+            let mut platform_json =
+                json!({"os": platform.os, "architecture": platform.architecture});
             if !platform.variant.is_empty() {
-                target["variant"] = platform.variant.into();
+                platform_json["variant"] = platform.variant.into();
             }
             manifests.push(json!({
                 "mediaType": upload.media_type,
                 "digest": digest,
                 "size": upload.manifest.len(),
-                "platform": target,
+                "platform": platform_json,
             }));
         }
         let index =

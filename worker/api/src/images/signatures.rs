@@ -4,7 +4,7 @@ use failure::chain;
 use image::{Digest, Reference};
 use image_transfer::RegistrySignatures;
 use registry::Credentials;
-use signature::{PublicKey, Unverified, Verified, verify};
+use signature::{PublicKey, Unverified, Verified};
 use types::trust::Signature;
 
 use super::Images;
@@ -14,7 +14,7 @@ use crate::{Error, ErrorKind};
 pub struct NewSignature {
     /// The image, with its digest.
     pub name: Reference,
-    /// `None` if it is malformed.
+    /// `None` if it is malformed, which causes the same error as an invalid one.
     pub signature: Option<Signature>,
     pub key: PublicKey,
     /// Whether the registry receives it too.
@@ -32,29 +32,30 @@ impl Images {
         let NewSignature { name, signature, key, push } = request;
         let keys = [key];
         let digest = name.digest().and_then(|digest| digest.parse().ok());
-        let verified = verify(digest.as_slice(), signature.as_slice(), &keys).map_err(|_| {
-            ErrorKind::Invalid.error(format!("the signature is not valid for {name}"))
-        })?;
+        let verified =
+            signature::verify(digest.as_slice(), signature.as_slice(), &keys).map_err(|_| {
+                ErrorKind::Invalid.error(format!("the signature is not valid for {name}"))
+            })?;
         if push {
-            let registry = registry_signatures(self, &name, credentials);
+            let registry = self.registry_signatures(&name, credentials);
             registry
                 .add(&verified)
                 .await
                 .map_err(|error| failed("upload the signature", &error))?;
         }
-        let stored = self.with_store(move |store| {
+        self.with_store(move |store| {
             let id = match store.resolve(&name.canonical()) {
                 // A missing local image is fine, because the registry got the signature.
                 Err(image::Error::UnknownImage { .. }) if push => return Ok(()),
                 id => id?,
             };
-            match verify(&[verified.digest], &store.signed(&id).signatures, &keys) {
+            match signature::verify(&[verified.digest], &store.signed(&id).signatures, &keys) {
                 // The image already has a signature by this key.
                 Ok(_) => Ok(()),
                 Err(_) => store.add_signature(&id, verified.signature),
             }
-        });
-        stored.await
+        })
+        .await
     }
 
     /// Finds a signature by one of the keys: first on this machine, then in the registry. With
@@ -68,10 +69,9 @@ impl Images {
         credentials: Option<&Credentials>,
     ) -> Result<Verified, Error> {
         let name = name.with_default_tag();
-        let registry = registry_signatures(self, &name, credentials);
-        let refuse = |reason: Unverified, suffix: String| {
-            ErrorKind::Conflict.error(format!("image {name} {reason}{suffix}"))
-        };
+        let registry = self.registry_signatures(&name, credentials);
+        let refuse =
+            |reason: Unverified| ErrorKind::Conflict.error(format!("image {name} {reason}"));
         let local_image = if is_remote { None } else { self.store.find(&name) };
         let Some(id) = local_image else {
             let image = registry
@@ -80,19 +80,26 @@ impl Images {
                 .await
                 .map_err(|error| ErrorKind::External.error(chain(&error)))?;
             let found = find_in_registry(&registry, &[image.digest], keys).await?;
-            return found.map_err(|reason| refuse(reason, String::new()));
+            return found.map_err(refuse);
         };
         let signed = self.store.signed(&id);
-        match verify(&signed.digests, &signed.signatures, keys) {
-            Ok(verified) => Ok(verified),
-            Err(local_reason) => find_in_registry(&registry, &signed.digests, keys)
-                .await
-                .map_err(|error| refuse(local_reason, format!(" on this node; {error}")))?
-                .map_err(|registry_reason| {
-                    // The greater of two reasons is the more specific one.
-                    refuse(local_reason.max(registry_reason), String::new())
-                }),
-        }
+        let local_reason = match signature::verify(&signed.digests, &signed.signatures, keys) {
+            Ok(verified) => return Ok(verified),
+            Err(reason) => reason,
+        };
+        let found = find_in_registry(&registry, &signed.digests, keys).await.map_err(|error| {
+            ErrorKind::Conflict.error(format!("image {name} {local_reason} on this node; {error}"))
+        })?;
+        // The greater of two reasons is the more specific one.
+        found.map_err(|registry_reason| refuse(local_reason.max(registry_reason)))
+    }
+
+    fn registry_signatures<'a>(
+        &'a self,
+        repository: &'a Reference,
+        credentials: Option<&'a Credentials>,
+    ) -> RegistrySignatures<'a> {
+        RegistrySignatures { client: self.registry(), repository, credentials }
     }
 }
 
@@ -104,14 +111,6 @@ async fn find_in_registry(
 ) -> Result<Result<Verified, Unverified>, Error> {
     let found = Box::pin(registry.find(digests, keys)).await;
     found.map_err(|error| failed("look for signatures in the registry", &error))
-}
-
-fn registry_signatures<'a>(
-    images: &'a Images,
-    repository: &'a Reference,
-    credentials: Option<&'a Credentials>,
-) -> RegistrySignatures<'a> {
-    RegistrySignatures { client: images.registry(), repository, credentials }
 }
 
 fn failed(action: &str, error: &registry::Error) -> Error {

@@ -12,26 +12,26 @@ use crate::Parts;
 
 /// Returns the images in use, each with the names of its containers. It must be called before the
 /// image store is locked, because it resolves names in the store.
-pub(super) type InUse = Arc<dyn Fn() -> BTreeMap<ImageId, Vec<String>> + Send + Sync>;
+pub(super) type FindImagesInUse = Arc<dyn Fn() -> BTreeMap<ImageId, Vec<String>> + Send + Sync>;
 
-/// Creates an [`InUse`] that considers all local containers, and the tasks that have not ended.
-pub(super) fn images_in_use(parts: &Parts) -> InUse {
+/// Considers the tasks that have not ended, and all local containers, which can start again.
+pub(super) fn images_in_use(parts: &Parts) -> FindImagesInUse {
     let records = parts.records.clone();
     let images = parts.images.clone();
-    let containers = parts.containers.clone();
+    let container_parts = parts.containers.clone();
     Arc::new(move || {
         let mut tasks = recorded_tasks(&records);
-        tasks.extend(containers.iter().flat_map(|parts| parts.local.tasks()));
-        let created_with = containers.as_ref().map(|parts| parts.executor.container_images());
+        tasks.extend(container_parts.iter().flat_map(|parts| parts.local.tasks()));
+        let created_with = container_parts.as_ref().map(|parts| parts.executor.container_images());
         let resolve = |name: &str| images.resolve(name).ok();
-        users(&tasks, created_with.unwrap_or_default(), resolve)
+        users_by_image(&tasks, created_with.unwrap_or_default(), resolve)
     })
 }
 
 /// The names of the containers that use each image. `created_with` has the image IDs with which
 /// each container was created. It takes precedence over the names in a spec, which may since have
 /// been removed or moved to other images.
-fn users(
+fn users_by_image(
     tasks: &[Task],
     mut created_with: BTreeMap<TaskId, Vec<ImageId>>,
     resolve: impl Fn(&str) -> Option<ImageId>,
@@ -43,6 +43,7 @@ fn users(
         }
     };
     for task in tasks {
+        // The entry of an ended task is removed too, so that the loop below does not count it.
         let images = created_with.remove(&task.id);
         if task.is_local() || !task.status.state.is_terminal() {
             let from_spec = || image_names(task).filter_map(&resolve).collect();
@@ -59,10 +60,8 @@ fn users(
 /// The image of a task and those that it mounts, as in its spec.
 fn image_names(task: &Task) -> impl Iterator<Item = &str> {
     let container = &task.spec.container;
-    let mounts = container.mounts.iter();
-    let mounted =
-        mounts.filter(|mount| mount.kind == MountKind::Image).map(|mount| mount.source.as_str());
-    mounted.chain([&*container.image])
+    let mounted = container.mounts.iter().filter(|mount| mount.kind == MountKind::Image);
+    mounted.map(|mount| mount.source.as_str()).chain([&*container.image])
 }
 
 #[cfg(test)]
@@ -72,7 +71,7 @@ mod tests {
 
     use super::*;
 
-    fn id(name: &str) -> ImageId {
+    fn image_id(name: &str) -> ImageId {
         ImageId(Digest::of(name.as_bytes()))
     }
 
@@ -94,11 +93,11 @@ mod tests {
                 status: TaskStatus { state, ..TaskStatus::default() },
                 ..types::testing::task(1)
             };
-            let images: Vec<ImageId> = created_with.iter().copied().map(id).collect();
-            let created_with = (!images.is_empty()).then_some((task.id, images));
+            let images: Vec<ImageId> = created_with.iter().copied().map(image_id).collect();
+            let recorded = (!images.is_empty()).then_some((task.id, images)).into_iter().collect();
             let expected: BTreeMap<_, _> =
-                used.iter().map(|name| (id(name), vec![task.name()])).collect();
-            let found = users(&[task], created_with.into_iter().collect(), |name| Some(id(name)));
+                used.iter().map(|name| (image_id(name), vec![task.name()])).collect();
+            let found = users_by_image(&[task], recorded, |name| Some(image_id(name)));
             assert_eq!(found, expected, "{state:?}");
         }
     }

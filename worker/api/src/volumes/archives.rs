@@ -9,20 +9,20 @@ use super::{Volumes, pause};
 use crate::{Error, ErrorKind};
 
 impl Volumes {
-    /// Writes the archive of a volume. With `pause`, its containers are paused for a moment, so
+    /// Writes the archive of a volume. With `should_pause`, its containers are paused briefly, so
     /// that the archive is crash-consistent.
     pub async fn export<W: Write + Send + 'static>(
         &self,
         name: &str,
-        pause: bool,
+        should_pause: bool,
         archive: W,
     ) -> Result<(), Error> {
-        self.note_idle_users().await?;
+        self.note_stopped_containers().await?;
         let export = self.store.begin_export(name)?;
-        let parts_to_pause = if pause { self.parts.clone() } else { None };
-        // A client that disconnects must not leave the containers paused.
+        let pausing_parts = if should_pause { self.parts.clone() } else { None };
+        // The work is spawned, so that a client that disconnects cannot leave containers paused.
         let exported = self.exports.spawn(async move {
-            match parts_to_pause {
+            match pausing_parts {
                 Some(parts) => pause::export(export, &parts, archive).await,
                 None => Ok(on_thread(move || export.write(None, archive)).await?),
             }
@@ -38,7 +38,7 @@ impl Volumes {
         replace: bool,
         archive: R,
     ) -> Result<(), Error> {
-        self.note_idle_users().await?;
+        self.note_stopped_containers().await?;
         let store = self.store.clone();
         let if_not_empty = if replace { IfNotEmpty::Replace } else { IfNotEmpty::Fail };
         let import = blocking(move || store.begin_import(&name, if_not_empty)).await?;
@@ -52,9 +52,9 @@ impl Volumes {
         .await
     }
 
-    /// Records in the volume store which containers from before this daemon's start do not run, so
-    /// that it knows which users of a volume can still write to it.
-    async fn note_idle_users(&self) -> Result<(), Error> {
+    /// After a restart of the daemon, the volume store knows which containers have a volume, but
+    /// not whether they still run and can write to it. This reports those that do not run.
+    async fn note_stopped_containers(&self) -> Result<(), Error> {
         match &self.parts {
             Some(parts) => parts.executor.note_idle_volume_users().await.map_err(conflict),
             None => Ok(()),
@@ -62,6 +62,7 @@ impl Volumes {
     }
 }
 
+/// For errors of checking or pausing containers, which are temporary: the user can try again.
 pub(super) fn conflict(error: executor::Error) -> Error {
     ErrorKind::Conflict.error(error.to_string())
 }

@@ -3,7 +3,8 @@
 //! The volume is first copied to a [`Shadow`] while its containers run. They are only paused for a
 //! last pass that copies the latest changes, and the client then reads the copy. If the disk has no
 //! room for a copy, they stay paused while the client reads the volume, unless the client stalls.
-//! Such a pause is a *hold*: the shim, the parent process of a container, ends it unless renewed.
+//! Both pauses are *holds*: the shim, the parent process of a container, ends a hold unless it is
+//! renewed, so that a daemon that dies leaves no container paused.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -20,17 +21,11 @@ use super::archives::conflict;
 use crate::{ContainerParts, Error, ErrorKind};
 
 /// Longest pause for the last pass of a copy.
-const PASS_MAX: Duration = Duration::from_secs(60);
+const LAST_PASS_TIMEOUT: Duration = Duration::from_secs(60);
 /// Longest time for which the client may read nothing while the containers are paused.
-const STALL_MAX: Duration = Duration::from_secs(20);
+const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Interval for renewing the holds.
-const EXTEND_INTERVAL: Duration = Duration::from_secs(1);
-
-/// A writer that sets `has_advanced` with each write.
-struct Watched<W> {
-    archive: W,
-    has_advanced: Arc<AtomicBool>,
-}
+const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn export<W: Write + Send + 'static>(
     export: Export,
@@ -45,11 +40,11 @@ pub(super) async fn export<W: Write + Send + 'static>(
     let last_pass = move || shadow.finish().map(|()| shadow);
     // The last pass reports no progress, so its time limit is never extended.
     let has_advanced = || false;
-    let finished = while_paused(&export, parts, PASS_MAX, has_advanced, last_pass).await?;
-    let shadow = finished.ok_or_else(|| {
+    let copy = while_paused(&export, parts, LAST_PASS_TIMEOUT, has_advanced, last_pass).await?;
+    let shadow = copy.ok_or_else(|| {
         inconsistent(&format!(
             "the files that changed could not be copied within a pause of {} s",
-            PASS_MAX.as_secs()
+            LAST_PASS_TIMEOUT.as_secs()
         ))
     })?;
     let write = move || {
@@ -82,23 +77,24 @@ async fn export_without_copy<W: Write + Send + 'static>(
     archive: W,
 ) -> Result<(), Error> {
     let has_advanced = Arc::new(AtomicBool::new(false));
-    let archive = Watched { archive, has_advanced: Arc::clone(&has_advanced) };
+    let archive = ProgressWriter { archive, has_advanced: Arc::clone(&has_advanced) };
     let thread_export = Arc::clone(&export);
     let write = move || thread_export.write(None, archive);
     let written =
-        while_paused(&export, parts, STALL_MAX, || has_advanced.swap(false, Relaxed), write)
+        while_paused(&export, parts, STALL_TIMEOUT, || has_advanced.swap(false, Relaxed), write)
             .await?;
     written.ok_or_else(|| {
         inconsistent(&format!(
             "the client read nothing for {} s, and there was no copy of the volume",
-            STALL_MAX.as_secs()
+            STALL_TIMEOUT.as_secs()
         ))
     })
 }
 
 fn inconsistent(reason: &str) -> Error {
     ErrorKind::Conflict.error(format!(
-        "the archive is not consistent, because its containers had to continue: {reason}; try again, stop them, or add --pause=false"
+        "the archive is not consistent, because its containers had to continue: {reason}; try \
+         again, stop them, or add --pause=false"
     ))
 }
 
@@ -113,13 +109,14 @@ async fn while_paused<T: Send + 'static>(
 ) -> Result<Option<T>, Error> {
     let mut held = vec![];
     if let Err(error) = hold(parts, export, &mut held).await {
+        // The containers that are already held must continue. An error of that takes precedence.
         return release(export, &held).await.and(Err(error));
     }
     let renew_holds = || held.iter().all(Container::extend_hold);
     let expiry = async {
         let mut since = Instant::now();
         while since.elapsed() < limit && renew_holds() {
-            sleep(EXTEND_INTERVAL).await;
+            sleep(RENEW_INTERVAL).await;
             if has_advanced() {
                 since = Instant::now();
             }
@@ -151,8 +148,9 @@ async fn hold(
 ) -> Result<(), Error> {
     for task in export.begin_pause() {
         // A container that a user has paused stays paused.
-        let found = parts.local.get(task.as_str());
-        if !found.is_ok_and(|found| found.state() == State::Paused) {
+        let is_paused_by_user =
+            parts.local.get(task.as_str()).is_ok_and(|local| local.state() == State::Paused);
+        if !is_paused_by_user {
             held.extend(parts.executor.hold(task).await.map_err(conflict)?);
         }
     }
@@ -168,7 +166,13 @@ async fn release(export: &Export, held: &[Container]) -> Result<(), Error> {
     released
 }
 
-impl<W: Write> Write for Watched<W> {
+/// A writer that sets `has_advanced` with each write.
+struct ProgressWriter<W> {
+    archive: W,
+    has_advanced: Arc<AtomicBool>,
+}
+
+impl<W: Write> Write for ProgressWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.archive.write(bytes)?;
         self.has_advanced.store(true, Relaxed);

@@ -1,4 +1,4 @@
-//! The environment variables that describe a linked container, as in Docker.
+//! The variables that describe the target of a `--link`, as in Docker, such as `DB_PORT`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,7 +10,7 @@ use types::network::Protocol;
 /// Maximum number of described ports. The kernel limits the size of an environment.
 const PORTS_MAX: usize = 1024;
 
-/// A link to a running container.
+/// A link to a running container, which has this `alias` and `address`.
 pub(super) struct Link<'a> {
     /// Name of the container that has the link.
     pub(super) owner: &'a str,
@@ -19,7 +19,7 @@ pub(super) struct Link<'a> {
 }
 
 impl Link<'_> {
-    /// Describes the ports and the environment of the linked container.
+    /// Describes the ports and environment of the linked container, as `ALIAS_NAME=value` texts.
     pub(super) fn variables(&self, linked: &LocalSpec, image_env: &[String]) -> Vec<String> {
         let mut variables = self.port_variables(&ports(linked));
         variables.push(format!("NAME=/{}/{}", self.owner, self.alias));
@@ -37,7 +37,7 @@ impl Link<'_> {
     fn port_variables(&self, ports: &[(Protocol, u16)]) -> Vec<String> {
         let address = self.address;
         let url = |(protocol, number): (Protocol, u16)| format!("{protocol}://{address}:{number}");
-        let name = |(protocol, number): (Protocol, u16)| {
+        let prefix_of = |(protocol, number): (Protocol, u16)| {
             format!("PORT_{number}_{}", protocol.to_string().to_uppercase())
         };
         let first_port = ports.first().map(|port| format!("PORT={}", url(*port)));
@@ -47,23 +47,24 @@ impl Link<'_> {
         });
         for range in ranges {
             for &port in range {
-                let key = name(port);
+                let prefix = prefix_of(port);
                 let (protocol, number) = port;
                 variables.extend([
-                    format!("{key}={}", url(port)),
-                    format!("{key}_ADDR={address}"),
-                    format!("{key}_PORT={number}"),
-                    format!("{key}_PROTO={protocol}"),
+                    format!("{prefix}={}", url(port)),
+                    format!("{prefix}_ADDR={address}"),
+                    format!("{prefix}_PORT={number}"),
+                    format!("{prefix}_PROTO={protocol}"),
                 ]);
             }
             if let &[start, .., end] = range {
-                let key = name(start);
-                let [start_number, end_number] = [start, end].map(|(_, number)| number);
+                let prefix = prefix_of(start);
+                let (_, start_number) = start;
+                let (_, end_number) = end;
                 variables.extend([
-                    format!("{key}_START={}", url(start)),
-                    format!("{key}_PORT_START={start_number}"),
-                    format!("{key}_END={}", url(end)),
-                    format!("{key}_PORT_END={end_number}"),
+                    format!("{prefix}_START={}", url(start)),
+                    format!("{prefix}_PORT_START={start_number}"),
+                    format!("{prefix}_END={}", url(end)),
+                    format!("{prefix}_PORT_END={end_number}"),
                 ]);
             }
         }
@@ -71,15 +72,17 @@ impl Link<'_> {
     }
 }
 
-/// The exposed and published ports of a container, those of TCP first.
+/// The valid exposed and published ports, sorted: TCP first, as the first one becomes `PORT`.
 fn ports(spec: &LocalSpec) -> Vec<(Protocol, u16)> {
     let exposed = spec
         .exposed_ports
         .iter()
         .filter_map(|text| exposed_ports(text).ok())
         .flat_map(|(protocol, numbers)| numbers.map(move |number| (protocol, number)));
-    let ranges = spec.port_ranges.iter().map(|range| &range.port);
-    let published = spec.ports.iter().chain(ranges).map(|port| (port.protocol, port.target_port));
+    // Such a range is a choice of host ports for a single port of the container.
+    let range_ports = spec.port_ranges.iter().map(|range| &range.port);
+    let published =
+        spec.ports.iter().chain(range_ports).map(|port| (port.protocol, port.target_port));
     let ports: BTreeSet<(Protocol, u16)> = published.chain(exposed).take(PORTS_MAX).collect();
     ports.into_iter().collect()
 }

@@ -1,4 +1,4 @@
-//! Requests to containers that end, restart, or lose a process.
+//! Requests to containers that end, restart or lose a process, and some special settings.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use types::local::{LocalSpec, RestartCondition, RestartPolicy};
 use super::{FORCE_WITH_VOLUMES, Node, spec, with_task};
 use crate::{Error, State, StopOptions};
 
-/// A container that fails and restarts forever.
+/// A container that fails and restarts forever: zero retries mean no limit.
 fn crashing() -> LocalSpec {
     let restart = RestartPolicy { condition: RestartCondition::Always, max_retries: 0 };
     LocalSpec { restart, ..spec("exit 1") }
@@ -22,6 +22,7 @@ async fn ending_container_can_be_renamed() {
     let local = node.local();
     let id = local.create("", spec("true")).await.unwrap().id;
     local.start(&id).await.unwrap();
+    // One of these renames coincides with the exit, when the networks disappear. None may fail.
     let mut number = 0;
     while local.get(&id).unwrap().state() != State::Exited {
         number += 1;
@@ -37,9 +38,10 @@ async fn start_leaves_a_restarting_container_alone() {
     local.create("job", crashing()).await.unwrap();
     local.start("job").await.unwrap();
     let status = || local.get("job").unwrap().status.clone();
-    until("a longer pause", async || status().restart_delay >= Duration::from_millis(400)).await;
-    // The delay has doubled twice from 100 ms. A start does nothing, and keeps the restart count.
-    assert!(!local.start("job").await.unwrap());
+    // Wait until the delay has doubled twice from 100 ms.
+    until("a long delay", async || status().restart_delay >= Duration::from_millis(400)).await;
+    let has_started = local.start("job").await.unwrap();
+    assert!(!has_started);
     assert!(status().restart_count >= 2);
     node.remove_all().await;
 }
@@ -52,13 +54,14 @@ async fn restart_does_not_undo_a_stop_that_waits_for_the_disk() {
     local.start("job").await.unwrap();
     let entry = local.entry("job").unwrap();
     with_timeout(entry.until(|job| job.state() == State::Restarting)).await;
-    // Polled only once, the stop stays in the middle of its write while the restart begins.
+    // Polled once, the stop stays in its write while the restart begins, unless it is already done.
     let mut stop = pin!(local.stop_entry(&entry, StopOptions::default()));
     if futures::poll!(&mut stop).is_pending() {
         let is_locked = || entry.operation_lock.try_lock().is_err();
         let has_begun = async || is_locked() || entry.get().state() == State::Exited;
         until("the restart", has_begun).await;
-        assert!(with_timeout(stop).await.unwrap());
+        let has_stopped = with_timeout(stop).await.unwrap();
+        assert!(has_stopped);
     }
     // The lock is free once the restart has given up.
     drop(with_timeout(entry.operation_lock.lock()).await);
@@ -75,9 +78,9 @@ async fn kill_ends_a_crashing_container_in_each_phase() {
     // Kill after 0 to 5 state changes, which span the first run to the end of the second one.
     for changes in 0..6 {
         local.start("job").await.unwrap();
-        let mut state = entry.watch();
+        let mut updates = entry.watch();
         for _ in 0..changes {
-            with_timeout(state.changed()).await.unwrap();
+            with_timeout(updates.changed()).await.unwrap();
         }
         local.kill("job", Signal::KILL).await.unwrap();
         assert_eq!(entry.get().state(), State::Exited, "{changes}");
@@ -88,7 +91,7 @@ async fn kill_ends_a_crashing_container_in_each_phase() {
 }
 
 #[tokio::test]
-async fn second_removal_has_the_text_of_docker() {
+async fn concurrent_removal_fails_with_the_message_of_docker() {
     let Some(node) = Node::new() else { return };
     let local = node.local();
     local.create("job", spec("exec sleep 1000")).await.unwrap();
@@ -111,7 +114,7 @@ async fn missing_container_is_an_invalid_setting() {
 }
 
 #[tokio::test]
-async fn killed_child_is_noticed_while_the_container_runs() {
+async fn oom_kill_of_a_child_is_noticed_while_the_container_runs() {
     let Some(node) = Node::new() else { return };
     // The subshell doubles a string until the OOM killer ends it, and its parent continues.
     let script = "(a=x; while :; do a=$a$a; done); exec sleep 1000";
@@ -132,18 +135,18 @@ async fn privileged_container_has_all_capabilities() {
     let Some(node) = Node::new() else { return };
     let mut capability_sets = vec![];
     for (name, dropped) in [("all", vec![]), ("dropping", vec!["NET_RAW".into()])] {
-        let script = spec("grep CapEff /proc/self/status");
+        let probe = spec("grep CapEff /proc/self/status");
         let privileged = LocalSpec {
             privileged: true,
-            ..with_task(script, |task| {
+            ..with_task(probe, |task| {
                 task.container.capability_drop = dropped.into_iter().collect()
             })
         };
         node.local().create(name, privileged).await.unwrap();
         capability_sets.push(node.output(name).await);
     }
+    assert_eq!(capability_sets[0].len(), 1, "one line of output");
     // Dropping a capability has no effect on a privileged container.
-    assert_eq!(capability_sets[0].len(), 1);
     assert_eq!(capability_sets[0], capability_sets[1]);
     node.remove_all().await;
 }

@@ -1,4 +1,4 @@
-//! Volumes and bind mounts of containers that do not run.
+//! Copies of files to containers that do not run, and the filling of their volumes.
 
 use std::io::Write as _;
 use std::os::unix::fs::MetadataExt as _;
@@ -30,9 +30,9 @@ impl Node {
         self.machine.volumes().get(name).unwrap().mountpoint.unwrap()
     }
 
-    /// Copies the file `copy`, which contains the name of its directory, to a container.
-    async fn copy(&self, name: &str, dir: &str) -> Result<(), runtime::Error> {
-        let files = self.local().files(self.handle(name).await).await.unwrap();
+    /// Copies a file named "copy", which contains the name of its directory, to a container.
+    async fn copy_into(&self, container: &str, dir: &str) -> Result<(), runtime::Error> {
+        let files = self.local().files(self.handle(container).await).await.unwrap();
         // Like real clients, stat the target first.
         files.container().describe_file(dir.to_owned()).await?;
         let mut archive = tar::Builder::new(Vec::new());
@@ -50,7 +50,7 @@ impl Node {
             owner: String::new(),
         })?;
         let archive = archive.into_inner().unwrap();
-        // If the helper process refuses the request, this write fails, and `finish` has the reason.
+        // If the process that unpacks refuses the request, this fails, and `finish` has the reason.
         drop(transfer.take_input().unwrap().write_all(&archive));
         transfer.finish().await
     }
@@ -65,10 +65,11 @@ async fn copies_reach_the_mounts_of_new_containers() {
             node.machine.remap_users();
             node.open();
         }
-        let [bound, remote] = ["bound", "remote"].map(|name| node.machine.dir.path().join(name));
-        std::fs::create_dir(&remote).unwrap();
-        let requests = node.machine.start_plugin("nas", &remote);
-        let mut bind = volume(bound.to_str().unwrap(), "/bind");
+        let [bind_dir, plugin_dir] =
+            ["bound", "remote"].map(|name| node.machine.dir.path().join(name));
+        std::fs::create_dir(&plugin_dir).unwrap();
+        let requests = node.machine.start_plugin("nas", &plugin_dir);
+        let mut bind = volume(bind_dir.to_str().unwrap(), "/bind");
         bind.kind = MountKind::Bind;
         bind.bind.create_mountpoint = true;
         let mut plugin_volume = volume("remote", "/remote");
@@ -86,17 +87,18 @@ async fn copies_reach_the_mounts_of_new_containers() {
         node.local().create("job", spec).await.unwrap();
         let dirs = ["/new/data", "/bind", "/remote", "/work"];
         for dir in dirs {
-            node.copy("job", dir).await.unwrap();
+            node.copy_into("job", dir).await.unwrap();
         }
-        for dir in [node.volume_dir("data"), bound, remote.clone()] {
+        for dir in [node.volume_dir("data"), bind_dir, plugin_dir.clone()] {
             assert!(dir.join("copy").exists(), "{}", dir.display());
         }
+        // With `auto_remove`, a run would remove the container before its output is read.
         if !has_user_namespaces {
             assert_eq!(node.output("job").await, dirs);
             // A copy also reaches the plugin's volume after the container has ended.
-            std::fs::remove_file(remote.join("copy")).unwrap();
-            node.copy("job", "/remote").await.unwrap();
-            assert!(remote.join("copy").exists());
+            std::fs::remove_file(plugin_dir.join("copy")).unwrap();
+            node.copy_into("job", "/remote").await.unwrap();
+            assert!(plugin_dir.join("copy").exists());
         }
         let count = |method: &str| {
             let requests = requests.lock();
@@ -117,9 +119,9 @@ async fn read_only_container_accepts_copies_only_in_volumes() {
         task.container.read_only = true;
     });
     node.local().create("job", spec).await.unwrap();
-    let refused = failure::chain(&node.copy("job", "/etc").await.unwrap_err());
+    let refused = failure::chain(&node.copy_into("job", "/etc").await.unwrap_err());
     assert!(refused.contains("rootfs is marked read-only"), "{refused}");
-    node.copy("job", "/data").await.unwrap();
+    node.copy_into("job", "/data").await.unwrap();
     assert_eq!(node.output("job").await, ["/data/copy"]);
     node.remove_all().await;
     node.check_clean("removed");
@@ -139,7 +141,7 @@ async fn empty_volumes_receive_the_files_of_their_own_image() {
     // This run writes `/data/db`.
     node.output("first").await;
 
-    // A container that inherits the volumes sees their files, and does not populate them again.
+    // An heir sees the files. It does not populate the volumes again, which would change the mode.
     let mode = || node.volume_dir("empty").metadata().unwrap().mode();
     let before = mode();
     let heir = LocalSpec {
@@ -155,16 +157,15 @@ async fn empty_volumes_receive_the_files_of_their_own_image() {
     // The image lacks `/absent`, so the volume keeps its owner instead of taking that of the mount
     // point.
     std::os::unix::fs::chown(node.volume_dir("empty"), Some(1000), None).unwrap();
-    let owner = mounting("stat -c %u /absent", &[volume("empty", "/absent")]);
-    local.create("owner", owner).await.unwrap();
+    let owner_probe = mounting("stat -c %u /absent", &[volume("empty", "/absent")]);
+    local.create("owner", owner_probe).await.unwrap();
     assert_eq!(node.output("owner").await, ["1000"]);
 
     // An empty subpath of a volume is populated too.
     std::fs::create_dir(node.volume_dir("empty").join("conf")).unwrap();
     let mut with_subpath = volume("empty", "/etc");
     with_subpath.volume.subpath = "conf".to_owned();
-    let with_subpath = mounting("ls /etc/passwd", &[with_subpath]);
-    local.create("part", with_subpath).await.unwrap();
+    local.create("part", mounting("ls /etc/passwd", &[with_subpath])).await.unwrap();
     assert_eq!(node.output("part").await, ["/etc/passwd"]);
     node.remove_all().await;
 }

@@ -1,4 +1,4 @@
-//! Limits and restrictions are applied or refused.
+//! Limits are applied or refused, and so are the settings for IPC namespaces and cgroups.
 
 use std::time::Duration;
 
@@ -7,12 +7,12 @@ use types::resources::{BlockIoKind, BlockIoLimit, ResourceRequirements};
 
 use super::{Node, spec, with_task};
 
-type Change = fn(&mut ResourceRequirements);
+type ResourceChange = fn(&mut ResourceRequirements);
 
 /// An update with a valid PID limit and an invalid I/O limit, of which neither may take effect.
-fn throttle_dev_null(new: &mut ResourceRequirements, _cpu_period_us: &mut Option<u64>) {
-    new.limits.pids = 30;
-    new.block_io.limits = vec![BlockIoLimit {
+fn throttle_dev_null(resources: &mut ResourceRequirements, _cpu_period_us: &mut Option<u64>) {
+    resources.limits.pids = 30;
+    resources.block_io.limits = vec![BlockIoLimit {
         path: "/dev/null".to_owned(),
         kind: BlockIoKind::ReadBytes,
         rate: 1 << 20,
@@ -32,42 +32,46 @@ async fn limits_are_applied_or_refused() {
     // Depending on the host, the I/O weight and the reservation are discarded, each with a warning.
     let kept = local.get("db").unwrap().spec.task.resources.clone();
     let is_reserved = kept.reservations.memory_bytes > 0;
-    let discarded = usize::from(kept.block_io.weight == 0) + usize::from(!is_reserved);
-    assert_eq!(warnings.len(), discarded, "{warnings:?}");
+    let discarded_count = usize::from(kept.block_io.weight == 0) + usize::from(!is_reserved);
+    assert_eq!(warnings.len(), discarded_count, "{warnings:?}");
     local.start("db").await.unwrap();
     let running = node.handle("db").await;
     // Prints the PID limit and then the memory reservation, with cgroup v1 or v2.
     let script = "cd /sys/fs/cgroup; \
                   cat pids/pids.max memory/memory.soft_limit_in_bytes pids.max memory.low 2> /dev/null";
-    let read = ["sh", "-c", script].map(str::to_owned);
-    let limits = async || running.exec(&read, Duration::from_mins(1)).await.unwrap().output;
-    let initial_limits = limits().await;
+    let read_command = ["sh", "-c", script].map(str::to_owned);
+    let read_limits =
+        async || running.exec(&read_command, Duration::from_mins(1)).await.unwrap().output;
+    let initial_limits = read_limits().await;
     assert!(initial_limits.starts_with("20\n"), "{initial_limits}");
     assert_eq!(initial_limits.ends_with("\n20971520\n"), is_reserved, "{initial_limits}");
 
     // Creations and updates refuse these alike. The `None` in an update keeps the restart policy.
-    let refusals: [(Change, &str); 2] = [
-        (|new| new.cpu.cpuset_cpus = "9999".to_owned(), "is not available"),
+    let refusals: [(ResourceChange, &str); 2] = [
+        (|resources| resources.cpu.cpuset_cpus = "9999".to_owned(), "is not available"),
         (
-            |new| (new.limits.memory_bytes, new.reservations.memory_bytes) = (8 << 20, 9 << 20),
+            |resources| {
+                resources.limits.memory_bytes = 8 << 20;
+                resources.reservations.memory_bytes = 9 << 20;
+            },
             "less than memory reservation",
         ),
     ];
     for (change, expected_text) in refusals {
-        let new = with_task(spec("true"), |task| change(&mut task.resources));
-        let created = local.create("new", new).await.unwrap_err();
-        let updated = local.update("db", None, move |new, _| change(new)).await.unwrap_err();
-        for refused in [created, updated] {
+        let invalid = with_task(spec("true"), |task| change(&mut task.resources));
+        let create_error = local.create("new", invalid).await.unwrap_err();
+        let update = local.update("db", None, move |resources, _| change(resources));
+        for refused in [create_error, update.await.unwrap_err()] {
             assert!(refused.to_string().contains(expected_text), "{refused}");
         }
     }
     let refused = local.update("db", None, throttle_dev_null).await.unwrap_err();
     assert!(refused.to_string().contains("not a block device"), "{refused}");
-    assert_eq!(limits().await, initial_limits);
+    assert_eq!(read_limits().await, initial_limits);
 
     // Zero lifts the PID limit, and the reservation stays.
-    local.update("db", None, |new, _| new.limits.pids = 0).await.unwrap();
-    let updated_limits = limits().await;
+    local.update("db", None, |resources, _| resources.limits.pids = 0).await.unwrap();
+    let updated_limits = read_limits().await;
     assert!(!updated_limits.starts_with("20\n"), "{updated_limits}");
     assert_eq!(updated_limits.lines().last(), initial_limits.lines().last());
     node.remove_all().await;
@@ -99,8 +103,8 @@ async fn cgroup_namespace_can_be_that_of_the_node() {
             ..spec("readlink /proc/self/ns/cgroup")
         };
         node.local().create(name, probe).await.unwrap();
-        let seen = node.output(name).await;
-        assert_eq!(seen[0] == own.to_str().unwrap(), is_shared, "{seen:?}");
+        let lines = node.output(name).await;
+        assert_eq!(lines[0] == own.to_str().unwrap(), is_shared, "{lines:?}");
     }
     node.remove_all().await;
 }
@@ -108,14 +112,14 @@ async fn cgroup_namespace_can_be_that_of_the_node() {
 #[tokio::test]
 async fn cgroups_are_writable_on_request() {
     let Some(node) = Node::new() else { return };
-    for (name, expected) in [("default", "ro"), ("writable", "rw")] {
-        let script = spec("grep '^[^ ]* [^ ]* cgroup' /proc/mounts | head -n 1");
-        let probe = with_task(script, |task| {
-            task.container.privileges.writable_cgroups = expected == "rw";
+    for (name, is_writable, expected) in [("default", false, "ro"), ("writable", true, "rw")] {
+        let script = "grep '^[^ ]* [^ ]* cgroup' /proc/mounts | head -n 1";
+        let probe = with_task(spec(script), |task| {
+            task.container.privileges.writable_cgroups = is_writable;
         });
         node.local().create(name, probe).await.unwrap();
-        let seen = node.output(name).await;
-        assert!(seen[0].contains(&format!(" {expected},")), "{seen:?}");
+        let lines = node.output(name).await;
+        assert!(lines[0].contains(&format!(" {expected},")), "{lines:?}");
     }
     node.remove_all().await;
 }

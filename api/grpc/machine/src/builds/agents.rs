@@ -12,30 +12,30 @@ use tokio::sync::mpsc;
 
 /// Maximum number of agent answers that wait for a program. A program normally reads each answer
 /// before its next request.
-const UNREAD_MAX: usize = 32;
+const UNREAD_ANSWERS_MAX: usize = 32;
 const READ_BYTES: usize = 32 << 10;
 
 /// The open connections of a build.
 #[derive(Default)]
-pub(super) struct Agents {
+pub(super) struct SshAgents {
     next_connection: AtomicU32,
     /// The channel to the program of each connection, by the number of the connection.
     open: Mutex<BTreeMap<u32, mpsc::Sender<Vec<u8>>>>,
 }
 
-impl Agents {
+impl SshAgents {
     /// Passes an answer of the client's agent to the program. An empty message or a full channel
     /// ends the connection.
     pub(super) fn receive(&self, message: AgentData) {
         let mut open = self.open.lock();
-        let Some(program) = open.get(&message.connection) else { return };
-        if message.data.is_empty() || program.try_send(message.data).is_err() {
+        let Some(to_program) = open.get(&message.connection) else { return };
+        if message.data.is_empty() || to_program.try_send(message.data).is_err() {
             open.remove(&message.connection);
         }
     }
 
-    /// Relays between a program of the build and the agent `id` until either side closes. The first
-    /// message names the agent, and an empty message ends the connection.
+    /// Relays between a program of the build and the agent `id` until either side closes. `send`
+    /// sends to the client: the first message names the agent, and an empty one is the last.
     pub(super) async fn forward<F: Future>(
         &self,
         id: &str,
@@ -43,11 +43,12 @@ impl Agents {
         send: impl Fn(AgentData) -> F,
     ) {
         let connection = self.next_connection.fetch_add(1, Ordering::Relaxed);
-        let (sender, mut answers) = mpsc::channel(UNREAD_MAX);
+        let (sender, mut answers) = mpsc::channel(UNREAD_ANSWERS_MAX);
         // Forgets the connections whose relay has ended.
-        self.open.lock().retain(|_, program| !program.is_closed());
+        self.open.lock().retain(|_, to_program| !to_program.is_closed());
         self.open.lock().insert(connection, sender);
-        let message =
+        let close_message = AgentData { connection, ..AgentData::default() };
+        let data_message =
             |data: &[u8]| AgentData { connection, opens: String::new(), data: data.to_vec() };
         send(AgentData { connection, opens: id.to_owned(), data: Vec::new() }).await;
         let mut buffer = vec![0; READ_BYTES];
@@ -55,7 +56,7 @@ impl Agents {
             tokio::select! {
                 read = program.read(&mut buffer) => {
                     let Ok(count @ 1..) = read else { break };
-                    send(message(&buffer[..count])).await;
+                    send(data_message(&buffer[..count])).await;
                 }
                 answer = answers.recv() => {
                     let Some(answer) = answer else { break };
@@ -65,6 +66,6 @@ impl Agents {
                 }
             }
         }
-        send(message(&[])).await;
+        send(close_message).await;
     }
 }

@@ -16,7 +16,7 @@ use worker_api::builds::{Client, Event, FILES_MAX, FileChunk, Listing};
 use worker_api::images::Digest;
 use zeroize::Zeroizing;
 
-use super::agents::Agents;
+use super::agents::SshAgents;
 use super::convert;
 use super::shells::Shells;
 
@@ -24,11 +24,13 @@ use super::shells::Shells;
 const CHUNKS_MAX: usize = 64;
 /// Maximum total size of the paths in a build context, in bytes.
 const PATHS_BYTES_MAX: usize = 256 << 20;
+const STEP_FILE: u32 = 0;
 /// Reasons for the end of a build, in which "it" is the client.
 const UNEXPECTED: &str = "it sent something that was not requested";
 const GONE: &str = "it has disconnected";
 
 type Chunks = mpsc::Receiver<Result<FileChunk, String>>;
+type AnswerSender<T> = oneshot::Sender<Result<T, String>>;
 
 /// Sends the requests of a build, one at a time, and waits for the answers.
 pub(super) struct RemoteClient {
@@ -36,23 +38,24 @@ pub(super) struct RemoteClient {
     /// Locked from a request until the end of its answer.
     turn: Arc<tokio::sync::Mutex<()>>,
     /// The unanswered request, with its lock of `turn`. The client answers it completely even if
-    /// the step was canceled, so the lock stays here and not with the step.
+    /// the build step that made it was canceled, so the lock stays here and not with that step.
     pending: Mutex<Option<(PendingRequest, OwnedMutexGuard<()>)>>,
     /// The SSH agents that the client offers.
     agent_ids: Vec<String>,
-    agents: Agents,
+    agents: SshAgents,
     shells: Shells,
     /// Whether the client can look up the results of steps that the cache of this node lacks.
-    asks_for_steps: bool,
+    can_find_steps: bool,
 }
 
 /// The kind of an unanswered request, with the channel for its answer.
 enum PendingRequest {
-    /// The files received so far, the size of their paths in bytes, and the channel for the result.
-    Listing(Listing, usize, oneshot::Sender<Result<Listing, String>>),
-    /// The channel for the chunks, and the number of the file that ends the answer.
-    Content(mpsc::Sender<Result<FileChunk, String>>, u32),
-    Secret(oneshot::Sender<Result<Option<Zeroizing<Vec<u8>>>, String>>),
+    /// The files of a context. `listing` and `path_bytes` cover the parts received so far.
+    Listing { listing: Listing, path_bytes: usize, done: AnswerSender<Listing> },
+    /// The content of files. The answer ends with the file that has the number `last_file`.
+    Content { chunks: mpsc::Sender<Result<FileChunk, String>>, last_file: u32 },
+    /// The value of a secret, if the client has it.
+    Secret(AnswerSender<Option<Zeroizing<Vec<u8>>>>),
 }
 
 impl RemoteClient {
@@ -66,37 +69,37 @@ impl RemoteClient {
             turn: Arc::default(),
             pending: Mutex::default(),
             agent_ids: start.agents.clone(),
-            agents: Agents::default(),
+            agents: SshAgents::default(),
             shells,
-            asks_for_steps: start.asks_for_steps,
+            can_find_steps: start.asks_for_steps,
         }
     }
 
     /// Ignores a failure to send, because the end of the connection also ends the build.
     pub(super) async fn send(&self, response: Response) {
-        let response = Some(response);
-        drop(self.responses.send(Ok(wire::BuildResponse { response })).await);
+        drop(self.responses.send(Ok(wire::BuildResponse { response: Some(response) })).await);
     }
 
+    /// Reserves room first, so that a canceled caller never leaves an unsent request pending. If
+    /// the connection is closed, `pending` is dropped, which ends the wait for the answer.
     async fn request(&self, request: Response, pending: PendingRequest) {
         let turn = Arc::clone(&self.turn).lock_owned().await;
         if let Ok(permit) = self.responses.reserve().await {
             *self.pending.lock() = Some((pending, turn));
-            let response = Some(request);
-            permit.send(Ok(wire::BuildResponse { response }));
+            permit.send(Ok(wire::BuildResponse { response: Some(request) }));
         }
     }
 
     async fn request_files(&self, request: Response, last_file: u32) -> Chunks {
-        let (chunks, received) = mpsc::channel(CHUNKS_MAX);
-        self.request(request, PendingRequest::Content(chunks, last_file)).await;
-        received
+        let (chunks, receiver) = mpsc::channel(CHUNKS_MAX);
+        self.request(request, PendingRequest::Content { chunks, last_file }).await;
+        receiver
     }
 
     /// Receives all answers. Returns the reason for the end of the connection.
-    pub(super) async fn receive(&self, mut requests: Streaming<wire::BuildRequest>) -> String {
+    pub(super) async fn receive(&self, mut answers: Streaming<wire::BuildRequest>) -> String {
         loop {
-            let part = match requests.message().await {
+            let part = match answers.message().await {
                 Ok(Some(message)) => message.request,
                 Ok(None) => return "it has closed the connection".to_owned(),
                 Err(status) => return status.message().to_owned(),
@@ -116,55 +119,55 @@ impl RemoteClient {
 }
 
 impl PendingRequest {
-    /// Passes a part of an answer on. Returns `Some` while further parts must follow. An error ends
-    /// the build.
+    /// Passes a part of an answer on, or drops it if its step was canceled. Returns `Some` while
+    /// further parts must follow. An error ends the build.
     async fn answer(self, part: Option<Part>) -> Result<Option<Self>, String> {
         match (self, part) {
-            (Self::Listing(_, _, done), Some(Part::Failure(reason))) => {
+            (Self::Listing { done, .. }, Some(Part::Failure(reason))) => {
                 drop(done.send(Err(reason)))
             }
-            (Self::Content(chunks, _), Some(Part::Failure(reason))) => {
+            (Self::Content { chunks, .. }, Some(Part::Failure(reason))) => {
                 drop(chunks.send(Err(reason)).await)
             }
             (Self::Secret(done), Some(Part::Failure(reason))) => drop(done.send(Err(reason))),
-            (Self::Listing(mut listing, mut bytes, done), Some(Part::Listing(part))) => {
-                // `origin` identifies the client's directory. Not every part has to contain it.
+            (Self::Listing { mut listing, mut path_bytes, done }, Some(Part::Listing(part))) => {
+                // `origin` identifies the client's directory. Only some parts have it and its time.
                 if !part.origin.is_empty() {
                     listing.origin = part.origin;
                     listing.listed_at_ns = part.listed_at;
                 }
                 for file in part.files {
-                    bytes += file.path.len() + file.link_target.len();
-                    listing.files.push(convert::file(file)?);
+                    path_bytes += file.path.len() + file.link_target.len();
+                    listing.files.push(convert::file_from_wire(file)?);
                 }
                 // `unlisted` has the paths of files whose names are not UTF-8.
-                bytes += part.unlisted.iter().map(String::len).sum::<usize>();
+                path_bytes += part.unlisted.iter().map(String::len).sum::<usize>();
                 listing.unlisted.extend(part.unlisted);
-                if listing.files.len() + listing.unlisted.len() > FILES_MAX
-                    || bytes > PATHS_BYTES_MAX
-                {
+                let file_count = listing.files.len() + listing.unlisted.len();
+                if file_count > FILES_MAX || path_bytes > PATHS_BYTES_MAX {
                     return Err(format!(
                         "the context has more than {FILES_MAX} files or {PATHS_BYTES_MAX} bytes of \
                          paths: add a .dockerignore file"
                     ));
                 }
                 if !part.is_last {
-                    return Ok(Some(Self::Listing(listing, bytes, done)));
+                    return Ok(Some(Self::Listing { listing, path_bytes, done }));
                 }
                 drop(done.send(Ok(listing)));
             }
-            (Self::Content(chunks, last_file), Some(Part::Content(content))) => {
+            (Self::Content { chunks, last_file }, Some(Part::Content(content))) => {
+                let last_piece = content.parts.last();
                 let is_complete =
-                    content.parts.last().is_some_and(|part| part.is_last && part.file == last_file);
-                for part in content.parts {
+                    last_piece.is_some_and(|piece| piece.is_last && piece.file == last_file);
+                for piece in content.parts {
                     let chunk = FileChunk {
-                        file: part.file,
-                        data: part.data.into(),
-                        is_last: part.is_last,
+                        file: piece.file,
+                        data: piece.data.into(),
+                        is_last: piece.is_last,
                     };
                     drop(chunks.send(Ok(chunk)).await);
                 }
-                return Ok((!is_complete).then_some(Self::Content(chunks, last_file)));
+                return Ok((!is_complete).then_some(Self::Content { chunks, last_file }));
             }
             (Self::Secret(done), Some(Part::Secret(secret))) => {
                 drop(done.send(Ok(secret.exists.then(|| Zeroizing::new(secret.value)))));
@@ -179,7 +182,7 @@ impl PendingRequest {
 impl Client for RemoteClient {
     async fn list(&self, context: &str) -> Result<Listing, String> {
         let (done, listing) = oneshot::channel();
-        let pending = PendingRequest::Listing(Listing::default(), 0, done);
+        let pending = PendingRequest::Listing { listing: Listing::default(), path_bytes: 0, done };
         self.request(Response::List(context.to_owned()), pending).await;
         listing.await.unwrap_or_else(|_| Err(GONE.to_owned()))
     }
@@ -198,7 +201,7 @@ impl Client for RemoteClient {
     }
 
     async fn report(&self, event: Event) {
-        for response in convert::event(event) {
+        for response in convert::event_to_wire(event) {
             self.send(response).await;
         }
     }
@@ -217,15 +220,14 @@ impl Client for RemoteClient {
     }
 
     async fn find_step(&self, key: Digest) -> Option<Chunks> {
-        if self.asks_for_steps {
-            // The client sends the result as a single file with the number 0.
-            Some(self.request_files(Response::FindStep(key.to_string()), 0).await)
+        if self.can_find_steps {
+            Some(self.request_files(Response::FindStep(key.to_string()), STEP_FILE).await)
         } else {
             None
         }
     }
 
-    async fn shell(&self, shell: ExecProcess) {
-        self.shells.offer(shell, |key| self.send(Response::Shell(key))).await;
+    async fn shell(&self, process: ExecProcess) {
+        self.shells.offer(process, |shell_key| self.send(Response::Shell(shell_key))).await;
     }
 }

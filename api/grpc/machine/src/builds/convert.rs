@@ -13,33 +13,35 @@ use worker_api::builds::{
     FileKind, NamedContext, Resources, ShellOptions, StepState,
 };
 
-/// The bits of the file type in `st_mode` (`S_IFMT`), followed by their values.
+/// The bits of the file type in `st_mode` (`S_IFMT`), and their values for three types.
 const TYPE_MASK: u32 = 0o170_000;
 const DIRECTORY: u32 = 0o040_000;
 const FILE: u32 = 0o100_000;
 const SYMLINK: u32 = 0o120_000;
 
 /// Converts the first message of a build. The caller sets the platforms.
-pub(super) fn request(start: wire::Start) -> Result<BuildRequest, String> {
+pub(super) fn request_from_wire(start: wire::Start) -> Result<BuildRequest, String> {
     let (cache_from, cache_to) = caches(&start)?;
     let names = start.names.iter().map(|name| reference(name));
-    let urls = start.context_urls.into_iter().map(|(name, url)| (name, NamedContext::Url(url)));
     let ulimits = start.ulimits.iter().map(|limit| Ulimit {
         name: limit.name.as_str().into(),
         soft: limit.soft,
         hard: limit.hard,
     });
     let credentials = start.credentials.into_iter().map(|(registry, json)| {
-        let credentials = serde_json::from_slice(&json)
-            .map_err(|_| format!("the credentials for {registry} are malformed"));
-        Ok((registry, credentials?))
+        // The error of the parser is dropped, because it could quote a password.
+        let malformed = |_| format!("the credentials for {registry} are malformed");
+        let parsed = serde_json::from_slice(&json).map_err(malformed)?;
+        Ok((registry, parsed))
     });
-    let contexts = start.contexts.into_iter().map(|(name, image)| {
+    let images_and_files = start.contexts.into_iter().map(|(name, image)| {
         // A named context without an image consists of files of the client.
         let context =
             if image.is_empty() { NamedContext::Files } else { NamedContext::Image(image) };
         (name, context)
     });
+    let urls = start.context_urls.into_iter().map(|(name, url)| (name, NamedContext::Url(url)));
+    let nonzero = |bytes: u64| (bytes > 0).then_some(bytes);
     Ok(BuildRequest {
         dockerfile: start.dockerfile,
         ignore: start.ignore,
@@ -50,7 +52,7 @@ pub(super) fn request(start: wire::Start) -> Result<BuildRequest, String> {
         platform: None,
         other_platforms: Vec::new(),
         images: BTreeMap::new(),
-        contexts: contexts.chain(urls).collect(),
+        contexts: images_and_files.chain(urls).collect(),
         network: start.network.parse()?,
         hosts: start.hosts,
         ignores_cache: start.ignores_cache,
@@ -64,12 +66,9 @@ pub(super) fn request(start: wire::Start) -> Result<BuildRequest, String> {
             Some(Source::IsArchive(_)) => ContextSource::Archive,
             None => ContextSource::Files,
         },
-        shm_bytes: Some(start.shm_bytes).filter(|bytes| *bytes > 0),
+        shm_bytes: nonzero(start.shm_bytes),
         ulimits: ulimits.collect(),
-        resources: Resources {
-            memory_bytes: Some(start.memory_bytes).filter(|bytes| *bytes > 0),
-            ..Resources::default()
-        },
+        resources: Resources { memory_bytes: nonzero(start.memory_bytes), ..Resources::default() },
         allows_insecure: start.allows_insecure,
         allows_host_network: start.allows_host_network,
         squashes: start.squashes,
@@ -86,27 +85,27 @@ fn caches(start: &wire::Start) -> Result<(Vec<CacheSource>, Option<CacheTarget>)
     let images = start.cache_images.iter().map(|name| reference(name).map(CacheSource::Image));
     let archives = start.cache_archives.iter().cloned().map(CacheSource::Archive);
     let target = match &start.cache_to {
+        // The cache is stored in the built image. The other targets use a separate image.
         Some(CacheTo::CacheToImage(_)) => Some(CacheTarget::Inline),
         Some(CacheTo::CacheToRegistry(name)) => Some(CacheTarget::Image(Some(reference(name)?))),
         // A cache image without a name is sent to the client.
         Some(CacheTo::CacheToClient(_)) => Some(CacheTarget::Image(None)),
         None => None,
     };
-    Ok((images.chain(archives.map(Ok)).collect::<Result<_, _>>()?, target))
+    let sources = images.chain(archives.map(Ok)).collect::<Result<_, _>>()?;
+    Ok((sources, target))
 }
 
 fn reference(name: &str) -> Result<Reference, String> {
     name.parse().map_err(|error| format!("{name:?} is not an image name: {error}"))
 }
 
-pub(super) fn file(file: wire::ContextFile) -> Result<ContextFile, String> {
+pub(super) fn file_from_wire(file: wire::ContextFile) -> Result<ContextFile, String> {
     let kind = match file.mode & TYPE_MASK {
         DIRECTORY => FileKind::Directory,
         FILE => FileKind::File { size: file.size },
         SYMLINK => FileKind::Symlink { target: file.link_target },
-        _ => {
-            return Err(format!("{:?} is neither a file, a directory nor a link", file.path));
-        }
+        _ => return Err(format!("{:?} is neither a file, a directory nor a link", file.path)),
     };
     Ok(ContextFile {
         path: file.path,
@@ -119,11 +118,11 @@ pub(super) fn file(file: wire::ContextFile) -> Result<ContextFile, String> {
 }
 
 /// The messages that report an event: one for each warning, and otherwise exactly one.
-pub(super) fn event(event: Event) -> Vec<Response> {
+pub(super) fn event_to_wire(event: Event) -> Vec<Response> {
     match event {
         Event::Step { number, title, state } => {
             use wire::step_state::State;
-            let (state, error) = match state {
+            let (wire_state, error) = match state {
                 StepState::Started => (State::Started, String::new()),
                 StepState::Completed => (State::Completed, String::new()),
                 StepState::Cached => (State::Cached, String::new()),
@@ -132,7 +131,7 @@ pub(super) fn event(event: Event) -> Vec<Response> {
             vec![Response::Step(wire::StepState {
                 number,
                 title: title.to_string(),
-                state: state.into(),
+                state: wire_state.into(),
                 error,
             })]
         }
@@ -154,14 +153,14 @@ pub(super) fn event(event: Event) -> Vec<Response> {
     }
 }
 
-pub(super) fn built(built: &Built) -> wire::Built {
+pub(super) fn built_to_wire(built: &Built) -> wire::Built {
     wire::Built {
         id: built.image.as_ref().map(ToString::to_string).unwrap_or_default(),
         digest: built.digest.clone(),
     }
 }
 
-pub(super) fn failure(error: &Error) -> wire::Failure {
+pub(super) fn failure_to_wire(error: &Error) -> wire::Failure {
     let lines = error.lines();
     wire::Failure {
         message: failure::chain(error),

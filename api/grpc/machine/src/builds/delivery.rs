@@ -2,7 +2,7 @@
 
 use proto::builds as wire;
 use proto::builds::build_response::Response;
-use proto::builds::export::Kind;
+use proto::builds::export::Kind as Archive;
 use types::image::Reference;
 use worker_api::builds::{
     BuildRequest, Builder, Built, CacheTarget, Client as _, Error, Event, StepState,
@@ -10,7 +10,7 @@ use worker_api::builds::{
 use worker_api::images::{ImageId, Images};
 
 use super::client::RemoteClient;
-use super::{convert, send_written};
+use super::{convert, send_output};
 
 /// The step number under which pushes and exports report their progress, far above the numbers of
 /// the Dockerfile's steps. They can share it, because they run one after the other.
@@ -21,9 +21,9 @@ pub(super) struct Delivery {
     builder: Builder,
     images: Images,
     request: BuildRequest,
-    pushes: bool,
-    /// The archives for the client, except the cache, for which `request.cache_to` is responsible.
-    exports: Vec<Kind>,
+    should_push: bool,
+    /// The archives of the image that the client receives. [`Self::deliver_cache`] sends the cache.
+    exports: Vec<Archive>,
 }
 
 impl Delivery {
@@ -32,21 +32,16 @@ impl Delivery {
         images: Images,
         start: &wire::Start,
     ) -> Result<Self, String> {
-        let mut request = convert::request(start.clone())?;
+        let mut request = convert::request_from_wire(start.clone())?;
         request.set_platforms(&start.platform)?;
-        if !request.other_platforms.is_empty() && start.exports().any(|kind| kind != Kind::Cache) {
+        let exports: Vec<_> = start.exports().filter(|kind| *kind != Archive::Cache).collect();
+        if !request.other_platforms.is_empty() && !exports.is_empty() {
             return Err("--output needs a single platform: only --push has several".to_owned());
         }
         if start.pushes && request.names.is_empty() {
             return Err("--push needs the name of the image: add --tag".to_owned());
         }
-        Ok(Self {
-            builder,
-            images,
-            request,
-            pushes: start.pushes,
-            exports: start.exports().filter(|kind| *kind != Kind::Cache).collect(),
-        })
+        Ok(Self { builder, images, request, should_push: start.pushes, exports })
     }
 
     pub(super) async fn run(&self, client: &RemoteClient) -> Result<Built, Error> {
@@ -56,12 +51,12 @@ impl Delivery {
         if let Some(cache) = built.cache {
             run_as_step(client, "export the cache", self.deliver_cache(client, cache)).await?;
         }
-        if self.pushes {
+        if self.should_push {
+            let image_ids = built.images();
             for name in &self.request.names {
                 let name = name.clone().with_default_tag();
-                let images = built.images();
-                built.digest =
-                    run_as_step(client, &format!("push {name}"), self.push(&name, &images)).await?;
+                let pushing = self.push(&name, &image_ids);
+                built.digest = run_as_step(client, &format!("push {name}"), pushing).await?;
             }
         }
         for &kind in &self.exports {
@@ -77,7 +72,7 @@ impl Delivery {
                 let name = name.clone().with_default_tag();
                 self.push(&name, &[cache]).await.map(drop)
             }
-            Some(_) | None => self.export(client, Kind::Cache, cache).await,
+            Some(_) | None => self.export(client, Archive::Cache, cache).await,
         };
         // A failure is ignored, because another build may have removed the same cache image.
         let force = true;
@@ -86,31 +81,31 @@ impl Delivery {
     }
 
     /// Pushes the images, one for each platform, under one name. Returns the registry's digest.
-    async fn push(&self, name: &Reference, images: &[ImageId]) -> Result<String, Error> {
+    async fn push(&self, name: &Reference, ids: &[ImageId]) -> Result<String, Error> {
         let credentials = self.request.credentials.get(name.domain());
-        let digest = self.images.push_built(name, images, credentials).await;
-        digest.map(|digest| digest.to_string()).map_err(refused)
+        let digest = self.images.push_built(name, ids, credentials).await;
+        digest.map(|digest| digest.to_string()).map_err(to_build_error)
     }
 
-    async fn export(&self, client: &RemoteClient, kind: Kind, image: ImageId) -> Result<(), Error> {
-        let part = move |data| Response::Export(wire::Export { kind: kind.into(), data });
-        let message = move |data| wire::BuildResponse { response: Some(part(data)) };
+    async fn export(&self, client: &RemoteClient, kind: Archive, id: ImageId) -> Result<(), Error> {
+        let export_part = move |data| Response::Export(wire::Export { kind: kind.into(), data });
+        let message = move |data| wire::BuildResponse { response: Some(export_part(data)) };
         let builder = self.builder.clone();
         let images = self.images.clone();
-        let sending = send_written(client.responses.clone(), message, move |out| match kind {
-            Kind::Files => builder.write_files(image, out),
-            Kind::Image | Kind::Cache => {
-                images.write_archive(&[image.to_string()], out).map_err(refused)
+        let sending = send_output(client.responses.clone(), message, move |out| match kind {
+            Archive::Files => builder.write_files(id, out),
+            Archive::Image | Archive::Cache => {
+                images.write_archive(&[id.to_string()], out).map_err(to_build_error)
             }
         });
         sending.await?;
         // An empty part marks the end of the archive.
-        client.send(part(Vec::new())).await;
+        client.send(export_part(Vec::new())).await;
         Ok(())
     }
 }
 
-fn refused(error: worker_api::Error) -> Error {
+fn to_build_error(error: worker_api::Error) -> Error {
     Error::Refused(error.message)
 }
 

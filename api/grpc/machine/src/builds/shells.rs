@@ -8,8 +8,12 @@ use runtime::ExecProcess;
 use tokio::sync::oneshot;
 use types::id::{OsRandom, RandomSource as _};
 
-/// A shell, and a sender that the RPC drops when the session ends, so that the build continues.
-type Shell = (ExecProcess, oneshot::Sender<()>);
+/// A shell that waits for its client.
+pub(super) struct Shell {
+    pub(super) process: ExecProcess,
+    /// The RPC drops this when the session ends, so that the build continues.
+    pub(super) in_use: oneshot::Sender<()>,
+}
 
 /// The shells by a random key. Clones share them.
 #[derive(Clone, Default)]
@@ -36,7 +40,7 @@ impl Shells {
     ) {
         let key = format!("{:032x}", u128::from_be_bytes(OsRandom.bytes()));
         let (in_use, ended) = oneshot::channel();
-        self.0.lock().insert(key.clone(), (process, in_use));
+        self.0.lock().insert(key.clone(), Shell { process, in_use });
         let _removed_on_drop = Offer { shells: self, key: key.clone() };
         announce(key).await;
         // Nothing is ever sent: the wait ends when `in_use` is dropped.

@@ -4,7 +4,7 @@ use std::io;
 
 use background::blocking;
 use futures::future::Either;
-use proto::containers::exec_request::Request as Part;
+use proto::containers::exec_request::Request as RequestPart;
 use proto::containers::exec_response::Response as Event;
 use proto::containers::{ExecRequest, ExecResponse, StartAttach};
 use proto::rpc::{Responses, Streaming};
@@ -12,68 +12,66 @@ use runtime::log::{LineEnd, Reader, Start, Stream};
 use runtime::{Container, ExecProcess};
 use tokio::sync::mpsc;
 use tonic::Status;
-use worker_api::containers::Attachment;
+use worker_api::containers::AttachTarget;
 
 use super::exec::{connect, response, terminal_size};
 use super::{ExitCode, Streams};
 use crate::status;
 
 /// Size at which a batch of logged output ends. Its last record can exceed the limit.
-const LOGS_BYTES_MAX: usize = 32 << 10;
+const LOG_BATCH_BYTES_MAX: usize = 32 << 10;
 
 impl Streams {
-    /// Connects a client to the program of a container. When this returns, the client receives all
-    /// further output.
+    /// Connects a client to the program of a container, whose end is recorded in `exit_code_slot`.
+    /// When this returns, the client receives all further output.
     pub(crate) async fn attach_client(
         &self,
         key: &str,
         mut requests: Streaming<ExecRequest>,
-        exit_code: ExitCode,
+        exit_code_slot: ExitCode,
     ) -> Result<Responses<ExecResponse>, Status> {
         let first = requests.message().await?.and_then(|message| message.request);
-        let Some(Part::Attach(start)) = first else {
+        let Some(RequestPart::Attach(options)) = first else {
             let problem = "the first message must attach to the program";
             return Err(Status::invalid_argument(problem));
         };
         // A running container is attached now (`Left`), a stopped one at its next start (`Right`).
-        let attached = match self.api.for_attach(key).await.map_err(status::of)? {
-            Attachment::Running(container) => {
-                let process = attach(&container, &start).await?;
+        let target = match self.api.for_attach(key).await.map_err(status::of)? {
+            AttachTarget::Running(container) => {
+                let process = attach(&container, &options).await?;
                 Either::Left((container, process))
             }
-            Attachment::Next(next_run) => Either::Right(next_run),
+            AttachTarget::Next(next_run) => Either::Right(next_run),
         };
         Ok(self.responder.respond(|responses| async move {
-            let (container, process) = match attached {
+            let (container, process) = match target {
                 Either::Left(running) => running,
                 Either::Right(next_run) => {
                     let run =
                         next_run.await.map_err(|_| Status::aborted("the container was removed"))?;
-                    let process = attach(&run.container, &start).await?;
+                    let process = attach(&run.container, &options).await?;
                     // The program starts when `run` is dropped, after the client is attached.
                     (run.container.clone(), process)
                 }
             };
             if let Some(at_ns) = process.attached_at_ns()
-                && start.with_logs
+                && options.with_logs
             {
                 send_logs(&container, at_ns, &responses).await?;
             }
-            let mut result = connect(process, requests, &responses, &exit_code).await?;
-            // A container that was removed or still runs has no exit status.
-            let exit = container.exit_status().ok().flatten();
-            let fault = exit.and_then(|exit| exit.error);
-            result.error = fault.map_or_else(String::new, |fault| fault.to_string());
+            let mut result = connect(process, requests, &responses, &exit_code_slot).await?;
+            // The exit status, if it has one yet, has the reason why a program was not executed.
+            let error = container.exit_status().ok().flatten().and_then(|exit| exit.error);
+            result.error = error.map_or_else(String::new, |error| error.to_string());
             Ok(Some(response(Event::Result(result))))
         }))
     }
 }
 
-/// Connects to the program of a container.
-async fn attach(container: &Container, start: &StartAttach) -> Result<ExecProcess, Status> {
-    let process = container.attach(start.has_input).await.map_err(status::of)?;
-    if let Some(terminal) = start.terminal {
-        // A container that has just exited has no terminal.
+async fn attach(container: &Container, options: &StartAttach) -> Result<ExecProcess, Status> {
+    let process = container.attach(options.has_input).await.map_err(status::of)?;
+    if let Some(terminal) = options.terminal {
+        // An error is ignored, because a container that has just exited has no terminal.
         drop(process.resize(terminal_size(terminal)));
     }
     Ok(process)
@@ -87,8 +85,8 @@ async fn send_logs(
 ) -> Result<(), Status> {
     let failed = |error| Status::internal(format!("failed to read the logs: {error}"));
     let dir = container.log_dir();
-    let since_ns = 0;
-    let opened = blocking(move || Reader::open(&dir, Start::Oldest, since_ns)).await;
+    let since_epoch_ns = 0;
+    let opened = blocking(move || Reader::open(&dir, Start::Oldest, since_epoch_ns)).await;
     let mut reader = opened.map_err(failed)?.until(until_ns);
     loop {
         let (returned_reader, events) = blocking(move || {
@@ -108,11 +106,11 @@ async fn send_logs(
     }
 }
 
-/// Reads about [`LOGS_BYTES_MAX`] of the log, and merges consecutive records of a stream. Blocks.
+/// Reads a batch of the log, and merges consecutive records of a stream. Blocks.
 fn read_batch(reader: &mut Reader) -> io::Result<Vec<Event>> {
     let mut events = Vec::new();
     let mut bytes = 0;
-    while bytes < LOGS_BYTES_MAX
+    while bytes < LOG_BATCH_BYTES_MAX
         && let Some(record) = reader.next()?
     {
         let mut text = record.text;
@@ -121,9 +119,9 @@ fn read_batch(reader: &mut Reader) -> io::Result<Vec<Event>> {
         }
         bytes += text.len();
         match (record.stream, events.last_mut()) {
-            (Stream::Stdout, Some(Event::Output(last))) => last.append(&mut text),
+            (Stream::Stdout, Some(Event::Output(tail))) => tail.append(&mut text),
             (Stream::Stdout, _) => events.push(Event::Output(text)),
-            (Stream::Stderr | Stream::Notice, Some(Event::Errors(last))) => last.append(&mut text),
+            (Stream::Stderr | Stream::Notice, Some(Event::Errors(tail))) => tail.append(&mut text),
             (Stream::Stderr | Stream::Notice, _) => events.push(Event::Errors(text)),
         }
     }

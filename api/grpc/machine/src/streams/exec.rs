@@ -17,10 +17,11 @@ use crate::status;
 
 /// Exit code of a shell for a program that exists but cannot be executed.
 const NOT_EXECUTABLE: i32 = 126;
-/// Exit code of a failure in the runtime, not in the program. `exec` reports 126 instead.
+/// Exit code of a failure in the runtime, not in the program. Like Docker, `exec` reports 126.
 const RUNTIME_FAULT: i32 = 125;
 
 impl Streams {
+    /// Starts a program, connects the client, and records the end in `exit_code` for the audit.
     pub(crate) async fn execute(
         &self,
         key: &str,
@@ -34,10 +35,10 @@ impl Streams {
         };
         let container = self.api.for_exec(key).await.map_err(status::of)?;
         let is_detached = start.is_detached;
-        let executed = spawn(&container, &exec_spec(start), is_detached).await?;
-        let pid = executed.as_ref().ok().and_then(|process| process.pid);
-        let responses = self.responder.respond(|responses| async move {
-            let result = match executed {
+        let spawned = spawn(&container, &exec_spec(start), is_detached).await?;
+        let pid = spawned.as_ref().ok().and_then(|process| process.pid);
+        let stream = self.responder.respond(|responses| async move {
+            let result = match spawned {
                 Ok(process) => connect(process, requests, &responses, &exit_code).await?,
                 Err(result) => {
                     // A detached program has no error, and its exit code is unknown.
@@ -49,11 +50,11 @@ impl Streams {
             };
             Ok(Some(response(Event::Result(result))))
         });
-        let mut started = Response::new(responses);
+        let mut reply = Response::new(stream);
         if let Some(pid) = pid {
-            started.metadata_mut().insert(PID_KEY, pid.into());
+            reply.metadata_mut().insert(PID_KEY, pid.into());
         }
-        Ok(started)
+        Ok(reply)
     }
 }
 
@@ -81,14 +82,13 @@ async fn spawn(
     program: &ExecSpec,
     is_detached: bool,
 ) -> Result<Result<ExecProcess, ExecResult>, Status> {
-    let executed = if is_detached {
-        let detached = container.spawn_detached(program).await;
-        detached.map(|()| Err(ExecResult::default()))
+    let spawned = if is_detached {
+        container.spawn_detached(program).await.map(|()| Err(ExecResult::default()))
     } else {
         container.spawn(program).await.map(Ok)
     };
     // A fault is a failure that the container's shim or init process has reported.
-    executed.or_else(|error| match error.fault() {
+    spawned.or_else(|error| match error.fault() {
         Some(fault) => Ok(Err(ExecResult {
             exit_code: match fault.exit_code() {
                 RUNTIME_FAULT => NOT_EXECUTABLE,
@@ -110,18 +110,18 @@ pub(crate) async fn connect(
     let failed = |error: io::Error| {
         Status::internal(format!("failed to communicate with the program: {error}"))
     };
-    let mut has_requests = true;
-    // Input that `InputWritten` has not confirmed yet. Clients keep it below their limit.
+    let mut is_request_stream_open = true;
+    // Input that `InputWritten` has not confirmed yet. Clients send at most `EXEC_INPUT_BYTES_MAX`.
     let mut unacknowledged_bytes = 0;
     loop {
         // Requests are not read while too much input is pending. The threshold is twice the limit
         // for clients, so a client that observes the limit can always send signals.
         let has_room = process.pending_input() < 2 * EXEC_INPUT_BYTES_MAX;
-        let event = tokio::select! {
+        let process_event = tokio::select! {
             event = process.next() => event.map_err(failed)?,
-            request = requests.message(), if has_requests && has_room => {
+            request = requests.message(), if is_request_stream_open && has_room => {
                 let Some(message) = request? else {
-                    has_requests = false;
+                    is_request_stream_open = false;
                     process.close_input();
                     continue;
                 };
@@ -131,7 +131,9 @@ pub(crate) async fn connect(
                         process.write(&bytes);
                     }
                     Some(Part::CloseInput(_)) => process.close_input(),
-                    Some(Part::Resize(new)) => process.resize(terminal_size(new)).map_err(failed)?,
+                    Some(Part::Resize(size)) => {
+                        process.resize(terminal_size(size)).map_err(failed)?;
+                    }
                     Some(Part::Signal(signal)) => {
                         process.signal(signal).await.map_err(failed)?;
                     }
@@ -146,7 +148,7 @@ pub(crate) async fn connect(
                 continue;
             }
         };
-        let event = match event {
+        let event = match process_event {
             ExecEvent::Output(bytes) => Event::Output(bytes),
             ExecEvent::Errors(bytes) => Event::Errors(bytes),
             ExecEvent::InputWritten => {

@@ -49,15 +49,16 @@ impl Streams {
     ) -> Result<Responses<ReadFilesResponse>, Status> {
         let files = self.api.files(&key).await.map_err(status::of)?;
         let path = request.path;
-        let request = FileRequest::Read {
+        let file_request = FileRequest::Read {
             path: path.clone(),
             follow_link: request.follow_link,
             name: request.name,
         };
         Ok(self.responder.respond(|responses| async move {
-            let failed = |error: Error| file_status(&error, &key, &path);
-            let mut transfer = files.container().transfer_files(&request).map_err(failed)?;
-            while let Some(data) = transfer.next().await.map_err(failed)? {
+            let to_status = |error: Error| file_status(&error, &key, &path);
+            let mut transfer =
+                files.container().transfer_files(&file_request).map_err(to_status)?;
+            while let Some(data) = transfer.next().await.map_err(to_status)? {
                 // If the client has disconnected, the responder ends this task.
                 drop(responses.send(Ok(ReadFilesResponse { data })).await);
             }
@@ -76,7 +77,7 @@ impl Streams {
             return Err(Status::invalid_argument(problem));
         };
         let files = self.api.files(key).await.map_err(status::of)?;
-        let failed = |error: &Error| file_status(error, key, &options.path);
+        let to_status = |error: Error| file_status(&error, key, &options.path);
         let mut transfer = files
             .container()
             .transfer_files(&FileRequest::Write {
@@ -85,9 +86,9 @@ impl Streams {
                 keep_kinds: options.keep_kinds,
                 owner: options.owner.clone(),
             })
-            .map_err(|error| failed(&error))?;
+            .map_err(to_status)?;
         let copied = forward_archive(&mut transfer, &mut requests).await;
-        let finished = transfer.finish().await.map_err(|error| failed(&error));
+        let finished = transfer.finish().await.map_err(to_status);
         match copied {
             // A broken pipe means that the writing process has ended. `finished` has its reason.
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
@@ -101,7 +102,7 @@ impl Streams {
         &self,
         key: &str,
     ) -> Result<Responses<ListChangesResponse>, Status> {
-        // `layers` gives access to the root file system without mounts, also if it is stopped.
+        // `layers` opens the root file system without mounts, also of a stopped container.
         let container = self.api.layers(key).await.map_err(status::of)?;
         Ok(self.responder.respond(|responses| async move {
             let mut transfer =
@@ -137,6 +138,7 @@ async fn forward_archive(
                 Ok(None) => return,
                 Err(status) => Err(io::Error::other(status.to_string())),
             };
+            // A closed channel means that the writing thread has ended. Its result is returned.
             if chunks.send(chunk).await.is_err() {
                 return;
             }
@@ -160,8 +162,8 @@ fn write_decompressed(archive: ChunkReader, input: &mut std::fs::File) -> io::Re
 /// Removes the complete entries from the output of [`FileRequest::Changes`], and parses them. Each
 /// is `A` (added), `C` (changed) or `D` (deleted), then a path, then a NUL byte.
 fn take_changes(output: &mut Vec<u8>) -> Vec<Change> {
-    let end = output.iter().rposition(|&byte| byte == 0);
-    let complete: Vec<u8> = output.drain(..end.map_or(0, |end| end + 1)).collect();
+    let last_nul = output.iter().rposition(|&byte| byte == 0);
+    let complete: Vec<u8> = output.drain(..last_nul.map_or(0, |index| index + 1)).collect();
     let entries = complete.split(|&byte| byte == 0);
     let changes = entries.filter_map(|entry| {
         let (kind, path) = entry.split_first()?;
@@ -193,13 +195,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn changes_are_complete_lines() {
+    fn only_complete_entries_are_taken() {
         // The first path contains a line feed, and the last entry is incomplete.
         let mut output = b"A/a\nb\0D/c\0C/d".to_vec();
-        let changes = take_changes(&mut output).into_iter();
-        let shown: Vec<_> = changes.map(|change| (change.kind(), change.path)).collect();
+        let changes = take_changes(&mut output);
+        let taken: Vec<_> =
+            changes.into_iter().map(|change| (change.kind(), change.path)).collect();
         let expected = [(ChangeKind::Added, "/a\nb"), (ChangeKind::Deleted, "/c")];
-        assert_eq!(shown, expected.map(|(kind, path)| (kind, path.to_owned())));
+        assert_eq!(taken, expected.map(|(kind, path)| (kind, path.to_owned())));
         assert_eq!(output, b"C/d");
     }
 }

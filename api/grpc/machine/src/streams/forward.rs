@@ -11,7 +11,8 @@
 //!                        <-   empty response: the program has closed its direction
 //! ```
 //!
-//! Empty `Data` from the client resets the TCP connection.
+//! Empty `Data` from the client resets the TCP connection. For UDP, each message is one datagram,
+//! and the RPC ends when it is idle.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -43,7 +44,7 @@ const UDP_IDLE_MAX: Duration = Duration::from_secs(60);
 /// Time for which remaining data is still transferred after the container has exited.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Largest part of a TCP connection in a message.
-const DATA_BYTES_MAX: usize = 32 << 10;
+const TCP_CHUNK_BYTES_MAX: usize = 32 << 10;
 const DATAGRAM_BYTES_MAX: usize = 64 << 10;
 
 type Sender = mpsc::Sender<Result<ForwardResponse, Status>>;
@@ -110,6 +111,7 @@ impl Target {
     }
 
     async fn connect_tcp(&self) -> Result<TcpStream, Status> {
+        // Most programs listen on loopback. Trying it first saves reading the list of sockets.
         let loopback = [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()];
         for ip in loopback {
             if let Some(stream) = self.try_address(SocketAddr::new(ip, self.port)).await? {
@@ -121,7 +123,7 @@ impl Target {
                 return Ok(stream);
             }
         }
-        Err(self.refused())
+        Err(self.not_listening_error())
     }
 
     /// Connects to an address. `None` if that fails and the caller may try another address.
@@ -130,51 +132,53 @@ impl Target {
             Ok(stream) => Ok(Some(stream)),
             // A reset means that the program had accepted the connection, so trying another address
             // could give it a second one.
-            Err(error) if error.kind() == io::ErrorKind::ConnectionReset => Err(aborted(&error)),
+            Err(error) if error.kind() == io::ErrorKind::ConnectionReset => {
+                Err(closed_error(error))
+            }
             Err(_) => Ok(None),
         }
     }
 
     async fn connect_to(&self, address: SocketAddr) -> io::Result<TcpStream> {
-        let socket = self.network.socket(family(address), SocketType::STREAM);
-        let socket = TcpSocket::from_std_stream(socket.await?.into());
+        let descriptor = self.network.socket(family(address), SocketType::STREAM).await?;
+        let socket = TcpSocket::from_std_stream(descriptor.into());
         let connected = timeout(CONNECT_TIMEOUT, socket.connect(address)).await;
-        let stream = connected.map_err(|_| io::ErrorKind::TimedOut)??;
+        let stream = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))?;
         stream.set_nodelay(true)?;
         Ok(stream)
     }
 
     async fn connect_udp(&self) -> Result<UdpSocket, Status> {
-        let mut problem = self.refused();
+        let mut last_error = self.not_listening_error();
         for address in self.listening_addresses().await {
             let connected = async {
-                let socket = self.network.socket(family(address), SocketType::DGRAM);
-                let socket = UdpSocket::from_std(socket.await?.into())?;
+                let descriptor = self.network.socket(family(address), SocketType::DGRAM).await?;
+                let socket = UdpSocket::from_std(descriptor.into())?;
                 socket.connect(address).await.map(|()| socket)
             };
             match connected.await {
                 Ok(socket) => return Ok(socket),
-                Err(error) => problem = self.failed(&error),
+                Err(error) => last_error = self.connect_error(&error),
             }
         }
-        Err(problem)
+        Err(last_error)
     }
 
     /// Addresses at which a program listens on the port.
     async fn listening_addresses(&self) -> Vec<SocketAddr> {
-        let net = format!("/proc/{}/net", self.pid);
+        let proc_net_dir = format!("/proc/{}/net", self.pid);
         let protocol = self.protocol;
-        let sockets = blocking(move || listening(Path::new(&net), protocol)).await;
+        let sockets = blocking(move || listening(Path::new(&proc_net_dir), protocol)).await;
         reachable_addresses(&sockets, self.port)
     }
 
-    fn refused(&self) -> Status {
+    fn not_listening_error(&self) -> Status {
         let Self { protocol, port, .. } = self;
         let problem = format!("no program in the container listens on port {port}/{protocol}");
         Status::failed_precondition(problem)
     }
 
-    fn failed(&self, error: &io::Error) -> Status {
+    fn connect_error(&self, error: &io::Error) -> Status {
         let Self { protocol, port, .. } = self;
         let problem = format!("failed to connect to port {port}/{protocol} of the container");
         Status::failed_precondition(format!("{problem}: {error}"))
@@ -186,7 +190,7 @@ async fn confirm_connection(responses: &Sender) {
     let _ = responses.send(Ok(ForwardResponse::default())).await;
 }
 
-fn aborted(error: &io::Error) -> Status {
+fn closed_error(error: io::Error) -> Status {
     Status::aborted(format!("the program has closed the connection: {error}"))
 }
 
@@ -221,16 +225,15 @@ async fn transfer_stream(
     requests: Streaming<ForwardRequest>,
     responses: &Sender,
 ) -> Result<(), Status> {
-    let broken = |error: io::Error| aborted(&error);
     // With a linger time of zero, closing the socket sends a reset. So the program notices if the
     // client disconnects or a transfer fails. A complete transfer restores the default below.
     let reset = Some(Duration::ZERO);
-    sockopt::set_socket_linger(&stream, reset).map_err(|errno| broken(errno.into()))?;
+    sockopt::set_socket_linger(&stream, reset).map_err(|errno| closed_error(errno.into()))?;
     let (reader, writer) = stream.split();
-    let receiving = async { send_to_client(&reader, responses).await.map_err(broken) };
-    let (sent, ()) = tokio::try_join!(send_to_program(writer, requests), receiving)?;
-    sent.map_err(broken)?;
-    sockopt::set_socket_linger(&stream, None).map_err(|errno| broken(errno.into()))
+    let to_client = async { send_to_client(&reader, responses).await.map_err(closed_error) };
+    let (written, ()) = tokio::try_join!(send_to_program(writer, requests), to_client)?;
+    written.map_err(closed_error)?;
+    sockopt::set_socket_linger(&stream, None).map_err(|errno| closed_error(errno.into()))
 }
 
 /// Sends the data of the client to the program. The inner error means that the program no longer
@@ -240,6 +243,7 @@ async fn send_to_program(
     mut requests: Streaming<ForwardRequest>,
 ) -> Result<io::Result<()>, Status> {
     while let Some(message) = requests.message().await? {
+        // A repeated start, and the unknown parts of a newer client, are ignored.
         let Some(Part::Data(data)) = message.request else { continue };
         if data.is_empty() {
             return Err(Status::cancelled("the client has reset the connection"));
@@ -256,7 +260,7 @@ async fn send_to_client(reader: &ReadHalf<'_>, responses: &Sender) -> io::Result
     loop {
         // The buffer is allocated only once data is available, so that idle connections have none.
         reader.readable().await?;
-        let mut data = Vec::with_capacity(DATA_BYTES_MAX);
+        let mut data = Vec::with_capacity(TCP_CHUNK_BYTES_MAX);
         match reader.try_read_buf(&mut data) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
             read => read?,
@@ -277,7 +281,7 @@ async fn transfer_datagrams(
     mut requests: Streaming<ForwardRequest>,
     responses: &Sender,
 ) -> Result<(), Status> {
-    let mut has_requests = true;
+    let mut is_client_sending = true;
     loop {
         let result = tokio::select! {
             received = receive_datagram(socket) => match received {
@@ -287,11 +291,13 @@ async fn transfer_datagrams(
                 }
                 Err(error) => Err(error),
             },
-            request = requests.message(), if has_requests => match request?.map(|message| message.request) {
-                Some(Some(Part::Data(data))) => socket.send(&data).await.map(drop),
-                Some(Some(Part::Start(_)) | None) => Ok(()),
+            request = requests.message(), if is_client_sending => match request? {
+                Some(ForwardRequest { request: Some(Part::Data(data)) }) => {
+                    socket.send(&data).await.map(drop)
+                }
+                Some(ForwardRequest { request: Some(Part::Start(_)) | None }) => Ok(()),
                 None => {
-                    has_requests = false;
+                    is_client_sending = false;
                     Ok(())
                 }
             },

@@ -13,7 +13,6 @@ const COLUMNS_MAX: usize = 50;
 const MONTHS: [&str; 12] =
     ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 
-/// A column of the list.
 pub(super) struct Column {
     /// Names for `-o`.
     names: &'static [&'static str],
@@ -31,9 +30,9 @@ const fn column(
 
 static COLUMNS: [Column; 31] = [
     column(&["pid"], "PID", |process, _| process.pid.to_string()),
-    column(&["ppid"], "PPID", |process, _| process.parent.to_string()),
-    column(&["pgid", "pgrp"], "PGID", |process, _| process.group.to_string()),
-    column(&["sid", "sess"], "SID", |process, _| process.session.to_string()),
+    column(&["ppid"], "PPID", |process, _| process.parent_pid.to_string()),
+    column(&["pgid", "pgrp"], "PGID", |process, _| process.process_group.to_string()),
+    column(&["sid", "sess"], "SID", |process, _| process.session_id.to_string()),
     column(&["user", "euser", "uname"], "USER", user),
     column(&["uid", "euid"], "UID", |process, _| process.uid.to_string()),
     column(&["gid", "egid"], "GID", |process, _| process.gid.to_string()),
@@ -41,14 +40,15 @@ static COLUMNS: [Column; 31] = [
     column(&["ucmd"], "CMD", |process, _| name(process)),
     column(&["args", "command"], "COMMAND", |process, _| arguments(process)),
     column(&["cmd"], "CMD", |process, _| arguments(process)),
+    // procps caps this column at 99 and `%MEM` at 99.9, so that the values fit their width.
     column(&["c"], "C", |process, machine| {
         (cpu_permille(process, machine) / 10).min(99).to_string()
     }),
-    column(&["%cpu", "pcpu"], "%CPU", |process, machine| tenths(cpu_permille(process, machine))),
+    column(&["%cpu", "pcpu"], "%CPU", |process, machine| percent(cpu_permille(process, machine))),
     column(&["%mem", "pmem"], "%MEM", |process, machine| {
         let resident = process.resident_pages * machine.page_bytes;
         let permille = (1000 * resident).checked_div(machine.memory_bytes);
-        tenths(permille.unwrap_or(0).min(999))
+        percent(permille.unwrap_or(0).min(999))
     }),
     column(&["vsz", "vsize"], "VSZ", |process, _| (process.virtual_bytes / 1024).to_string()),
     column(&["rss", "rssize"], "RSS", |process, machine| {
@@ -72,7 +72,7 @@ static COLUMNS: [Column; 31] = [
     }),
     column(&["etimes"], "ELAPSED", |process, machine| age(process, machine).as_secs().to_string()),
     column(&["ni", "nice"], "NI", |process, _| process.nice.to_string()),
-    // procps inverts the priority of the kernel, so that a higher number means a higher priority.
+    // procps inverts the kernel's priority, whose lowest is 39, so that more means a higher one.
     column(&["pri"], "PRI", |process, _| (39 - process.priority).to_string()),
     column(&["nlwp"], "NLWP", |process, _| process.threads.to_string()),
     column(&["thcount"], "THCNT", |process, _| process.threads.to_string()),
@@ -80,7 +80,7 @@ static COLUMNS: [Column; 31] = [
     column(&["UID"], "UID", user),
 ];
 
-/// Columns of `-e`, `-ef`, `ax` and `aux`, in this order.
+/// The columns of `ps -e`, `ps -ef`, `ps ax` and `ps aux`, in this order.
 const SHORT: &str = "pid,tname,time,ucmd";
 const FULL: &str = "UID,pid,ppid,c,stime,tname,time,cmd";
 const BSD: &str = "pid,tname,stat,bsdtime,command";
@@ -88,7 +88,7 @@ const BSD_USER: &str = "user,pid,%cpu,%mem,vsz,rss,tname,stat,start_time,bsdtime
 
 /// Returns the columns for arguments of `ps`. Options that select processes have no effect.
 pub(super) fn parse(arguments: &[String]) -> Result<Vec<&'static Column>, String> {
-    let mut format = None;
+    let mut default_columns = None;
     let mut column_names = vec![];
     let mut words = arguments.iter().flat_map(|argument| argument.split_ascii_whitespace());
     while let Some(word) = words.next() {
@@ -98,21 +98,21 @@ pub(super) fn parse(arguments: &[String]) -> Result<Vec<&'static Column>, String
         // BSD options have no dash, but procps also accepts `-aux` for `aux`.
         let is_bsd = !word.starts_with('-') || word.starts_with("-aux");
         let options = word.trim_start_matches('-');
-        if is_bsd && format.is_none() {
-            format = Some(BSD);
+        if is_bsd && default_columns.is_none() {
+            default_columns = Some(BSD);
         }
         for (index, option) in options.char_indices() {
-            match (option, is_bsd) {
-                ('o', _) => {
-                    let list = &options[index + 1..];
-                    let list = if list.is_empty() { words.next() } else { Some(list) };
+            match option {
+                'o' => {
+                    let attached = &options[index + 1..];
+                    let list = if attached.is_empty() { words.next() } else { Some(attached) };
                     column_names.extend(list.unwrap_or_default().split(','));
                     break;
                 }
-                ('f', false) => format = Some(FULL),
-                ('u', true) => format = Some(BSD_USER),
-                ('e' | 'A', false) if format.is_none() => format = Some(SHORT),
-                ('e' | 'A', false) | ('a' | 'x' | 'w', _) => {}
+                'f' if !is_bsd => default_columns = Some(FULL),
+                'u' if is_bsd => default_columns = Some(BSD_USER),
+                'e' | 'A' if !is_bsd => default_columns = default_columns.or(Some(SHORT)),
+                'a' | 'x' | 'w' => {}
                 _ => return Err(unsupported(word)),
             }
         }
@@ -121,7 +121,7 @@ pub(super) fn parse(arguments: &[String]) -> Result<Vec<&'static Column>, String
         return Err(format!("ps shows at most {COLUMNS_MAX} columns"));
     }
     if column_names.is_empty() {
-        column_names.extend(format.unwrap_or(FULL).split(','));
+        column_names.extend(default_columns.unwrap_or(FULL).split(','));
     }
     let find = |name: &str| COLUMNS.iter().find(|column| column.names.contains(&name));
     let columns = column_names.into_iter().map(|name| find(name).ok_or_else(|| unsupported(name)));
@@ -166,20 +166,18 @@ fn state(process: &Process) -> String {
         (process.nice < 0, '<'),
         (process.nice > 0, 'N'),
         (process.locked_kib > 0, 'L'),
-        (process.session == process.pid, 's'),
+        (process.session_id == process.pid, 's'),
         (process.threads > 1, 'l'),
-        (process.foreground == process.group, '+'),
-    ]
-    .into_iter()
-    .filter(|(has, _)| *has);
-    let letters = properties.map(|(_, letter)| letter);
+        (process.foreground_group == process.process_group, '+'),
+    ];
+    let letters = properties.into_iter().filter_map(|(has, letter)| has.then_some(letter));
     std::iter::once(process.state).chain(letters).collect()
 }
 
 /// Name of a terminal by its device number.
 fn terminal(device: u32) -> String {
-    // This is the kernel's encoding of device numbers. Consoles and serial ports have the major
-    // number 4, and pseudo terminals 136 to 143.
+    // This is the kernel's encoding of device numbers. The major number 4 has consoles, and from
+    // the minor number 64 serial ports. Pseudo terminals have 136 to 143.
     let major = (device >> 8) & 0xfff;
     let minor = (device & 0xff) | ((device >> 12) & 0xf_ff00);
     match major {
@@ -191,8 +189,8 @@ fn terminal(device: u32) -> String {
 }
 
 fn started_at(process: &Process, machine: &Machine) -> Timestamp {
-    let after_boot = 1000 * process.start_ticks / machine.ticks_per_sec;
-    machine.booted.plus(Duration::from_millis(after_boot))
+    let after_boot_ms = 1000 * process.start_ticks / machine.ticks_per_sec;
+    machine.booted.plus(Duration::from_millis(after_boot_ms))
 }
 
 fn age(process: &Process, machine: &Machine) -> Duration {
@@ -201,11 +199,11 @@ fn age(process: &Process, machine: &Machine) -> Duration {
 
 /// Share of a processor since the start, in thousandths.
 fn cpu_permille(process: &Process, machine: &Machine) -> u64 {
-    let used = 1000 * process.cpu_ticks / machine.ticks_per_sec;
-    used.checked_div(age(process, machine).as_secs()).unwrap_or(0)
+    let used_ms = 1000 * process.cpu_ticks / machine.ticks_per_sec;
+    used_ms.checked_div(age(process, machine).as_secs()).unwrap_or(0)
 }
 
-fn tenths(permille: u64) -> String {
+fn percent(permille: u64) -> String {
     format!("{}.{}", permille / 10, permille % 10)
 }
 
@@ -214,14 +212,18 @@ fn start_text(process: &Process, machine: &Machine) -> String {
     // Both texts have the form 2026-01-31T12:00:00Z.
     let start = started_at(process, machine).to_string();
     let now = machine.now.to_string();
-    if start[..10] == now[..10] {
-        return start[11..16].to_owned();
+    let date = &start[..10];
+    let year = &start[..4];
+    if now.starts_with(date) {
+        let hours_and_minutes = &start[11..16];
+        return hours_and_minutes.to_owned();
     }
-    if start[..4] != now[..4] {
-        return start[..4].to_owned();
+    if !now.starts_with(year) {
+        return year.to_owned();
     }
-    let month = start[5..7].parse::<usize>().unwrap_or(1);
-    format!("{}{}", MONTHS[month - 1], &start[8..10])
+    let month: usize = start[5..7].parse().expect("the month of a timestamp is a number");
+    let day = &start[8..10];
+    format!("{}{day}", MONTHS[month - 1])
 }
 
 enum ZeroHours {
@@ -233,11 +235,11 @@ enum ZeroHours {
 fn clock(secs: u64, zero_hours: ZeroHours) -> String {
     let days = secs / 86_400;
     let hours = secs / 3600 % 24;
-    let rest = format!("{:02}:{:02}", secs / 60 % 60, secs % 60);
+    let minutes_and_seconds = format!("{:02}:{:02}", secs / 60 % 60, secs % 60);
     match (days, hours, zero_hours) {
-        (0, 0, ZeroHours::Omitted) => rest,
-        (0, _, _) => format!("{hours:02}:{rest}"),
-        _ => format!("{days}-{hours:02}:{rest}"),
+        (0, 0, ZeroHours::Omitted) => minutes_and_seconds,
+        (0, _, _) => format!("{hours:02}:{minutes_and_seconds}"),
+        _ => format!("{days}-{hours:02}:{minutes_and_seconds}"),
     }
 }
 
@@ -277,7 +279,7 @@ mod tests {
             ("-ef --forest", "ps does not support \"--forest\""),
             ("-o pid,password", "ps does not support \"password\""),
             ("-o", "ps does not support \"\""),
-            (&format!("-o {}", ["pid"; 51].join(",")), "ps shows at most 50"),
+            (&format!("-o {}", ["pid"; COLUMNS_MAX + 1].join(",")), "ps shows at most 50"),
         ] {
             assert!(titles(arguments).starts_with(problem), "{arguments}");
         }
@@ -299,12 +301,12 @@ mod tests {
             name: "web".to_owned(),
             arguments: "web -p 80".to_owned(),
             state: 'S',
-            parent: 1,
-            group: 7,
-            session: 7,
+            parent_pid: 1,
+            process_group: 7,
+            session_id: 7,
             // Major 136 and minor 1: pts/1.
-            terminal: 34817,
-            foreground: 7,
+            terminal: (136 << 8) | 1,
+            foreground_group: 7,
             // 100 s of CPU time, and a start 1,000 s ago.
             cpu_ticks: 10_000,
             start_ticks: 100 * (now.since(machine.booted).as_secs() - 1000),

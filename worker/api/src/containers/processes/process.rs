@@ -6,7 +6,7 @@ use std::io::Read as _;
 /// Maximum size of the arguments of a process, in bytes.
 const ARGUMENTS_BYTES_MAX: usize = 16 << 10;
 
-/// A process. `parent`, `group` and `session` are the IDs of its parent, process group and session.
+/// A process. `uid` and `gid` are its effective IDs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Process {
     pub(super) pid: i32,
@@ -15,13 +15,13 @@ pub(super) struct Process {
     /// Separated by spaces; empty for a zombie.
     pub(super) arguments: String,
     pub(super) state: char,
-    pub(super) parent: i32,
-    pub(super) group: i32,
-    pub(super) session: i32,
-    /// Device number of its terminal; 0 without one.
+    pub(super) parent_pid: i32,
+    pub(super) process_group: i32,
+    pub(super) session_id: i32,
+    /// Device number of its terminal, as the kernel reports it: 0 without one.
     pub(super) terminal: u32,
     /// Process group in the foreground of its terminal.
-    pub(super) foreground: i32,
+    pub(super) foreground_group: i32,
     /// CPU time in user mode and kernel mode.
     pub(super) cpu_ticks: u64,
     pub(super) priority: i64,
@@ -37,19 +37,19 @@ pub(super) struct Process {
 }
 
 impl Process {
-    /// Reads a process with at most `arguments_bytes` of its arguments; `None` if it has exited.
-    pub(super) fn read(pid: i32, arguments_bytes: usize) -> Option<Self> {
-        let file = |name| format!("/proc/{pid}/{name}");
-        let stat = std::fs::read(file("stat")).ok()?;
-        let status = std::fs::read(file("status")).ok()?;
-        let mut arguments = vec![];
-        let limit = arguments_bytes.min(ARGUMENTS_BYTES_MAX) as u64;
+    /// Reads a process with at most this many bytes of its arguments; `None` if it has exited.
+    pub(super) fn read(pid: i32, arguments_bytes_max: usize) -> Option<Self> {
+        let path = |name| format!("/proc/{pid}/{name}");
+        let stat = std::fs::read(path("stat")).ok()?;
+        let status = std::fs::read(path("status")).ok()?;
+        let mut cmdline = vec![];
+        let limit = arguments_bytes_max.min(ARGUMENTS_BYTES_MAX) as u64;
         // A process whose arguments cannot be read is listed without them.
-        let _ = File::open(file("cmdline"))
-            .and_then(|file| file.take(limit).read_to_end(&mut arguments));
+        let _ =
+            File::open(path("cmdline")).and_then(|file| file.take(limit).read_to_end(&mut cmdline));
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let mut process = Self::parse(&text(&stat), &text(&status))?;
-        let arguments = text(&arguments).replace('\0', " ");
+        let arguments = text(&cmdline).replace('\0', " ");
         process.arguments = arguments.trim_end().to_owned();
         Some(process)
     }
@@ -61,25 +61,26 @@ impl Process {
         let fields: Vec<&str> = rest.split_ascii_whitespace().collect();
         // Fields are numbered as in proc(5), so `fields` starts with number 3, the state.
         let field = |number: usize| fields.get(number - 3).copied().unwrap_or_default();
-        let id = |number| field(number).parse::<i32>().unwrap_or_default();
-        let count = |number| field(number).parse::<u64>().unwrap_or_default();
+        // A missing or invalid field counts as 0, so that the process is still listed.
+        let signed = |number| field(number).parse::<i32>().unwrap_or_default();
+        let unsigned = |number| field(number).parse::<u64>().unwrap_or_default();
         Some(Self {
             pid: pid.parse().ok()?,
             name: name.to_owned(),
             arguments: String::new(),
             state: field(3).chars().next()?,
-            parent: id(4),
-            group: id(5),
-            session: id(6),
-            terminal: id(7).cast_unsigned(),
-            foreground: id(8),
-            cpu_ticks: count(14) + count(15),
+            parent_pid: signed(4),
+            process_group: signed(5),
+            session_id: signed(6),
+            terminal: signed(7).cast_unsigned(),
+            foreground_group: signed(8),
+            cpu_ticks: unsigned(14) + unsigned(15),
             priority: field(18).parse().unwrap_or_default(),
             nice: field(19).parse().unwrap_or_default(),
-            threads: count(20),
-            start_ticks: count(22),
-            virtual_bytes: count(23),
-            resident_pages: count(24),
+            threads: unsigned(20),
+            start_ticks: unsigned(22),
+            virtual_bytes: unsigned(23),
+            resident_pages: unsigned(24),
             locked_kib: status_value(status, "VmLck", 0).into(),
             // Column 0 has the real ID, and column 1 the effective ID.
             uid: status_value(status, "Uid", 1),
@@ -100,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn processes_are_parsed_after_any_name() {
+    fn name_may_contain_parentheses() {
         let stat =
             "17 (a) S 9 (b) R 1 17 16 34817 17 4194560 1 2 3 4 50 6 7 8 20 -5 3 0 4242 8192 2 9";
         let status = "Name:\ta\nUid:\t0\t1000\t0\t0\nGid:\t0\t33\t0\t0\nVmLck:\t       4 kB\n";
@@ -109,11 +110,11 @@ mod tests {
             name: "a) S 9 (b".to_owned(),
             arguments: String::new(),
             state: 'R',
-            parent: 1,
-            group: 17,
-            session: 16,
+            parent_pid: 1,
+            process_group: 17,
+            session_id: 16,
             terminal: 34817,
-            foreground: 17,
+            foreground_group: 17,
             cpu_ticks: 50 + 6,
             priority: 20,
             nice: -5,

@@ -1,4 +1,4 @@
-//! Events of containers, with the attributes of Docker.
+//! Events of containers, and the IDs of containers and their interfaces, as Docker reports them.
 
 use image::{Digest, ImageConfig};
 use types::docker_names::TASK_LABEL_PREFIX;
@@ -20,16 +20,15 @@ pub fn endpoint_id(task: TaskId, network: NetworkId) -> String {
 
 /// The event for `action`, such as `start`, on the container of a task, with the current time.
 pub(crate) fn container_event(task: &Task, image: &ImageConfig, action: &str) -> Event {
-    let id = container_id(task.id);
-    let event = Event::local(Timestamp::now(), EventKind::Container, action, id);
-    // More users may read the events of tasks than those of local containers. Labels with this
-    // prefix mark an event as a task's, so an image must not be able to add them.
+    // Users without the operator role only see the events of containers with task labels, so an
+    // image must not be able to add such labels to a local container.
     let mut attributes = image.labels.clone();
     attributes.retain(|name, _| !name.starts_with(TASK_LABEL_PREFIX));
     attributes.extend(plan::labels(task));
-    let event = Event { attributes, ..event };
-    let event = event.with("image", &*task.spec.container.image);
-    event.with("name", task.container_name())
+    let event = Event::local(Timestamp::now(), EventKind::Container, action, container_id(task.id));
+    Event { attributes, ..event }
+        .with("image", &*task.spec.container.image)
+        .with("name", task.container_name())
 }
 
 #[cfg(test)]
@@ -48,6 +47,7 @@ mod tests {
         // `ServiceId::MIN` marks a local container, which has no task labels of its own.
         let local = Task { service_id: ServiceId::MIN, ..types::testing::task(1) };
         let event = container_event(&local, &image, "start");
-        assert_eq!(labels.map(|name| event.attribute(name)), ["1", ""], "empty means absent");
+        assert_eq!(event.attribute("keep"), "1");
+        assert!(!event.attributes.contains_key("com.docker.swarm.task.id"));
     }
 }

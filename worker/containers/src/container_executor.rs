@@ -1,4 +1,5 @@
-//! Implements the executor for the agent: describes the node, creates controllers and cleans up.
+//! The executor of containers. For the agent, it describes the node, creates controllers and cleans
+//! up. For the node's API, it provides the logs, health and description of containers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -77,6 +78,7 @@ impl ContainerExecutor {
         })
         .and_then(|runtime| runtime.remove_unfinished().map(|()| runtime));
         let records = Records::open(&run_dir.join("records"))?;
+        // The volume store must know the existing containers, whose programs may have run.
         for task in records.tasks() {
             if let Some(record) = records.get(task) {
                 volumes.restore(task, record.task_name(task), record.volumes, HasRun::Possibly);
@@ -85,13 +87,13 @@ impl ContainerExecutor {
         let shared = Shared {
             state_dir,
             runtime: runtime.map_err(|error| Error::Runtime(Box::new(error)))?,
-            described_images: Mutex::new(images.watch()),
+            image_changes: Mutex::new(images.watch()),
             images,
             puller,
             local_keys,
             image_permissions,
             records,
-            described_volumes: Mutex::new(volumes.watch()),
+            volume_changes: Mutex::new(volumes.watch()),
             volumes,
             volume_tasks: VolumeTasks::default(),
             health: HealthLogs::default(),
@@ -106,9 +108,9 @@ impl ContainerExecutor {
             warnings,
             events,
             contents: Mutex::default(),
-            locals: Mutex::default(),
+            unassigned_ids: Mutex::default(),
             reported_networks: Mutex::default(),
-            cleanup: tokio::sync::Mutex::default(),
+            cleanup_lock: tokio::sync::Mutex::default(),
         };
         Ok(Self { shared: Arc::new(shared) })
     }
@@ -134,7 +136,7 @@ impl ContainerExecutor {
         self.shared.logs(task, container, options).await
     }
 
-    /// The existing logs of a container in a format, in chunks that are not empty.
+    /// Formats the existing logs of a container with `format`, into chunks that are not empty.
     pub fn formatted_logs(
         &self,
         task: TaskId,
@@ -151,7 +153,7 @@ impl ContainerExecutor {
     }
 
     /// Describes the container of a task, without its ID and name. `image` is the image of a local
-    /// container; `None` reads it from the record. `with_size` also measures the container's files.
+    /// container; `None` selects the one it was created from. `with_size` also measures its files.
     pub async fn inspect(
         &self,
         task: Task,
@@ -169,22 +171,23 @@ impl ContainerExecutor {
         spec: &ContainerSpec,
         image: &ImageConfig,
     ) -> Option<HealthStatus> {
-        let check = Probe::new(spec.healthcheck.as_ref(), image);
-        check.map(|_| self.shared.health.get(task).status)
+        let has_healthcheck = Probe::new(spec.healthcheck.as_ref(), image).is_some();
+        has_healthcheck.then(|| self.shared.health.get(task).status)
     }
 
     /// The event for `action`, such as `start`, on the container of a task, with the current time.
-    /// `image` provides labels, and is only needed after the container and its record were removed.
+    /// The event gets the labels of `image`. `None` selects the container's own, while it exists.
     pub fn event(&self, task: &Task, image: Option<ImageId>, action: &str) -> Event {
         self.shared.event(task, image, action)
     }
 
-    /// Reports an event of a container without a service.
+    /// Reports an event of a local container.
     pub fn report(&self, event: Event) {
         self.shared.events.report(event);
     }
 
-    /// Configures DNS in running containers again, which is a side effect of [`Executor::retain`].
+    /// Restores the DNS of running containers after a restart of the daemon. This is a part of
+    /// [`Executor::retain`], which also removes the containers that no daemon has recorded.
     pub async fn resume_networks(&self) -> Result<(), executor::Error> {
         let known = self.shared.records.tasks().into_iter().collect();
         self.retain(&known).await
@@ -196,8 +199,7 @@ impl ContainerExecutor {
         self.shared.records.uses(image)
     }
 
-    /// All containers of this node, also those that are being created, with the images that they
-    /// use.
+    /// All containers of this node, also those that are being created, with their images.
     pub fn container_images(&self) -> BTreeMap<TaskId, Vec<ImageId>> {
         self.shared.records.images()
     }
@@ -208,15 +210,15 @@ impl Executor for ContainerExecutor {
     async fn describe(&self) -> Result<NodeDescription, executor::Error> {
         // The changes are marked as seen first. Otherwise, after an error below,
         // `description_changed` would return at once, and the agent would retry without a pause.
-        self.shared.described_images.lock().mark_unchanged();
-        self.shared.described_volumes.lock().mark_unchanged();
+        self.shared.image_changes.lock().mark_unchanged();
+        self.shared.volume_changes.lock().mark_unchanged();
         let shared = Arc::clone(&self.shared);
         blocking(move || {
             let mut description = machine::describe(
                 shared.hostname.clone(),
                 shared.platform.clone(),
                 shared.engine_labels.clone(),
-                shared.resources.numbers(),
+                shared.resources.counts(),
             )?;
             description.images = node_images(&shared.images);
             description.volume_moves = shared.volumes.describe_moves();
@@ -230,8 +232,8 @@ impl Executor for ContainerExecutor {
     }
 
     async fn description_changed(&self) {
-        let mut images = self.shared.described_images.lock().clone();
-        let mut volumes = self.shared.described_volumes.lock().clone();
+        let mut images = self.shared.image_changes.lock().clone();
+        let mut volumes = self.shared.volume_changes.lock().clone();
         tokio::select! {
             Ok(()) = images.changed() => {}
             Ok(()) = volumes.changed() => {}
@@ -251,12 +253,13 @@ impl Executor for ContainerExecutor {
                     "start swarmd with --selinux-enabled; its log names the problem if that fails",
                 ));
             }
-            if let Ok(Some((own, used))) = network::outbound_conflict() {
+            // If the node's addresses cannot be read, no conflict is known.
+            if let Ok(Some((bridge_subnet, used_subnet))) = network::outbound_conflict() {
                 findings.push(Finding::warning(
                     "addresses",
                     format!(
-                        "subnet {own} of the containers' outbound bridge overlaps with {used}, \
-                         which this machine uses: connections there fail"
+                        "subnet {bridge_subnet} of the containers' outbound bridge overlaps with \
+                         {used_subnet}, which this machine uses: connections there fail"
                     ),
                     "drain the node, restart swarmd, and activate the node again: the bridge gets \
                      another subnet",
@@ -275,8 +278,8 @@ impl Executor for ContainerExecutor {
                 findings.push(Finding::warning(
                     "ports",
                     format!(
-                        "clients of port {port}/{} reach container {container} on this node, and not \
-                         service {}",
+                        "clients of port {port}/{} reach container {container} on this node, and \
+                         not service {}",
                         conflict.protocol, conflict.service
                     ),
                     "publish another port for one of them",
@@ -305,6 +308,7 @@ impl Executor for ContainerExecutor {
     }
 
     fn allow_image(&self, node: NodeId, digest: &str) {
+        // An invalid digest names no image, so there is nothing to allow.
         if let Ok(digest) = digest.parse() {
             self.shared.image_permissions.allow(node, digest);
         }
@@ -335,34 +339,33 @@ impl Executor for ContainerExecutor {
     }
 
     fn controller(&self, task: Arc<Task>) -> Arc<dyn Controller> {
-        let shared = Arc::clone(&self.shared);
-        Arc::new(ContainerController::new(shared, task, RESOURCES, None))
+        let local_options = None;
+        Arc::new(ContainerController::new(Arc::clone(&self.shared), task, RESOURCES, local_options))
     }
 
     async fn retain(&self, known: &BTreeSet<TaskId>) -> Result<(), executor::Error> {
-        let _cleanup = self.shared.cleanup.lock().await;
-        // The agent does not know the containers without a service, which must stay too.
-        let known = &(known | &*self.shared.locals.lock());
+        let _cleanup_guard = self.shared.cleanup_lock.lock().await;
+        // The agent does not know the local containers, which must stay too.
+        let kept = known | &*self.shared.unassigned_ids.lock();
         let failed = |error: runtime::Error| executor::Error::fatal(&error);
-        let runtime = &self.shared.runtime;
-        let is_known = |id: &String| id.parse().is_ok_and(|task: TaskId| known.contains(&task));
-        let lister = runtime.clone();
-        let ids = blocking(move || lister.list()).await.map_err(failed)?;
-        let unknown: Vec<String> = ids.into_iter().filter(|id| !is_known(id)).collect();
+        let runtime = self.shared.runtime.clone();
+        let mut unknown = blocking(move || runtime.list()).await.map_err(failed)?;
+        unknown.retain(|id| !id.parse().is_ok_and(|task: TaskId| kept.contains(&task)));
         if !unknown.is_empty() {
             tracing::info!(containers = unknown.len(), "removing containers of unknown tasks");
         }
         let mut removals = stream::iter(unknown)
-            .map(|id| remove_container(runtime, id))
+            .map(|id| remove_container(&self.shared.runtime, id))
             .buffer_unordered(REMOVALS_MAX);
         let mut all_removed = Ok(());
         while let Some(removed) = removals.next().await {
             all_removed = all_removed.and(removed.map_err(failed));
         }
+        // A container without a record gets the default DNS settings.
         let dns_of = |task| self.shared.records.get(task).unwrap_or_default().dns;
         // Retaining the networks also configures DNS, so it happens even after a failed removal.
         // Any recorded container may then still exist, so all of them keep their networks.
-        let mut existing = known.clone();
+        let mut existing = kept.clone();
         if all_removed.is_err() {
             existing.extend(self.shared.records.tasks());
         }
@@ -370,13 +373,11 @@ impl Executor for ContainerExecutor {
         // After a failed removal, all records stay: they protect the images of existing containers.
         all_removed?;
         let shared = Arc::clone(&self.shared);
-        let known = known.clone();
         blocking(move || {
-            let retained = shared.records.retain(|task| known.contains(&task));
-            retained.map_err(|error| executor::Error::fatal(&error))?;
-            let retained = shared.volumes.retain(|task| known.contains(&task));
-            retained.map_err(|error| executor::Error::fatal(&error))?;
-            if known.is_empty() {
+            let is_kept = |task: TaskId| kept.contains(&task);
+            shared.records.retain(is_kept).map_err(|error| executor::Error::fatal(&error))?;
+            shared.volumes.retain(is_kept).map_err(|error| executor::Error::fatal(&error))?;
+            if kept.is_empty() {
                 // The next container creates the parent cgroup again.
                 shared.runtime.remove_cgroup_parent().map_err(failed)?;
             }
@@ -391,13 +392,14 @@ impl Executor for ContainerExecutor {
 fn node_images(store: &ImageStore) -> Vec<NodeImage> {
     let mut images = store.list();
     if images.len() > NODE_IMAGES_MAX {
-        let kept = store.kept().unwrap_or_default();
-        images.sort_by_key(|image| !kept.contains(&image.id));
+        // If the wanted images cannot be read, only the age of the images counts.
+        let wanted = store.kept().unwrap_or_default();
+        images.sort_by_key(|image| !wanted.contains(&image.id));
     }
-    let images = images.into_iter().take(NODE_IMAGES_MAX);
-    images.map(|image| node_image(&image)).collect()
+    images.iter().take(NODE_IMAGES_MAX).map(node_image).collect()
 }
 
+/// Opens the container `id` and removes it, unless it is already gone.
 async fn remove_container(runtime: &Runtime, id: String) -> Result<(), runtime::Error> {
     match runtime.attach(&id).await? {
         Some(container) => container.remove().await,

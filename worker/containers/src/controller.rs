@@ -1,5 +1,4 @@
-//! Controller of a task: creates its container, finds it again after a restart, monitors and stops
-//! it.
+//! Controller of a task or of a local container: creates, monitors and stops the container.
 //!
 //! The agent calls the methods in this order. After a restart of the daemon, it continues at the
 //! recorded state of the task, and the controller finds the existing container by the ID of the
@@ -10,12 +9,13 @@
 //! start      executes the program, and waits until the container is healthy or listens
 //! wait       returns at the exit; stops the container of a service if it becomes unhealthy
 //! shutdown   sends the stop signal, and kills the container after the grace period
+//! terminate  kills the container at once, instead of `shutdown`
 //! remove     removes the container, and releases its resources
 //! ```
 
 mod creation;
 
-use std::convert::Infallible;
+use std::convert::{Infallible, identity};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ use executor::{Controller, Error, Exit, LogStream};
 use futures::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use runtime::control::Phase;
-use runtime::{Container, ExitStatus, Step};
+use runtime::{Container, ExitStatus, RuntimeError};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -34,7 +34,7 @@ use types::network::PublishedPort;
 use types::task::{ContainerStatus, lost_container_error, missing_container_error};
 use types::{Event, Task, TaskId, Timestamp};
 
-use crate::health::Probe;
+use crate::health::{CheckTarget, Probe};
 use crate::health_log::HealthLog;
 use crate::local_options::LocalOptions;
 use crate::plan;
@@ -54,20 +54,21 @@ const ATTACH_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// continues.
 const CREATION_REPORTED_AFTER: Duration = Duration::from_secs(30);
 /// How long stopping a task waits for a running creation before it interrupts the creation.
-const CREATION_END_MAX: Duration = Duration::from_secs(5);
+const CREATION_WAIT_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) struct ContainerController {
     inner: Arc<Inner>,
 }
 
-/// State of a task, which work in the background keeps alive.
+/// State of a controller. The creation runs in the background, and so needs shared ownership.
 struct Inner {
     shared: Arc<Shared>,
     /// Everything that the container needs, in the order in which it is acquired.
     resources: &'static [&'static dyn Resource],
     id: TaskId,
     task: watch::Sender<Arc<Task>>,
-    /// `None` for the task of a service.
+    /// The options with which a local container runs. `None` for the task of a service, and for a
+    /// controller that only removes a local container.
     local: Option<Arc<LocalOptions>>,
     /// The creation of the container, which continues if `prepare` is dropped. Stopping the
     /// container must wait until the creation has ended.
@@ -88,6 +89,7 @@ enum Readiness {
     Listening(Ports),
 }
 
+/// The facts that this controller has learned about its container.
 #[derive(Clone, Default)]
 struct Observed {
     container: Option<Container>,
@@ -105,12 +107,13 @@ impl ContainerController {
         resources: &'static [&'static dyn Resource],
         local: Option<Arc<LocalOptions>>,
     ) -> Self {
-        let reporter = Arc::clone(&shared);
+        let node = Arc::clone(&shared);
         let initial_task = Arc::clone(&task);
+        // Without an explicit image, an event gets the labels of the container's own.
         let report =
-            move |action: &str| reporter.events.report(reporter.event(&initial_task, None, action));
+            move |action: &str| node.events.report(node.event(&initial_task, None, action));
         let inner = Arc::new(Inner {
-            health: shared.health.add(task.id, Box::new(report)),
+            health: shared.health.register(task.id, Box::new(report)),
             shared,
             resources,
             id: task.id,
@@ -121,6 +124,7 @@ impl ContainerController {
             observed: Mutex::default(),
             problem: Problem::default(),
         });
+        // Lets a later task with the same volumes wait until this one has stopped.
         inner.shared.volume_tasks.add(&inner.task);
         Self { inner }
     }
@@ -138,12 +142,12 @@ impl Controller for ContainerController {
     async fn prepare(&self) -> Result<(), Error> {
         if self.inner.local.is_none() {
             let task = self.inner.task();
-            let pulled = pull_images(&self.inner.shared, &task);
-            Span::child("pull image").run(pulled).await?;
+            Span::child("pull image").run(pull_images(&self.inner.shared, &task)).await?;
         }
-        let created = tokio::time::timeout(CREATION_REPORTED_AFTER, self.inner.create());
-        created.await.unwrap_or_else(|_| {
-            let reason = "the container is still being created: the node is busy, or a volume does not respond";
+        let creating = tokio::time::timeout(CREATION_REPORTED_AFTER, self.inner.create());
+        creating.await.unwrap_or_else(|_| {
+            let reason = "the container is still being created: \
+                          the node is busy, or a volume does not respond";
             Err(Error::Temporary(reason.to_owned()))
         })
     }
@@ -156,6 +160,7 @@ impl Controller for ContainerController {
         if container.phase().await.map_err(temporary)? == Phase::Created {
             let shared = &self.inner.shared;
             let task = self.inner.task();
+            // The previous task of the slot may still write to the same volumes.
             shared.volume_tasks.wait_for_predecessor(&task, &shared.runtime).await?;
             // A turn is a permit that limits how many containers the node works on at once.
             let turn = shared.turns.for_start().await;
@@ -169,20 +174,19 @@ impl Controller for ContainerController {
         }
         // The task counts as running, and receives traffic, only once it is ready.
         let readiness = self.inner.readiness().await;
-        let problem = &self.inner.problem;
+        let target = self.inner.check_target(&container);
         let ready = async {
             match readiness {
                 Readiness::Healthy(probe) => {
-                    let health = &self.inner.health;
-                    probe.until_healthy(&container, health, problem).await?;
+                    probe.until_healthy(target).await?;
                     let endpoints = self.inner.shared.networks.endpoints();
                     // It must also listen on the ports of its routes. Exposed ports do not matter.
                     let ports = Ports::new(&self.inner.task(), &endpoints, &[]);
-                    ports.until_routed(container.pid(), problem).await
+                    ports.wait_for_routes(container.pid(), target.problem).await
                 }
                 Readiness::Listening(ports) => {
-                    ports.until_routed(container.pid(), problem).await?;
-                    ports.until_ready(container.pid(), problem).await;
+                    ports.wait_for_routes(container.pid(), target.problem).await?;
+                    ports.wait_until_ready(container.pid(), target.problem).await;
                     Ok(())
                 }
             }
@@ -197,7 +201,7 @@ impl Controller for ContainerController {
         };
         match outcome {
             Ok(()) => Ok(()),
-            Err(why) => Err(self.end_unhealthy(&why).await?),
+            Err(why) => Err(self.end_unhealthy(&why).await),
         }
     }
 
@@ -207,49 +211,47 @@ impl Controller for ContainerController {
         };
         // The task was reported as running, so its container counts as healthy until a check fails.
         let readiness = self.inner.readiness().await;
-        let problem = &self.inner.problem;
+        let target = self.inner.check_target(&container);
+        // An empty `match` marks a future that never ends.
         let unhealthy = async {
             match readiness {
-                Readiness::Healthy(probe) => {
-                    let health = &self.inner.health;
-                    // As in Docker, only services replace unhealthy containers. `watch` never ends.
-                    if self.inner.local.is_some() {
-                        match probe.watch(&container, health, problem).await {}
-                    }
-                    probe.until_unhealthy(&container, health, problem).await
+                // As in Docker, only services replace unhealthy containers.
+                Readiness::Healthy(probe) if self.inner.local.is_some() => {
+                    match probe.watch(target).await {}
                 }
-                Readiness::Listening(ports) => match ports.watch(container.pid(), problem).await {},
+                Readiness::Healthy(probe) => probe.until_unhealthy(target).await,
+                Readiness::Listening(ports) => {
+                    match ports.watch(container.pid(), target.problem).await {}
+                }
             }
         };
         let exit = tokio::select! {
-            exit = container.wait() => exit,
-            never = self.inner.keep_connected(&container) => match never {},
+            exit = container.wait() => exit.map_err(temporary)?,
+            never = self.inner.connect_networks(&container) => match never {},
             never = self.inner.watch_memory(&container) => match never {},
-            why = unhealthy => return Err(self.end_unhealthy(&why).await?),
-        }
-        .map_err(temporary)?;
+            why = unhealthy => return Err(self.end_unhealthy(&why).await),
+        };
         self.inner.note_exit(&exit).await;
         task_result(&exit)
     }
 
     async fn shutdown(&self) -> Result<(), Error> {
         let Some(container) = self.inner.find_after_creation().await? else { return Ok(()) };
+        let grace = self.inner.task().spec.container.stop_grace();
         let inner = Arc::clone(&self.inner);
-        let task = self.inner.task();
-        let find_signal = move || match inner.shared.records.get(inner.id) {
+        let signal = blocking(move || match inner.shared.records.get(inner.id) {
             Some(record) => record.stop_signal,
             None => plan::stop_signal_of_spec(&inner.task()),
-        };
-        let grace = task.spec.container.stop_grace();
-        let signal = blocking(find_signal).await;
+        })
+        .await;
         let is_running = container.exit_status().is_ok_and(|status| status.is_none());
         if is_running {
-            self.inner.report("kill", |event| event.with("signal", signal));
+            self.inner.report_with("kill", |event| event.with("signal", signal));
         }
         let exit = container.stop(signal, grace).await.map_err(temporary)?;
         self.inner.note_exit(&exit).await;
         if is_running {
-            self.inner.report("stop", |event| event);
+            self.inner.report("stop");
         }
         Ok(())
     }
@@ -273,10 +275,11 @@ impl Controller for ContainerController {
 
     fn status(&self) -> Option<ContainerStatus> {
         let observed = self.inner.observed.lock().clone();
-        let (pid, exit) = match (&observed.container, &observed.exit) {
-            (None, None) => return None,
-            (_, Some(exit)) => (0, Some(exit)),
-            (Some(container), None) => (u32::try_from(container.pid()).unwrap_or(0), None),
+        let exit = observed.exit.as_ref();
+        // As in Docker, a container that has exited has the PID 0.
+        let pid = match exit {
+            Some(_) => 0,
+            None => u32::try_from(observed.container.as_ref()?.pid()).unwrap_or(0),
         };
         Some(ContainerStatus {
             container_id: self.inner.id.to_string(),
@@ -292,7 +295,7 @@ impl Controller for ContainerController {
         let found = stream::once(async move {
             match inner.find().await {
                 Ok(Some(container)) => {
-                    // The agent selects the tail itself.
+                    // The agent selects the last lines itself, across all tasks of a request.
                     let options = LogOptions { tail: None, ..options };
                     inner.shared.logs(inner.id, container, options).await
                 }
@@ -305,11 +308,13 @@ impl Controller for ContainerController {
 }
 
 impl ContainerController {
-    /// Stops an unhealthy container. `Ok` holds the task's error; `Err` means that the stop failed.
-    async fn end_unhealthy(&self, why: &str) -> Result<Error, Error> {
+    /// Stops an unhealthy container. Returns the error for its task, or that of a failed stop.
+    async fn end_unhealthy(&self, why: &str) -> Error {
         tracing::warn!(task = %self.inner.id, reason = why, "stopping unhealthy container");
-        self.shutdown().await?;
-        Ok(Error::Fatal(format!("unhealthy container: {why}")))
+        match self.shutdown().await {
+            Ok(()) => Error::Fatal(format!("unhealthy container: {why}")),
+            Err(error) => error,
+        }
     }
 }
 
@@ -319,6 +324,7 @@ impl Inner {
         blocking(move || {
             let record = inner.shared.records.get(inner.id);
             let image = record.and_then(|record| record.image);
+            // If the image cannot be read, only the spec determines the readiness.
             let mut config =
                 image.and_then(|image| inner.shared.images.config(&image).ok()).unwrap_or_default();
             if let Some(local) = inner.local.as_ref().filter(|local| !local.shell.is_empty()) {
@@ -338,6 +344,10 @@ impl Inner {
         .await
     }
 
+    fn check_target<'a>(&'a self, container: &'a Container) -> CheckTarget<'a> {
+        CheckTarget { container, log: &self.health, problem: &self.problem }
+    }
+
     fn task(&self) -> Arc<Task> {
         Arc::clone(&self.task.borrow())
     }
@@ -350,9 +360,9 @@ impl Inner {
         })
     }
 
-    /// Attaches a running container to the current networks of its task, until this succeeds. Once
-    /// is enough, because the agent calls `wait`, and so this, again after a change of the task.
-    async fn keep_connected(&self, container: &Container) -> Infallible {
+    /// Attaches a running container to the current networks of its task, with retries. It then
+    /// idles, because the agent calls `wait` again after each change of the task.
+    async fn connect_networks(&self, container: &Container) -> Infallible {
         let task = self.task();
         let mut last_error = None;
         loop {
@@ -375,17 +385,19 @@ impl Inner {
         let inner = Arc::clone(self);
         blocking(move || inner.record_start()).await?;
         match container.start().await {
+            // The container may already have ended. Its exit is then the result of the task.
             Ok(()) | Err(runtime::Error::Ended(_)) => {
-                self.report("start", |event| event);
+                self.report("start");
                 Ok(())
             }
-            // A fault is an error that the shim reports, such as a missing program.
-            Err(error) if error.fault().is_some() => {
+            Err(error) => {
+                // A fault is an error that the shim reports, such as a missing program.
+                let Some(failure) = error.fault().map(start_error) else {
+                    return Err(temporary(error));
+                };
                 self.note_exit_if_any(container).await?;
-                let text = error.fault().map_or_else(String::new, ToString::to_string);
-                Err(Error::Fatal(format!("starting container failed: {text}")))
+                Err(failure)
             }
-            Err(error) => Err(temporary(error)),
         }
     }
 
@@ -409,12 +421,12 @@ impl Inner {
     }
 
     /// Returns the task's container for stopping it. A running creation is awaited first, and is
-    /// interrupted after [`CREATION_END_MAX`].
+    /// interrupted after [`CREATION_WAIT_MAX`].
     async fn find_after_creation(&self) -> Result<Option<Container>, Error> {
         self.stopping.cancel();
         let mut creation = self.creation.lock().await;
         if let Some(running) = creation.as_mut() {
-            let ended = tokio::time::timeout(CREATION_END_MAX, &mut *running);
+            let ended = tokio::time::timeout(CREATION_WAIT_MAX, &mut *running);
             if ended.await.is_err() {
                 let runtime = self.shared.runtime.clone();
                 let id = self.id.to_string();
@@ -447,7 +459,7 @@ impl Inner {
         // If the task is already in a final state, an earlier daemon has reported these events.
         if !self.task().status.state.is_terminal() {
             if exit.oom_killed && !self.observed.lock().is_oom_reported {
-                self.report("oom", |event| event);
+                self.report("oom");
             }
             if !self.task().is_local() {
                 self.shared.report_unmounts(self.id);
@@ -457,7 +469,7 @@ impl Inner {
             let run_ns =
                 started.map_or(0, |record| exit.finished_at_ns.saturating_sub(record.started_at.0));
             let seconds = Duration::from_nanos(run_ns).as_secs();
-            self.report("die", |event| {
+            self.report_with("die", |event| {
                 event.with("exitCode", exit.code).with("execDuration", seconds)
             });
         }
@@ -480,16 +492,19 @@ impl Inner {
         loop {
             kills.next().await;
             self.observed.lock().is_oom_reported = true;
-            self.report("oom", |event| event);
+            self.report("oom");
         }
     }
 
+    fn report(&self, action: &str) {
+        self.report_with(action, identity);
+    }
+
     /// Reports an event, unless the container is local: `worker/local` reports its events.
-    fn report(&self, action: &str, add_attributes: impl FnOnce(Event) -> Event) {
+    fn report_with(&self, action: &str, add_attributes: impl FnOnce(Event) -> Event) {
         let task = self.task();
         if !task.is_local() {
-            let event = self.shared.event(&task, None, action);
-            self.shared.events.report(add_attributes(event));
+            self.shared.events.report(add_attributes(self.shared.event(&task, None, action)));
         }
     }
 
@@ -502,10 +517,8 @@ impl Inner {
 /// Converts the exit of a container to the result for its task.
 fn task_result(exit: &ExitStatus) -> Result<Exit, Error> {
     match &exit.error {
-        Some(fault) if fault.step == Step::ShimDied => {
-            Err(Error::Fatal(lost_container_error(fault)))
-        }
-        Some(fault) => Err(Error::Fatal(format!("starting container failed: {fault}"))),
+        Some(fault) if exit.is_of_dead_shim() => Err(Error::Fatal(lost_container_error(fault))),
+        Some(fault) => Err(start_error(fault)),
         None => Ok(Exit {
             code: exit.code,
             reason: if exit.oom_killed && exit.code == OOM_EXIT_CODE {
@@ -515,6 +528,10 @@ fn task_result(exit: &ExitStatus) -> Result<Exit, Error> {
             },
         }),
     }
+}
+
+fn start_error(fault: &RuntimeError) -> Error {
+    Error::Fatal(format!("starting container failed: {fault}"))
 }
 
 /// Converts an error of the runtime to a temporary one. The container may still run, and failing

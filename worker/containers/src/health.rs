@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use docker_wire::health::{HealthResult, HealthStatus};
 use image::ImageConfig;
-use runtime::{Container, ExecResult};
+use runtime::Container;
 use tokio::time::Instant;
 use types::Timestamp;
 use types::container_spec::Healthcheck;
@@ -13,15 +13,23 @@ use types::container_spec::Healthcheck;
 use crate::health_log::HealthLog;
 use crate::problem::Problem;
 
+// Docker's defaults. The start interval applies during the start period.
 const INTERVAL_DEFAULT: Duration = Duration::from_secs(30);
-
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
-
-/// Docker's default interval during the start period.
 const START_INTERVAL_DEFAULT: Duration = Duration::from_secs(5);
-
-/// Docker's default number of consecutive failures.
 const RETRIES_DEFAULT: u32 = 3;
+
+/// Docker's exit code for a check that timed out or could not be executed.
+const UNFINISHED_EXIT_CODE: i32 = -1;
+
+/// A container to check, and the receivers of the results.
+#[derive(Clone, Copy)]
+pub(crate) struct CheckTarget<'a> {
+    pub(crate) container: &'a Container,
+    pub(crate) log: &'a HealthLog,
+    /// Shows a failing check to users, next to the state of the task.
+    pub(crate) problem: &'a Problem,
+}
 
 /// The settings of a health check with defaults applied. It runs the individual checks.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +43,7 @@ pub(crate) struct Probe {
 }
 
 /// The check of the spec, with the values of the image's check for the fields that it does not set.
-pub(crate) fn merged(spec: Option<&Healthcheck>, image: &ImageConfig) -> Option<Healthcheck> {
+pub(crate) fn merge_checks(spec: Option<&Healthcheck>, image: &ImageConfig) -> Option<Healthcheck> {
     let (Some(in_spec), Some(in_image)) = (spec, &image.healthcheck) else {
         return spec.or(image.healthcheck.as_ref()).cloned();
     };
@@ -57,7 +65,7 @@ fn or_fallback<T: Default + PartialEq>(value: T, fallback: T) -> T {
 impl Probe {
     /// Combines the check of the spec with that of the image; `None` if there is none.
     pub(crate) fn new(spec: Option<&Healthcheck>, image: &ImageConfig) -> Option<Self> {
-        let check = merged(spec, image)?;
+        let check = merge_checks(spec, image)?;
         let test = &check.test;
         let args = match test.split_first().map(|(kind, rest)| (kind.as_str(), rest)) {
             Some(("CMD", args)) if !args.is_empty() => args.to_vec(),
@@ -83,15 +91,10 @@ impl Probe {
     }
 
     /// Waits until the container is healthy. Returns the reason if it becomes unhealthy.
-    pub(crate) async fn until_healthy(
-        &self,
-        container: &Container,
-        log: &HealthLog,
-        problem: &Problem,
-    ) -> Result<(), String> {
-        let mut history = CheckHistory::default();
+    pub(crate) async fn until_healthy(&self, target: CheckTarget<'_>) -> Result<(), String> {
+        let mut history = CheckHistory::start_now();
         loop {
-            match self.next_check(&mut history, container, log, problem).await {
+            match self.next_check(&mut history, target).await {
                 Verdict::Healthy => return Ok(()),
                 Verdict::Unhealthy(why) => return Err(why),
                 Verdict::Unchanged => {}
@@ -100,108 +103,80 @@ impl Probe {
     }
 
     /// Waits until a healthy container becomes unhealthy, and returns the reason.
-    pub(crate) async fn until_unhealthy(
-        &self,
-        container: &Container,
-        log: &HealthLog,
-        problem: &Problem,
-    ) -> String {
-        let mut history = CheckHistory { was_healthy: true, ..CheckHistory::default() };
-        log.mark_healthy();
+    pub(crate) async fn until_unhealthy(&self, target: CheckTarget<'_>) -> String {
+        let mut history = CheckHistory { was_healthy: true, ..CheckHistory::start_now() };
+        target.log.mark_healthy();
         loop {
-            let verdict = self.next_check(&mut history, container, log, problem).await;
-            if let Verdict::Unhealthy(why) = verdict {
+            if let Verdict::Unhealthy(why) = self.next_check(&mut history, target).await {
                 return why;
             }
         }
     }
 
     /// Checks forever and only logs the results, for a container that may stay unhealthy.
-    pub(crate) async fn watch(
-        &self,
-        container: &Container,
-        log: &HealthLog,
-        problem: &Problem,
-    ) -> Infallible {
-        let mut history = CheckHistory::default();
+    pub(crate) async fn watch(&self, target: CheckTarget<'_>) -> Infallible {
+        let mut history = CheckHistory::start_now();
         loop {
-            self.next_check(&mut history, container, log, problem).await;
+            self.next_check(&mut history, target).await;
         }
     }
 
     /// Waits for the time of the next check, and runs it.
-    async fn next_check(
-        &self,
-        history: &mut CheckHistory,
-        container: &Container,
-        log: &HealthLog,
-        problem: &Problem,
-    ) -> Verdict {
+    async fn next_check(&self, history: &mut CheckHistory, target: CheckTarget<'_>) -> Verdict {
         tokio::time::sleep(self.next_delay(history, history.started.elapsed())).await;
         // A held container is paused by the daemon, such as for a volume export, and cannot
         // respond. A check during which the pause began does not count either.
-        if container.is_held() {
+        if target.container.is_held() {
             return Verdict::Unchanged;
         }
-        let result = self.run_check(container, log, problem).await;
-        if container.is_held() {
+        let result = self.run_check(target).await;
+        if target.container.is_held() {
             return Verdict::Unchanged;
         }
         let verdict = history.add(self, history.started.elapsed(), result);
-        let status = match &verdict {
+        let new_status = match &verdict {
             Verdict::Healthy => Some(HealthStatus::Healthy),
             Verdict::Unhealthy(_) => Some(HealthStatus::Unhealthy),
             Verdict::Unchanged => None,
         };
-        log.set(status, history.failures_in_row);
+        target.log.update(new_status, history.failures_in_row);
         verdict
     }
 
     fn next_delay(&self, history: &CheckHistory, since_start: Duration) -> Duration {
-        if !history.was_healthy && since_start < self.start_period {
+        if history.is_in_start_period(self, since_start) {
             self.start_interval
         } else {
             self.interval
         }
     }
 
-    /// Runs the check and logs its result. A failure becomes the `problem` that users see.
-    async fn run_check(
-        &self,
-        container: &Container,
-        log: &HealthLog,
-        problem: &Problem,
-    ) -> CheckResult {
+    /// Runs the check once, and publishes its result.
+    async fn run_check(&self, target: CheckTarget<'_>) -> CheckResult {
         let start = Timestamp::now();
-        let ended =
-            container.exec(&self.args, self.timeout).await.map_err(|error| error.to_string());
-        let result = self.evaluate(&ended);
-        // As in Docker, a check that timed out or could not be executed has the exit code -1.
-        let (exit_code, output) = match ended {
-            Ok(ended) if ended.timed_out => (-1, timeout_output(self.timeout, &ended.output)),
-            Ok(ended) => (ended.code, ended.output),
-            Err(error) => (-1, error),
-        };
-        log.add(HealthResult { start, end: Timestamp::now(), exit_code, output });
+        let (result, exit_code, output) =
+            match target.container.exec(&self.args, self.timeout).await {
+                Ok(exit) if exit.timed_out => {
+                    let reason = format!("no response within {:?}", self.timeout);
+                    let output = timeout_output(self.timeout, &exit.output);
+                    (CheckResult::Failed(reason), UNFINISHED_EXIT_CODE, output)
+                }
+                Ok(exit) if exit.code == 0 => (CheckResult::Passed, exit.code, exit.output),
+                Ok(exit) => {
+                    let reason = with_output(format!("exit code {}", exit.code), &exit.output);
+                    (CheckResult::Failed(reason), exit.code, exit.output)
+                }
+                Err(error) => {
+                    let reason = error.to_string();
+                    (CheckResult::Failed(reason.clone()), UNFINISHED_EXIT_CODE, reason)
+                }
+            };
+        target.log.push_result(HealthResult { start, end: Timestamp::now(), exit_code, output });
         match &result {
-            CheckResult::Passed => problem.clear(),
-            CheckResult::Failed(why) => problem.set(format!("health check failed: {why}")),
+            CheckResult::Passed => target.problem.clear(),
+            CheckResult::Failed(why) => target.problem.set(format!("health check failed: {why}")),
         }
         result
-    }
-
-    fn evaluate(&self, ended: &Result<ExecResult, String>) -> CheckResult {
-        match ended {
-            Ok(ended) if ended.timed_out => {
-                CheckResult::Failed(format!("no response within {:?}", self.timeout))
-            }
-            Ok(ended) if ended.code == 0 => CheckResult::Passed,
-            Ok(ended) => {
-                let code = format!("exit code {}", ended.code);
-                CheckResult::Failed(with_output(code, &ended.output))
-            }
-            Err(error) => CheckResult::Failed(error.clone()),
-        }
     }
 }
 
@@ -240,13 +215,16 @@ struct CheckHistory {
     failures_in_row: u32,
 }
 
-impl Default for CheckHistory {
-    fn default() -> Self {
+impl CheckHistory {
+    fn start_now() -> Self {
         Self { started: Instant::now(), was_healthy: false, failures_in_row: 0 }
     }
-}
 
-impl CheckHistory {
+    /// The start period, in which failures do not count, ends early with the first success.
+    fn is_in_start_period(&self, probe: &Probe, since_start: Duration) -> bool {
+        !self.was_healthy && since_start < probe.start_period
+    }
+
     fn add(&mut self, probe: &Probe, since_start: Duration, result: CheckResult) -> Verdict {
         match result {
             CheckResult::Passed => {
@@ -254,8 +232,7 @@ impl CheckHistory {
                 self.failures_in_row = 0;
                 Verdict::Healthy
             }
-            // Failures during the start period do not count until the first success.
-            CheckResult::Failed(_) if !self.was_healthy && since_start < probe.start_period => {
+            CheckResult::Failed(_) if self.is_in_start_period(probe, since_start) => {
                 Verdict::Unchanged
             }
             CheckResult::Failed(why) => {
@@ -321,24 +298,23 @@ mod tests {
             retries: 2,
             ..Probe::new(Some(&check(&["CMD", "x"])), &ImageConfig::default()).unwrap()
         };
-        let bad = || CheckResult::Failed("bad".into());
-        let at = Duration::from_secs;
+        let failed = || CheckResult::Failed("bad".into());
         // Each result has its time in seconds since the start of the container.
         for (results, verdict) in [
-            (vec![(1, bad()), (2, bad()), (3, bad())], Verdict::Unchanged),
-            (vec![(11, bad())], Verdict::Unchanged),
-            (vec![(11, bad()), (12, bad())], Verdict::Unhealthy("bad".into())),
-            (vec![(11, bad()), (12, CheckResult::Passed)], Verdict::Healthy),
+            (vec![(1, failed()), (2, failed()), (3, failed())], Verdict::Unchanged),
+            (vec![(11, failed())], Verdict::Unchanged),
+            (vec![(11, failed()), (12, failed())], Verdict::Unhealthy("bad".into())),
+            (vec![(11, failed()), (12, CheckResult::Passed)], Verdict::Healthy),
             (
-                vec![(1, CheckResult::Passed), (2, bad()), (3, bad())],
+                vec![(1, CheckResult::Passed), (2, failed()), (3, failed())],
                 Verdict::Unhealthy("bad".into()),
             ),
-            (vec![(11, bad()), (12, CheckResult::Passed), (13, bad())], Verdict::Unchanged),
+            (vec![(11, failed()), (12, CheckResult::Passed), (13, failed())], Verdict::Unchanged),
         ] {
-            let mut history = CheckHistory::default();
+            let mut history = CheckHistory::start_now();
             let mut last = Verdict::Unchanged;
             for (seconds, result) in results.clone() {
-                last = history.add(&probe, at(seconds), result);
+                last = history.add(&probe, Duration::from_secs(seconds), result);
             }
             assert_eq!(last, verdict, "{results:?}");
         }

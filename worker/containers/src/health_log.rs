@@ -1,4 +1,4 @@
-//! The latest results of health checks, for users of the node.
+//! The latest results of health checks, which users see when they inspect or list containers.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -20,16 +20,17 @@ pub(crate) struct HealthLog {
 }
 
 impl HealthLog {
-    pub(crate) fn add(&self, result: HealthResult) {
-        let log = &mut self.health.lock().log;
-        if log.len() == RESULTS_MAX {
-            log.pop_front();
+    pub(crate) fn push_result(&self, result: HealthResult) {
+        let results = &mut self.health.lock().log;
+        if results.len() == RESULTS_MAX {
+            results.pop_front();
         }
-        log.push_back(result);
+        results.push_back(result);
     }
 
-    /// Sets the number of failures in a row, and the status if given. A new status emits an event.
-    pub(crate) fn set(&self, status: Option<HealthStatus>, failing_streak: u32) {
+    /// Sets the number of failures in a row, and the status unless it is `None`. A change of the
+    /// status is reported while the lock is held, so events have the order of the changes.
+    pub(crate) fn update(&self, status: Option<HealthStatus>, failing_streak: u32) {
         let mut health = self.health.lock();
         let before = health.status;
         health.status = status.unwrap_or(before);
@@ -39,7 +40,7 @@ impl HealthLog {
         }
     }
 
-    /// Marks a container as healthy without an event, because its task is already running.
+    /// Sets the status without an event, for a task that was healthy before, even before a restart.
     pub(crate) fn mark_healthy(&self) {
         self.health.lock().status = HealthStatus::Healthy;
     }
@@ -51,16 +52,17 @@ pub(crate) struct HealthLogs(Mutex<BTreeMap<TaskId, Weak<Mutex<Health>>>>);
 
 impl HealthLogs {
     /// Adds the log of a container, which stays registered until the returned log is dropped.
-    pub(crate) fn add(&self, task: TaskId, report: Report) -> HealthLog {
+    pub(crate) fn register(&self, task: TaskId, report: Report) -> HealthLog {
         let health = Arc::default();
         let mut logs = self.0.lock();
-        logs.retain(|_, log| log.strong_count() > 0);
+        logs.retain(|_, registered| registered.strong_count() > 0);
         logs.insert(task, Arc::downgrade(&health));
         HealthLog { health, report }
     }
 
+    /// The health of a container; the default if it is not registered.
     pub(crate) fn get(&self, task: TaskId) -> Health {
-        let log = self.0.lock().get(&task).and_then(Weak::upgrade);
-        log.map_or_else(Health::default, |log| log.lock().clone())
+        let registered = self.0.lock().get(&task).and_then(Weak::upgrade);
+        registered.map_or_else(Health::default, |health| health.lock().clone())
     }
 }

@@ -11,12 +11,14 @@ use docker_wire::Empty;
 use executor::Error;
 use image::{ImageConfig, ImageId};
 use network::Sandbox;
-use runtime::spec::{MountSource, Propagation};
+use runtime::spec::{MountSource, Propagation, RuntimeMount};
 use runtime::state::{ETC_DIR, UPPER_DIR};
 use runtime::{Container, ExitStatus};
 use types::container_spec::{clean_path, plain_path};
 use types::{Task, Timestamp};
+use volume::VolumeRequest;
 
+// The types of the description, such as `ContainerDocument`, `State`, `Status` and `Config`.
 pub use docker_wire::inspect::*;
 
 use crate::health::{self, Probe};
@@ -33,69 +35,72 @@ struct Facts {
     /// The data that the daemon has stored for the container.
     record: Record,
     image_id: ImageId,
-    image: ImageConfig,
+    image_config: ImageConfig,
+    /// The settings for the runtime, derived again from the task and the image.
     plan: Plan,
     /// Its interfaces and published ports; `None` unless it is running with networks of its own.
     sandbox: Option<Sandbox>,
 }
 
 impl Shared {
-    /// Describes a container, without its ID and name. `image` replaces the image in its record,
-    /// and `with_size` also measures its files.
+    /// Describes a container, without its ID and name. `local_image` is the image of a local
+    /// container, which has no record before its first run. `with_size` also measures its files.
     pub(crate) async fn inspect(
         self: &Arc<Self>,
         task: Arc<Task>,
         container: Container,
-        image: Option<ImageId>,
+        local_image: Option<ImageId>,
         with_size: bool,
     ) -> Result<ContainerDocument, Error> {
         let sandbox = self.networks.sandbox(task.id);
         let shared = Arc::clone(self);
         blocking(move || {
-            let facts = shared.facts(task, container, image, sandbox)?;
+            let facts = shared.facts(task, container, local_image, sandbox)?;
             let mut document = facts.describe(&shared);
             if with_size {
                 let upper = facts.dir().join(UPPER_DIR);
                 let writable_bytes = volume::directory_size(&upper);
                 let images = shared.images.list();
-                let image = images.iter().find(|image| image.id == facts.image_id);
+                let summary = images.iter().find(|summary| summary.id == facts.image_id);
                 document.size_rw = Some(writable_bytes);
-                document.size_root_fs = image.map(|image| image.size_bytes + writable_bytes);
+                document.size_root_fs = summary.map(|summary| summary.size_bytes + writable_bytes);
             }
             Ok(document)
         })
         .await
     }
 
-    /// Reads the record, the exit and the image of a container, and plans it again. Blocks.
+    /// Collects the facts about a container. Blocks.
     fn facts(
         &self,
         task: Arc<Task>,
         container: Container,
-        image: Option<ImageId>,
+        local_image: Option<ImageId>,
         sandbox: Option<Sandbox>,
     ) -> Result<Facts, Error> {
         let exit = container.exit_status().map_err(|error| Error::fatal(&error))?;
+        // A local container that has never run has no record.
         let record = self.records.get(task.id).unwrap_or_default();
         let unknown = || Error::Fatal(format!("the image of container {} is unknown", task.id));
-        let image_id = image.or(record.image).ok_or_else(unknown)?;
+        let image_id = local_image.or(record.image).ok_or_else(unknown)?;
         // An image cannot be removed while it has containers.
-        let image = self.images.config(&image_id).map_err(|error| Error::fatal(&error))?;
-        let mut plan = plan::plan(&task, self.node(), &image, Vec::new())?;
+        let image_config = self.images.config(&image_id).map_err(|error| Error::fatal(&error))?;
+        let no_layers = Vec::new();
+        let mut plan = plan::plan(&task, self.node(), &image_config, no_layers)?;
+        // The creation has changed the propagation of some bind mounts, which must be shown.
         plan::propagate_node_mounts(
             &mut plan.spec.mounts,
             &task.spec.container.mounts,
             &self.state_dir,
         );
-        Ok(Facts { plan, sandbox, task, container, exit, record, image_id, image })
+        Ok(Facts { plan, sandbox, task, container, exit, record, image_id, image_config })
     }
 }
 
 impl Facts {
     /// Directory of the container, which is the parent of its log directory.
     fn dir(&self) -> PathBuf {
-        let log = self.container.log_dir();
-        log.parent().unwrap_or(&log).to_owned()
+        self.container.log_dir().parent().expect("the logs are in a subdirectory").to_owned()
     }
 
     fn describe(&self, shared: &Shared) -> ContainerDocument {
@@ -128,7 +133,7 @@ impl Facts {
 
     fn state(&self, shared: &Shared) -> State {
         let spec = &self.task.spec.container;
-        let has_check = Probe::new(spec.healthcheck.as_ref(), &self.image).is_some();
+        let has_healthcheck = Probe::new(spec.healthcheck.as_ref(), &self.image_config).is_some();
         let state = State {
             status: match (&self.exit, self.record.is_started) {
                 (Some(_), _) => Status::Exited,
@@ -138,7 +143,7 @@ impl Facts {
             running: self.is_running(),
             pid: if self.is_running() { self.container.pid() } else { 0 },
             started_at: self.record.started_at,
-            health: has_check.then(|| shared.health.get(self.task.id)),
+            health: has_healthcheck.then(|| shared.health.get(self.task.id)),
             ..State::default()
         };
         let Some(exit) = &self.exit else { return state };
@@ -153,28 +158,28 @@ impl Facts {
 
     fn config(&self) -> Config {
         let spec = &self.task.spec.container;
-        let (entrypoint, cmd) = plan::command(&spec.command, &spec.args, &self.image);
+        let (entrypoint, cmd) =
+            plan::entrypoint_and_args(&spec.command, &spec.args, &self.image_config);
         let to_json_set =
             |names: &[String]| names.iter().map(|name| (name.clone(), Empty {})).collect();
         let stop_signal = if spec.stop_signal.is_empty() {
-            self.image.stop_signal.clone()
+            self.image_config.stop_signal.clone()
         } else {
             spec.stop_signal.to_string()
         };
-        let labels = self.image.labels_with(self.plan.labels.clone());
+        let labels = self.image_config.labels_with(self.plan.labels.clone());
+        let cwd = &self.plan.spec.cwd;
+        let plain_cwd = plain_path(cwd);
         Config {
-            hostname: names::own_name(&self.task, &self.plan.spec.hostname),
+            hostname: names::hostname_or_short_id(&self.task, &self.plan.spec.hostname),
             user: self.plan.spec.user.clone(),
-            exposed_ports: to_json_set(&self.image.exposed_ports),
+            exposed_ports: to_json_set(&self.image_config.exposed_ports),
             env: self.plan.spec.env.clone(),
             cmd: non_empty(cmd),
-            healthcheck: health::merged(spec.healthcheck.as_ref(), &self.image),
-            volumes: non_empty(&self.image.volumes).map(|volumes| to_json_set(&volumes)),
-            working_dir: match plain_path(&self.plan.spec.cwd) {
-                // `plain_path` turns `/` into the empty text, but Docker shows the slash.
-                root if root.is_empty() => self.plan.spec.cwd.clone(),
-                path => path,
-            },
+            healthcheck: health::merge_checks(spec.healthcheck.as_ref(), &self.image_config),
+            volumes: non_empty(&self.image_config.volumes).map(|volumes| to_json_set(&volumes)),
+            // `plain_path` turns `/` into the empty text, but Docker shows the slash.
+            working_dir: if plain_cwd.is_empty() { cwd.clone() } else { plain_cwd },
             entrypoint: non_empty(entrypoint),
             labels,
             stop_signal,
@@ -184,46 +189,9 @@ impl Facts {
 
     /// Bind and tmpfs mounts, then volumes, then mounted images. Blocks.
     fn mounts(&self, shared: &Shared) -> Vec<MountPoint> {
-        let mounts = self.plan.spec.mounts.iter().map(|mount| {
-            let (kind, source, propagation) = match &mount.source {
-                MountSource::Bind { path, propagation, .. } => {
-                    let propagation = match propagation {
-                        Propagation::Private => "rprivate",
-                        Propagation::Slave => "rslave",
-                        Propagation::Shared => "rshared",
-                    };
-                    let path: PathBuf = path.components().collect();
-                    ("bind", path.display().to_string(), propagation)
-                }
-                MountSource::Tmpfs { .. } | MountSource::Filesystem { .. } => {
-                    ("tmpfs", String::new(), "")
-                }
-            };
-            MountPoint {
-                kind: kind.to_owned(),
-                source,
-                destination: clean_path(&mount.target),
-                is_writable: !mount.readonly,
-                propagation: propagation.to_owned(),
-                ..MountPoint::default()
-            }
-        });
-        let volumes = self.plan.volumes.iter().map(|request| {
-            let name = request.volume_name(self.task.id);
-            let found = shared.volumes.get(&name).ok();
-            let source = found.as_ref().and_then(|found| found.mountpoint.as_ref());
-            MountPoint {
-                kind: "volume".to_owned(),
-                name,
-                source: source.map_or_else(String::new, |path| path.display().to_string()),
-                destination: clean_path(&request.target),
-                driver: found
-                    .as_ref()
-                    .map_or_else(String::new, |found| found.volume.driver.clone()),
-                is_writable: !request.readonly,
-                ..MountPoint::default()
-            }
-        });
+        let mounts = self.plan.spec.mounts.iter().map(bind_or_tmpfs_mount_point);
+        let volumes =
+            self.plan.volumes.iter().map(|request| self.volume_mount_point(shared, request));
         let images = plan::images(&self.task.spec.container.mounts).map(|mount| MountPoint {
             kind: "image".to_owned(),
             name: mount.image,
@@ -232,6 +200,49 @@ impl Facts {
             ..MountPoint::default()
         });
         mounts.chain(volumes).chain(images).collect()
+    }
+
+    fn volume_mount_point(&self, shared: &Shared, request: &VolumeRequest) -> MountPoint {
+        let name = request.volume_name(self.task.id);
+        // A volume that does not exist is shown without a source and a driver.
+        let summary = shared.volumes.get(&name).ok();
+        let source = summary.as_ref().and_then(|summary| summary.mountpoint.as_ref());
+        MountPoint {
+            kind: "volume".to_owned(),
+            name,
+            source: source.map_or_else(String::new, |path| path.display().to_string()),
+            destination: clean_path(&request.target),
+            driver: summary.map_or_else(String::new, |summary| summary.volume.driver),
+            is_writable: !request.readonly,
+            ..MountPoint::default()
+        }
+    }
+}
+
+fn bind_or_tmpfs_mount_point(mount: &RuntimeMount) -> MountPoint {
+    let common = MountPoint {
+        destination: clean_path(&mount.target),
+        is_writable: !mount.readonly,
+        ..MountPoint::default()
+    };
+    match &mount.source {
+        MountSource::Bind { path, propagation, .. } => {
+            let propagation_name = match propagation {
+                Propagation::Private => "rprivate",
+                Propagation::Slave => "rslave",
+                Propagation::Shared => "rshared",
+            };
+            let normalized_path: PathBuf = path.components().collect();
+            MountPoint {
+                kind: "bind".to_owned(),
+                source: normalized_path.display().to_string(),
+                propagation: propagation_name.to_owned(),
+                ..common
+            }
+        }
+        MountSource::Tmpfs { .. } | MountSource::Filesystem { .. } => {
+            MountPoint { kind: "tmpfs".to_owned(), ..common }
+        }
     }
 }
 

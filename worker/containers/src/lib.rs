@@ -1,13 +1,14 @@
-//! Runs a node's tasks as containers: the container executor and its state directory.
+//! Runs a node's tasks as containers.
 //!
 //! The agent runs tasks with a [`ContainerExecutor`]. It looks up images in the node's
 //! [`image::ImageStore`], plans each container from the task and its image, and lets
 //! [`runtime::Runtime`] create it. The name of a container is the ID of its task. Containers keep
 //! running while the daemon restarts, and a controller resumes its task from any state.
 //!
-//! A container without a service is a task too, see [`Task::is_local`](types::Task::is_local).
+//! A local container, which has no service, is a task too: see [`types::Task::is_local`].
 //!
-//! `containers` is in the state directory on disk, and `records` in the run directory on a tmpfs:
+//! The directory `containers` is in the state directory on disk, and the directory `records` is in
+//! the run directory on a tmpfs:
 //!
 //! ```text
 //! containers/<task>/     runtime::Runtime: specification, writable layer, logs, exit status
@@ -56,10 +57,8 @@ pub use local_options::{LinkSettings, LocalOptions, SharedNetwork};
 pub use logs::LineFormat;
 pub use node_resources::NodeResources;
 pub use options::Options;
+// Only for Docker's `info`, which lists the devices of the Container Device Interface, and tests.
 #[doc(hidden)]
 pub use plan::cdi;
-pub use plan::labels as container_labels;
-pub use plan::share_device;
-pub use plan::try_plan;
-pub use plan::whole_command;
+pub use plan::{labels as container_labels, share_device, try_plan, whole_command};
 pub use sockets::listening;

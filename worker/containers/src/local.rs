@@ -16,26 +16,26 @@ use types::{Task, TaskId};
 use volume::HasRun;
 
 use crate::controller::ContainerController;
-use crate::resources::RESOURCES;
-use crate::{ContainerExecutor, LocalOptions, names, plan};
+use crate::{ContainerExecutor, LocalOptions, names, plan, resources};
 
 impl ContainerExecutor {
-    /// Protects a container from [`Executor::retain`] when its stored definition cannot be loaded.
+    /// Protects a container whose stored definition is unreadable from [`Executor::retain`].
     pub fn keep_local(&self, task: TaskId) {
-        self.shared.locals.lock().insert(task);
+        self.shared.unassigned_ids.lock().insert(task);
     }
 
-    /// Registers a container, or updates its name after a rename. [`Executor::retain`] then keeps
-    /// the container, and its images and volumes count as used. Blocks.
+    /// Registers a restored, new or renamed container. [`Executor::retain`] then keeps it, and its
+    /// images and volumes count as used. Blocks.
     pub fn restore_local(&self, task: &Task, image: ImageId, has_run: HasRun) {
         let shared = &self.shared;
-        shared.locals.lock().insert(task.id);
-        let mounted = plan::images(&task.spec.container.mounts)
-            .filter_map(|mount| shared.images.resolve(&mount.image).ok());
-        let images = std::iter::once(image).chain(mounted).collect();
-        shared.records.claim(task.id, images);
-        let mounts = task.spec.container.mounts.iter();
+        shared.unassigned_ids.lock().insert(task.id);
+        let mounts = &task.spec.container.mounts;
+        // A missing image needs no protection. The creation of the container reports it.
+        let mounted =
+            plan::images(mounts).filter_map(|mount| shared.images.resolve(&mount.image).ok());
+        shared.records.claim_images(task.id, std::iter::once(image).chain(mounted).collect());
         let volumes = mounts
+            .iter()
             .filter(|mount| mount.kind == MountKind::Volume)
             .map(|mount| mount.source.clone())
             .collect();
@@ -47,14 +47,14 @@ impl ContainerExecutor {
     /// swarm requires signatures.
     pub async fn verify_local(&self, spec: &ContainerSpec, image: ImageId) -> Result<(), Error> {
         let Some(puller) = &self.shared.puller else { return Ok(()) };
-        // The creation of the container reports a missing image.
-        let mounted = plan::images(&spec.mounts).filter_map(|mounted| {
-            Some((self.shared.images.resolve(&mounted.image).ok()?, mounted.image))
-        });
         let mut images = vec![(image, spec.image.to_string())];
-        images.extend(mounted);
+        for mount in plan::images(&spec.mounts) {
+            // The creation of the container reports a missing image.
+            let Ok(id) = self.shared.images.resolve(&mount.image) else { continue };
+            images.push((id, mount.image));
+        }
         for (id, name) in images {
-            // There is no extra image index to consult, and no login for the registry.
+            // No multi-platform index is known that lists the image, and no login for its registry.
             let verified = puller.verify_local(&name, id, None, None).await;
             verified.map_err(|error| Error::fatal(&error))?;
         }
@@ -64,10 +64,10 @@ impl ContainerExecutor {
     /// Creates the files of a new container. Nothing remains after an error.
     ///
     /// # Errors
-    /// If its spec is invalid for its image, or the disk is full.
+    /// If its spec is invalid for its image, the disk is full, or the cleanup after that fails.
     pub async fn create_local(&self, task: Arc<Task>, options: LocalOptions) -> Result<(), Error> {
         // A running `Executor::retain` does not know the new container, and would remove it.
-        let _cleanup = self.shared.cleanup.lock().await;
+        let _cleanup_guard = self.shared.cleanup_lock.lock().await;
         let executor = self.clone();
         let new_task = Arc::clone(&task);
         let created = blocking(move || executor.make_local_files(&new_task, &options)).await;
@@ -82,6 +82,7 @@ impl ContainerExecutor {
         let image = options.image;
         let failed = |error: image::Error| Error::fatal(&error);
         self.restore_local(task, image, HasRun::Never);
+        // Only checks that the mounted images exist.
         for mount in plan::images(&task.spec.container.mounts) {
             shared.images.resolve(&mount.image).map_err(failed)?;
         }
@@ -95,19 +96,20 @@ impl ContainerExecutor {
         made.map(drop).map_err(|error| Error::fatal(&error))
     }
 
-    /// Checks the limits of a container. Returns those that have no effect on this node.
+    /// Tries the limits of a container on this node, and returns those that have no effect.
     pub async fn try_local_limits(
         &self,
         task: Task,
         options: &LocalOptions,
     ) -> Result<BTreeSet<Unsupported>, Error> {
         let mut spec = RuntimeSpec::default();
+        // This includes the parent cgroup, below which the limits are tried.
         options.apply_to_files(&mut spec);
         let runtime = self.shared.runtime.clone();
         let cpu_period_us = options.cpu_period_us;
         blocking(move || {
             spec.resources = Resources {
-                // As in Docker, a device only has to exist when the container starts.
+                // As in Docker, only the start fails for a missing device. Here, all are left out.
                 io_limits: plan::io_limits(&task).unwrap_or_default(),
                 ..plan::local_resources(&task.spec.resources, cpu_period_us)
             };
@@ -115,6 +117,7 @@ impl ContainerExecutor {
                 return Ok(BTreeSet::new());
             }
             let tried = runtime.try_limits(task.id.as_str(), &spec);
+            // A fault is an error of the cgroup. Its text is used without the ID of the container.
             tried.map_err(|error| match error.fault() {
                 Some(fault) => Error::Fatal(fault.to_string()),
                 None => Error::fatal(&error),
@@ -127,11 +130,11 @@ impl ContainerExecutor {
     pub async fn update_local(&self, task: &Task, cpu_period_us: Option<u64>) -> Result<(), Error> {
         let found = self.shared.runtime.attach(task.id.as_str()).await;
         if let Some(container) = found.map_err(|error| Error::temporary(&error))? {
-            let updated = container.update(Resources {
+            let limits = Resources {
                 io_limits: plan::io_limits(task)?,
                 ..plan::local_resources(&task.spec.resources, cpu_period_us)
-            });
-            updated.await.map_err(|error| Error::fatal(&error))?;
+            };
+            container.update(limits).await.map_err(|error| Error::fatal(&error))?;
         }
         Ok(())
     }
@@ -148,10 +151,10 @@ impl ContainerExecutor {
         let sandbox = networks.sandbox(task.id);
         let addresses = sandbox.map(|sandbox| networks.hostname_addresses(&sandbox));
         let hostname = task.spec.container.hostname.as_str();
-        names::own_hosts(task, hostname, addresses.unwrap_or_default())
+        names::hostname_entries(task, hostname, addresses.unwrap_or_default())
     }
 
-    /// Reports that a container which has ended no longer uses its volumes.
+    /// Reports an `unmount` event for each volume of a container that has ended.
     pub fn report_unmounts(&self, task: TaskId) {
         self.shared.report_unmounts(task);
     }
@@ -160,7 +163,7 @@ impl ContainerExecutor {
     pub async fn remove_local(&self, task: &Arc<Task>) -> Result<(), Error> {
         self.controller(Arc::clone(task)).remove().await?;
         self.shared.networks.remove_container(task.id);
-        self.shared.locals.lock().remove(&task.id);
+        self.shared.unassigned_ids.lock().remove(&task.id);
         Ok(())
     }
 
@@ -168,18 +171,19 @@ impl ContainerExecutor {
     pub fn local_controller(&self, task: Arc<Task>, options: LocalOptions) -> Arc<dyn Controller> {
         let shared = Arc::clone(&self.shared);
         let options = Some(Arc::new(options));
-        Arc::new(ContainerController::new(shared, task, RESOURCES, options))
+        Arc::new(ContainerController::new(shared, task, resources::RESOURCES, options))
     }
 }
 
 /// Whether any of these limits needs a kernel feature that some nodes lack. Only such limits are
 /// tested on a temporary cgroup, which takes time.
 fn may_be_unsupported(limits: &Resources) -> bool {
-    let mut device_limits = limits.io_limits.iter();
-    !(limits.cpuset_cpus.is_empty() && limits.cpuset_mems.is_empty())
+    let has_cpuset = !limits.cpuset_cpus.is_empty() || !limits.cpuset_mems.is_empty();
+    let has_device_weight = limits.io_limits.iter().any(|limit| limit.kind == IoKind::Weight);
+    has_cpuset
+        || has_device_weight
         || limits.memory_and_swap_bytes.is_some()
         || limits.memory_reservation_bytes.is_some()
         || limits.memory_swappiness.is_some()
         || limits.io_weight.is_some()
-        || device_limits.any(|limit| limit.kind == IoKind::Weight)
 }

@@ -1,7 +1,7 @@
-//! The volumes and bind mounts of a container without a service while it does not run.
+//! Access to the volumes and bind mounts of a stopped local container, which a task describes.
 //!
-//! A copy (`docker cp`) attaches the volumes under its own task ID, so that plugins count it apart
-//! from a run of the container. The mounts exist only in the process that copies.
+//! Volume plugins count mounts by ID. A copy (`docker cp`) therefore attaches the volumes under its
+//! own task ID, apart from a run of the container. The mounts exist only in the copying process.
 
 use std::sync::Arc;
 
@@ -17,13 +17,13 @@ use volume::VolumeRequest;
 
 use crate::ContainerExecutor;
 use crate::plan::{self, ImageMount, Plan};
-use crate::resources::{image_volumes, unavailable};
+use crate::resources::{image_volumes, volume_error};
 use crate::shared::Shared;
 
 /// A container whose files can be read and written. Its volumes stay attached until the drop.
 pub struct ContainerFiles {
     container: Container,
-    _volumes: Option<VolumeUser>,
+    _volumes: Option<VolumeAttachment>,
 }
 
 impl ContainerFiles {
@@ -40,29 +40,29 @@ impl From<Container> for ContainerFiles {
 }
 
 /// The task ID under which volumes are attached for a copy. Dropping it releases them.
-struct VolumeUser {
+struct VolumeAttachment {
     shared: Arc<Shared>,
     id: TaskId,
 }
 
-impl VolumeUser {
+impl VolumeAttachment {
     async fn new(shared: &Arc<Shared>) -> Self {
         let id = TaskId::generate(&mut OsRandom);
-        // The cleanup of unknown tasks spares the IDs in `locals`. One that is already running does
-        // not know this ID and would release its volumes, so this waits for it.
-        let _cleanup = shared.cleanup.lock().await;
-        shared.locals.lock().insert(id);
+        // The cleanup of unknown tasks spares `unassigned_ids`. A cleanup that is already running
+        // does not know this ID and would release its volumes, so this waits for it.
+        let _cleanup_guard = shared.cleanup_lock.lock().await;
+        shared.unassigned_ids.lock().insert(id);
         Self { shared: Arc::clone(shared), id }
     }
 }
 
-impl Drop for VolumeUser {
+impl Drop for VolumeAttachment {
     /// Releases the volumes synchronously, because the client may remove them right after the copy.
     fn drop(&mut self) {
         if let Err(error) = self.shared.volumes.release(self.id) {
             tracing::warn!(%error, "failed to release the volumes of a copy");
         }
-        self.shared.locals.lock().remove(&self.id);
+        self.shared.unassigned_ids.lock().remove(&self.id);
     }
 }
 
@@ -72,14 +72,15 @@ impl ContainerExecutor {
     pub async fn fill_local_volumes(&self, task: &Arc<Task>, image: ImageId) -> Result<(), Error> {
         let shared = Arc::clone(&self.shared);
         let new_task = Arc::clone(task);
-        let planned = blocking(move || {
+        let plan = blocking(move || {
             let mut plan = plan_files(&shared, &new_task, image)?;
+            // Only volumes are filled, so the bind mounts and the mounted images are left out.
             plan.spec.mounts.clear();
             plan.spec.volumes.clear();
             plan.volumes.retain(|request| is_filled_early(&shared, request));
             Ok::<_, Error>(plan)
-        });
-        let plan = planned.await?;
+        })
+        .await?;
         if !plan.volumes.is_empty() {
             // Mounting fills the volumes. Dropping the result releases them again.
             self.mount_files(task, plan, Setup::FillVolumes).await?;
@@ -97,15 +98,16 @@ impl ContainerExecutor {
     ) -> Result<ContainerFiles, Error> {
         let shared = Arc::clone(&self.shared);
         let stopped_task = Arc::clone(task);
-        let planned = blocking(move || {
+        let mut plan = blocking(move || {
             let plan = plan_files(&shared, &stopped_task, image)?;
-            plan::resolve_binds(&plan.spec, &stopped_task, shared.runtime.ids())?;
+            plan::prepare_bind_sources(&plan.spec, &stopped_task, shared.runtime.ids())?;
             Ok::<_, Error>(plan)
-        });
-        let mut plan = planned.await?;
+        })
+        .await?;
         if is_new {
             return self.mount_files(task, plan, Setup::FirstStart).await;
         }
+        // No volume of an older container is filled from the image, so the setup has nothing to do.
         for request in &mut plan.volumes {
             request.options.no_copy = true;
         }
@@ -121,38 +123,38 @@ impl ContainerExecutor {
     ) -> Result<ContainerFiles, Error> {
         let shared = &self.shared;
         let spec = plan.spec;
-        let found = shared.runtime.attach(task.id.as_str()).await;
-        let container = found.map_err(|error| Error::fatal(&error))?;
+        let opened = shared.runtime.attach(task.id.as_str()).await;
         let no_files = || Error::Fatal(format!("container {} has no files: start it", task.name()));
-        let container = container.ok_or_else(no_files)?;
-        let user = VolumeUser::new(shared).await;
+        let container = opened.map_err(|error| Error::fatal(&error))?.ok_or_else(no_files)?;
+        let attachment = VolumeAttachment::new(shared).await;
         let name = task.name();
-        let attached = shared.volumes.attach(user.id, &name, &plan.volumes).await;
+        let attaching = shared.volumes.attach(attachment.id, &name, &plan.volumes);
+        let attached_volumes = attaching.await.map_err(|error| volume_error(&error))?;
         let mut mounts = FileMounts {
-            volumes: [spec.volumes, attached.map_err(|error| unavailable(&error))?].concat(),
+            volumes: [spec.volumes, attached_volumes].concat(),
             binds: spec.mounts,
             readonly_rootfs: spec.readonly_rootfs,
         };
         mounts.binds.retain(|mount| matches!(mount.source, MountSource::Bind { .. }));
         if setup == Setup::FirstStart || mounts.volumes.iter().any(|volume| volume.copy) {
-            let filling = container.clone().with_mounts(mounts.clone());
+            let mounted_container = container.clone().with_mounts(mounts.clone());
             let request = match setup {
                 Setup::FirstStart => FileRequest::Prepare { cwd: spec.cwd },
                 Setup::FillVolumes => FileRequest::Fill,
             };
-            let prepared = async { filling.transfer_files(&request)?.finish().await };
-            prepared.await.map_err(|error| Error::fatal(&error))?;
+            let setting_up = async { mounted_container.transfer_files(&request)?.finish().await };
+            setting_up.await.map_err(|error| Error::fatal(&error))?;
         }
         // Marks the copied files as complete. Otherwise the next container would discard them as an
         // interrupted copy, together with the files of the user.
         let store = shared.volumes.clone();
-        let id = user.id;
-        let completed = blocking(move || store.complete(id)).await;
-        completed.map_err(|error| unavailable(&error))?;
+        let id = attachment.id;
+        blocking(move || store.complete(id)).await.map_err(|error| volume_error(&error))?;
+        // The volumes are filled now, so later requests must not copy from the image again.
         for volume in &mut mounts.volumes {
             volume.copy = false;
         }
-        Ok(ContainerFiles { container: container.with_mounts(mounts), _volumes: Some(user) })
+        Ok(ContainerFiles { container: container.with_mounts(mounts), _volumes: Some(attachment) })
     }
 }
 
@@ -169,7 +171,8 @@ enum Setup {
 fn plan_files(shared: &Shared, task: &Task, image: ImageId) -> Result<Plan, Error> {
     let failed = |error: image::Error| Error::fatal(&error);
     let config = shared.images.config(&image).map_err(failed)?;
-    let mut plan = plan::plan(task, shared.node(), &config, vec![])?;
+    let no_layers = vec![];
+    let mut plan = plan::plan(task, shared.node(), &config, no_layers)?;
     let images: Vec<ImageMount> = plan::images(&task.spec.container.mounts).collect();
     plan.spec.volumes = image_volumes(&shared.images, &images).map_err(failed)?;
     Ok(plan)
@@ -177,7 +180,8 @@ fn plan_files(shared: &Shared, task: &Task, image: ImageId) -> Result<Plan, Erro
 
 /// Whether a volume is filled at creation: a local directory that is mounted without a subpath.
 fn is_filled_early(shared: &Shared, request: &VolumeRequest) -> bool {
-    let found = shared.volumes.get(&request.name);
-    let is_whole = request.options.subpath.is_empty();
-    is_whole && !request.options.no_copy && found.is_ok_and(|found| found.volume.has_directory())
+    // A volume that does not exist yet is filled later.
+    let is_directory =
+        shared.volumes.get(&request.name).is_ok_and(|summary| summary.volume.has_directory());
+    is_directory && request.options.subpath.is_empty() && !request.options.no_copy
 }

@@ -1,5 +1,5 @@
-//! The keys that are trusted to sign the images of builds and of containers without a service. The
-//! image puller checks the signatures. The keys are on disk, because both work without a manager.
+//! The keys that are trusted to sign the images of builds and local containers. They are stored on
+//! disk, because builds and local containers also work without a manager.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,6 +12,7 @@ use types::trust::TrustedKey;
 /// File with the keys in the state directory. It is absent if there are no keys.
 const FILE: &str = "trusted-keys.json";
 
+/// The trusted keys that the managers have sent last.
 pub(crate) struct LocalKeys {
     path: PathBuf,
     /// The content of the file.
@@ -19,32 +20,36 @@ pub(crate) struct LocalKeys {
 }
 
 impl LocalKeys {
-    /// Reads the stored keys, and passes them to the puller.
+    /// Reads the stored keys, and passes them to the puller if the node has one.
     pub(crate) fn open(state_dir: &Path, puller: Option<&ImagePuller>) -> Result<Self, FileError> {
         let path = state_dir.join(FILE);
-        let read = std::fs::read(&path).and_then(|json| Ok(serde_json::from_slice(&json)?));
-        let keys: Vec<TrustedKey> = match read {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => vec![],
-            read => read.map_err(failed_to("read", &path))?,
-        };
+        let keys: Vec<TrustedKey> = match std::fs::read(&path) {
+            Ok(json) => serde_json::from_slice(&json).map_err(io::Error::from),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(vec![]),
+            Err(error) => Err(error),
+        }
+        .map_err(failed_to("read", &path))?;
         if let Some(puller) = puller {
             puller.set_local_keys(keys.clone());
         }
         Ok(Self { path, stored: Mutex::new(keys) })
     }
 
-    /// Passes the keys to the puller. If they have changed, also blocks to write the file.
+    /// Passes the keys to the puller. Blocks to store a change, and only logs if that fails.
     pub(crate) fn set(&self, puller: &ImagePuller, keys: Vec<TrustedKey>) {
         let mut stored = self.stored.lock();
-        let written = match &keys {
-            keys if *keys == *stored => Ok(()),
-            keys if keys.is_empty() => files::remove(&self.path),
-            keys => files::replace(&self.path, &serde_json::to_vec(keys).expect("keys are texts")),
+        let written = if keys == *stored {
+            Ok(())
+        } else if keys.is_empty() {
+            files::remove(&self.path)
+        } else {
+            files::replace(&self.path, &serde_json::to_vec(&keys).expect("keys are texts"))
         };
         match written {
             Ok(()) => stored.clone_from(&keys),
             Err(error) => {
-                tracing::error!(%error, path = %self.path.display(), "failed to store the trusted keys")
+                let path = self.path.display();
+                tracing::error!(%error, %path, "failed to store the trusted keys");
             }
         }
         puller.set_local_keys(keys);

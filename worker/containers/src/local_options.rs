@@ -9,48 +9,50 @@ use runtime::spec::{
     Seccomp, TerminalSize,
 };
 use types::container_spec::{AppArmorMode, SeccompMode, SystemPaths, plain_path};
-use types::{Labels, Task};
+use types::{Labels, Task, Text};
 
 use crate::plan;
 
-const CGROUPS: &str = "/sys/fs/cgroup";
+const CGROUP_DIR: &str = "/sys/fs/cgroup";
 
 /// Properties of a local container that a service cannot have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalOptions {
-    /// The image from which it was created, even if the name in its spec now refers to another.
+    /// The container's image, even if the name in its spec now refers to another.
     pub image: ImageId,
-    /// Whether its files survive a crash of the machine.
+    /// Whether the container's files survive a crash of the machine.
     pub keeps_files: bool,
-    /// Maximum size of the files that it writes.
+    /// Maximum size of the files that the container writes.
     pub storage_bytes: Option<u64>,
     /// Parent cgroup; empty for the default of the runtime.
     pub cgroup_parent: String,
-    /// Annotations for the hooks that prepare the container.
+    /// Annotations for the OCI hooks, which are programs that prepare the container.
     pub annotations: Labels,
-    /// Whether it stays in the user namespace of the node, even if the daemon remaps users.
+    /// Whether the container stays in the node's user namespace, even if the daemon remaps users.
     pub without_user_namespace: bool,
-    /// Whether its programs can control the node.
+    /// Whether the container's programs can control the node.
     pub is_privileged: bool,
-    /// The container whose network it uses.
+    /// The network stack of another container, which this one joins.
     pub network: Option<SharedNetwork>,
     pub links: LinkSettings,
+    /// The PID namespace.
     pub pid: Namespace,
+    /// The IPC namespace.
     pub ipc: Namespace,
-    /// Whether it has the hostname of the node, also after a change.
+    /// Whether the container shares the node's UTS namespace, and so its hostname.
     pub shares_hostname: bool,
-    /// Whether it has the cgroup namespace of the node.
+    /// Whether the container shares the node's cgroup namespace.
     pub shares_cgroups: bool,
     /// Whether standard input closes when an attached client closes its input. With `None`, this
     /// applies only to clients that attach before the start.
     pub stdin_once: Option<bool>,
-    /// Whether it has no `/dev/shm`.
+    /// Whether the container has no `/dev/shm`.
     pub without_shm: bool,
     /// Replaces the default masked and read-only paths.
     pub system_paths: Option<SystemPaths>,
-    /// Period of its CPU quota; `None` for the default.
+    /// Period of the CPU quota; `None` for the default.
     pub cpu_period_us: Option<u64>,
-    /// Shell for its health check; empty for the shell of the image.
+    /// Shell for the health check; empty for the shell of the image.
     pub shell: Vec<String>,
     pub terminal_size: Option<TerminalSize>,
 }
@@ -72,10 +74,10 @@ pub struct LinkSettings {
 }
 
 impl LinkSettings {
-    fn add_variables(&self, env: &mut Vec<String>) {
+    fn add_missing_variables(&self, env: &mut Vec<String>) {
         for variable in &self.env {
             let name = variable.split('=').next();
-            if env.iter().all(|own| own.split('=').next() != name) {
+            if env.iter().all(|existing| existing.split('=').next() != name) {
                 env.push(variable.clone());
             }
         }
@@ -109,7 +111,7 @@ impl LocalOptions {
         }
     }
 
-    /// Sets the options that the runtime also needs to create the files of a container.
+    /// Sets the options for the files and the cgroup, which already apply before the first run.
     pub(crate) fn apply_to_files(&self, spec: &mut RuntimeSpec) {
         spec.keeps_files = self.keeps_files;
         spec.storage_bytes = self.storage_bytes;
@@ -118,38 +120,33 @@ impl LocalOptions {
     }
 
     /// Gives the container the node's cgroup namespace. With cgroup v2, this also bind-mounts the
-    /// node's `/sys/fs/cgroup`, unless the spec has its own mount there or on `/sys`. Blocks.
+    /// node's `/sys/fs/cgroup`, unless the spec has its own mount there or on `/sys`.
     fn share_cgroups(&self, spec: &mut RuntimeSpec, task: &Task) {
         spec.shares_cgroups = true;
         let mounts = task.spec.container.mounts.iter();
         let mut targets = mounts.map(|mount| plain_path(&mount.target));
         let is_replaced =
-            targets.any(|target| target == plain_path(CGROUPS) || target == plain_path("/sys"));
+            targets.any(|target| target == plain_path(CGROUP_DIR) || target == plain_path("/sys"));
         // Only cgroup v2 has this file.
-        if is_replaced || !Path::new(CGROUPS).join("cgroup.controllers").exists() {
+        if is_replaced || !Path::new(CGROUP_DIR).join("cgroup.controllers").exists() {
             return;
         }
         // The node's mount is bound, because a new mount in its cgroup namespace would reset the
         // options of the existing one.
+        let readonly = !(self.is_privileged || spec.writable_cgroups);
         spec.mounts.push(RuntimeMount {
-            target: CGROUPS.to_owned(),
-            source: MountSource::Bind {
-                path: CGROUPS.into(),
-                propagation: Propagation::Private,
-                recursive: false,
-                writable_below: false,
-                relabel: Relabel::None,
-            },
-            readonly: !(self.is_privileged || spec.writable_cgroups),
+            target: CGROUP_DIR.to_owned(),
+            source: private_bind(CGROUP_DIR.into()),
+            readonly,
         });
     }
 
-    /// Adds these options to the runtime spec of a container. Blocks.
+    /// Adds these options to the runtime spec of a container. Does blocking I/O.
     pub(crate) fn apply(&self, spec: &mut RuntimeSpec, task: &Task) -> Result<(), plan::Error> {
         self.apply_to_files(spec);
         spec.resources = plan::local_resources(&task.spec.resources, self.cpu_period_us);
         spec.annotations.clone_from(&self.annotations);
-        self.links.add_variables(&mut spec.env);
+        self.links.add_missing_variables(&mut spec.env);
         spec.pid = self.pid.clone();
         spec.ipc = self.ipc.clone();
         spec.shares_hostname = self.shares_hostname;
@@ -170,35 +167,43 @@ impl LocalOptions {
             spec.network = Namespace::Join(network.namespace.clone());
             // Default sysctls would overwrite the settings of the container that owns the network.
             let requested = &task.spec.container.sysctls;
-            let is_requested = |name: &str| requested.keys().any(|key| &**key == name);
-            spec.sysctls.retain(|name, _| is_requested(name));
+            spec.sysctls.retain(|name, _| requested.contains_key(&Text::from(name.as_str())));
             let readonly = spec.readonly_rootfs;
             let files = ["hosts", "hostname", "resolv.conf"];
             spec.mounts.extend(files.map(|file| RuntimeMount {
                 target: format!("/etc/{file}"),
-                source: MountSource::Bind {
-                    path: network.etc.join(file),
-                    propagation: Propagation::Private,
-                    recursive: false,
-                    writable_below: false,
-                    relabel: Relabel::None,
-                },
+                source: private_bind(network.etc.join(file)),
                 readonly,
             }));
         }
-        if !self.is_privileged {
-            return Ok(());
+        if self.is_privileged {
+            make_privileged(spec, task)?;
         }
-        let privileges = &task.spec.container.privileges;
-        spec.capabilities = CapabilityChanges { add: vec!["ALL".to_owned()], drop: vec![] };
-        if privileges.seccomp.mode == SeccompMode::Default {
-            spec.seccomp = Seccomp::Unconfined;
-        }
-        if privileges.apparmor.mode == AppArmorMode::Default {
-            spec.without_apparmor = true;
-        }
-        spec.selinux.disable = true;
-        spec.writable_sys = true;
-        plan::add_all_devices(spec)
+        Ok(())
+    }
+}
+
+/// Lifts the restrictions of a container, except for the profiles that the user has chosen.
+fn make_privileged(spec: &mut RuntimeSpec, task: &Task) -> Result<(), plan::Error> {
+    let privileges = &task.spec.container.privileges;
+    spec.capabilities = CapabilityChanges { add: vec!["ALL".to_owned()], drop: vec![] };
+    if privileges.seccomp.mode == SeccompMode::Default {
+        spec.seccomp = Seccomp::Unconfined;
+    }
+    if privileges.apparmor.mode == AppArmorMode::Default {
+        spec.without_apparmor = true;
+    }
+    spec.selinux.disable = true;
+    spec.writable_sys = true;
+    plan::add_all_devices(spec)
+}
+
+fn private_bind(path: PathBuf) -> MountSource {
+    MountSource::Bind {
+        path,
+        propagation: Propagation::Private,
+        recursive: false,
+        writable_below: false,
+        relabel: Relabel::None,
     }
 }

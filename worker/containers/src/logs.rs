@@ -39,7 +39,7 @@ const BATCHES_READ_MAX: usize = 16;
 const LINE_BYTES_MAX: usize = 64 << 10;
 
 impl Shared {
-    /// Returns the selected logs of a container, or the reason why there are none.
+    /// Returns the selected logs of a container, or a single line that explains why it has none.
     pub(crate) async fn logs(
         self: &Arc<Self>,
         task: TaskId,
@@ -47,10 +47,9 @@ impl Shared {
         options: LogOptions,
     ) -> LogStream {
         let shared = Arc::clone(self);
-        let log = blocking(move || shared.log_record(task)).await;
-        match log.unreadable {
-            None => stream(container, options, log.details),
-            // The name of a log driver that keeps no files.
+        let settings = blocking(move || shared.log_record(task)).await;
+        match settings.unreadable_driver {
+            None => log_stream(container, options, settings.details),
             Some(driver) => Box::pin(stream::iter([Ok(vec![unreadable_notice(&driver)])])),
         }
     }
@@ -64,25 +63,25 @@ impl Shared {
 
 /// Returns the selected logs of `container`. With `options.details`, each line carries `details`:
 /// the labels and variables that the log driver selects.
-pub(crate) fn stream(container: Container, options: LogOptions, details: Labels) -> LogStream {
-    Box::pin(stream::try_unfold(
-        StreamState::Opening(container, options, details),
-        |mut state| async move {
-            loop {
-                let was_following = matches!(state, StreamState::Following(_));
-                let (next, lines) = state.step().await?;
-                let has_caught_up = !was_following && matches!(next, StreamState::Following(_));
-                // An empty batch marks the end of the existing lines for a client that follows.
-                if !lines.is_empty() || has_caught_up {
-                    return Ok(Some((lines, next)));
-                }
-                if matches!(next, StreamState::Done) {
-                    return Ok(None);
-                }
-                state = next;
-            }
-        },
-    ))
+fn log_stream(container: Container, options: LogOptions, details: Labels) -> LogStream {
+    Box::pin(stream::try_unfold(StreamState::Opening(container, options, details), next_batch))
+}
+
+/// Returns the next batch of a stream with the state after it; `None` at the end.
+async fn next_batch(mut state: StreamState) -> Result<Option<(Vec<LogLine>, StreamState)>, Error> {
+    loop {
+        let was_following = matches!(state, StreamState::Following(_));
+        let (next, lines) = state.step().await?;
+        let has_caught_up = !was_following && matches!(next, StreamState::Following(_));
+        // A client that follows gets one empty batch, which marks the end of the existing lines.
+        if !lines.is_empty() || has_caught_up {
+            return Ok(Some((lines, next)));
+        }
+        if matches!(next, StreamState::Done) {
+            return Ok(None);
+        }
+        state = next;
+    }
 }
 
 /// A line that explains why the logs cannot be read. An error would not reach readers that follow.
@@ -110,10 +109,10 @@ struct Reading {
     options: LogOptions,
     reader: Reader,
     joiner: LineJoiner,
-    /// Batches that were read in advance. An empty batch marks the end.
+    /// Batches that were read in advance. The last one is empty if the log has no more lines.
     batches: VecDeque<Result<Vec<LogLine>, Error>>,
     /// Whether the container had exited before the log was read to its end.
-    has_ended: bool,
+    has_exited: bool,
 }
 
 struct Following {
@@ -121,7 +120,7 @@ struct Following {
     options: LogOptions,
     follower: Follower,
     joiner: LineJoiner,
-    ended: BoxFuture<'static, Result<ExitStatus, runtime::Error>>,
+    exit: BoxFuture<'static, Result<ExitStatus, runtime::Error>>,
 }
 
 impl StreamState {
@@ -135,7 +134,7 @@ impl StreamState {
                 if reading.batches.is_empty() {
                     reading = blocking(move || reading.read_ahead()).await;
                 }
-                let lines = reading.batches.pop_front().transpose()?.unwrap_or_default();
+                let lines = reading.batches.pop_front().expect("`read_ahead` adds a batch")?;
                 if !lines.is_empty() {
                     return Ok((Self::Reading(reading), lines));
                 }
@@ -148,8 +147,9 @@ impl StreamState {
 }
 
 impl Reading {
+    /// Opens the log at the first selected line. Blocks.
     fn open(container: Container, options: LogOptions, details: Labels) -> Result<Self, Error> {
-        let has_ended = has_ended(&container)?;
+        let has_exited = has_exited(&container)?;
         let now = Timestamp::now();
         let start = options.tail.map_or(Start::Oldest, |lines| {
             Start::Tail(usize::try_from(lines).unwrap_or(usize::MAX))
@@ -158,24 +158,25 @@ impl Reading {
             .map_err(|error| Error::fatal(&error))?;
         // An `until` of zero is unset. Without `follow`, reading then stops at the present time,
         // because it might never end if the container writes faster than its log is read.
-        let until = match options.until.0 {
+        let until_ns = match options.until.0 {
             0 if options.follow => u64::MAX,
             0 => now.0,
-            until => until,
+            until_ns => until_ns,
         };
         Ok(Self {
-            reader: reader.until(until),
+            reader: reader.until(until_ns),
             container,
             options,
             joiner: LineJoiner::new(options, details),
             batches: VecDeque::new(),
-            has_ended,
+            has_exited,
         })
     }
 
+    /// Reads at least one batch. Blocks.
     fn read_ahead(mut self: Box<Self>) -> Box<Self> {
         for _ in 0..BATCHES_READ_MAX {
-            let batch = self.batch();
+            let batch = self.read_batch();
             let has_lines = batch.as_ref().is_ok_and(|lines| !lines.is_empty());
             self.batches.push_back(batch);
             if !has_lines {
@@ -186,10 +187,10 @@ impl Reading {
     }
 
     /// Returns the next lines; empty at the end.
-    fn batch(&mut self) -> Result<Vec<LogLine>, Error> {
+    fn read_batch(&mut self) -> Result<Vec<LogLine>, Error> {
         let mut batch = Vec::new();
         let mut bytes = 0;
-        while batch.len() < BATCH_LINES_MAX && bytes < BATCH_BYTES_MAX {
+        while !is_batch_full(&batch, bytes) {
             let Some(line) = self.next_line()? else { break };
             bytes += line.text.len();
             batch.push(line);
@@ -208,21 +209,21 @@ impl Reading {
 
     /// Determines the state after all existing output was read.
     fn at_end(mut self: Box<Self>) -> Result<(StreamState, Vec<LogLine>), Error> {
-        if self.has_ended || !self.options.follow {
+        if self.has_exited || !self.options.follow {
             return Ok((StreamState::Done, self.joiner.finish()));
         }
         let Self { container, options, reader, mut joiner, .. } = *self;
-        let follower = Follower::new(&container.log_dir(), reader);
-        let Some(follower) = unless_removed(follower.map(Some))? else {
+        let opened = Follower::new(&container.log_dir(), reader).map(Some);
+        let Some(follower) = unless_removed(opened)? else {
             return Ok((StreamState::Done, joiner.finish()));
         };
-        let waiting = container.clone();
+        let awaited_container = container.clone();
         let following = Following {
             container,
             options,
             follower,
             joiner,
-            ended: Box::pin(async move { waiting.wait().await }),
+            exit: Box::pin(async move { awaited_container.wait().await }),
         };
         Ok((StreamState::Following(Box::new(following)), Vec::new()))
     }
@@ -236,8 +237,9 @@ impl Following {
         let mut next = tokio::select! {
             record = self.follower.next() => unless_removed(record.map(Some))?,
             // An error of the wait counts as an exit: no further output can be expected.
-            _ended = &mut self.ended => return Ok((self.read_rest(), batch)),
+            _exit = &mut self.exit => return Ok((self.read_rest(), batch)),
         };
+        // The log was removed with its container.
         if next.is_none() {
             return Ok((self.read_rest(), batch));
         }
@@ -246,7 +248,7 @@ impl Following {
                 bytes += line.text.len();
                 batch.push(line);
             }
-            if batch.len() >= BATCH_LINES_MAX || bytes >= BATCH_BYTES_MAX {
+            if is_batch_full(&batch, bytes) {
                 break;
             }
             next = unless_removed(self.follower.try_next())?;
@@ -262,12 +264,16 @@ impl Following {
             reader: follower.into_reader(),
             joiner,
             batches: VecDeque::new(),
-            has_ended: true,
+            has_exited: true,
         }))
     }
 }
 
-/// Treats a log that was removed with its container as ended.
+fn is_batch_full(batch: &[LogLine], bytes: usize) -> bool {
+    batch.len() >= BATCH_LINES_MAX || bytes >= BATCH_BYTES_MAX
+}
+
+/// Treats a log that was removed with its container as ended, by returning `None`.
 fn unless_removed<T>(read: std::io::Result<Option<T>>) -> Result<Option<T>, Error> {
     match read {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
@@ -275,7 +281,7 @@ fn unless_removed<T>(read: std::io::Result<Option<T>>) -> Result<Option<T>, Erro
     }
 }
 
-fn has_ended(container: &Container) -> Result<bool, Error> {
+fn has_exited(container: &Container) -> Result<bool, Error> {
     let status = container.exit_status();
     Ok(status.map_err(|error| Error::fatal(&error))?.is_some())
 }
@@ -311,39 +317,36 @@ impl LineJoiner {
         let (stream, partial) = match record.stream {
             Stream::Stdout if self.options.stdout => (LogStreamName::Stdout, &mut self.stdout),
             Stream::Stderr if self.options.stderr => (LogStreamName::Stderr, &mut self.stderr),
-            // A notice of lost output is a complete line, even between the parts of another line.
+            // A notice of lost output is a complete line, so no partial line is kept for it.
             Stream::Notice if self.options.stderr => (LogStreamName::Stderr, &mut None),
             Stream::Stdout | Stream::Stderr | Stream::Notice => return None,
         };
         let Record { timestamp_ns, end, text, .. } = record;
-        let line = match partial.take() {
-            Some(mut line) => {
-                line.text.extend_from_slice(&text);
-                line
+        let joined = match partial.take() {
+            Some(mut earlier) => {
+                earlier.text.extend_from_slice(&text);
+                earlier
             }
             None => PartialLine { timestamp: Timestamp(timestamp_ns), text },
         };
-        if end == LineEnd::Continued && line.text.len() < LINE_BYTES_MAX {
-            *partial = Some(line);
+        if end == LineEnd::Continued && joined.text.len() < LINE_BYTES_MAX {
+            *partial = Some(joined);
             return None;
         }
-        let line = line.into_line(stream, end, &self.details);
-        // If the output ends right after a part that was already sent, the empty rest is dropped.
-        (!line.is_partial || !line.text.is_empty()).then_some(line)
+        let line = joined.into_line(stream, end, &self.details);
+        // If the output ends right after a part of a long line was sent, no text remains.
+        let is_empty_rest = line.is_partial && line.text.is_empty();
+        (!is_empty_rest).then_some(line)
     }
 
     /// Returns incomplete lines at the end of the log.
     fn finish(&mut self) -> Vec<LogLine> {
-        let end = LineEnd::Continued;
-        let stdout = self
-            .stdout
-            .take()
-            .map(|line| line.into_line(LogStreamName::Stdout, end, &self.details));
-        let stderr = self
-            .stderr
-            .take()
-            .map(|line| line.into_line(LogStreamName::Stderr, end, &self.details));
-        stdout.into_iter().chain(stderr).collect()
+        [(LogStreamName::Stdout, self.stdout.take()), (LogStreamName::Stderr, self.stderr.take())]
+            .into_iter()
+            .filter_map(|(name, line)| {
+                Some(line?.into_line(name, LineEnd::Continued, &self.details))
+            })
+            .collect()
     }
 }
 

@@ -21,8 +21,8 @@ pub struct Options {
     /// Directory for container state, created with mode 0700. Its file system must support
     /// overlayfs upper layers.
     pub state_dir: PathBuf,
-    /// Directory for container records on a tmpfs, created with mode 0700. Records contain task
-    /// data and are only needed while the container runs.
+    /// Directory for the records from which a restarted daemon learns about running containers,
+    /// created with mode 0700. It is on a tmpfs, because they are only needed while containers run.
     pub run_dir: PathBuf,
     /// The program that becomes the parent process of each container.
     pub shim: ProgramSource,
@@ -41,6 +41,7 @@ pub struct Options {
     /// Images that other nodes may read.
     pub image_permissions: ImagePermissions,
     pub hostname: String,
+    /// Labels from the daemon's options, which are reported in the description of the node.
     pub engine_labels: Labels,
     /// Generic resources, such as GPUs.
     pub resources: NodeResources,
@@ -48,6 +49,6 @@ pub struct Options {
     pub events: Journal,
     /// Log driver of tasks without their own.
     pub log_driver: LogDriver,
-    /// Problems of the daemon's configuration, which each check of the host reports.
+    /// Problems of the daemon's configuration, which `swarmctl doctor` reports.
     pub warnings: Vec<Finding>,
 }

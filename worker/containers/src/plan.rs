@@ -32,11 +32,12 @@ mod mounts;
 mod volumes;
 
 pub use host::share_device;
-pub(crate) use host::{add_all_devices, io_limits, resolve, resolve_binds};
-pub(crate) use log::log;
+pub(crate) use host::{add_all_devices, io_limits, prepare_bind_sources, resolve};
+pub(crate) use log::plan_log;
 pub(crate) use mounts::propagate_node_mounts;
 pub(crate) use volumes::{ImageMount, images};
 
+/// The settings of a container, derived from its task and image. Unrelated to the leader's plans.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Plan {
     /// Specification for the runtime.
@@ -74,6 +75,7 @@ pub(crate) enum Error {
     HostWithOtherNetworks,
 }
 
+/// Adds the name of a field to the error of parsing it.
 fn check_field<T>(field: impl Display, value: Result<T, impl Display>) -> Result<T, Error> {
     value.map_err(|reason| Error::Value { field: field.to_string(), reason: reason.to_string() })
 }
@@ -102,8 +104,6 @@ fn runtime_spec(
     image: &ImageConfig,
 ) -> Result<RuntimeSpec, Error> {
     let ContainerSpec {
-        command,
-        args,
         env,
         dir,
         user,
@@ -121,6 +121,8 @@ fn runtime_spec(
         oom_score_adj,
         shm_size_bytes,
         // The other steps of the plan, and the controller, use these.
+        command: _,
+        args: _,
         image: _,
         labels: _,
         hostname: _,
@@ -137,10 +139,10 @@ fn runtime_spec(
     } = &task.spec.container;
     let network = network(task)?;
     Ok(RuntimeSpec {
-        args: self::args(command, args, image)?,
-        env: self::env(env, &image.env, task, node)?,
-        cwd: cwd(requested_or_image(dir, &image.working_dir))?,
-        user: requested_or_image(user, &image.user).to_owned(),
+        args: command_line(&task.spec.container, image)?,
+        env: merge_env(env, &image.env, task, node)?,
+        cwd: cwd(non_empty_or(dir, &image.working_dir))?,
+        user: non_empty_or(user, &image.user).to_owned(),
         additional_groups: groups.clone(),
         // If this is empty, the runtime uses the short ID, or the node's name on the host network.
         hostname: task::hostname(task, node)?,
@@ -151,7 +153,7 @@ fn runtime_spec(
         rlimits: ulimits.iter().map(rlimit).collect::<Result<_, _>>()?,
         resources: resources(&task.spec.resources),
         oom_score_adj: *oom_score_adj,
-        sysctls: self::sysctls(sysctls, &network)?,
+        sysctls: sysctls_with_defaults(sysctls, &network)?,
         network,
         shm_size_bytes: NonZero::new(*shm_size_bytes).map_or(SHM_SIZE_BYTES, NonZero::get),
         init: *init,
@@ -166,7 +168,7 @@ fn spec_with_privileges(privileges: &Privileges) -> Result<RuntimeSpec, Error> {
     let Privileges { no_new_privileges, seccomp, apparmor, selinux, writable_cgroups } = privileges;
     Ok(RuntimeSpec {
         no_new_privileges: *no_new_privileges,
-        seccomp: self::seccomp(seccomp)?,
+        seccomp: seccomp_filter(seccomp)?,
         without_apparmor: apparmor.mode == AppArmorMode::Disabled,
         apparmor_profile: apparmor.profile.clone(),
         selinux: selinux.clone(),
@@ -180,21 +182,21 @@ fn spec_with_privileges(privileges: &Privileges) -> Result<RuntimeSpec, Error> {
 pub fn try_plan(task: &Task) -> Result<(), String> {
     let image = ImageConfig { cmd: vec!["program".to_owned()], ..ImageConfig::default() };
     let node = TaskNode { hostname: "node", platform: &Platform::default() };
-    let plan = plan(task, node, &image, vec![]);
-    let resolved = plan.and_then(|plan| resolve(plan, task, &[], None));
-    resolved.map(drop).map_err(|error| error.to_string())
+    let planned = plan(task, node, &image, vec![]).map_err(|error| error.to_string())?;
+    // The node has neither generic resources nor user namespaces.
+    resolve(planned, task, &[], None).map(drop).map_err(|error| error.to_string())
 }
 
 /// The program of a container with its arguments; empty if there is none.
 #[must_use]
 pub fn whole_command(spec: &ContainerSpec, image: &ImageConfig) -> Vec<String> {
-    args(&spec.command, &spec.args, image).unwrap_or_default()
+    let (entrypoint, arguments) = entrypoint_and_args(&spec.command, &spec.args, image);
+    [entrypoint, arguments].concat()
 }
 
-/// Joins the entrypoint and its arguments to the command line, which must not be empty.
-fn args(command: &[String], args: &[String], image: &ImageConfig) -> Result<Vec<String>, Error> {
-    let (entrypoint, arguments) = self::command(command, args, image);
-    let whole = [entrypoint, arguments].concat();
+/// The [`whole_command`], which must not be empty.
+fn command_line(spec: &ContainerSpec, image: &ImageConfig) -> Result<Vec<String>, Error> {
+    let whole = whole_command(spec, image);
     // A program that is an empty text is accepted, and only fails at the start, because `docker
     // create IMAGE ""` is a common way to copy files out of an image.
     if whole.is_empty() {
@@ -205,7 +207,7 @@ fn args(command: &[String], args: &[String], image: &ImageConfig) -> Result<Vec<
 
 /// Returns the entrypoint and its arguments. The spec's `command` replaces both `ENTRYPOINT` and
 /// `CMD` of the image, whereas its `args` alone replace only `CMD`.
-pub(crate) fn command<'a>(
+pub(crate) fn entrypoint_and_args<'a>(
     command: &'a [String],
     args: &'a [String],
     image: &'a ImageConfig,
@@ -225,7 +227,7 @@ pub(crate) fn command<'a>(
 
 /// Merges the variables of the spec into those of the image. A name without a value removes a
 /// variable. Only values can contain placeholders.
-fn env(
+fn merge_env(
     requested: &[String],
     of_image: &[String],
     task: &Task,
@@ -234,7 +236,7 @@ fn env(
     let mut env: Vec<String> = of_image.to_vec();
     for entry in requested {
         let Variable { name, value } = check_field("Env", Variable::parse(entry))?;
-        let entry = match value {
+        let expanded = match value {
             Some(value) => {
                 let value = expand(value, task, node)
                     .map_err(|source| Error::Template { field: "env", source })?;
@@ -242,17 +244,18 @@ fn env(
             }
             None => name.to_owned(),
         };
-        let is_same = |other: &String| other.split('=').next() == Some(name);
+        let has_same_name = |other: &String| other.split('=').next() == Some(name);
         // An image can have a name twice, and the last one counts.
-        match env.iter().rposition(is_same) {
-            Some(at) => env[at] = entry,
+        match env.iter().rposition(has_same_name) {
+            Some(at) => env[at] = expanded,
             // A name without a value is kept too, so that it removes a default of the runtime.
-            None => env.push(entry),
+            None => env.push(expanded),
         }
     }
     Ok(env)
 }
 
+/// Validates the working directory. If it is empty, the runtime uses `/`.
 fn cwd(dir: &str) -> Result<String, Error> {
     if dir.is_empty() {
         return Ok(String::new());
@@ -268,8 +271,9 @@ fn capability_changes(
 }
 
 fn capabilities(names: &BTreeSet<Text<Capability>>) -> Result<Vec<String>, Error> {
-    let names = names.iter();
-    names.map(|name| check_field("Capability", name.value()).map(|_| name.to_string())).collect()
+    let checked =
+        |name: &Text<Capability>| check_field("Capability", name.value()).map(|_| name.to_string());
+    names.iter().map(checked).collect()
 }
 
 fn rlimit(ulimit: &Ulimit) -> Result<Rlimit, Error> {
@@ -278,32 +282,35 @@ fn rlimit(ulimit: &Ulimit) -> Result<Rlimit, Error> {
     Ok(Rlimit { name: ulimit.name.to_string(), soft, hard })
 }
 
-/// The limits of a container without a service. Its memory reservation becomes a soft limit of the
+/// The limits of a local container. Its memory reservation becomes a soft limit of the
 /// kernel, whereas the reservation of a service only affects the scheduler.
 pub(crate) fn local_resources(
     requested: &ResourceRequirements,
     cpu_period_us: Option<u64>,
 ) -> Resources {
-    let reserved = requested.reservations.memory_bytes;
     let common = resources(requested);
-    let in_period = |quota| match cpu_period_us {
-        Some(period_us) => CpuQuota {
+    let cpu = match cpu_period_us {
+        Some(period_us) if common.cpu.is_some() => Some(CpuQuota {
             quota_us: cpu_quota_us(requested.limits.nano_cpus, period_us).max(CpuQuota::MIN_US),
             period_us,
-        },
-        None => quota,
+        }),
+        Some(_) | None => common.cpu,
     };
     Resources {
-        cpu: common.cpu.map(in_period),
-        memory_reservation_bytes: (reserved > 0).then_some(reserved),
+        cpu,
+        memory_reservation_bytes: non_zero(requested.reservations.memory_bytes),
         ..common
     }
 }
 
+/// In a spec, zero means that a value is not set.
+fn non_zero<T: Default + PartialEq>(value: T) -> Option<T> {
+    (value != T::default()).then_some(value)
+}
+
 fn resources(requested: &ResourceRequirements) -> Resources {
-    let non_zero = |amount: u64| (amount > 0).then_some(amount);
     let limits = requested.limits;
-    // A negative amount means unlimited.
+    // The spec limits swap alone, and the runtime memory plus swap. Negative means unlimited.
     let with_swap = |swap| match u64::try_from(swap) {
         Ok(swap) => limits.memory_bytes.saturating_add(swap),
         Err(_) => u64::MAX,
@@ -317,12 +324,12 @@ fn resources(requested: &ResourceRequirements) -> Resources {
         memory_and_swap_bytes: requested.swap_bytes.map(with_swap),
         memory_swappiness: requested.memory_swappiness,
         pids_max: non_zero(limits.pids),
-        io_weight: (requested.block_io.weight > 0).then_some(requested.block_io.weight),
+        io_weight: non_zero(requested.block_io.weight),
         ..Resources::default()
     }
 }
 
-fn seccomp(options: &SeccompOptions) -> Result<Seccomp, Error> {
+fn seccomp_filter(options: &SeccompOptions) -> Result<Seccomp, Error> {
     let profile = check_field("Seccomp.Profile", options.parse())?;
     Ok(match profile {
         Some(profile) => Seccomp::Custom(profile),
@@ -332,19 +339,19 @@ fn seccomp(options: &SeccompOptions) -> Result<Seccomp, Error> {
 }
 
 /// The requested sysctls, on top of the defaults for a container with its own network namespace.
-fn sysctls(
+fn sysctls_with_defaults(
     requested: &BTreeMap<Text<Sysctl>, String>,
     network: &Namespace,
 ) -> Result<BTreeMap<String, String>, Error> {
     let has_own_network = *network != Namespace::Host;
-    let mut sysctls = BTreeMap::new();
-    if has_own_network {
-        sysctls = network_services::default_sysctls();
-    }
+    let mut sysctls =
+        if has_own_network { network_services::default_sysctls() } else { BTreeMap::new() };
     for (name, value) in requested {
         let field = format!("Sysctls[{name:?}]");
-        if *check_field(&field, name.value())? == Sysctl::Network && !has_own_network {
-            return check_field(field, Err("it belongs to the network of the node"));
+        let sysctl = check_field(&field, name.value())?;
+        if *sysctl == Sysctl::Network && !has_own_network {
+            let reason = "it belongs to the network of the node".to_owned();
+            return Err(Error::Value { field, reason });
         }
         sysctls.insert(name.to_string(), value.clone());
     }
@@ -364,10 +371,10 @@ fn network(task: &Task) -> Result<Namespace, Error> {
             return Err(Error::UnknownNetwork(target.to_string()));
         }
     }
-    let mut targets = task.spec.networks.iter().map(|network| &network.target);
-    if !targets.clone().any(|target| *target == NetworkTarget::Host) {
+    let is_host = |network: &NetworkAttachmentSpec| network.target == NetworkTarget::Host;
+    if !task.spec.networks.iter().any(is_host) {
         Ok(Namespace::Own)
-    } else if targets.all(|target| *target == NetworkTarget::Host) {
+    } else if task.spec.networks.iter().all(is_host) {
         Ok(Namespace::Host)
     } else {
         Err(Error::HostWithOtherNetworks)
@@ -383,10 +390,10 @@ fn stop_signal(requested: &Text<Signal>, of_image: &str) -> Result<i32, Error> {
     Ok(signal.number())
 }
 
-/// The stop signal if the image is unknown: that of the spec, or else SIGTERM.
+/// The stop signal if the image is unknown: that of the spec, or SIGTERM if it has no valid one.
 pub(crate) fn stop_signal_of_spec(task: &Task) -> i32 {
-    let signal = stop_signal(&task.spec.container.stop_signal, "");
-    signal.unwrap_or(Signal::TERM.number())
+    let no_image_signal = "";
+    stop_signal(&task.spec.container.stop_signal, no_image_signal).unwrap_or(Signal::TERM.number())
 }
 
 /// Labels of the container. Swarm's own labels take precedence.
@@ -396,6 +403,7 @@ pub fn labels(task: &Task) -> Labels {
     }
     let node_id = task.node_id.map_or_else(String::new, |id| id.to_string());
     let own = [
+        // Docker marks the containers of tasks with this label, which has no value.
         ("com.docker.swarm.task", String::new()),
         (TASK_ID_LABEL, task.id.to_string()),
         (TASK_NAME_LABEL, task.container_name()),
@@ -408,8 +416,8 @@ pub fn labels(task: &Task) -> Labels {
     labels
 }
 
-fn requested_or_image<'a>(requested: &'a str, of_image: &'a str) -> &'a str {
-    if requested.is_empty() { of_image } else { requested }
+fn non_empty_or<'a>(requested: &'a str, fallback: &'a str) -> &'a str {
+    if requested.is_empty() { fallback } else { requested }
 }
 
 #[cfg(test)]

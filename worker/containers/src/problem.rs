@@ -10,7 +10,7 @@ use tokio::time::Instant;
 /// that prints the time would cause a change with each run.
 const CHANGE_PAUSE: Duration = Duration::from_secs(10);
 
-/// The present problem of a container. Its text is empty if there is none.
+/// The present problem of a container. For its subscribers, an empty text means none.
 #[derive(Default)]
 pub(crate) struct Problem {
     text: watch::Sender<String>,
@@ -26,16 +26,22 @@ impl Problem {
     /// problem is not lost if it lasts, because callers set it again with each check.
     pub(crate) fn set(&self, text: String) {
         let mut changed_at = self.changed_at.lock();
-        if *self.text.borrow() != text && changed_at.is_none_or(|at| at.elapsed() >= CHANGE_PAUSE) {
+        let is_new = *self.text.borrow() != text;
+        let has_paused = changed_at.is_none_or(|time| time.elapsed() >= CHANGE_PAUSE);
+        if is_new && has_paused {
             *changed_at = Some(Instant::now());
             self.text.send_replace(text);
         }
     }
 
-    /// Clears the problem at once. Subscribers are only notified if there was one.
+    /// Clears the problem at once, and notifies subscribers if there was one. The pause since the
+    /// last problem continues, so a problem that comes and goes causes few changes too.
     pub(crate) fn clear(&self) {
-        let clear_and_report_change = |text: &mut String| !std::mem::take(text).is_empty();
-        self.text.send_if_modified(clear_and_report_change);
+        self.text.send_if_modified(|text| {
+            let had_problem = !text.is_empty();
+            text.clear();
+            had_problem
+        });
     }
 }
 
@@ -44,11 +50,11 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn changing_problems_are_reported_rarely() {
+    async fn problems_change_rarely_but_are_cleared_at_once() {
         let problem = Problem::default();
         let mut seen = problem.subscribe();
         let mut changes = 0;
-        for second in 0..60 {
+        for second in 0..6 * CHANGE_PAUSE.as_secs() {
             problem.set(format!("failed at {second}"));
             changes += u32::from(seen.has_changed().unwrap());
             seen.mark_unchanged();

@@ -51,8 +51,8 @@ const PROTOCOLS: [Protocol; 2] = [Protocol::Tcp, Protocol::Udp];
 /// Ports on which clients reach a container.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Ports {
-    ports: BTreeSet<(Protocol, u16)>,
-    /// Whether `ports` are published or routed, and not only exposed by the image.
+    awaited: BTreeSet<(Protocol, u16)>,
+    /// Whether the `awaited` ports are published or routed, and not only exposed by the image.
     are_published: bool,
     /// The ports of the routes that the service had when the task was created.
     routed: BTreeSet<(Protocol, u16)>,
@@ -65,9 +65,10 @@ impl Ports {
     /// exposes to the networks of the task.
     pub(crate) fn new(task: &Task, endpoints: &EndpointTable, exposed: &[String]) -> Self {
         let service = endpoints.services.get(&task.service_id);
-        let ingress = service.iter().flat_map(|service| &service.ports);
+        let ingress_ports = service.iter().flat_map(|service| &service.ports);
         let target = |port: &PublishedPort| (port.protocol, port.target_port);
-        let mut published: BTreeSet<_> = ingress.chain(&task.host_ports).map(target).collect();
+        let mut published: BTreeSet<_> =
+            ingress_ports.chain(&task.host_ports).map(target).collect();
         let port_of = |route: &Route| (Protocol::Tcp, route.port);
         let routed: BTreeSet<_> = task.routes.iter().map(port_of).collect();
         published.extend(&routed);
@@ -77,33 +78,36 @@ impl Ports {
             published.extend(routes.map(port_of));
         }
         let are_published = !published.is_empty();
-        let mut ports = if are_published || task.attachments.is_empty() {
-            published
-        } else {
+        // Without a network, no client can reach the ports that are only exposed.
+        let uses_exposed = !are_published && !task.attachments.is_empty();
+        let mut awaited = if uses_exposed {
             exposed.iter().filter_map(|port| parse_exposed(port)).collect()
+        } else {
+            published
         };
         // SCTP ports cannot be checked, so the task does not wait for them.
-        ports.retain(|(protocol, _)| PROTOCOLS.contains(protocol));
-        Self { ports, are_published, routed, listen_timeout: task.listen_timeout }
+        awaited.retain(|(protocol, _)| PROTOCOLS.contains(protocol));
+        Self { awaited, are_published, routed, listen_timeout: task.listen_timeout }
     }
 
     /// Waits until a container with routes listens. A task that a deployment starts has a listen
     /// timeout: it needs the ports of all routes, and fails when the timeout has passed. For other
     /// tasks one port is enough, so that a wrong route does not take down the other routes.
-    pub(crate) async fn until_routed(&self, pid: i32, problem: &Problem) -> Result<(), String> {
+    pub(crate) async fn wait_for_routes(&self, pid: i32, problem: &Problem) -> Result<(), String> {
         if self.routed.is_empty() {
             return Ok(());
         }
         let started = Instant::now();
         let mut sockets = Sockets::of(pid);
+        let is_any_enough = self.listen_timeout.is_none();
         loop {
             let open = sockets.listening().await;
-            let is_any_enough = self.listen_timeout.is_none();
-            if self.routed.is_subset(open) || (is_any_enough && !self.ports.is_disjoint(open)) {
+            let has_all_routed = self.routed.is_subset(open);
+            if has_all_routed || (is_any_enough && !self.awaited.is_disjoint(open)) {
                 problem.clear();
                 return Ok(());
             }
-            let reason = describe(&(&self.routed - open));
+            let reason = not_listening_message(&(&self.routed - open));
             let elapsed = started.elapsed();
             if let Some(limit) =
                 self.listen_timeout.filter(|limit| !limit.is_zero() && elapsed >= *limit)
@@ -118,23 +122,24 @@ impl Ports {
     }
 
     /// Waits until the container of process `pid` listens on all ports, or a timeout has passed.
-    pub(crate) async fn until_ready(&self, pid: i32, problem: &Problem) {
+    pub(crate) async fn wait_until_ready(&self, pid: i32, problem: &Problem) {
         let started = Instant::now();
         let mut sockets = Sockets::of(pid);
         let mut deadline = started + LISTEN_TIMEOUT;
-        while !self.ports.is_empty() {
-            let closed = self.closed_count(&mut sockets).await;
-            if closed < self.ports.len() {
+        while !self.awaited.is_empty() {
+            let closed_count = self.closed_count(&mut sockets).await;
+            if closed_count < self.awaited.len() {
                 deadline = deadline.min(Instant::now() + OTHER_PORTS_TIMEOUT);
             } else if started.elapsed() >= REPORTED_AFTER {
-                problem.set(describe(&self.ports));
+                problem.set(not_listening_message(&self.awaited));
             }
-            if closed == 0 || Instant::now() >= deadline {
+            if closed_count == 0 || Instant::now() >= deadline {
                 break;
             }
             tokio::time::sleep(check_interval(started.elapsed())).await;
         }
-        if !self.ignores_published_ports(&mut sockets).await {
+        // The task now counts as ready. If its clients reach no program, users still see why.
+        if !self.listens_on_no_published_port(&mut sockets).await {
             problem.clear();
         }
     }
@@ -144,24 +149,24 @@ impl Ports {
         let mut sockets = Sockets::of(pid);
         loop {
             tokio::time::sleep(WATCH_INTERVAL).await;
-            if !self.ignores_published_ports(&mut sockets).await {
+            if !self.listens_on_no_published_port(&mut sockets).await {
                 problem.clear();
                 return std::future::pending().await;
             }
-            problem.set(describe(&self.ports));
+            problem.set(not_listening_message(&self.awaited));
         }
     }
 
     /// Whether ports are published, but the container listens on none. One open port is enough,
     /// because some programs use only a part of their ports, or open the rest on demand.
-    async fn ignores_published_ports(&self, sockets: &mut Sockets) -> bool {
-        let count = self.ports.len();
+    async fn listens_on_no_published_port(&self, sockets: &mut Sockets) -> bool {
+        let count = self.awaited.len();
         self.are_published && count > 0 && self.closed_count(sockets).await == count
     }
 
     /// Number of ports on which the container does not listen.
     async fn closed_count(&self, sockets: &mut Sockets) -> usize {
-        self.ports.difference(sockets.listening().await).count()
+        self.awaited.difference(sockets.listening().await).count()
     }
 }
 
@@ -169,17 +174,16 @@ fn check_interval(since_start: Duration) -> Duration {
     (since_start / INTERVAL_DIVISOR).clamp(INTERVAL_MIN, INTERVAL_MAX)
 }
 
-fn describe(closed: &BTreeSet<(Protocol, u16)>) -> String {
-    let mut ports: Vec<_> = closed
+fn not_listening_message(closed: &BTreeSet<(Protocol, u16)>) -> String {
+    let mut shown: Vec<_> = closed
         .iter()
         .take(PORTS_SHOWN_MAX)
         .map(|(protocol, port)| format!("{port}/{protocol}"))
         .collect();
-    if closed.len() > ports.len() {
-        ports.push("…".to_owned());
+    if closed.len() > shown.len() {
+        shown.push("…".to_owned());
     }
-    let ports = ports.join(", ");
-    format!("no program in the container listens on port {ports}")
+    format!("no program in the container listens on port {}", shown.join(", "))
 }
 
 /// The sockets of a container.
@@ -204,12 +208,12 @@ impl Sockets {
     /// result is reused while it is recent and the number of sockets stays the same.
     async fn listening(&mut self) -> &BTreeSet<(Protocol, u16)> {
         let counts = socket_counts(&self.net);
-        let is_current = |(known, at): &(String, Instant)| {
-            *known == counts && at.elapsed() < SOCKETS_READ_AGAIN_AFTER
+        let is_current = |(counts_then, read_at): &(String, Instant)| {
+            *counts_then == counts && read_at.elapsed() < SOCKETS_READ_AGAIN_AFTER
         };
         if !self.last_read.as_ref().is_some_and(is_current) {
             let net = self.net.clone();
-            self.open = blocking(move || listening(&net)).await;
+            self.open = blocking(move || read_open_ports(&net)).await;
             self.last_read = Some((counts, Instant::now()));
         }
         &self.open
@@ -218,9 +222,10 @@ impl Sockets {
 
 /// The counts of sockets in a network namespace by protocol, as a text that is only compared.
 fn socket_counts(net: &Path) -> String {
+    // A file is missing if the node has no IPv6, or if the process has exited.
     let read = |file| std::fs::read_to_string(net.join(file)).unwrap_or_default();
     let all = read("sockstat") + &read("sockstat6");
-    // `TCP: inuse 1 orphan 0 …`: the other numbers are those of the whole node.
+    // In a protocol's line, `TCP: inuse 1 orphan 0 …`, only the first number is of this namespace.
     let lines = all.lines().filter(|line| !line.starts_with("sockets:"));
     let counts = lines.filter_map(|line| line.split(' ').nth(2));
     counts.collect::<Vec<_>>().join(" ")
@@ -238,7 +243,7 @@ fn parse_exposed(exposed: &str) -> Option<(Protocol, u16)> {
 }
 
 /// Ports on which programs listen for other machines, according to `/proc/PID/net`.
-fn listening(net: &Path) -> BTreeSet<(Protocol, u16)> {
+fn read_open_ports(net: &Path) -> BTreeSet<(Protocol, u16)> {
     let addresses = |protocol| sockets::listening(net, protocol).into_iter();
     let of_protocol = |protocol| {
         let reachable = addresses(protocol).filter(|address| !address.ip().is_loopback());
@@ -260,18 +265,19 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn published_ports_without_a_program_are_reported() {
         let own_pid = i32::try_from(std::process::id()).unwrap();
+        // No program listens on ports 1 and 2. An empty text means that there is no problem.
         for (are_published, expected) in
             [(true, "no program in the container listens on port 1/tcp, 2/tcp"), (false, "")]
         {
             let ports = Ports {
-                ports: [(Protocol::Tcp, 1), (Protocol::Tcp, 2)].into(),
+                awaited: [(Protocol::Tcp, 1), (Protocol::Tcp, 2)].into(),
                 are_published,
                 routed: BTreeSet::new(),
                 listen_timeout: None,
             };
             let problem = Problem::default();
             let mut seen = problem.subscribe();
-            ports.until_ready(own_pid, &problem).await;
+            ports.wait_until_ready(own_pid, &problem).await;
             assert!(seen.has_changed().unwrap(), "it is visible while the task waits");
             assert_eq!(*seen.borrow_and_update(), expected);
         }
@@ -281,27 +287,28 @@ mod tests {
     async fn new_version_must_listen_on_the_ports_of_all_routes() {
         let own_pid = i32::try_from(std::process::id()).unwrap();
         let listener = std::net::TcpListener::bind("0.0.0.0:0").unwrap();
-        let open = listener.local_addr().unwrap().port();
-        let limit = Some(Duration::from_secs(300));
+        let open_port = listener.local_addr().unwrap().port();
+        let timeout = Duration::from_secs(300);
+        let limit = Some(timeout);
         let failure = "no program in the container listens on port 1/tcp after 300s (--update-listen-timeout)";
         // No program listens on port 1. An expected `None` means that the task keeps waiting.
-        for (ports, listen_timeout, expected) in [
-            (vec![open], limit, Some(Ok(()))),
-            (vec![open, 1], limit, Some(Err(failure.to_owned()))),
-            (vec![open, 1], None, Some(Ok(()))),
+        for (route_ports, listen_timeout, expected) in [
+            (vec![open_port], limit, Some(Ok(()))),
+            (vec![open_port, 1], limit, Some(Err(failure.to_owned()))),
+            (vec![open_port, 1], None, Some(Ok(()))),
             (vec![1], None, None),
             (vec![1], Some(Duration::ZERO), None),
         ] {
             let route = |port| format!("p{port}.example,port={port}").parse().unwrap();
             let task = Task {
-                routes: ports.into_iter().map(route).collect(),
+                routes: route_ports.into_iter().map(route).collect(),
                 listen_timeout,
                 ..types::testing::task(1)
             };
             let ports = Ports::new(&task, &EndpointTable::default(), &[]);
             let problem = Problem::default();
-            let waiting = ports.until_routed(own_pid, &problem);
-            let result = tokio::time::timeout(Duration::from_secs(400), waiting).await;
+            let waiting = ports.wait_for_routes(own_pid, &problem);
+            let result = tokio::time::timeout(2 * timeout, waiting).await;
             assert_eq!(result.ok(), expected, "{ports:?}");
         }
     }
@@ -312,17 +319,17 @@ mod tests {
         let mut task = types::testing::task(1);
         let exposed = ["80/tcp", "53/udp", "9/sctp", "x/tcp"].map(str::to_owned);
         let mut endpoints = EndpointTable::default();
-        let ports = |task: &Task, endpoints: &EndpointTable| {
-            let ports = Ports::new(task, endpoints, &exposed).ports;
-            ports.into_iter().map(|(_, port)| port).collect::<Vec<_>>()
+        let awaited_ports = |task: &Task, endpoints: &EndpointTable| {
+            let awaited = Ports::new(task, endpoints, &exposed).awaited;
+            awaited.into_iter().map(|(_, port)| port).collect::<Vec<_>>()
         };
-        assert_eq!(ports(&task, &endpoints), [0u16; 0], "without a network, no one reaches it");
+        assert!(awaited_ports(&task, &endpoints).is_empty(), "it has no network");
         task.attachments = vec![NetworkAttachment {
             network: NetworkId::from_number(1),
             addresses: vec![],
             aliases: vec![],
         }];
-        assert_eq!(ports(&task, &endpoints), [80, 53]);
+        assert_eq!(awaited_ports(&task, &endpoints), [80, 53]);
         let service = ServiceEndpoint {
             service: task.service_id,
             name: "web".to_owned(),
@@ -336,6 +343,6 @@ mod tests {
         };
         endpoints.services = [(task.service_id, Arc::new(service))].into();
         task.host_ports = vec![published(443)];
-        assert_eq!(ports(&task, &endpoints), [443, 8080]);
+        assert_eq!(awaited_ports(&task, &endpoints), [443, 8080]);
     }
 }

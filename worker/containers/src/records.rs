@@ -19,8 +19,10 @@ use crate::{Error, NodeResources};
 
 const FILE_SUFFIX: &str = ".json";
 
+/// The stored facts about one container.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
+    /// `None` only in the default value, which stands in for a missing record.
     pub(crate) image: Option<ImageId>,
     /// Other images that it mounts.
     #[serde(default)]
@@ -31,7 +33,7 @@ pub(crate) struct Record {
     /// The stop signal is stored, because the image that defines it may be removed.
     pub(crate) stop_signal: i32,
     pub(crate) labels: Labels,
-    /// Whether the program may have started. A container lost before that can be created again.
+    /// Whether the program may have started. If not, a container that vanishes is created again.
     pub(crate) is_started: bool,
     /// Zero if an older daemon has created the container.
     #[serde(default)]
@@ -53,13 +55,14 @@ pub(crate) struct Record {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LogRecord {
     /// Name of the log driver, if it keeps no files that can be read.
-    pub(crate) unreadable: Option<String>,
+    #[serde(rename = "unreadable")]
+    pub(crate) unreadable_driver: Option<String>,
     /// Labels and environment variables that are part of the logs.
     pub(crate) details: Labels,
 }
 
 impl Record {
-    /// Name of the task without its ID, such as `web.1`.
+    /// Name of the task without its ID, such as `web.1`. If the labels lack it, returns the ID.
     pub(crate) fn task_name(&self, task: TaskId) -> String {
         let name = self
             .labels
@@ -70,8 +73,7 @@ impl Record {
 
     /// All images that the container uses.
     fn images(&self) -> Vec<ImageId> {
-        let images = self.image.iter().chain(&self.mounted_images);
-        images.copied().collect()
+        self.image.iter().chain(&self.mounted_images).copied().collect()
     }
 }
 
@@ -84,7 +86,7 @@ pub(crate) struct Records {
     reserved: Mutex<BTreeMap<TaskId, ReservedNames>>,
 }
 
-/// The images that a container protects from removal, its own one first, and its slot.
+/// The images that a container protects from removal, its own first, and its slot for statistics.
 #[derive(Debug)]
 struct Claim {
     images: Vec<ImageId>,
@@ -105,7 +107,7 @@ impl ServiceSlot {
         let service = label(SERVICE_NAME_LABEL);
         let task = label(TASK_NAME_LABEL);
         let node = label(NODE_ID_LABEL);
-        // The name is SERVICE.SLOT.ID, or SERVICE.NODE.ID in a global service.
+        // After the service, the name continues with `.SLOT.ID`, or `.NODE.ID` if it is global.
         let slot = task
             .strip_prefix(service)
             .and_then(|rest| rest.split('.').nth(1))
@@ -120,16 +122,16 @@ impl ServiceSlot {
 impl Records {
     /// Opens the records in `dir`, which is created if missing. Blocks.
     pub(crate) fn open(dir: &Path) -> Result<Self, Error> {
-        let failed = || failed_to("read the container records in", dir);
+        let read_failed = || failed_to("read the container records in", dir);
         files::create_private_dir(dir).map_err(failed_to("create", dir))?;
         let records =
             Self { dir: dir.to_owned(), claims: Mutex::default(), reserved: Mutex::default() };
-        for entry in std::fs::read_dir(dir).map_err(failed())? {
-            let name = entry.map_err(failed())?.file_name();
+        for entry in std::fs::read_dir(dir).map_err(read_failed())? {
+            let name = entry.map_err(read_failed())?.file_name();
             let Some(task) = name.to_str().and_then(task_of) else { continue };
             if let Some(record) = records.get(task) {
                 records.claim_recorded(task, &record);
-                // If the container has exited meanwhile, its controller releases them later.
+                // If the container has exited meanwhile, its controller frees the resources later.
                 records.reserved.lock().insert(task, record.resources);
             }
         }
@@ -138,7 +140,7 @@ impl Records {
 
     /// Marks images as used by a container that is about to be created. The image store does not
     /// remove them: see [`crate::ContainerExecutor::image_in_use`].
-    pub(crate) fn claim(&self, task: TaskId, images: Vec<ImageId>) {
+    pub(crate) fn claim_images(&self, task: TaskId, images: Vec<ImageId>) {
         let slot = ServiceSlot::default();
         self.claims.lock().insert(task, Claim { images, slot });
     }
@@ -151,8 +153,7 @@ impl Records {
     /// The images of all containers, each starting with its own.
     pub(crate) fn images(&self) -> BTreeMap<TaskId, Vec<ImageId>> {
         let claims = self.claims.lock();
-        let images = claims.iter().map(|(task, claim)| (*task, claim.images.clone()));
-        images.collect()
+        claims.iter().map(|(task, claim)| (*task, claim.images.clone())).collect()
     }
 
     /// The image from which a container was created.
@@ -173,13 +174,14 @@ impl Records {
     }
 
     /// Reserves generic resources for a container that is about to be created.
-    pub(crate) fn reserve(
+    pub(crate) fn reserve_resources(
         &self,
         task: TaskId,
         node: &NodeResources,
         requested: &GenericResources,
     ) -> Result<ReservedNames, String> {
         let mut reserved = self.reserved.lock();
+        // A repeated attempt may select the resources that the task already has.
         reserved.remove(&task);
         let names = node.select(requested, reserved.values())?;
         reserved.insert(task, names.clone());
@@ -187,10 +189,9 @@ impl Records {
     }
 
     /// Releases the generic resources of a container that has exited. Blocks.
-    pub(crate) fn release(&self, task: TaskId) -> io::Result<()> {
+    pub(crate) fn release_resources(&self, task: TaskId) -> io::Result<()> {
         self.reserved.lock().remove(&task);
-        let record = self.get(task);
-        if let Some(record) = record.filter(|record| !record.resources.is_empty()) {
+        if let Some(record) = self.get(task).filter(|record| !record.resources.is_empty()) {
             // Otherwise the next daemon would reserve them again.
             let released = Record { resources: ReservedNames::new(), ..record };
             self.put(task, &released)?;
@@ -210,16 +211,17 @@ impl Records {
     /// callers can continue with defaults.
     pub(crate) fn get(&self, task: TaskId) -> Option<Record> {
         let path = self.path(task);
-        let read = match std::fs::read(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
-            read => read,
-        };
-        let record = read.and_then(|text| Ok(serde_json::from_slice(&text)?));
-        record
-            .inspect_err(|error| {
-                tracing::warn!(path = %path.display(), %error, "ignored unreadable container record");
-            })
-            .ok()
+        let parsed = std::fs::read(&path)
+            .and_then(|json| serde_json::from_slice(&json).map_err(io::Error::from));
+        match parsed {
+            Ok(record) => Some(record),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            Err(error) => {
+                let path = path.display();
+                tracing::warn!(%path, %error, "ignored unreadable container record");
+                None
+            }
+        }
     }
 
     /// Removes a record. Blocks.
@@ -269,7 +271,7 @@ mod tests {
         Record {
             image: Some(image(content)),
             volumes: vec!["db".to_owned()],
-            stop_signal: 15,
+            stop_signal: types::container_spec::Signal::TERM.number(),
             labels: Labels::from([("a".to_owned(), "b".to_owned())]),
             ..Record::default()
         }
@@ -303,10 +305,11 @@ mod tests {
             for entry in std::fs::read_dir(dir.path().join("records")).unwrap() {
                 let text = std::fs::read(entry.unwrap().path()).unwrap();
                 let record: Record = serde_json::from_slice(&text).expect(&version);
+                let no_ignored_fields: &[&str] = &[];
                 let lost = stored::lost_fields(
                     &serde_json::from_slice(&text).unwrap(),
                     &serde_json::to_value(record).unwrap(),
-                    &[],
+                    no_ignored_fields,
                 );
                 assert!(lost.is_empty(), "{version}: {lost:?}");
             }
@@ -316,13 +319,10 @@ mod tests {
     #[test]
     fn slots_are_read_from_labels() {
         // A node ID can consist of digits only, and must not be mistaken for a slot.
-        let node = TaskId::from_number(9).to_string();
+        let node = types::NodeId::from_number(9).to_string();
         let labels = |service: &str, task: &str| {
-            let labels = [
-                ("com.docker.swarm.service.name", service),
-                ("com.docker.swarm.task.name", task),
-                ("com.docker.swarm.node.id", &node),
-            ];
+            let labels =
+                [(SERVICE_NAME_LABEL, service), (TASK_NAME_LABEL, task), (NODE_ID_LABEL, &node)];
             Labels::from(labels.map(|(name, value)| (name.to_owned(), value.to_owned())))
         };
         for (service, task, slot) in [
@@ -344,20 +344,21 @@ mod tests {
         let node = NodeResources::parse(&["gpu=a".to_owned()]).unwrap();
         let request = GenericResources([("gpu".to_owned(), 1)].into());
         let records = Records::open(dir.path()).unwrap();
-        let resources = records.reserve(first_task, &node, &request).unwrap();
+        let resources = records.reserve_resources(first_task, &node, &request).unwrap();
         let record = Record { resources: resources.clone(), ..record(b"x") };
         records.put(first_task, &record).unwrap();
         // Each new `open` simulates a restart of the daemon.
         let records = Records::open(dir.path()).unwrap();
-        assert!(records.reserve(second_task, &node, &request).is_err());
-        assert_eq!(records.reserve(first_task, &node, &request), Ok(resources));
-        records.release(first_task).unwrap();
+        assert!(records.reserve_resources(second_task, &node, &request).is_err());
+        // A task may reserve again what it already has.
+        assert_eq!(records.reserve_resources(first_task, &node, &request), Ok(resources));
+        records.release_resources(first_task).unwrap();
         let records = Records::open(dir.path()).unwrap();
-        assert!(records.reserve(second_task, &node, &request).is_ok());
+        assert!(records.reserve_resources(second_task, &node, &request).is_ok());
     }
 
     #[test]
-    fn unknown_and_invalid_records_are_removed() {
+    fn invalid_records_count_as_missing_and_unknown_files_are_removed() {
         let dir = tempfile::tempdir().unwrap();
         let first_task = TaskId::from_number(1);
         let second_task = TaskId::from_number(2);

@@ -1,8 +1,8 @@
 //! The resources that a container needs, and the order in which it gets them.
 //!
-//! The controller acquires the resources in the order of [`RESOURCES`] and creates the container.
-//! Everything afterwards happens in the opposite order: connecting the container, and releasing the
-//! resources after an error, after the exit and when the task is removed.
+//! The controller calls `acquire` in the order of [`RESOURCES`], and creates the container. The
+//! other steps take the opposite order: `connect` before the start, `disconnect` after the exit,
+//! and `release` after the removal. A failed creation is undone with the last two.
 
 use std::sync::Arc;
 
@@ -27,28 +27,27 @@ mod networks;
 mod secrets;
 mod volumes;
 
-pub(crate) use self::image::{pull_images, volumes as image_volumes};
-pub(crate) use self::volumes::unavailable;
+pub(crate) use self::image::{image_volumes, pull_images};
+pub(crate) use self::volumes::volume_error;
 
 /// The resources, in the order in which they are acquired.
 pub(crate) static RESOURCES: &[&dyn Resource] = &[
-    // First, because a task must hold nothing else while it waits for the managers to send them.
+    // First, because a task must hold nothing else while it waits for its secrets and configs.
     &secrets::Secrets,
     // Creates the plan (the settings for the runtime), to which the others add their part.
     &image::Image,
     &devices::Devices,
-    // After the devices, because the log driver can add their environment variables to the logs.
+    // After the devices, which can set variables that the log option `env` selects.
     &log::Log,
     &networks::Networks,
-    // Last, because attaching can take minutes, and a failure of a later resource would repeat it.
+    // Last, because a plugin can take minutes to mount, which a later failure would repeat.
     &volumes::Volumes,
 ];
 
 /// Something that a container needs.
 ///
-/// The daemon can crash at any point, and the next one begins again. Repeating a request therefore
-/// has no further effect, and a release includes what earlier daemons and failed requests have
-/// left.
+/// The daemon can crash at any point, and the next one begins again. Each method must therefore be
+/// idempotent, and a release must include what earlier daemons and failed calls have left.
 #[boxed::future]
 pub(crate) trait Resource: Sync {
     /// Acquires the resource for a container that is about to be created.
@@ -68,7 +67,7 @@ pub(crate) trait Resource: Sync {
         Ok(())
     }
 
-    /// Releases the rest after [`Self::disconnect`], when there is no container.
+    /// Releases the rest after [`Self::disconnect`]. The container is gone, or never existed.
     async fn release(&self, _shared: &Arc<Shared>, _task: TaskId) -> Result<(), Error> {
         Ok(())
     }
@@ -87,7 +86,7 @@ pub(crate) struct Preparation {
     pub(crate) turn: Turn,
     pub(crate) plan: Plan,
     pub(crate) secrets: ContainerSecrets,
-    pub(crate) image: ImageConfig,
+    pub(crate) image_config: ImageConfig,
     /// Its network interfaces and published ports; `None` if it has no networks of its own.
     pub(crate) sandbox: Option<Sandbox>,
     /// The facts that are stored for a restarted daemon.
@@ -109,7 +108,7 @@ impl Preparation {
             turn: Turn::default(),
             plan: Plan::default(),
             secrets: ContainerSecrets::default(),
-            image: ImageConfig::default(),
+            image_config: ImageConfig::default(),
             sandbox: None,
             record: Record::default(),
         }
@@ -121,13 +120,13 @@ impl Preparation {
         Ok(())
     }
 
-    /// Waits for `ready`, unless the task must stop.
-    async fn unless_stopped<T>(&self, ready: impl Future<Output = T>) -> Result<T, Error> {
+    /// Waits for `work`, unless the task must stop.
+    async fn unless_stopped<T>(&self, work: impl Future<Output = T>) -> Result<T, Error> {
         tokio::select! {
-            // `ready` is polled first, so that a repeated request that need not wait also succeeds
-            // after an early stop.
+            // `stopping` stays canceled after a stop. Work that need not wait takes precedence, so
+            // that a `prepare` after an early `shutdown` can still succeed.
             biased;
-            ready = ready => Ok(ready),
+            output = work => Ok(output),
             () = self.stopping.cancelled() => Err(Error::Fatal("the task was stopped".to_owned())),
         }
     }

@@ -29,20 +29,22 @@ use crate::volume_tasks::VolumeTasks;
 pub(crate) struct Shared {
     /// Directory of the containers' writable layers.
     pub(crate) state_dir: PathBuf,
-    /// The keys that must have signed the images of containers without a service.
+    /// The keys that must have signed the images of local containers.
     pub(crate) local_keys: LocalKeys,
     pub(crate) runtime: Runtime,
     pub(crate) images: ImageStore,
+    /// Downloads missing images. The daemon always has one; `None` is for tests.
     pub(crate) puller: Option<ImagePuller>,
+    /// The images that other nodes may download from this one.
     pub(crate) image_permissions: ImagePermissions,
     /// Shows whether the images have changed since the last description of the node.
-    pub(crate) described_images: Mutex<watch::Receiver<()>>,
+    pub(crate) image_changes: Mutex<watch::Receiver<()>>,
     /// The facts about each container that a restarted daemon needs.
     pub(crate) records: Records,
     pub(crate) volumes: VolumeStore,
     /// Shows whether the volumes have changed since the last description of the node.
-    pub(crate) described_volumes: Mutex<watch::Receiver<()>>,
-    /// Tasks with named volumes, for which their successors wait.
+    pub(crate) volume_changes: Mutex<watch::Receiver<()>>,
+    /// Lets a new task wait until an earlier one with the same named volumes has stopped.
     pub(crate) volume_tasks: VolumeTasks,
     pub(crate) health: HealthLogs,
     pub(crate) networks: Arc<Networks>,
@@ -54,31 +56,34 @@ pub(crate) struct Shared {
     pub(crate) platform: Platform,
     pub(crate) engine_labels: Labels,
     pub(crate) resources: NodeResources,
+    /// Log driver of tasks without their own.
     pub(crate) log_driver: LogDriver,
+    /// Problems of the daemon's configuration, which `swarmctl doctor` reports.
     pub(crate) warnings: Vec<Finding>,
     pub(crate) events: Journal,
     /// Secrets and configs from the managers.
     pub(crate) contents: Mutex<Contents>,
-    /// IDs of containers without a service and of running `docker cp` requests. The agent does not
-    /// know them, but they must survive the removal of unknown containers.
-    pub(crate) locals: Mutex<BTreeSet<TaskId>>,
-    /// The networks of running containers, as their events have reported them.
+    /// IDs that the agent does not know, but that must survive the removal of unknown containers:
+    /// those of local containers, and those under which `docker cp` requests attach volumes.
+    pub(crate) unassigned_ids: Mutex<BTreeSet<TaskId>>,
+    /// The last reported networks of running containers, from which later events are derived.
     pub(crate) reported_networks: Mutex<BTreeMap<TaskId, BTreeSet<NetworkId>>>,
     /// Locked while unknown containers are removed.
-    pub(crate) cleanup: tokio::sync::Mutex<()>,
+    pub(crate) cleanup_lock: tokio::sync::Mutex<()>,
 }
 
 impl Shared {
     /// The event for `action` on the container of a task. `image` defaults to the recorded one.
     pub(crate) fn event(&self, task: &Task, image: Option<ImageId>, action: &str) -> Event {
-        let image = image.or_else(|| self.records.image_of(task.id));
-        // The image of a task that has ended may have been removed.
-        let config = image.and_then(|image| self.images.config(&image).ok());
+        let image_id = image.or_else(|| self.records.image_of(task.id));
+        // The image of an ended task may have been removed. The event then lacks its labels.
+        let config = image_id.and_then(|id| self.images.config(&id).ok());
         container_event(task, &config.unwrap_or_default(), action)
     }
 
-    /// Reports that a container which has ended no longer uses its volumes.
+    /// Reports that a container which has ended no longer uses its anonymous and named volumes.
     pub(crate) fn report_unmounts(&self, task: TaskId) {
+        // The store knows the anonymous volumes, and the record the named ones.
         let mut names = self.volumes.owned_by(task);
         names.extend(self.records.get(task).unwrap_or_default().volumes);
         for name in names {
@@ -86,7 +91,7 @@ impl Shared {
         }
     }
 
-    /// An event of a volume in a container.
+    /// An event of a volume in a container. The driver is empty if the volume no longer exists.
     pub(crate) fn volume_event(&self, task: TaskId, name: &str, action: &str) -> Event {
         let driver = self.volumes.get(name).map(|found| found.volume.driver);
         Event::local(Timestamp::now(), EventKind::Volume, action, name)
@@ -94,6 +99,7 @@ impl Shared {
             .with("driver", driver.unwrap_or_default())
     }
 
+    /// The values for placeholders such as `{{.Node.Hostname}}`.
     pub(crate) fn node(&self) -> TaskNode<'_> {
         TaskNode { hostname: &self.hostname, platform: &self.platform }
     }

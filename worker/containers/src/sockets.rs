@@ -1,4 +1,4 @@
-//! Sockets on which the programs of a container wait for clients.
+//! Sockets on which the programs of a container listen.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -6,9 +6,9 @@ use std::path::Path;
 use types::network::Protocol;
 
 /// Local addresses of the listening sockets in a network namespace, read from its directory
-/// `/proc/PID/net`. The kernel searches all sockets of the node for them, which takes milliseconds.
+/// `/proc/PID/net`. Blocks for milliseconds, because the kernel searches all sockets of the node.
 #[must_use]
-pub fn listening(net: &Path, protocol: Protocol) -> Vec<SocketAddr> {
+pub fn listening(proc_net_dir: &Path, protocol: Protocol) -> Vec<SocketAddr> {
     // The kernel's codes for a listening TCP socket and an unconnected UDP socket.
     let state = match protocol {
         Protocol::Tcp => "0A",
@@ -16,11 +16,11 @@ pub fn listening(net: &Path, protocol: Protocol) -> Vec<SocketAddr> {
         // SCTP has no table in this format.
         Protocol::Sctp => return vec![],
     };
-    let tables = [protocol.to_string(), format!("{protocol}6")];
-    // On a node without IPv6, `tcp6` and `udp6` are missing.
-    let tables = tables.map(|table| std::fs::read_to_string(net.join(table)).unwrap_or_default());
-    let addresses = tables.iter().flat_map(|table| local_addresses(table, state));
-    addresses.collect()
+    let table_names = [protocol.to_string(), format!("{protocol}6")];
+    // A table is missing if the process has exited, or for IPv6 if the node has none.
+    let tables = table_names
+        .map(|name| std::fs::read_to_string(proc_net_dir.join(name)).unwrap_or_default());
+    tables.iter().flat_map(|table| local_addresses(table, state)).collect()
 }
 
 /// Local addresses of the sockets with `wanted_state` in a table such as `/proc/net/tcp`.
@@ -28,18 +28,20 @@ fn local_addresses<'a>(
     table: &'a str,
     wanted_state: &'a str,
 ) -> impl Iterator<Item = SocketAddr> + 'a {
+    // The first line is the heading.
     table.lines().skip(1).filter_map(move |line| {
         // The columns are the number, the local address, the remote address and the state.
         let mut fields = line.split_whitespace().skip(1);
-        let (address, port) = fields.next()?.split_once(':')?;
+        let (address_hex, port_hex) = fields.next()?.split_once(':')?;
         let state = fields.nth(1)?;
-        let port = u16::from_str_radix(port, 16).ok()?;
-        let address = SocketAddr::new(parse_address(address)?, port);
+        let port = u16::from_str_radix(port_hex, 16).ok()?;
+        let address = SocketAddr::new(parse_address(address_hex)?, port);
         (state == wanted_state).then_some(address)
     })
 }
 
-/// Parses a hexadecimal address, in which each group of eight digits is in host byte order.
+/// Parses a hexadecimal address with one group of eight digits for IPv4, or four for IPv6. Each
+/// group is in host byte order.
 fn parse_address(digits: &str) -> Option<IpAddr> {
     let group = |index: usize| {
         let digits = digits.get(8 * index..8 * (index + 1))?;
@@ -50,6 +52,7 @@ fn parse_address(digits: &str) -> Option<IpAddr> {
         32 => {
             let groups = [group(0)?, group(1)?, group(2)?, group(3)?];
             let octets: [u8; 16] = groups.concat().try_into().ok()?;
+            // An IPv6 socket can be bound to an IPv4 address, which it shows as `::ffff:a.b.c.d`.
             Some(IpAddr::from(octets).to_canonical())
         }
         _ => None,
@@ -61,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_of_waiting_sockets_are_read() {
+    fn addresses_of_listening_sockets_are_read() {
         let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt
    0: 00000000:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 1 1
    1: 0100007F:0050 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 2 1

@@ -1,7 +1,7 @@
 //! Resource usage of the containers, by slot.
 //!
-//! A slot is the stable position of a replica in its service, and identifies a time series: a new
-//! task continues the series of its predecessor, so updates and restarts do not create new ones.
+//! A slot is the stable position of a replica in its service. The node's metrics have a time series
+//! for each slot: a task continues that of its predecessor, so updates and restarts add no series.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,16 +17,16 @@ use crate::shared::Shared;
 
 impl Shared {
     pub(crate) async fn statistics(self: &Arc<Self>) -> Vec<ContainerStatistics> {
-        by_slot(&self.usage().await, &self.records.slots())
+        sum_by_slot(&self.usages().await, &self.records.slots())
     }
 
     pub(crate) async fn cpu_times(self: &Arc<Self>) -> BTreeMap<TaskId, Duration> {
-        let usage = self.usage().await.into_iter();
-        usage.filter_map(|(id, usage)| Some((id.parse().ok()?, usage.cpu))).collect()
+        let usages = self.usages().await;
+        usages.into_iter().filter_map(|(id, usage)| Some((id.parse().ok()?, usage.cpu))).collect()
     }
 
-    /// Resource usage by the name of the container, which is the ID of its task.
-    async fn usage(self: &Arc<Self>) -> BTreeMap<String, Usage> {
+    /// Resource usage by the name of the container. Callers skip names that are not task IDs.
+    async fn usages(self: &Arc<Self>) -> BTreeMap<String, Usage> {
         let shared = Arc::clone(self);
         let usage = blocking(move || shared.runtime.usage()).await;
         usage.unwrap_or_else(|error| {
@@ -36,16 +36,17 @@ impl Shared {
     }
 }
 
-fn by_slot(
-    usage: &BTreeMap<String, Usage>,
+/// Adds up the usage of the containers in each slot, of which there can be two during an update.
+fn sum_by_slot(
+    usages: &BTreeMap<String, Usage>,
     slots: &BTreeMap<TaskId, ServiceSlot>,
 ) -> Vec<ContainerStatistics> {
     let mut sums = BTreeMap::<&ServiceSlot, ContainerStatistics>::new();
-    for (id, usage) in usage {
+    for (id, usage) in usages {
         // A container that is missing from `slots` is being removed.
-        let slot = id.parse().ok().and_then(|task: TaskId| slots.get(&task));
-        // Containers without a service belong to no series.
-        let Some(slot) = slot.filter(|slot| !slot.service.is_empty()) else { continue };
+        let known_slot = id.parse().ok().and_then(|task: TaskId| slots.get(&task));
+        // Local containers have no service name, and belong to no series.
+        let Some(slot) = known_slot.filter(|slot| !slot.service.is_empty()) else { continue };
         let sum = sums.entry(slot).or_default();
         sum.containers += 1;
         sum.cpu += usage.cpu;
@@ -71,18 +72,19 @@ mod tests {
         let slot = |service: &str, slot| ServiceSlot { service: service.to_owned(), slot };
         let tasks = [1, 2, 3, 4, 5].map(TaskId::from_number);
         // Task 4 has no service, task 5 has no slot, and `other` is no task: none of them counts.
-        let slots = [slot("web", 1), slot("web", 1), slot("db", 1), slot("", 0)];
-        let slots = tasks.into_iter().zip(slots).collect();
+        let task_slots = [slot("web", 1), slot("web", 1), slot("db", 1), ServiceSlot::default()];
+        let slots = tasks.into_iter().zip(task_slots).collect();
         let usage = Usage { cpu: Duration::from_secs(2), memory_bytes: 10, ..Usage::default() };
-        let usages = tasks.map(|task| (task.to_string(), usage));
-        let mut usages = BTreeMap::from(usages);
+        let mut usages = BTreeMap::from(tasks.map(|task| (task.to_string(), usage)));
         usages.insert("other".to_owned(), usage);
-        let found = by_slot(&usages, &slots);
-        let found: Vec<_> = found
-            .iter()
-            .map(|row| (row.service.as_str(), row.slot, row.containers, row.cpu, row.memory_bytes))
-            .collect();
-        let secs = Duration::from_secs;
-        assert_eq!(found, [("db", 1, 1, secs(2), 10), ("web", 1, 2, secs(4), 20)]);
+        let sum = |service: &str, containers: u32| ContainerStatistics {
+            service: service.to_owned(),
+            slot: 1,
+            containers: u64::from(containers),
+            cpu: usage.cpu * containers,
+            memory_bytes: usage.memory_bytes * u64::from(containers),
+            ..ContainerStatistics::default()
+        };
+        assert_eq!(sum_by_slot(&usages, &slots), [sum("db", 1), sum("web", 2)]);
     }
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Turns per CPU: enough to keep the CPUs busy while some tasks wait for the kernel. More tasks
-/// slow each other down (100 containers on 2 CPUs: 0.7 s with 2, 1.1 s with 4, 1.5 s with 8).
+/// Enough turns to keep the CPUs busy while some tasks wait for the kernel. With more, tasks slow
+/// each other down: 100 containers on 2 CPUs take 0.7 s with 2 turns per CPU, and 1.1 s with 4.
 const TURNS_PER_CPU: usize = 2;
 
 /// Maximum duration of a turn: several times what a container needs on a busy node. Longer work
@@ -18,17 +18,17 @@ const TURNS_PER_CPU: usize = 2;
 const TURN_MAX: Duration = Duration::from_millis(500);
 
 pub(crate) struct Turns {
-    turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     /// Limits the creations and removals that wait for or hold a turn. Starts bypass this queue and
     /// so overtake the rest: the first of many tasks runs before the last is created.
     queue: Arc<Semaphore>,
 }
 
-/// A turn, which ends when it is dropped. The default value holds no permit.
+/// A turn, which ends when it is dropped. The default value stands for a turn that was given up.
 #[derive(Default)]
 pub(crate) struct Turn {
-    _turn: Option<OwnedSemaphorePermit>,
-    _queued: Option<OwnedSemaphorePermit>,
+    _permit: Option<OwnedSemaphorePermit>,
+    _queue_permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Turns {
@@ -36,18 +36,21 @@ impl Turns {
     pub(crate) fn new() -> Self {
         let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let semaphore = || Arc::new(Semaphore::new(TURNS_PER_CPU * cpus));
-        Self { turns: semaphore(), queue: semaphore() }
+        Self { permits: semaphore(), queue: semaphore() }
     }
 
     pub(crate) async fn for_create_or_remove(&self) -> Turn {
-        // The semaphores are never closed, so a permit always becomes available.
-        let _queued = self.queue.clone().acquire_owned().await.ok();
-        Turn { _queued, ..self.for_start().await }
+        let queue_permit = acquire(&self.queue).await;
+        Turn { _permit: Some(acquire(&self.permits).await), _queue_permit: Some(queue_permit) }
     }
 
     pub(crate) async fn for_start(&self) -> Turn {
-        Turn { _turn: self.turns.clone().acquire_owned().await.ok(), _queued: None }
+        Turn { _permit: Some(acquire(&self.permits).await), _queue_permit: None }
     }
+}
+
+async fn acquire(semaphore: &Arc<Semaphore>) -> OwnedSemaphorePermit {
+    Arc::clone(semaphore).acquire_owned().await.expect("the semaphores are never closed")
 }
 
 impl Turn {
@@ -73,21 +76,21 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn work_that_waits_keeps_no_turn() {
         let turns = Turns::new();
-        let count = turns.turns.available_permits();
+        let count = turns.permits.available_permits();
         let mut stuck = Vec::new();
         for _ in 0..count {
             let turn = turns.for_create_or_remove().await;
             stuck.push(Box::pin(turn.run(std::future::pending::<()>())));
         }
         assert!(turns.for_start().now_or_never().is_none(), "all are busy");
-        let stuck = futures::future::join_all(stuck);
+        let all_stuck = futures::future::join_all(stuck);
         // These get their turns once the stuck work has given its own up, after `TURN_MAX`.
         let next = async {
             drop(turns.for_start().await);
             drop(turns.for_create_or_remove().await);
         };
         tokio::select! {
-            _ = stuck => unreachable!("it never ends"),
+            _ = all_stuck => unreachable!("it never ends"),
             () = next => {}
         }
     }
@@ -96,7 +99,7 @@ mod tests {
     async fn starts_overtake_creations() {
         let turns = Turns::new();
         let mut busy = Vec::new();
-        for _ in 0..turns.turns.available_permits() {
+        for _ in 0..turns.permits.available_permits() {
             busy.push(turns.for_create_or_remove().await);
         }
         let mut creation = Box::pin(turns.for_create_or_remove());

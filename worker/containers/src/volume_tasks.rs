@@ -11,23 +11,22 @@ use tokio::sync::watch;
 use types::container_spec::MountKind;
 use types::{Task, TaskId, TaskState};
 
-/// How long the start of a task waits for the previous task of its slot before it fails with a
-/// temporary error.
+/// How long the start of a task waits for the previous task of its slot. It then fails with a
+/// temporary error, and the agent retries it.
 const PREDECESSOR_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// The current version of each task with named volumes, as its controller publishes it.
+/// The latest state of each task with named volumes, which the controller of the task publishes.
 #[derive(Default)]
 pub(crate) struct VolumeTasks(Mutex<BTreeMap<TaskId, watch::Receiver<Arc<Task>>>>);
 
 impl VolumeTasks {
-    /// Adds a task if it has named volumes. The entry expires when the sender is dropped, which
-    /// `has_changed` reports as an error.
-    pub(crate) fn add(&self, task: &watch::Sender<Arc<Task>>) {
-        let id = task.borrow().id;
-        if has_named_volumes(&task.borrow()) {
-            let mut tasks = self.0.lock();
-            tasks.retain(|_, task| task.has_changed().is_ok());
-            tasks.insert(id, task.subscribe());
+    /// Adds a task if it has named volumes. The entry expires when the sender is dropped.
+    pub(crate) fn add(&self, sender: &watch::Sender<Arc<Task>>) {
+        let id = sender.borrow().id;
+        if has_named_volumes(&sender.borrow()) {
+            let mut receivers = self.0.lock();
+            receivers.retain(|_, receiver| has_controller(receiver));
+            receivers.insert(id, sender.subscribe());
         }
     }
 
@@ -42,23 +41,20 @@ impl VolumeTasks {
         if !has_named_volumes(task) {
             return Ok(());
         }
-        let others: Vec<watch::Receiver<Arc<Task>>> = {
-            let tasks = self.0.lock();
-            let known = tasks.values().filter(|task| task.has_changed().is_ok());
-            known.cloned().collect()
-        };
-        for other in others {
-            let earlier = Arc::clone(&other.borrow());
-            let is_same_slot = earlier.id != task.id
-                && (earlier.service_id, earlier.slot) == (task.service_id, task.slot);
+        let receivers: Vec<_> =
+            self.0.lock().values().filter(|receiver| has_controller(receiver)).cloned().collect();
+        for receiver in receivers {
+            let other = Arc::clone(&receiver.borrow());
+            let is_same_slot = (other.service_id, other.slot) == (task.service_id, task.slot);
             // There is no wait for a predecessor that should still run, as in a start-first update.
-            if is_same_slot && earlier.desired_state > TaskState::Running {
-                let stopped =
-                    tokio::time::timeout(PREDECESSOR_WAIT_MAX, until_exited(runtime, earlier.id));
-                if stopped.await.is_err() {
+            let should_stop = other.desired_state > TaskState::Running;
+            if other.id != task.id && is_same_slot && should_stop {
+                let waiting =
+                    tokio::time::timeout(PREDECESSOR_WAIT_MAX, until_exited(runtime, other.id));
+                if waiting.await.is_err() {
                     return Err(Error::Temporary(format!(
                         "waiting for task {} to stop, which uses the same volumes",
-                        earlier.id
+                        other.id
                     )));
                 }
             }
@@ -67,6 +63,12 @@ impl VolumeTasks {
     }
 }
 
+/// Whether the controller, which owns the sender, still exists.
+fn has_controller(receiver: &watch::Receiver<Arc<Task>>) -> bool {
+    receiver.has_changed().is_ok()
+}
+
+/// Anonymous volumes, whose source is empty, do not count.
 fn has_named_volumes(task: &Task) -> bool {
     let mut mounts = task.spec.container.mounts.iter();
     mounts.any(|mount| mount.kind == MountKind::Volume && !mount.source.is_empty())

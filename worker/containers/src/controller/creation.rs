@@ -5,7 +5,7 @@ use std::sync::Arc;
 use background::blocking;
 use executor::Error;
 use runtime::control::Phase;
-use runtime::{Container, ExitStatus, Step};
+use runtime::{Container, ExitStatus};
 use trace::Span;
 use types::Timestamp;
 
@@ -14,15 +14,16 @@ use crate::records::Record;
 use crate::resources::Preparation;
 
 impl Inner {
-    /// Creates the container, or waits for the creation that an earlier call has begun.
+    /// Creates the container, or waits for the creation that an earlier call has begun. The work is
+    /// spawned, so that a canceled caller does not leave half of a container behind.
     pub(super) async fn create(self: &Arc<Self>) -> Result<(), Error> {
         let mut creation = self.creation.lock().await;
-        let running = creation.get_or_insert_with(|| {
+        let handle = creation.get_or_insert_with(|| {
             let inner = Arc::clone(self);
             let tracker = &self.shared.tracker;
             tracker.spawn(trace::inherit(async move { inner.create_or_resume().await }))
         });
-        let created = running.await;
+        let created = handle.await;
         *creation = None;
         created.unwrap_or_else(|error| {
             let reason = format!("creating the container was interrupted: {error}");
@@ -30,7 +31,7 @@ impl Inner {
         })
     }
 
-    /// Creates the container unless it exists, and connects it. Nothing remains after an error.
+    /// Creates the container unless it exists, and connects it. An error undoes the creation.
     async fn create_or_resume(&self) -> Result<(), Error> {
         let shared = Arc::clone(&self.shared);
         let stopping = self.stopping.clone();
@@ -40,12 +41,13 @@ impl Inner {
             Some(container) => match container.phase().await.map_err(temporary)? {
                 // The previous daemon may have crashed before the container was connected.
                 Phase::Created => Some(container),
-                // A container without a service is created again, and keeps its files.
+                // A local container is created again for each run, and keeps its files.
                 Phase::Exited if self.local.is_some() => None,
-                Phase::Exited if self.is_lost_unstarted(&container).await? => {
+                Phase::Exited if self.was_lost_before_start(&container).await? => {
                     self.remove(Some(container)).await?;
                     None
                 }
+                // The container was already started, so nothing is left to create.
                 Phase::Running | Phase::Exited => {
                     return self.note_exit_if_any(&container).await.map(drop);
                 }
@@ -63,7 +65,7 @@ impl Inner {
         created
     }
 
-    /// Cleans up after an error. The files of a container without a service remain.
+    /// Cleans up after an error. The files of a local container remain.
     async fn undo_creation(&self) -> Result<(), Error> {
         let container = self.find().await?;
         if self.local.is_none() {
@@ -77,45 +79,45 @@ impl Inner {
 
     /// Acquires everything that the container needs, and creates and connects it.
     async fn acquire_and_create(&self, preparation: &mut Preparation) -> Result<(), Error> {
-        let has_room = self.shared.make_room(self.id).await;
-        // The error is fatal, so that the task is replaced: another node may have enough space.
-        has_room.map_err(Error::Fatal)?;
+        // A full disk is fatal, so that the task is replaced: another node may have enough space.
+        self.shared.make_room(self.id).await.map_err(Error::Fatal)?;
         // A turn is a permit that limits how many containers the node creates at once.
         preparation.begin_turn().await?;
         for resource in self.resources {
             resource.acquire(preparation).await?;
         }
+        // The turn ends when the container has been created.
         let turn = std::mem::take(&mut preparation.turn);
         turn.run(self.create_container(preparation)).await
     }
 
     async fn create_container(&self, preparation: &mut Preparation) -> Result<(), Error> {
         let shared = Arc::clone(&self.shared);
-        let id = self.id;
+        let task_id = self.id;
         let record =
             Record { created_at: Timestamp::now(), ..std::mem::take(&mut preparation.record) };
-        let written = blocking(move || shared.records.put(id, &record)).await;
-        written
+        blocking(move || shared.records.put(task_id, &record))
+            .await
             .map_err(|error| Error::Fatal(format!("failed to record the container: {error}")))?;
-        let id = id.to_string();
+        let id = task_id.to_string();
         let secrets = std::mem::take(&mut preparation.secrets);
         let runtime = &self.shared.runtime;
         let spec = &preparation.plan.spec;
         let creating = async {
             match self.local {
-                // The files of a container without a service already exist.
+                // A local container already has files, on which `restart` creates it again.
                 Some(_) => runtime.restart(&id, spec, secrets).await,
                 None => runtime.create_with(&id, spec, secrets).await,
             }
         };
         let created =
             Span::child("create container").run(creating).await.map_err(creation_error)?;
-        self.report("create", |event| event);
+        self.report("create");
         self.connect(preparation, created).await
     }
 
-    /// Connects the container to its resources in reverse order, so volumes come first: until their
-    /// copy from the image is marked as complete, another container could replace their files.
+    /// Connects the container to its resources in reverse order, so volumes first: an empty one is
+    /// filled from the image, and until that is marked as complete, another container may redo it.
     async fn connect(
         &self,
         preparation: &mut Preparation,
@@ -136,10 +138,10 @@ impl Inner {
 
     /// Whether the container was lost before its program could start, for example because the
     /// daemon crashed while creating it.
-    async fn is_lost_unstarted(&self, container: &Container) -> Result<bool, Error> {
+    async fn was_lost_before_start(&self, container: &Container) -> Result<bool, Error> {
         let exit = container.exit_status().map_err(temporary)?;
-        let fault = exit.and_then(|exit| exit.error);
-        if fault.is_none_or(|fault| fault.step != Step::ShimDied) {
+        let is_lost = exit.as_ref().is_some_and(ExitStatus::is_of_dead_shim);
+        if !is_lost {
             return Ok(false);
         }
         let shared = Arc::clone(&self.shared);
@@ -149,6 +151,7 @@ impl Inner {
     }
 
     /// Releases what other containers can use as soon as the program has exited, such as ports.
+    /// Tries every resource, and returns the first error.
     pub(super) async fn disconnect(&self) -> Result<(), Error> {
         let mut released = Ok(());
         for resource in self.resources.iter().rev() {
@@ -157,13 +160,13 @@ impl Inner {
         released
     }
 
-    /// Removes the container, if there is one, and then releases everything. An error does not
-    /// prevent the release of the other resources.
+    /// Removes the container, if there is one. After that, tries to release every resource, and
+    /// returns the first error.
     pub(super) async fn remove(&self, container: Option<Container>) -> Result<(), Error> {
         if let Some(container) = container {
             container.remove().await.map_err(temporary)?;
             self.observed.lock().container = None;
-            self.report("destroy", |event| event);
+            self.report("destroy");
         }
         let mut released = self.disconnect().await;
         for resource in self.resources.iter().rev() {
@@ -173,10 +176,11 @@ impl Inner {
     }
 }
 
+/// Kills a container that may already have ended, and returns its exit.
 pub(super) async fn kill_and_wait(container: &Container) -> Result<ExitStatus, Error> {
     match container.kill().await {
         Ok(()) | Err(runtime::Error::Ended(_)) => {}
-        // The shim has reported that the signal failed: the container may be exiting right now.
+        // The shim has reported a fault, so the signal failed: the container may be exiting now.
         Err(error) if error.fault().is_some() => {}
         Err(error) => return Err(temporary(error)),
     }

@@ -1,4 +1,4 @@
-//! The settings of a container that concern its host.
+//! The `HostConfig` in the answer to `inspect`, built from the facts about a container.
 
 use docker_wire::host_config::HostConfig;
 use types::LogDriver;
@@ -10,18 +10,19 @@ use crate::shared::Shared;
 impl Facts {
     /// The requested settings, with the defaults of this node.
     pub(super) fn host_config(&self, shared: &Shared) -> HostConfig {
-        let spec = &self.task.spec;
-        let planned = &self.plan.spec;
-        let mut config = HostConfig::of_task(spec, &self.task.host_ports);
+        let task_spec = &self.task.spec;
+        let runtime_spec = &self.plan.spec;
+        let mut config = HostConfig::of_task(task_spec, &self.task.host_ports);
         if !self.task.is_local() {
-            // For tasks of services, Docker lists all mounts in `Mounts` and always sets `Init`.
-            config.add_service(&spec.container);
+            // Docker describes a service's task with all mounts in `Mounts`, and with `Init` set.
+            config.add_service(&task_spec.container);
         }
-        config.log_config = LogDriver::of_task(spec.log_driver.as_ref(), &shared.log_driver).into();
+        config.log_config =
+            LogDriver::of_task(task_spec.log_driver.as_ref(), &shared.log_driver).into();
         config.network_mode = self.network_mode();
-        config.shm_size = planned.shm_size_bytes;
-        config.masked_paths = Some(planned.masked_paths.clone());
-        config.readonly_paths = Some(planned.readonly_paths.clone());
+        config.shm_size = runtime_spec.shm_size_bytes;
+        config.masked_paths = Some(runtime_spec.masked_paths.clone());
+        config.readonly_paths = Some(runtime_spec.readonly_paths.clone());
         config
     }
 

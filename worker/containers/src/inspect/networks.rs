@@ -18,6 +18,7 @@ impl Facts {
             return settings;
         }
         settings.sandbox_key = format!("/proc/{}/ns/net", self.container.pid());
+        // Sandboxes have no IDs here, but Docker's clients expect a stable one with 64 digits.
         settings.sandbox_id =
             image::Digest::of(format!("{} sandbox", self.task.id).as_bytes()).hex();
         settings.ports = self.ports();
@@ -28,7 +29,7 @@ impl Facts {
             let Some(id) = interface.network else { continue };
             let gateways = shared.networks.gateways(interface);
             let addresses = addresses(interface, &gateways, endpoint_id(self.task.id, id));
-            let name = shared.networks.name(id);
+            // Docker repeats the addresses on the default bridge in top-level fields.
             if id == DEFAULT_BRIDGE {
                 settings.bridge = addresses.clone();
             }
@@ -39,7 +40,7 @@ impl Facts {
                 addresses,
                 ..EndpointSettings::default()
             };
-            let name = name.unwrap_or_else(|| id.to_string());
+            let name = shared.networks.name(id).unwrap_or_else(|| id.to_string());
             settings.networks.insert(name, endpoint);
         }
         settings
@@ -47,40 +48,42 @@ impl Facts {
 
     /// The published ports with their bindings, and `None` for those that are only exposed.
     fn ports(&self) -> PortMap {
-        let exposed = self.image.exposed_ports.iter();
+        let exposed = self.image_config.exposed_ports.iter();
         let mut ports: PortMap = exposed.map(|port| (port.clone(), None)).collect();
         for port in self.sandbox.iter().flat_map(|sandbox| &sandbox.host_ports) {
+            // A port without a host address is bound for both IPv4 and IPv6.
             let wildcards = || vec!["0.0.0.0".to_owned(), "::".to_owned()];
             let ips = port.host_ip.map_or_else(wildcards, |ip| vec![ip.to_string()]);
             let bindings = ips
                 .into_iter()
                 .map(|host_ip| PortBinding { host_ip, host_port: port.published_port.to_string() });
-            let published = ports.entry(port_key(port)).or_default();
-            published.get_or_insert_default().extend(bindings);
+            let known_bindings = ports.entry(port_key(port)).or_default();
+            known_bindings.get_or_insert_default().extend(bindings);
         }
         ports
     }
 }
 
+/// The addresses of an interface. As in Docker's API, absent values are empty texts and zeros.
 fn addresses(interface: &Interface, gateways: &[IpAddr], endpoint_id: String) -> Addresses {
-    let text =
-        |address: Option<IpAddr>| address.map_or_else(String::new, |address| address.to_string());
-    let gateway =
-        |is_of_family: fn(&IpAddr) -> bool| text(gateways.iter().copied().find(is_of_family));
-    let prefix_length = |is_of_family: fn(&IpAddr) -> bool| {
-        let mut addresses = interface.addresses.iter();
-        let found = addresses.find(|address| is_of_family(&address.addr()));
-        found.map_or(0, |address| address.prefix_len())
-    };
-    let mac = interface.mac.map(|byte| format!("{byte:02x}"));
+    let gateway = |is_of_family: fn(&IpAddr) -> bool| gateways.iter().copied().find(is_of_family);
     Addresses {
         endpoint_id,
-        gateway: gateway(IpAddr::is_ipv4),
-        ipv6_address: text(interface.ipv6()),
-        ipv6_prefix_length: prefix_length(IpAddr::is_ipv6),
-        ipv4_address: text(interface.ipv4()),
-        ipv4_prefix_length: prefix_length(IpAddr::is_ipv4),
-        ipv6_gateway: gateway(IpAddr::is_ipv6),
-        mac_address: mac.join(":"),
+        mac_address: interface.mac.map(|byte| format!("{byte:02x}")).join(":"),
+        ipv4_address: text_or_empty(interface.ipv4()),
+        ipv4_prefix_length: prefix_length(interface, IpAddr::is_ipv4),
+        gateway: text_or_empty(gateway(IpAddr::is_ipv4)),
+        ipv6_address: text_or_empty(interface.ipv6()),
+        ipv6_prefix_length: prefix_length(interface, IpAddr::is_ipv6),
+        ipv6_gateway: text_or_empty(gateway(IpAddr::is_ipv6)),
     }
+}
+
+fn text_or_empty(address: Option<IpAddr>) -> String {
+    address.map_or_else(String::new, |address| address.to_string())
+}
+
+fn prefix_length(interface: &Interface, is_of_family: fn(&IpAddr) -> bool) -> u8 {
+    let first = interface.addresses.iter().find(|address| is_of_family(&address.addr()));
+    first.map_or(0, |address| address.prefix_len())
 }

@@ -1,5 +1,5 @@
-//! Formats existing logs for a client while they are read, into large chunks of bytes. Passing the
-//! lines themselves would cost an allocation for each, which another thread would have to free.
+//! Formats existing logs for a client on a blocking thread, into large chunks of bytes. Passing
+//! single lines to the async task would cost an allocation each, which another thread must free.
 
 use std::sync::Arc;
 
@@ -19,11 +19,13 @@ const CHUNK_BYTES: usize = 512 << 10;
 /// Appends a line to a chunk.
 pub type LineFormat = Box<dyn Fn(&mut Vec<u8>, &LogLine) + Send>;
 
-/// Blocking work that fills a chunk.
-type Fill = Box<dyn FnOnce(&mut Vec<u8>) -> Result<Rest, Error> + Send>;
+/// Blocking work that fills one chunk, and returns the work for the next.
+type Fill = Box<dyn FnOnce(&mut Vec<u8>) -> Result<Next, Error> + Send>;
 
-/// The work for the next chunk; `None` at the end.
-struct Rest(Option<Fill>);
+enum Next {
+    Fill(Fill),
+    End,
+}
 
 impl Shared {
     /// Returns the selected logs that exist now, in chunks that are not empty. An error is the last
@@ -38,36 +40,37 @@ impl Shared {
         let shared = Arc::clone(self);
         let options = LogOptions { follow: false, ..options };
         chunks(Box::new(move |chunk| {
-            let log = shared.log_record(task);
-            if let Some(driver) = log.unreadable {
+            let settings = shared.log_record(task);
+            if let Some(driver) = settings.unreadable_driver {
                 format(chunk, &unreadable_notice(&driver));
-                return Ok(Rest(None));
+                return Ok(Next::End);
             }
-            fill_chunk(Reading::open(container, options, log.details)?, format, chunk)
+            fill_chunk(Reading::open(container, options, settings.details)?, format, chunk)
         }))
     }
 }
 
 /// Runs `first_fill` and each following `Fill` on blocking threads, and yields their chunks.
 fn chunks(first_fill: Fill) -> BoxStream<'static, Result<Vec<u8>, Error>> {
-    let start = |fill: Fill| {
+    let spawn = |fill: Fill| {
         tokio::task::spawn_blocking(move || {
             let mut chunk = Vec::new();
-            let filled = fill(&mut chunk);
-            (chunk, filled)
+            let outcome = fill(&mut chunk);
+            (chunk, outcome)
         })
     };
-    // The state is the running fill, or `None` after the last one.
-    let steps = stream::unfold(Some(start(first_fill)), move |filling| async move {
-        let failed = |error| (Vec::new(), Err(Error::fatal(&error)));
-        let (chunk, filled) = filling?.await.unwrap_or_else(failed);
+    // The state is the handle of the running fill, or `None` after the last one.
+    let steps = stream::unfold(Some(spawn(first_fill)), move |handle| async move {
+        let on_panic = |error| (Vec::new(), Err(Error::fatal(&error)));
+        let (chunk, outcome) = handle?.await.unwrap_or_else(on_panic);
         // The next chunk is filled while this one is sent.
-        let (rest, error) = match filled {
-            Ok(Rest(fill)) => (fill.map(start), None),
+        let (next_handle, error_item) = match outcome {
+            Ok(Next::Fill(fill)) => (Some(spawn(fill)), None),
+            Ok(Next::End) => (None, None),
             Err(error) => (None, Some(Err(error))),
         };
-        let chunk = (!chunk.is_empty()).then_some(Ok(chunk));
-        Some((stream::iter(chunk.into_iter().chain(error)), rest))
+        let chunk_item = (!chunk.is_empty()).then_some(Ok(chunk));
+        Some((stream::iter(chunk_item.into_iter().chain(error_item)), next_handle))
     });
     steps.flatten().boxed()
 }
@@ -77,23 +80,24 @@ fn fill_chunk(
     mut reading: Reading,
     format: LineFormat,
     chunk: &mut Vec<u8>,
-) -> Result<Rest, Error> {
+) -> Result<Next, Error> {
     while chunk.len() < CHUNK_BYTES {
         let Some(line) = reading.next_line()? else {
-            for line in reading.joiner.finish() {
-                format(chunk, &line);
+            for incomplete_line in reading.joiner.finish() {
+                format(chunk, &incomplete_line);
             }
-            return Ok(Rest(None));
+            return Ok(Next::End);
         };
         format(chunk, &line);
+        // The reader reuses the buffer for the next line.
         reading.reader.recycle(line.text);
     }
-    // Reserves this size plus a margin for the next chunk, because growing would copy it.
-    let bytes = chunk.len() + chunk.len() / 8;
-    Ok(Rest(Some(Box::new(move |chunk| {
-        chunk.reserve(bytes);
-        fill_chunk(reading, format, chunk)
-    }))))
+    // The next chunk gets the size of this one plus an eighth, because growing would copy it.
+    let capacity = chunk.len() + chunk.len() / 8;
+    Ok(Next::Fill(Box::new(move |next_chunk| {
+        next_chunk.reserve(capacity);
+        fill_chunk(reading, format, next_chunk)
+    })))
 }
 
 #[cfg(test)]
@@ -106,7 +110,7 @@ mod tests {
             chunk.push(b'a');
             Err(Error::fatal(&std::io::Error::other("damaged")))
         });
-        let found: Vec<_> = chunks(Box::new(|_| Ok(Rest(Some(failing))))).collect().await;
+        let found: Vec<_> = chunks(Box::new(|_| Ok(Next::Fill(failing)))).collect().await;
         assert!(matches!(&found[..], [Ok(chunk), Err(_)] if chunk == b"a"));
     }
 }

@@ -9,25 +9,21 @@ fn record(timestamp_ns: u64, stream: Stream, end: LineEnd, text: &[u8]) -> Recor
 /// The timestamp, stream and text of each line that `options` select from the records.
 fn selected_lines(options: LogOptions, records: &[Record]) -> Vec<(u64, LogStreamName, String)> {
     let mut joiner = LineJoiner::new(options, Labels::new());
-    let mut selected: Vec<LogLine> = Vec::new();
-    for record in records {
-        selected.extend(joiner.push(record.clone()));
-    }
-    selected.extend(joiner.finish());
-    let shown = selected.into_iter().map(|line| {
-        let text = String::from_utf8(line.text).unwrap();
-        (line.timestamp.0, line.stream, text)
-    });
-    shown.collect()
+    let mut lines: Vec<LogLine> =
+        records.iter().filter_map(|record| joiner.push(record.clone())).collect();
+    lines.extend(joiner.finish());
+    let text = |line: &LogLine| String::from_utf8(line.text.clone()).unwrap();
+    lines.iter().map(|line| (line.timestamp.0, line.stream, text(line))).collect()
 }
 
 #[test]
-fn parts_of_a_line_are_joined_per_stream() {
+fn parts_of_a_line_are_joined_per_selected_stream() {
     use LogStreamName::{Stderr, Stdout};
     let records = [
         record(1, Stream::Stdout, LineEnd::Continued, b"a"),
         record(2, Stream::Stderr, LineEnd::Newline, b"x"),
         record(3, Stream::Stdout, LineEnd::Continued, b"b"),
+        // Notices of the shim are shown as lines of stderr.
         record(4, Stream::Notice, LineEnd::Newline, b"lost"),
         // Each log file begins with such a header (the size of earlier files), which is not shown.
         record(0, Stream::Notice, LineEnd::Continued, &[0; 8]),
@@ -69,6 +65,7 @@ fn only_written_line_breaks_end_lines() {
     // Four parts reach `LINE_BYTES_MAX`, and are sent as a partial line.
     let mut records = vec![part.clone(); 5];
     records.push(ending(LineEnd::Newline, b"y"));
+    // The program has ended without a line break, so this line stays partial.
     records.push(ending(LineEnd::Missing, b"token"));
     records.push(ending(LineEnd::Newline, b"next run"));
     // The output ends exactly after a full part, so the empty rest yields no line.
@@ -80,12 +77,14 @@ fn only_written_line_breaks_end_lines() {
         .filter_map(|record| joiner.push(record))
         .map(|line| (line.text.len(), line.is_partial))
         .collect();
+    let partial = |length: usize| (length, true);
+    let complete = |length: usize| (length, false);
     let expected = [
-        (LINE_BYTES_MAX, true),
-        (piece.len() + 1, false),
-        ("token".len(), true),
-        ("next run".len(), false),
-        (LINE_BYTES_MAX, true),
+        partial(LINE_BYTES_MAX),
+        complete(piece.len() + 1),
+        partial("token".len()),
+        complete("next run".len()),
+        partial(LINE_BYTES_MAX),
     ];
     assert_eq!(found, expected);
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use network::{DEFAULT_BRIDGE, Interface, InterfaceKind, LinkName};
+use types::id::short_id;
 use types::network::NetworkAttachmentSpec;
 use types::{NetworkId, TaskId};
 
@@ -31,32 +32,36 @@ fn interface(network: Option<NetworkId>, addresses: &[&str]) -> Interface {
     }
 }
 
+fn user_defined_network() -> NetworkId {
+    NetworkId::from_number(7)
+}
+
+/// The lines of `/etc/hosts`, each with its address and first name.
+fn lines(hosts: &[HostEntry]) -> Vec<String> {
+    hosts.iter().map(|host| format!("{} {}", host.address, host.names[0])).collect()
+}
+
 #[test]
-fn embedded_dns_is_used_on_user_defined_networks_only() {
+fn hostname_resolves_everywhere_and_embedded_dns_needs_a_user_defined_network() {
     let task = crate::plan::tests::task();
-    let web = NetworkId::from_number(7);
     let addresses = ["10.0.1.5/24", "fd00:1::5/64"];
     let id = crate::container_id(task.id);
+    // The node has no loopback server, so containers can use its settings as they are.
+    let node_conf = ResolvConf::parse("nameserver 10.9.9.9");
     // An empty hostname defaults to the short ID of the container.
-    for (network, hostname, expected_name, has_embedded_dns) in [
-        (Some(web), "", &id[..12], true),
-        (Some(web), "me", "me", true),
-        (Some(DEFAULT_BRIDGE), "me", "me", false),
-        (None, "me", "me", false),
+    for (network, hostname, expected_name, expected_server) in [
+        (Some(user_defined_network()), "", short_id(&id), "127.0.0.11"),
+        (Some(user_defined_network()), "me", "me", "127.0.0.11"),
+        (Some(DEFAULT_BRIDGE), "me", "me", "10.9.9.9"),
+        (None, "me", "me", "10.9.9.9"),
     ] {
-        let interfaces = vec![interface(network, &addresses)];
-        let sandbox = Sandbox::new(task.id, interfaces);
-        let hosts = hosts(&task, hostname, sandbox.own_addresses(), Some(&sandbox));
-        let hosts: Vec<_> =
-            hosts.iter().map(|host| format!("{} {}", host.address, host.names[0])).collect();
+        let sandbox = Sandbox::new(task.id, vec![interface(network, &addresses)]);
         assert_eq!(
-            hosts,
+            lines(&hosts(&task, hostname, sandbox.own_addresses(), Some(&sandbox))),
             [format!("10.0.1.5 {expected_name}"), format!("fd00:1::5 {expected_name}")]
         );
-        let node = ResolvConf::parse("nameserver 10.9.9.9");
-        let dns = resolver(&task, Some(&sandbox), &node, &node).unwrap();
-        let server = if has_embedded_dns { "127.0.0.11" } else { "10.9.9.9" };
-        assert_eq!(dns.nameservers[0].to_string(), server, "{network:?}");
+        let dns = dns_settings(&task, Some(&sandbox), &node_conf, &node_conf).unwrap();
+        assert_eq!(dns.nameservers[0].to_string(), expected_server, "{network:?}");
     }
 }
 
@@ -66,17 +71,16 @@ fn host_gateway_is_the_address_of_the_node() {
     Arc::make_mut(&mut task.spec).container.hosts = ["10.0.0.5 db", "host-gateway node"]
         .map(|text| text.to_owned().try_into().unwrap())
         .to_vec();
-    let overlay = interface(Some(NetworkId::from_number(7)), &[]);
+    let overlay = interface(Some(user_defined_network()), &[]);
     let sandbox = |interfaces: &[&Interface]| {
         Sandbox::new(task.id, interfaces.iter().copied().cloned().collect())
     };
     let mut outbound = interface(None, &[]);
+    // The IPv4 gateway is preferred, although it comes second.
     outbound.gateways = vec!["fd00::1".parse().unwrap(), "172.18.0.1".parse().unwrap()];
-    let host_lines = |task: &Task, sandbox: Option<&Sandbox>| {
-        let hosts = hosts(task, "", vec![], sandbox);
-        let line = |host: &HostEntry| format!("{} {}", host.address, host.names[0]);
-        hosts.iter().map(line).collect::<Vec<_>>()
-    };
+    // Without addresses of its own, the container has no lines for its hostname.
+    let host_lines =
+        |task: &Task, sandbox: Option<&Sandbox>| lines(&hosts(task, "me", vec![], sandbox));
     let connected = sandbox(&[&overlay, &outbound]);
     let expected = ["10.0.0.5 db", "172.18.0.1 node"];
     assert_eq!(host_lines(&task, Some(&connected)), expected);
@@ -101,15 +105,15 @@ fn host_gateway_is_the_address_of_the_node() {
 }
 
 #[test]
-fn containers_use_nameservers_of_their_spec() {
-    let node = ResolvConf::parse("nameserver 127.0.0.53\nsearch corp");
-    let reachable = ResolvConf::parse("nameserver 10.9.9.9\nsearch corp");
+fn containers_use_dns_settings_of_their_spec() {
+    let node_conf = ResolvConf::parse("nameserver 127.0.0.53\nsearch corp");
+    let conf_without_loopback = ResolvConf::parse("nameserver 10.9.9.9\nsearch corp");
     let mut task = crate::plan::tests::task();
-    let web = interface(Some(NetworkId::from_number(7)), &["10.0.1.5/24"]);
+    let web = interface(Some(user_defined_network()), &["10.0.1.5/24"]);
     let sandbox = Sandbox::new(task.id, vec![web]);
     // Returns the nameservers, the search domains and the options.
     let resolv_conf = |task: &Task, sandbox| {
-        let dns = resolver(task, sandbox, &node, &reachable)?;
+        let dns = dns_settings(task, sandbox, &node_conf, &conf_without_loopback)?;
         let servers: Vec<_> = dns.nameservers.iter().map(ToString::to_string).collect();
         Some([servers.join(" "), dns.search.join(" "), dns.options.join(" ")])
     };
@@ -128,35 +132,35 @@ fn containers_use_nameservers_of_their_spec() {
 }
 
 #[test]
-fn resolver_follows_the_networks_unless_a_program_has_replaced_it() {
+fn resolv_conf_follows_networks_unless_edited() {
     let dir = tempfile::tempdir().unwrap();
     let task = crate::plan::tests::task();
     let path = dir.path().join("resolv.conf");
     let sandbox_on =
         |network| Sandbox::new(task.id, vec![interface(Some(network), &["10.0.1.5/24"])]);
     let bridge = sandbox_on(DEFAULT_BRIDGE);
-    let web = sandbox_on(NetworkId::from_number(7));
+    let web = sandbox_on(user_defined_network());
     let text = |sandbox| {
-        let dns = resolver(&task, Some(sandbox), &host_resolv_conf(), &reachable_resolv_conf());
+        let dns = dns_settings(&task, Some(sandbox), &host_resolv_conf(), &reachable_resolv_conf());
         dns.unwrap().to_string()
     };
     std::fs::write(&path, text(&bridge)).unwrap();
     for sandbox in [&web, &bridge, &web] {
-        update_resolver(&path, &task, Some(sandbox)).unwrap();
+        update_resolv_conf(&path, &task, Some(sandbox)).unwrap();
         assert_eq!(std::fs::read_to_string(&path).unwrap(), text(sandbox));
     }
     let edited = "nameserver 192.0.2.53\n";
     std::fs::write(&path, edited).unwrap();
-    update_resolver(&path, &task, Some(&bridge)).unwrap();
+    update_resolv_conf(&path, &task, Some(&bridge)).unwrap();
     assert_eq!(std::fs::read_to_string(&path).unwrap(), edited);
 }
 
 #[test]
 fn hostname_resolves_with_and_without_its_domain() {
     let mut task = crate::plan::tests::task();
-    let names = with_variants("web.example.test".to_owned(), &task);
+    let names = hostname_variants("web.example.test".to_owned(), &task);
     assert_eq!(names, ["web.example.test", "web"]);
     let sysctls = &mut Arc::make_mut(&mut task.spec).container.sysctls;
     sysctls.insert(DOMAIN_NAME.into(), "example.test".to_owned());
-    assert_eq!(with_variants("web".to_owned(), &task), names);
+    assert_eq!(hostname_variants("web".to_owned(), &task), names);
 }

@@ -1,7 +1,7 @@
 //! Devices of the Container Device Interface (CDI), such as GPUs.
 //!
-//! Vendors describe them in files on the host: device nodes, libraries, variables, and programs
-//! that prepare the container. Images cannot contain or select such descriptions.
+//! Vendors describe them in files on the host as "edits" of a container: device nodes, libraries,
+//! variables, and programs that prepare it. Images cannot contain or select such descriptions.
 
 mod description;
 mod yaml;
@@ -13,16 +13,18 @@ use runtime::RuntimeSpec;
 use runtime::spec::{DeviceKind, DeviceNode, Hook, MountSource, Propagation, RuntimeMount};
 
 use super::Error;
-use super::host::{add_node, device_error, device_node};
-use description::{Description, Edits};
+use super::host::{ALL_ACCESS, add_device_node, device_error, device_node};
+use description::{Description, Device, Edits};
 
 /// Directories with descriptions. Later ones take precedence.
 pub const DIRECTORIES: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
 
+/// Mode of a device file whose description has none: all users can read and write it.
+const FILE_MODE_DEFAULT: u32 = 0o666;
+
 /// Whether a name has the form `VENDOR/CLASS=NAME`.
-pub(super) fn is_name(name: &str) -> bool {
-    let parts = name.split_once('=');
-    parts.is_some_and(|(kind, name)| kind.contains('/') && !name.is_empty())
+pub(super) fn is_cdi_name(name: &str) -> bool {
+    name.split_once('=').is_some_and(|(kind, device)| kind.contains('/') && !device.is_empty())
 }
 
 /// The names of the devices that the files of this host describe. Blocks.
@@ -48,33 +50,36 @@ pub(super) fn inject(
     }
     let descriptions = read(directories)?;
     let mut applied_files = BTreeSet::new();
-    let names: BTreeSet<&str> = names.iter().copied().collect();
-    for name in names {
-        let (kind, device_name) = name.split_once('=').unwrap_or((name, ""));
-        let found = descriptions.iter().enumerate().rev().find_map(|(index, description)| {
-            let mut devices = description.devices.iter();
-            let device =
-                devices.find(|known| description.kind == kind && known.name == device_name)?;
-            Some((index, description, device))
-        });
-        let Some((index, description, device)) = found else {
-            let directories = DIRECTORIES.join(" and ");
-            let reason = format!("no file in {directories} describes this CDI device");
+    let sorted_unique_names: BTreeSet<&str> = names.iter().copied().collect();
+    for name in sorted_unique_names {
+        let Some((index, device)) = find_device(&descriptions, name) else {
+            let reason =
+                format!("no file in {} describes this CDI device", DIRECTORIES.join(" and "));
             return Err(device_error(name, reason));
         };
         // The edits that a file has for all of its devices are applied only once.
         if applied_files.insert(index) {
-            apply(spec, &description.container_edits)?;
+            apply(spec, &descriptions[index].container_edits)?;
         }
         apply(spec, &device.container_edits)?;
     }
     Ok(())
 }
 
+/// Finds a device in the last description that has it, and returns it with the index of that one.
+fn find_device<'a>(descriptions: &'a [Description], name: &str) -> Option<(usize, &'a Device)> {
+    let (kind, device_name) = name.split_once('=').unwrap_or((name, ""));
+    descriptions.iter().enumerate().rev().find_map(|(index, description)| {
+        let device = description.devices.iter().find(|device| device.name == device_name)?;
+        (description.kind == kind).then_some((index, device))
+    })
+}
+
 /// Reads all descriptions in order of precedence: a later one overrides an earlier one.
 fn read(directories: &[&Path]) -> Result<Vec<Description>, Error> {
     let mut descriptions = Vec::new();
     for directory in directories {
+        // Most hosts lack these directories. Whatever cannot be listed describes no devices.
         let Ok(entries) = std::fs::read_dir(directory) else { continue };
         let mut paths: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
         paths.sort();
@@ -83,11 +88,11 @@ fn read(directories: &[&Path]) -> Result<Vec<Description>, Error> {
             if !matches!(extension, Some("json" | "yaml" | "yml")) {
                 continue;
             }
-            let name = path.display().to_string();
+            let file_name = path.display().to_string();
             let text =
-                std::fs::read_to_string(&path).map_err(|error| device_error(&name, error))?;
+                std::fs::read_to_string(&path).map_err(|error| device_error(&file_name, error))?;
             let description = Description::parse(&text);
-            descriptions.push(description.map_err(|error| device_error(&name, error))?);
+            descriptions.push(description.map_err(|error| device_error(&file_name, error))?);
         }
     }
     Ok(descriptions)
@@ -95,32 +100,30 @@ fn read(directories: &[&Path]) -> Result<Vec<Description>, Error> {
 
 fn apply(spec: &mut RuntimeSpec, edits: &Edits) -> Result<(), Error> {
     spec.env.extend(edits.env.iter().cloned());
-    spec.additional_groups.extend(edits.groups.iter().map(ToString::to_string));
-    for node in &edits.device_nodes {
-        let source = if node.host_path.is_empty() { &node.path } else { &node.host_path };
-        let (kind, major, minor) = match (node.kind.as_str(), node.major, node.minor) {
+    spec.additional_groups.extend(edits.additional_gids.iter().map(ToString::to_string));
+    for file in &edits.device_files {
+        let source = if file.host_path.is_empty() { &file.path } else { &file.host_path };
+        let (kind, major, minor) = match (file.device_type.as_str(), file.major, file.minor) {
+            // The type `u` is an unbuffered character device.
             ("c" | "u", Some(major), Some(minor)) => (DeviceKind::Character, major, minor),
             ("b", Some(major), Some(minor)) => (DeviceKind::Block, major, minor),
             // Without a type and both numbers, they are read from the device file on the host.
             _ => {
-                let found = device_node(source, &node.path)?;
+                let found = device_node(source, &file.path)?;
                 (found.kind, found.major, found.minor)
             }
         };
         let device = DeviceNode {
-            path: node.path.clone(),
+            path: file.path.clone(),
             kind,
             major,
             minor,
-            mode: node.file_mode.unwrap_or(0o666),
-            uid: node.uid.unwrap_or(0),
-            gid: node.gid.unwrap_or(0),
+            mode: file.file_mode.unwrap_or(FILE_MODE_DEFAULT),
+            uid: file.uid.unwrap_or(0),
+            gid: file.gid.unwrap_or(0),
         };
-        let access = match node.permissions.as_str() {
-            "" => "rwm",
-            access => access,
-        };
-        add_node(spec, device, access);
+        let access = if file.permissions.is_empty() { ALL_ACCESS } else { &file.permissions };
+        add_device_node(spec, device, access);
     }
     for mount in &edits.mounts {
         let has_option = |option: &str| mount.options.iter().any(|given| given == option);
@@ -133,21 +136,21 @@ fn apply(spec: &mut RuntimeSpec, edits: &Edits) -> Result<(), Error> {
                 propagation: Propagation::Private,
                 recursive: has_option("rbind"),
                 writable_below: false,
-                relabel: Default::default(),
+                relabel: runtime::spec::Relabel::None,
             },
             readonly: has_option("ro"),
         });
     }
     for hook in &edits.hooks {
-        if hook.hook_name != "createContainer" {
-            let reason = format!("hooks of type {:?} are not supported", hook.hook_name);
+        if hook.stage != "createContainer" {
+            let reason = format!("hooks of type {:?} are not supported", hook.stage);
             return Err(device_error(&hook.path, reason));
         }
         spec.hooks.push(Hook {
             path: hook.path.clone(),
             args: hook.args.clone(),
             env: hook.env.clone(),
-            timeout_seconds: hook.timeout,
+            timeout_seconds: hook.timeout_seconds,
         });
     }
     Ok(())
@@ -184,7 +187,7 @@ devices:
 ";
 
     #[test]
-    fn described_devices_are_added() {
+    fn described_devices_are_added_and_errors_name_their_cause() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("gpus.yaml"), GPUS).unwrap();
         let nics = r#"{"cdiVersion": "0.6.0", "kind": "example.com/nic", "devices": [
@@ -200,12 +203,10 @@ devices:
         assert_eq!(spec.env, ["DRIVER=1", "NIC=a"]);
         assert_eq!(spec.additional_groups, ["7"]);
         // `/dev/gpu0` has the numbers of its host path: `/dev/null` is device 1:3.
-        let devices =
-            spec.devices.iter().map(|node| (&*node.path, node.major, node.minor, node.gid));
-        assert_eq!(
-            devices.collect::<Vec<_>>(),
-            [("/dev/gpu0", 1, 3, 0), ("/dev/gpu1", 195, 1, 44)]
-        );
+        let devices = spec.devices.iter().map(|device| {
+            format!("{} {}:{} gid {}", device.path, device.major, device.minor, device.gid)
+        });
+        assert_eq!(devices.collect::<Vec<_>>(), ["/dev/gpu0 1:3 gid 0", "/dev/gpu1 195:1 gid 44"]);
         let rules: Vec<_> = spec.resources.devices.iter().map(ToString::to_string).collect();
         assert_eq!(rules, ["c 1:3 rw", "c 195:1 rwm"]);
         assert_eq!(spec.mounts.len(), 1);

@@ -15,44 +15,40 @@ use super::{Error, Plan};
 use crate::records::LogRecord;
 
 /// Socket of journald for messages.
-const JOURNALD: &str = "/run/systemd/journal/socket";
+const JOURNAL_PATH: &str = "/run/systemd/journal/socket";
 
 /// Default tag, which is the name of a container in journald and syslog.
 const TAG_DEFAULT: &str = "{{.ID}}";
 
 /// Adds the destinations of the output to a plan. Returns the settings that readers of the log
-/// need. Blocks, because it resolves the name of a syslog server.
-pub(crate) fn log(
+/// need. `default_driver` is that of the node. Blocks to resolve the name of a syslog server.
+pub(crate) fn plan_log(
     plan: &mut Plan,
     task: &Task,
     node: TaskNode<'_>,
     image: &ImageConfig,
-    node_driver: &LogDriver,
+    default_driver: &LogDriver,
 ) -> Result<LogRecord, Error> {
-    let driver = LogDriver::of_task(task.spec.log_driver.as_ref(), node_driver);
+    let driver = LogDriver::of_task(task.spec.log_driver.as_ref(), default_driver);
     let settings = driver.parse().map_err(|error| Error::Log(error.to_string()))?;
     let mut details = details(plan, image, &settings);
-    let tag = settings.tag.as_deref().map(|tag| expand_tag(tag, task, node)).transpose()?;
-    let receiver = match &settings.receiver {
-        None => None,
-        Some(receiver) => {
-            let tag = match &tag {
-                Some(tag) => tag.clone(),
-                None => expand_tag(TAG_DEFAULT, task, node)?,
-            };
-            Some(plan_receiver(receiver, tag, &details, task, node)?)
-        }
+    let explicit_tag =
+        settings.tag.as_deref().map(|tag| expand_tag(tag, task, node)).transpose()?;
+    let plan_with_tag = |requested: &log_driver::LogReceiver| {
+        let tag = explicit_tag.clone().map_or_else(|| expand_tag(TAG_DEFAULT, task, node), Ok)?;
+        plan_receiver(requested, tag, &details, task, node)
     };
-    // Limits of zero mean that the driver keeps no files, so its logs cannot be read.
-    plan.spec.log = LogOptions {
-        file_bytes_max: settings.files.map_or(0, |files| files.size_max),
-        files_max: settings.files.map_or(0, |files| files.count_max),
-        compress: settings.files.is_some_and(|files| files.compress),
-        receiver,
-        buffer_bytes: settings.buffer_bytes,
+    let receiver = settings.receiver.as_ref().map(plan_with_tag).transpose()?;
+    // For the runtime, limits of zero mean that no files are kept.
+    let (file_bytes_max, files_max, compress) = match settings.files {
+        Some(files) => (files.size_max, files.count_max, files.compress),
+        None => (0, 0, false),
     };
-    details.extend(tag.map(|tag| ("tag".to_owned(), tag)));
-    Ok(LogRecord { unreadable: settings.files.is_none().then_some(driver.name), details })
+    let buffer_bytes = settings.buffer_bytes;
+    plan.spec.log = LogOptions { file_bytes_max, files_max, compress, receiver, buffer_bytes };
+    // Like the labels and variables, the tag accompanies the lines only if the user has set it.
+    details.extend(explicit_tag.map(|tag| ("tag".to_owned(), tag)));
+    Ok(LogRecord { unreadable_driver: settings.files.is_none().then_some(driver.name), details })
 }
 
 /// The labels and environment variables that the driver's options select to accompany each line.
@@ -88,8 +84,9 @@ fn plan_receiver(
 ) -> Result<LogReceiver, Error> {
     match receiver {
         log_driver::LogReceiver::Journald => {
-            if !Path::new(JOURNALD).exists() {
-                let reason = format!("journald does not run on this node: {JOURNALD} is missing");
+            if !Path::new(JOURNAL_PATH).exists() {
+                let reason =
+                    format!("journald does not run on this node: {JOURNAL_PATH} is missing");
                 return Err(Error::Log(reason));
             }
             let mut fields = [
@@ -106,7 +103,7 @@ fn plan_receiver(
                 fields.extend(journald_name(name).map(|name| (name, value.clone())));
             }
             Ok(LogReceiver {
-                address: LogAddress::Unix(JOURNALD.into()),
+                address: LogAddress::Unix(JOURNAL_PATH.into()),
                 format: LogFormat::Journald { fields },
             })
         }
@@ -138,12 +135,12 @@ fn plan_receiver(
 /// Converts a name to upper case letters, digits and underscores. Journald ignores fields that
 /// start with an underscore.
 fn journald_name(name: &str) -> Option<String> {
-    let convert = |c: char| {
-        if c.is_ascii_alphanumeric() { c.to_ascii_uppercase() } else { '_' }
+    let convert = |character: char| {
+        if character.is_ascii_alphanumeric() { character.to_ascii_uppercase() } else { '_' }
     };
-    let name: String = name.chars().map(convert).collect();
-    let name = name.trim_start_matches('_');
-    (!name.is_empty()).then(|| name.to_owned())
+    let converted: String = name.chars().map(convert).collect();
+    let trimmed = converted.trim_start_matches('_');
+    (!trimmed.is_empty()).then(|| trimmed.to_owned())
 }
 
 fn resolve(host: &str, port: u16) -> Result<SocketAddr, Error> {
@@ -167,7 +164,10 @@ mod tests {
     use crate::plan::{plan, tests::task};
 
     /// Plans the logs of a task of the service `web` with this log driver and its options.
-    fn planned(driver: &str, options: &[(&str, &str)]) -> Result<(LogOptions, LogRecord), String> {
+    fn plan_with(
+        driver: &str,
+        options: &[(&str, &str)],
+    ) -> Result<(LogOptions, LogRecord), String> {
         let mut task = task();
         let spec = Arc::make_mut(&mut task.spec);
         spec.container.image = "web:1".into();
@@ -186,43 +186,43 @@ mod tests {
             ..ImageConfig::default()
         };
         let mut plan = plan(&task, node, &image, vec![]).map_err(|error| error.to_string())?;
-        let log = log(&mut plan, &task, node, &image, &LogDriver::default());
-        log.map(|record| (plan.spec.log, record)).map_err(|error| error.to_string())
+        let outcome = plan_log(&mut plan, &task, node, &image, &LogDriver::default());
+        outcome.map(|record| (plan.spec.log, record)).map_err(|error| error.to_string())
     }
 
     #[test]
-    fn details_are_selected_labels_and_variables() {
+    fn details_are_selected_labels_variables_and_a_valid_tag() {
         let options = [
             ("labels", "team.name,vendor,missing"),
             ("env", "B,C"),
             ("tag", "{{.Service.Name}}/{{.ID}}"),
         ];
-        let (log, record) = planned("local", &options).unwrap();
-        assert_eq!(log, LogOptions::default());
+        let (log_options, record) = plan_with("local", &options).unwrap();
+        assert_eq!(log_options, LogOptions::default());
         // `{{.ID}}` is the short form of the ID of task 1, which begins with zeros.
         let expected =
             [("B", "2"), ("tag", "web/000000000000"), ("team.name", "x"), ("vendor", "v")]
                 .map(|(name, value)| (name.to_owned(), value.to_owned()));
         assert_eq!(record.details, Labels::from(expected));
-        assert_eq!(record.unreadable, None);
+        assert_eq!(record.unreadable_driver, None);
         let options = [("labels-regex", "^(team|vend)"), ("env-regex", "[AX]")];
-        let (_, record) = planned("json-file", &options).unwrap();
+        let (_, record) = plan_with("json-file", &options).unwrap();
         assert!(record.details.keys().eq(["A", "team.name", "vendor"]));
-        let error = planned("local", &[("tag", "{{.Nope}}")]).unwrap_err();
+        let error = plan_with("local", &[("tag", "{{.Nope}}")]).unwrap_err();
         assert_eq!(error, "expanding log-opt tag failed: unknown placeholder {{.Nope}}");
     }
 
     #[test]
-    fn receivers_get_address_and_name() {
+    fn driver_determines_receiver_and_files_and_needs_its_tls_files() {
         let options = [
             ("syslog-address", "udp://127.0.0.1:5514"),
             ("syslog-format", "rfc5424"),
             ("tag", "{{.ImageName}}"),
             ("cache-disabled", "true"),
         ];
-        let (log, record) = planned("syslog", &options).unwrap();
-        assert_eq!(log.files_max, 0);
-        assert_eq!(record.unreadable.as_deref(), Some("syslog"));
+        let (log_options, record) = plan_with("syslog", &options).unwrap();
+        assert_eq!(log_options.files_max, 0);
+        assert_eq!(record.unreadable_driver.as_deref(), Some("syslog"));
         let expected = LogReceiver {
             address: LogAddress::Udp("127.0.0.1:5514".parse().unwrap()),
             format: LogFormat::Syslog {
@@ -233,19 +233,19 @@ mod tests {
                 tag: "web:1".to_owned(),
             },
         };
-        assert_eq!(log.receiver, Some(expected));
+        assert_eq!(log_options.receiver, Some(expected));
         let options = [
             ("syslog-address", "tcp+tls://127.0.0.1"),
             ("syslog-tls-ca-cert", "/nonexistent/ca.pem"),
         ];
-        let error = planned("syslog", &options).unwrap_err();
+        let error = plan_with("syslog", &options).unwrap_err();
         assert!(
             error.contains("syslog server 127.0.0.1: /nonexistent/ca.pem: No such file"),
             "{error}"
         );
-        let (log, record) = planned("none", &[]).unwrap();
-        assert_eq!((log.files_max, log.receiver), (0, None));
-        assert_eq!(record.unreadable.as_deref(), Some("none"));
+        let (log_options, record) = plan_with("none", &[]).unwrap();
+        assert_eq!((log_options.files_max, log_options.receiver), (0, None));
+        assert_eq!(record.unreadable_driver.as_deref(), Some("none"));
     }
 
     #[test]

@@ -7,11 +7,14 @@ use runtime::spec::{MountSource, Propagation, RuntimeMount};
 use template::task::{TaskNode, expand};
 use types::Task;
 use types::container_spec::{
-    self, BindOptions, BindRecursive, MountKind, MountTarget, PathError, Propagation as Requested,
-    check_bind_source,
+    self, BindOptions, BindRecursive, MountKind, MountTarget, PathError,
+    Propagation as RequestedPropagation, check_bind_source,
 };
 
-use super::Error;
+use super::{Error, non_zero};
+
+/// Mode of a tmpfs without a requested one: like `/tmp`, it is writable for all users and sticky.
+const TMPFS_MODE_DEFAULT: u32 = 0o1777;
 
 /// Returns the bind and tmpfs mounts of `spec` in order, with their placeholders expanded.
 pub(super) fn plan(
@@ -25,16 +28,16 @@ pub(super) fn plan(
         let expanded = |text: &str| {
             expand(text, task, node).map_err(|source| Error::Template { field: "mounts", source })
         };
-        let source = expanded(&mount.source)?;
+        let source_path = expanded(&mount.source)?;
         let target = expanded(&mount.target)?;
         // Placeholders can make a path invalid.
         let invalid =
             |error: PathError| Error::Mount { kind: mount.kind, reason: error.to_string() };
         let parsed_target: MountTarget = target.parse().map_err(invalid)?;
-        let source = match mount.kind {
+        let planned = match mount.kind {
             MountKind::Bind => {
-                check_bind_source(&source).map_err(invalid)?;
-                Some(bind(source, &mount.bind))
+                check_bind_source(&source_path).map_err(invalid)?;
+                Some(bind(source_path, &mount.bind))
             }
             MountKind::Tmpfs => Some(tmpfs(mount)),
             // These are planned in `super::volumes`. Only their targets are checked here.
@@ -43,7 +46,7 @@ pub(super) fn plan(
         if !targets.insert(parsed_target) {
             return Err(Error::DuplicateMount(target));
         }
-        if let Some(source) = source {
+        if let Some(source) = planned {
             mounts.push(RuntimeMount { target, source, readonly: mount.read_only });
         }
     }
@@ -69,18 +72,20 @@ pub(super) fn check_sources(mounts: &[RuntimeMount]) -> Result<(), Error> {
 
 /// Changes private bind mounts that contain the daemon's directory, or lie in it, to slave
 /// propagation, as in Docker. Otherwise they would keep copies of other containers' mounts, and
-/// those containers could not be removed. `mounts` is the result of [`plan`] for `spec`.
+/// those containers could not be removed. `mounts` is the result of [`plan`] for `spec`, and
+/// `worker_dir` is a direct child of the daemon's directory.
 pub(crate) fn propagate_node_mounts(
     mounts: &mut [RuntimeMount],
     spec: &[container_spec::Mount],
-    state_dir: &Path,
+    worker_dir: &Path,
 ) {
     let requests =
         spec.iter().filter(|mount| matches!(mount.kind, MountKind::Bind | MountKind::Tmpfs));
     for (mount, requested) in mounts.iter_mut().zip(requests) {
         let MountSource::Bind { path, propagation, .. } = &mut mount.source else { continue };
-        let overlaps_daemon_dir = state_dir.starts_with(&*path)
-            || state_dir.parent().is_some_and(|daemon_dir| path.starts_with(daemon_dir));
+        let contains_daemon_dir = worker_dir.starts_with(&*path);
+        let is_in_daemon_dir = worker_dir.parent().is_some_and(|dir| path.starts_with(dir));
+        let overlaps_daemon_dir = contains_daemon_dir || is_in_daemon_dir;
         // Later mounts of the node would be writable below a recursively read-only mount.
         let may_propagate = requested.bind.recursive != BindRecursive::Readonly;
         if *propagation == Propagation::Private && overlaps_daemon_dir && may_propagate {
@@ -93,9 +98,9 @@ fn bind(source: String, options: &BindOptions) -> MountSource {
     MountSource::Bind {
         path: source.into(),
         propagation: match options.propagation {
-            Requested::Rprivate | Requested::Private => Propagation::Private,
-            Requested::Rslave | Requested::Slave => Propagation::Slave,
-            Requested::Rshared | Requested::Shared => Propagation::Shared,
+            RequestedPropagation::Rprivate | RequestedPropagation::Private => Propagation::Private,
+            RequestedPropagation::Rslave | RequestedPropagation::Slave => Propagation::Slave,
+            RequestedPropagation::Rshared | RequestedPropagation::Shared => Propagation::Shared,
         },
         recursive: options.recursive != BindRecursive::Disabled,
         writable_below: options.recursive == BindRecursive::Writable,
@@ -104,27 +109,22 @@ fn bind(source: String, options: &BindOptions) -> MountSource {
 }
 
 fn tmpfs(mount: &container_spec::Mount) -> MountSource {
-    if mount.tmpfs_exec || !mount.tmpfs_options.is_empty() {
-        // `MountSource::Tmpfs` is always `noexec` and takes no further options, so this uses the
-        // general kind of mount, which is executable unless `noexec` is given.
-        let mode = if mount.tmpfs_mode > 0 { mount.tmpfs_mode } else { 0o1777 };
-        let mut options = vec![format!("mode={mode:o}")];
-        options.extend(
-            (mount.tmpfs_size_bytes > 0).then(|| format!("size={}", mount.tmpfs_size_bytes)),
-        );
-        options.extend((!mount.tmpfs_exec).then(|| "noexec".to_owned()));
-        // The user's options come last, so that they override the ones above.
-        options.extend_from_slice(&mount.tmpfs_options);
-        return MountSource::Filesystem {
-            fs_type: "tmpfs".to_owned(),
-            source: String::new(),
-            options,
-        };
+    let size_bytes = non_zero(mount.tmpfs_size_bytes);
+    let mode = non_zero(mount.tmpfs_mode);
+    if !mount.tmpfs_exec && mount.tmpfs_options.is_empty() {
+        return MountSource::Tmpfs { size_bytes, mode };
     }
-    MountSource::Tmpfs {
-        size_bytes: (mount.tmpfs_size_bytes > 0).then_some(mount.tmpfs_size_bytes),
-        mode: (mount.tmpfs_mode > 0).then_some(mount.tmpfs_mode),
+    // `MountSource::Tmpfs` is always `noexec` and takes no further options, so this uses the
+    // general kind of mount, which is executable unless `noexec` is given.
+    let mut options = vec![format!("mode={:o}", mode.unwrap_or(TMPFS_MODE_DEFAULT))];
+    options.extend(size_bytes.map(|bytes| format!("size={bytes}")));
+    if !mount.tmpfs_exec {
+        options.push("noexec".to_owned());
     }
+    // The user's options come last, so that they override the ones above.
+    options.extend_from_slice(&mount.tmpfs_options);
+    // A tmpfs has no device, so its source is empty.
+    MountSource::Filesystem { fs_type: "tmpfs".to_owned(), source: String::new(), options }
 }
 
 #[cfg(test)]
@@ -132,8 +132,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mounts_that_contain_the_state_follow_the_node() {
+    fn mounts_that_overlap_the_daemon_directory_get_slave_propagation() {
         use BindRecursive::{Enabled, Readonly};
+        use RequestedPropagation::{Rprivate, Rshared, Rslave};
         let planned = |source: &str, propagation| RuntimeMount {
             target: "/host".to_owned(),
             source: bind(source.to_owned(), &BindOptions { propagation, ..BindOptions::default() }),
@@ -141,12 +142,12 @@ mod tests {
         };
         // `/var/li` is a prefix of the text of the state directory, but not of its path.
         for (source, recursive, requested, expected) in [
-            ("/", Enabled, Requested::Rprivate, Requested::Rslave),
-            ("/", Readonly, Requested::Rprivate, Requested::Rprivate),
-            ("/var/lib", Enabled, Requested::Rprivate, Requested::Rslave),
-            ("/var/lib/swarmd/volumes", Enabled, Requested::Rprivate, Requested::Rslave),
-            ("/var/li", Enabled, Requested::Rprivate, Requested::Rprivate),
-            ("/", Enabled, Requested::Rshared, Requested::Rshared),
+            ("/", Enabled, Rprivate, Rslave),
+            ("/", Readonly, Rprivate, Rprivate),
+            ("/var/lib", Enabled, Rprivate, Rslave),
+            ("/var/lib/swarmd/volumes", Enabled, Rprivate, Rslave),
+            ("/var/li", Enabled, Rprivate, Rprivate),
+            ("/", Enabled, Rshared, Rshared),
         ] {
             // The volume has no planned mount, so it must be skipped when the lists are paired.
             let spec = [MountKind::Volume, MountKind::Bind].map(|kind| container_spec::Mount {

@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
-use runtime::spec::{MountSource, Propagation, RuntimeMount};
+use runtime::spec::{MountSource, Propagation, Relabel, RuntimeMount};
+use rustix::process::Signal as OsSignal;
 use types::container_spec::{self, MountKind};
 use types::network::NetworkAttachmentSpec;
 use types::resources::Limits;
-use types::{NodeId, Platform, ServiceId, TaskId, TaskSpec};
+use types::{NodeId, Platform, ServiceId, TaskSpec};
 
 use super::mounts::check_sources;
 use super::*;
 
-/// Task 1 in slot 4 of the service `web` (2) on node 3.
+/// A task in slot 4 of the service `web`. The IDs of the task, its service and its node all differ.
 pub(crate) fn task() -> Task {
     Task {
         service_id: ServiceId::from_number(2),
@@ -21,8 +22,8 @@ pub(crate) fn task() -> Task {
     }
 }
 
-fn texts(texts: &[&str]) -> Vec<String> {
-    texts.iter().map(|text| (*text).to_owned()).collect()
+fn texts(items: &[&str]) -> Vec<String> {
+    items.iter().map(|text| (*text).to_owned()).collect()
 }
 
 fn image() -> ImageConfig {
@@ -45,11 +46,14 @@ fn command_and_arguments_override_the_image() {
     type Words = &'static [&'static str];
     type Case = (Words, Words, Words, Words, Option<Words>);
     let cases: [Case; 14] = [
+        // Without settings in the spec, the image provides both parts.
         (&["/e"], &["c"], &[], &[], Some(&["/e", "c"])),
         (&["/e"], &[], &[], &[], Some(&["/e"])),
         (&[], &["c", "d"], &[], &[], Some(&["c", "d"])),
+        // Arguments of the spec replace only the command of the image.
         (&["/e"], &["c"], &[], &["a"], Some(&["/e", "a"])),
         (&[], &["c"], &[], &["a"], Some(&["a"])),
+        // A command of the spec replaces both parts.
         (&["/e"], &["c"], &["x"], &[], Some(&["x"])),
         (&["/e"], &["c"], &["x", "y"], &["a"], Some(&["x", "y", "a"])),
         (&[], &[], &["x"], &["a"], Some(&["x", "a"])),
@@ -79,11 +83,12 @@ fn command_and_arguments_override_the_image() {
 
 #[test]
 fn environment_of_spec_overrides_image() {
-    for (of_image, from_spec, expected) in [
+    for (from_image, from_spec, expected) in [
         (&["A=1", "B=2"][..], &[][..], Ok(&["A=1", "B=2"][..])),
         (&["A=1", "B=2"], &["B=3", "C=4"], Ok(&["A=1", "B=3", "C=4"])),
         // A name without a value stays in the list, so that the runtime removes the variable.
         (&["A=1", "B=2"], &["A"], Ok(&["A", "B=2"])),
+        // Of two variables with the same name, the last counts, so only that one is replaced.
         (&["A=1", "A=2"], &["A=3"], Ok(&["A=1", "A=3"])),
         (&["AB=1"], &["A=2"], Ok(&["AB=1", "A=2"])),
         (&[], &["A=1", "A=2"], Ok(&["A=2"])),
@@ -104,15 +109,15 @@ fn environment_of_spec_overrides_image() {
         ),
         (&[], &["A=\0"], Err("Env: must not contain a NUL character")),
     ] {
-        let image = ImageConfig { env: texts(of_image), ..image() };
+        let image = ImageConfig { env: texts(from_image), ..image() };
         let plan = planned(&image, |spec| spec.container.env = texts(from_spec));
         let expected = expected.map(texts).map_err(str::to_owned);
-        assert_eq!(plan.map(|plan| plan.spec.env), expected, "{of_image:?} {from_spec:?}");
+        assert_eq!(plan.map(|plan| plan.spec.env), expected, "{from_image:?} {from_spec:?}");
     }
 }
 
 #[test]
-fn image_provides_missing_settings() {
+fn spec_overrides_the_settings_of_the_image() {
     let image = ImageConfig {
         user: "www".to_owned(),
         working_dir: "/srv".to_owned(),
@@ -122,7 +127,7 @@ fn image_provides_missing_settings() {
     let plan = planned(&image, |_| {}).unwrap();
     assert_eq!(plan.spec.layers, [PathBuf::from("/layer")]);
     assert_eq!((plan.spec.user.as_str(), plan.spec.cwd.as_str()), ("www", "/srv"));
-    assert_eq!(plan.stop_signal, 3, "SIGQUIT");
+    assert_eq!(plan.stop_signal, OsSignal::QUIT.as_raw());
     let plan = planned(&image, |spec| {
         spec.container.user = "7:8".to_owned();
         spec.container.groups = texts(&["9", "adm"]);
@@ -137,7 +142,7 @@ fn image_provides_missing_settings() {
     .unwrap();
     assert_eq!((plan.spec.user.as_str(), plan.spec.cwd.as_str()), ("7:8", "/tmp"));
     assert_eq!(plan.spec.additional_groups, ["9", "adm"]);
-    assert_eq!(plan.stop_signal, 10, "SIGUSR1");
+    assert_eq!(plan.stop_signal, OsSignal::USR1.as_raw());
     assert_eq!(plan.spec.hostname, "h4");
     assert!(plan.spec.readonly_rootfs);
     assert!(plan.spec.no_new_privileges);
@@ -161,10 +166,10 @@ fn defaults_apply_without_settings() {
         ..RuntimeSpec::default()
     };
     assert_eq!(plan.spec, default);
-    assert_eq!(plan.stop_signal, 15, "SIGTERM");
-    // An invalid signal of the image is ignored.
+    assert_eq!(plan.stop_signal, OsSignal::TERM.as_raw());
+    // The default also replaces an invalid signal of the image.
     let image = ImageConfig { stop_signal: "NONSENSE".to_owned(), ..image() };
-    assert_eq!(planned(&image, |_| {}).unwrap().stop_signal, 15, "SIGTERM");
+    assert_eq!(planned(&image, |_| {}).unwrap().stop_signal, OsSignal::TERM.as_raw());
 }
 
 #[test]
@@ -185,6 +190,7 @@ fn limits_are_converted_to_cgroup_resources() {
 
 #[test]
 fn network_mode_is_none_or_host() {
+    // Unless it is on the host network, a container has its own namespace, even an empty one.
     for (targets, expected) in [
         (&[][..], Ok(Namespace::Own)),
         (&["none"], Ok(Namespace::Own)),
@@ -194,12 +200,11 @@ fn network_mode_is_none_or_host() {
         (&["back"], Err("network back not found")),
     ] {
         let plan = planned(&image(), |spec| {
-            let attachments = targets.iter().map(|target| NetworkAttachmentSpec {
+            let attachment = |target: &&str| NetworkAttachmentSpec {
                 target: (*target).into(),
-                aliases: vec![],
-                driver_options: Default::default(),
-            });
-            spec.networks = attachments.collect();
+                ..NetworkAttachmentSpec::default()
+            };
+            spec.networks = targets.iter().map(attachment).collect();
         });
         let expected = expected.map_err(str::to_owned);
         assert_eq!(plan.map(|plan| plan.spec.network), expected, "{targets:?}");
@@ -212,6 +217,17 @@ fn mount(kind: MountKind, source: &str, target: &str) -> container_spec::Mount {
         source: source.to_owned(),
         target: target.into(),
         ..container_spec::Mount::default()
+    }
+}
+
+/// The source that is planned for a bind mount with default options.
+fn default_bind(path: PathBuf) -> MountSource {
+    MountSource::Bind {
+        path,
+        propagation: Propagation::Private,
+        recursive: true,
+        writable_below: false,
+        relabel: Relabel::None,
     }
 }
 
@@ -232,13 +248,7 @@ fn mounts_are_planned_in_order() {
     let expected = [
         RuntimeMount {
             target: "/data".to_owned(),
-            source: MountSource::Bind {
-                path: "/srv/4".into(),
-                propagation: Propagation::Private,
-                recursive: true,
-                writable_below: false,
-                relabel: Default::default(),
-            },
+            source: default_bind("/srv/4".into()),
             readonly: false,
         },
         RuntimeMount {
@@ -317,13 +327,7 @@ fn bind_sources_must_exist() {
     let dir = tempfile::tempdir().unwrap();
     let bind_mount = |path: PathBuf| RuntimeMount {
         target: "/a".to_owned(),
-        source: MountSource::Bind {
-            path,
-            propagation: Propagation::Private,
-            recursive: true,
-            writable_below: false,
-            relabel: Default::default(),
-        },
+        source: default_bind(path),
         readonly: false,
     };
     assert_eq!(check_sources(&[bind_mount(dir.path().to_owned())]), Ok(()));
@@ -342,14 +346,14 @@ fn labels_identify_service_and_task() {
             labels.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
     });
     let labels = plan.unwrap().labels;
-    let task = TaskId::from_number(1);
+    let Task { id, service_id, node_id, .. } = task();
     for (name, value) in [
         ("tier", "back".to_owned()),
         ("com.docker.swarm.task", String::new()),
-        ("com.docker.swarm.task.id", task.to_string()),
-        ("com.docker.swarm.task.name", format!("web.4.{task}")),
-        ("com.docker.swarm.node.id", NodeId::from_number(3).to_string()),
-        ("com.docker.swarm.service.id", ServiceId::from_number(2).to_string()),
+        ("com.docker.swarm.task.id", id.to_string()),
+        ("com.docker.swarm.task.name", format!("web.4.{id}")),
+        ("com.docker.swarm.node.id", node_id.unwrap().to_string()),
+        ("com.docker.swarm.service.id", service_id.to_string()),
         ("com.docker.swarm.service.name", "web".to_owned()),
     ] {
         assert_eq!(labels.get(name), Some(&value), "{name}");
@@ -373,8 +377,12 @@ fn volumes_of_spec_replace_those_of_image() {
     // `/data` and `/tmp` have mounts, so only `cache` gets an anonymous volume.
     let expected = [request("/data", "db-4"), request("/cache", "")];
     assert_eq!(plan.unwrap().volumes, expected);
+}
+
+#[test]
+fn image_cannot_declare_the_root_as_a_volume() {
     for volume in ["/..", "/", ""] {
-        let image = ImageConfig { volumes: texts(&[volume]), ..self::image() };
+        let image = ImageConfig { volumes: texts(&[volume]), ..image() };
         let error = planned(&image, |_| {}).unwrap_err();
         assert!(error.contains("cannot be the root"), "{error}");
     }

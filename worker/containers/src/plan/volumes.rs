@@ -1,4 +1,4 @@
-//! Plans the volumes of a container: those of the spec and those that its image declares.
+//! Plans the volumes of a container, from its spec and its image, and lists the images it mounts.
 
 use std::collections::BTreeSet;
 
@@ -30,19 +30,20 @@ pub(super) fn plan(
     node: TaskNode<'_>,
     declared: &[String],
 ) -> Result<Vec<VolumeRequest>, Error> {
-    let expanded = |text: &str| {
+    let expand_field = |text: &str| {
         expand(text, task, node).map_err(|source| Error::Template { field: "mounts", source })
     };
     let mounts = &task.spec.container.mounts;
     let mut volumes = vec![];
     let mut targets = BTreeSet::new();
     for mount in mounts {
-        let target = expanded(&mount.target)?;
+        let target = expand_field(&mount.target)?;
+        // `plain_path` removes `.` and extra slashes, so that equal targets have equal texts.
         targets.insert(plain_path(&target));
         if mount.kind == MountKind::Volume {
             volumes.push(VolumeRequest {
                 target,
-                name: expanded(&mount.source)?,
+                name: expand_field(&mount.source)?,
                 readonly: mount.read_only,
                 options: mount.volume.clone(),
             });
@@ -58,20 +59,15 @@ pub(super) fn plan(
         // Dockerfiles can have relative paths. `clean_path` makes them absolute and resolves `..`.
         let absolute = clean_path(target);
         if absolute == "/" {
-            let problem = "cannot be the root directory";
-            return Err(invalid(format!("the volume {target:?} of the image {problem}")));
+            let reason = format!("the volume {target:?} of the image cannot be the root directory");
+            return Err(invalid(reason));
         }
         if targets.insert(absolute.clone()) {
-            volumes.push(VolumeRequest {
-                // The name of an anonymous volume is derived from its target, so the target keeps
-                // its spelling where possible: `/data/` keeps its slash.
-                target: if target.starts_with('/') && plain_path(target) == absolute {
-                    target.clone()
-                } else {
-                    absolute
-                },
-                ..VolumeRequest::default()
-            });
+            // A request without a name creates an anonymous volume, whose name is derived from the
+            // target. So the target keeps its spelling if possible: `/data/` keeps its slash.
+            let keeps_spelling = target.starts_with('/') && plain_path(target) == absolute;
+            let target = if keeps_spelling { target.clone() } else { absolute };
+            volumes.push(VolumeRequest { target, ..VolumeRequest::default() });
         }
     }
     Ok(volumes)
@@ -79,8 +75,7 @@ pub(super) fn plan(
 
 /// The mounted images of a spec.
 pub(crate) fn images(mounts: &[Mount]) -> impl Iterator<Item = ImageMount> {
-    let images = mounts.iter().filter(|mount| mount.kind == MountKind::Image);
-    images.map(|mount| ImageMount {
+    mounts.iter().filter(|mount| mount.kind == MountKind::Image).map(|mount| ImageMount {
         image: mount.source.clone(),
         target: mount.target.to_string(),
         subpath: mount.image.subpath.clone(),

@@ -19,26 +19,30 @@ impl Resource for Devices {
         let shared = Arc::clone(&preparation.shared);
         let task = Arc::clone(&preparation.task);
         let requested = &task.spec.resources.reservations.generic;
-        let reserved = shared.records.reserve(task.id, &shared.resources, requested);
-        // The error is temporary, because a task that is about to exit may still hold them.
-        let reserved = reserved.map_err(Error::Temporary)?;
+        // The error is temporary, because a task that is about to exit may still hold the devices.
+        let reserved = shared
+            .records
+            .reserve_resources(task.id, &shared.resources, requested)
+            .map_err(Error::Temporary)?;
         let variables = environment(requested, &reserved);
-        let names: Vec<String> = reserved.values().flatten().cloned().collect();
+        let reserved_devices: Vec<String> = reserved.values().flatten().cloned().collect();
         preparation.record.resources = reserved;
-        let plan = std::mem::take(&mut preparation.plan);
-        let has_host_users =
+        let uses_host_user_namespace =
             preparation.local.as_ref().is_some_and(|local| local.without_user_namespace);
-        let user_ids = if has_host_users { None } else { shared.runtime.ids() };
-        // Looks up the devices on this node, and also checks the sources of bind mounts.
-        let resolved = blocking(move || plan::resolve(plan, &task, &names, user_ids));
-        preparation.plan = resolved.await?;
+        let mapped_user_ids = if uses_host_user_namespace { None } else { shared.runtime.ids() };
+        // The plan moves to a blocking thread, which looks up the devices and the bind sources.
+        let plan = std::mem::take(&mut preparation.plan);
+        preparation.plan =
+            blocking(move || plan::resolve(plan, &task, &reserved_devices, mapped_user_ids))
+                .await?;
         preparation.plan.spec.env.extend(variables);
         Ok(())
     }
 
+    /// Frees the reserved devices at the exit, because the container may be removed much later.
     async fn disconnect(&self, shared: &Arc<Shared>, task: TaskId) -> Result<(), Error> {
         let shared = Arc::clone(shared);
-        let released = blocking(move || shared.records.release(task)).await;
+        let released = blocking(move || shared.records.release_resources(task)).await;
         released.map_err(|error| Error::temporary(&error))
     }
 }

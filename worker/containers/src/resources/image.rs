@@ -14,6 +14,7 @@ use crate::plan::{self, ImageMount, Plan};
 use crate::records::Record;
 use crate::shared::Shared;
 
+/// Protects a container's images from removal, and derives its settings from them.
 pub(super) struct Image;
 
 #[boxed::future]
@@ -22,19 +23,25 @@ impl Resource for Image {
         let shared = Arc::clone(&preparation.shared);
         let task = Arc::clone(&preparation.task);
         let local = preparation.local.clone();
-        let claimed = blocking(move || claim_and_plan(&shared, &task, local.as_deref())).await;
-        (preparation.image, preparation.plan, preparation.record) = claimed?;
-        if let (Some(puller), None) = (&preparation.shared.puller, &preparation.local) {
-            // For a service, signatures are checked again: a tag may have moved since the pull.
+        let (config, plan, record) =
+            blocking(move || claim_and_plan(&shared, &task, local.as_deref())).await?;
+        preparation.image_config = config;
+        preparation.plan = plan;
+        preparation.record = record;
+        if let Some(puller) = &preparation.shared.puller
+            && preparation.local.is_none()
+        {
+            // For a service, signatures are checked again: a tag may have moved since the pull. The
+            // IDs have the order of the names.
             let ids = preparation.record.image.iter().chain(&preparation.record.mounted_images);
             for (name, id) in image_names(&preparation.task).iter().zip(ids) {
-                let checked = puller.check_trust(name, *id).await;
-                checked.map_err(|error| Error::fatal(&error))?;
+                puller.check_trust(name, *id).await.map_err(|error| Error::fatal(&error))?;
             }
         }
         Ok(())
     }
 
+    /// Removes the stored record of the container, which ends the protection of its images.
     async fn release(&self, shared: &Arc<Shared>, task: TaskId) -> Result<(), Error> {
         let shared = Arc::clone(shared);
         let removed = blocking(move || shared.records.remove(task)).await;
@@ -45,25 +52,21 @@ impl Resource for Image {
 /// Downloads the images of a task and their signatures, if the node does not have them.
 pub(crate) async fn pull_images(shared: &Arc<Shared>, task: &Task) -> Result<(), Error> {
     let Some(puller) = &shared.puller else { return Ok(()) };
-    // Images use most of the disk, so space is checked before the download too.
-    let has_room = shared.make_room(task.id).await;
-    has_room.map_err(Error::Fatal)?;
-    let pulled = puller.prepare(task).await;
-    pulled.map_err(|error| Error::fatal(&error))?;
+    // Images use most of the disk, so space is checked here, and not only for the container.
+    shared.make_room(task.id).await.map_err(Error::Fatal)?;
+    puller.prepare(task).await.map_err(|error| Error::fatal(&error))?;
     for mount in plan::images(&task.spec.container.mounts) {
-        let pulled = puller.prepare_mount(&mount.image).await;
-        pulled.map_err(|error| Error::fatal(&error))?;
+        puller.prepare_mount(&mount.image).await.map_err(|error| Error::fatal(&error))?;
     }
-    // If a record exists, the previous daemon has verified the images and created the container,
-    // which must not wait for the managers again.
-    let shared = Arc::clone(shared);
+    // Signatures come through the managers. If a previous daemon has stored a record of the
+    // container, it has already verified the images, and the task must not wait for the managers.
+    let node_state = Arc::clone(shared);
     let id = task.id;
-    if blocking(move || shared.records.get(id).is_some()).await {
+    if blocking(move || node_state.records.get(id).is_some()).await {
         return Ok(());
     }
     for name in image_names(task) {
-        let signed = puller.prepare_signature(task, &name).await;
-        signed.map_err(|error| Error::fatal(&error))?;
+        puller.prepare_signature(task, &name).await.map_err(|error| Error::fatal(&error))?;
     }
     Ok(())
 }
@@ -87,7 +90,7 @@ fn claim_and_plan(
         image::Error::UnknownImage { .. } => Error::Fatal(format!("No such image: {name}")),
         error => Error::fatal(&error),
     };
-    let image = match local {
+    let image_id = match local {
         Some(local) => local.image,
         None => images.resolve(name).map_err(no_image)?,
     };
@@ -97,25 +100,28 @@ fn claim_and_plan(
         let missing = |_| Error::Fatal(format!("No such image: {}", mount.image));
         mounted_images.push(images.resolve(&mount.image).map_err(missing)?);
     }
-    // The claim protects the images from removal. It precedes the reading of the layers, so that an
-    // earlier removal is detected there. `touch` sets the time of their last use.
-    let used = [&[image][..], &mounted_images].concat();
-    used.iter().for_each(|image| images.touch(image));
-    shared.records.claim(task.id, used);
-    let layers = images.layers(&image).map_err(no_image)?;
-    let config = images.config(&image).map_err(no_image)?;
+    let used: Vec<_> = std::iter::once(image_id).chain(mounted_images.iter().copied()).collect();
+    for id in &used {
+        // Sets the time of the last use.
+        images.touch(id);
+    }
+    // The images are protected before they are read, so that the reads detect an earlier removal.
+    shared.records.claim_images(task.id, used);
+    let layers = images.layers(&image_id).map_err(no_image)?;
+    let config = images.config(&image_id).map_err(no_image)?;
     let mut plan = plan::plan(task, shared.node(), &config, layers)?;
+    // Bind mounts of the daemon's directory must not keep the mounts of other containers busy.
     plan::propagate_node_mounts(
         &mut plan.spec.mounts,
         &task.spec.container.mounts,
         &shared.state_dir,
     );
-    plan.spec.volumes = volumes(images, &mounts).map_err(no_image)?;
+    plan.spec.volumes = image_volumes(images, &mounts).map_err(no_image)?;
     if let Some(local) = local {
         local.apply(&mut plan.spec, task)?;
     }
     let record = Record {
-        image: Some(image),
+        image: Some(image_id),
         mounted_images,
         stop_signal: plan.stop_signal,
         labels: plan.labels.clone(),
@@ -125,7 +131,7 @@ fn claim_and_plan(
 }
 
 /// Returns the volumes for mounted images. Blocks.
-pub(crate) fn volumes(
+pub(crate) fn image_volumes(
     images: &ImageStore,
     mounts: &[ImageMount],
 ) -> Result<Vec<VolumeMount>, image::Error> {

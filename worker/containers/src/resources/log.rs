@@ -6,8 +6,9 @@ use background::blocking;
 use executor::Error;
 
 use super::{Preparation, Resource};
-use crate::plan;
+use crate::plan::plan_log;
 
+/// Adds the log driver to the settings of a container.
 pub(super) struct Log;
 
 #[boxed::future]
@@ -15,13 +16,16 @@ impl Resource for Log {
     async fn acquire(&self, preparation: &mut Preparation) -> Result<(), Error> {
         let shared = Arc::clone(&preparation.shared);
         let task = Arc::clone(&preparation.task);
-        let image = preparation.image.clone();
+        let image = preparation.image_config.clone();
+        // The settings move to a blocking thread, which may resolve the name of a syslog server.
         let mut plan = std::mem::take(&mut preparation.plan);
-        let planned = blocking(move || {
-            let log = plan::log(&mut plan, &task, shared.node(), &image, &shared.log_driver)?;
-            Ok::<_, Error>((plan, log))
-        });
-        (preparation.plan, preparation.record.log) = planned.await?;
+        let (plan_with_log, log_settings) = blocking(move || {
+            let settings = plan_log(&mut plan, &task, shared.node(), &image, &shared.log_driver)?;
+            Ok::<_, Error>((plan, settings))
+        })
+        .await?;
+        preparation.plan = plan_with_log;
+        preparation.record.log = log_settings;
         Ok(())
     }
 }

@@ -16,6 +16,7 @@ use crate::container_event::container_id;
 use crate::names;
 use crate::shared::Shared;
 
+/// Reserves the addresses and ports of a container, and attaches it to its networks.
 pub(super) struct Networks;
 
 impl Shared {
@@ -27,24 +28,27 @@ impl Shared {
         container: &Container,
     ) -> Result<(), Error> {
         // The first call notes the present networks, so that only later changes cause events.
-        let initial = networks_of(self.networks.sandbox(task.id).as_ref());
-        self.reported_networks.lock().entry(task.id).or_insert(initial);
+        let current = networks_of(self.networks.sandbox(task.id).as_ref());
+        self.reported_networks.lock().entry(task.id).or_insert(current);
         self.networks.adjust(task, container.pid()).await?;
         self.report_changes(task.id);
         let sandbox = self.networks.sandbox(task.id);
         let task = task.clone();
         let path = container.etc_dir().join("resolv.conf");
-        let updated = blocking(move || names::update_resolver(&path, &task, sandbox.as_ref()));
-        updated.await.map_err(|error| Error::temporary(&error))
+        blocking(move || names::update_resolv_conf(&path, &task, sandbox.as_ref()))
+            .await
+            .map_err(|error| Error::temporary(&error))
     }
 
-    /// Reports the networks that were connected or disconnected since the last report. Each change
-    /// is reported once, even if a user and the controller adjust a container at the same time.
+    /// Reports the networks that were connected or disconnected since the last report. The lock is
+    /// held meanwhile, so a change is reported once even if a user and the controller both call.
     fn report_changes(&self, task: TaskId) {
         if let Some(reported) = self.reported_networks.lock().get_mut(&task) {
             let current = networks_of(self.networks.sandbox(task).as_ref());
-            report(self, task, &(&*reported - &current), "disconnect");
-            report(self, task, &(&current - &*reported), "connect");
+            let disconnected = &*reported - &current;
+            let connected = &current - &*reported;
+            report_events(self, task, &disconnected, "disconnect");
+            report_events(self, task, &connected, "connect");
             *reported = current;
         }
     }
@@ -54,19 +58,20 @@ impl Shared {
 impl Resource for Networks {
     async fn acquire(&self, preparation: &mut Preparation) -> Result<(), Error> {
         preparation.sandbox = preparation.shared.networks.reserve(&preparation.task).await?;
-        let (node_dns, reachable_dns) =
+        let (node_conf, conf_without_loopback) =
             blocking(|| (host_resolv_conf(), reachable_resolv_conf())).await;
         let task = &preparation.task;
         let sandbox = preparation.sandbox.as_ref();
         let spec = &mut preparation.plan.spec;
+        let networks = &preparation.shared.networks;
         let own_addresses =
-            sandbox.map(|sandbox| preparation.shared.networks.hostname_addresses(sandbox));
-        spec.extra_hosts =
-            names::hosts(task, &spec.hostname, own_addresses.unwrap_or_default(), sandbox);
+            sandbox.map(|sandbox| networks.hostname_addresses(sandbox)).unwrap_or_default();
+        spec.extra_hosts = names::hosts(task, &spec.hostname, own_addresses, sandbox);
         if let Some(local) = &preparation.local {
             spec.extra_hosts.extend_from_slice(&local.links.hosts);
         }
-        spec.dns = names::resolver(task, sandbox, &node_dns, &reachable_dns);
+        spec.dns = names::dns_settings(task, sandbox, &node_conf, &conf_without_loopback);
+        // A restarted daemon configures the embedded DNS server again from the record.
         preparation.record.dns = task.spec.container.dns.clone();
         Ok(())
     }
@@ -82,18 +87,18 @@ impl Resource for Networks {
             preparation.sandbox = networks.reserve(&preparation.task).await?;
         }
         let Some(sandbox) = &preparation.sandbox else { return Ok(()) };
-        let attached =
+        let attaching =
             networks.attach(sandbox, container.pid(), &preparation.task.spec.container.dns);
-        Span::child("attach networks").run(attached).await?;
-        report(&preparation.shared, sandbox.task, &networks_of(Some(sandbox)), "connect");
+        Span::child("attach networks").run(attaching).await?;
+        report_events(&preparation.shared, sandbox.task, &networks_of(Some(sandbox)), "connect");
         Ok(())
     }
 
     async fn disconnect(&self, shared: &Arc<Shared>, task: TaskId) -> Result<(), Error> {
-        let networks = networks_of(shared.networks.sandbox(task).as_ref());
+        let network_ids = networks_of(shared.networks.sandbox(task).as_ref());
         shared.reported_networks.lock().remove(&task);
         shared.networks.release(task).await?;
-        report(shared, task, &networks, "disconnect");
+        report_events(shared, task, &network_ids, "disconnect");
         Ok(())
     }
 }
@@ -103,9 +108,10 @@ fn networks_of(sandbox: Option<&Sandbox>) -> BTreeSet<NetworkId> {
     interfaces.filter_map(|interface| interface.network).collect()
 }
 
-/// Reports that a container was connected to networks, or disconnected.
-fn report(shared: &Shared, task: TaskId, networks: &BTreeSet<NetworkId>, action: &str) {
-    for &network in networks {
+/// Reports that a container was connected to networks, or disconnected. The event has an empty name
+/// if this node no longer knows the network.
+fn report_events(shared: &Shared, task: TaskId, network_ids: &BTreeSet<NetworkId>, action: &str) {
+    for &network in network_ids {
         let event = Event::local(Timestamp::now(), EventKind::Network, action, network)
             .with("container", container_id(task))
             .with("type", shared.networks.driver(network))

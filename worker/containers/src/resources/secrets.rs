@@ -26,11 +26,11 @@ impl Resource for Secrets {
     async fn acquire(&self, preparation: &mut Preparation) -> Result<(), executor::Error> {
         let shared = Arc::clone(&preparation.shared);
         let task = Arc::clone(&preparation.task);
-        let gathered = blocking(move || {
+        preparation.secrets = blocking(move || {
             let contents = shared.contents.lock().clone();
             gather(&task, shared.node(), &contents, &shared.runtime)
-        });
-        preparation.secrets = gathered.await?;
+        })
+        .await?;
         Ok(())
     }
 }
@@ -43,8 +43,8 @@ enum Error {
     Template { kind: &'static str, name: String, source: RenderError },
     #[error("cannot use {kind} {name:?} as variable {variable}: {reason}")]
     Variable { kind: &'static str, name: String, variable: String, reason: &'static str },
-    #[error("{kind} {name:?}: {part} {value:?} is not a valid number")]
-    Owner { kind: &'static str, name: String, part: &'static str, value: String },
+    #[error("{kind} {name:?}: {field} {value:?} is not a valid number")]
+    Owner { kind: &'static str, name: String, field: &'static str, value: String },
     #[error("failed to store secrets and configs in memory: {0}")]
     Mount(runtime::RuntimeError),
 }
@@ -70,10 +70,18 @@ type Finder<'a> = &'a dyn Fn(&str, &str) -> Result<Zeroizing<String>, RenderErro
 impl From<Error> for executor::Error {
     fn from(error: Error) -> Self {
         match &error {
+            // The managers have not sent the content yet.
             Error::Content(ContentError::Waiting { .. }) => Self::Temporary(error.to_string()),
             _ => Self::Fatal(error.to_string()),
         }
     }
+}
+
+/// A decrypted content that becomes a file in the container.
+struct OpenedFile<'a> {
+    data: Zeroizing<Vec<u8>>,
+    target: &'a FileTarget,
+    content_use: ContentUse<'a>,
 }
 
 /// Decrypts all secrets and configs of `task` into memory that only its container sees. Blocks.
@@ -84,16 +92,14 @@ fn gather(
     runtime: &Runtime,
 ) -> Result<ContainerSecrets, Error> {
     let mut env = vec![];
-    let mut files: BTreeMap<String, (Zeroizing<Vec<u8>>, &FileTarget, ContentUse<'_>)> =
-        BTreeMap::new();
-    for used in task.spec.container.contents() {
-        let data = open_content(task, node, contents, &used)?;
-        match (used.target, used.file()) {
-            (ReferenceTarget::Env(name), _) => env.push(variable(name, &used, data)?),
-            (ReferenceTarget::File(_), Some((path, file))) => {
-                files.insert(plain_path(&path), (data, file, used));
-            }
-            (ReferenceTarget::File(_), None) => {}
+    let mut files = BTreeMap::new();
+    for content_use in task.spec.container.contents() {
+        let data = open_content(task, node, contents, &content_use)?;
+        if let ReferenceTarget::Env(name) = content_use.target {
+            env.push(variable(name, &content_use, data)?);
+        } else if let Some((path, target)) = content_use.file() {
+            // Paths are normalized, and a later content replaces an earlier one at the same path.
+            files.insert(plain_path(&path), OpenedFile { data, target, content_use });
         }
     }
     // Files below `SECRETS_DIR` are mounted as one directory. All other files get numbers as names
@@ -102,33 +108,26 @@ fn gather(
     let mut in_secrets_dir = vec![];
     let mut elsewhere = vec![];
     let mut elsewhere_targets = vec![];
-    for (path, (data, target, used)) in &files {
-        let (list, path) = match path.strip_prefix(&secrets_prefix) {
-            Some(rest) => (&mut in_secrets_dir, rest.to_owned()),
-            None => {
-                let number = elsewhere_targets.len().to_string();
-                elsewhere_targets.push((number.clone(), path.clone()));
-                (&mut elsewhere, number)
-            }
-        };
-        list.push(ContentFile {
-            path,
-            uid: parse_owner(used, "uid", &target.uid)?,
-            gid: parse_owner(used, "gid", &target.gid)?,
-            mode: target.mode,
-            data,
-        });
+    for (path, OpenedFile { data, target, content_use }) in &files {
+        let uid = parse_owner(content_use, "uid", &target.uid)?;
+        let gid = parse_owner(content_use, "gid", &target.gid)?;
+        let mode = target.mode;
+        if let Some(name) = path.strip_prefix(&secrets_prefix) {
+            in_secrets_dir.push(ContentFile { path: name.to_owned(), uid, gid, mode, data });
+        } else {
+            let number = elsewhere_targets.len().to_string();
+            elsewhere_targets.push((number.clone(), path.clone()));
+            elsewhere.push(ContentFile { path: number, uid, gid, mode, data });
+        }
     }
     let mut mounts = vec![];
     if !in_secrets_dir.is_empty() {
         let mount = runtime.content_mount(&in_secrets_dir).map_err(Error::Mount)?;
-        let target = MountTarget::Directory(SECRETS_DIR.to_owned());
-        mounts.push(SecretMount { mount, target });
+        mounts.push(SecretMount { mount, target: MountTarget::Directory(SECRETS_DIR.to_owned()) });
     }
     if !elsewhere.is_empty() {
         let mount = runtime.content_mount(&elsewhere).map_err(Error::Mount)?;
-        let target = MountTarget::Files(elsewhere_targets);
-        mounts.push(SecretMount { mount, target });
+        mounts.push(SecretMount { mount, target: MountTarget::Files(elsewhere_targets) });
     }
     Ok(ContainerSecrets { env, mounts })
 }
@@ -138,25 +137,31 @@ fn open_content(
     task: &Task,
     node: TaskNode<'_>,
     contents: &Contents,
-    used: &ContentUse<'_>,
+    content_use: &ContentUse<'_>,
 ) -> Result<Zeroizing<Vec<u8>>, Error> {
-    let opened = contents.open(task.id, used)?;
+    let opened = contents.open(task.id, content_use)?;
     if !opened.is_template {
         return Ok(opened.data);
     }
-    let failed =
-        |source| Error::Template { kind: used.id.kind(), name: used.name.to_owned(), source };
-    let text = std::str::from_utf8(&opened.data).map_err(|_| failed(RenderError::NotUtf8))?;
-    let find_content = |kind: &str, target: &str| -> Result<Zeroizing<String>, RenderError> {
-        let mut uses = task.spec.container.contents();
-        let referenced = uses.find(|used| used.id.kind() == kind && is_target(used, target));
-        let opened = contents
-            .open(task.id, &referenced.ok_or_else(|| unknown(kind, target))?)
-            .map_err(|error| RenderError::Missing(error.to_string()))?;
-        let text = std::str::from_utf8(&opened.data).map_err(|_| RenderError::NotUtf8)?;
-        Ok(Zeroizing::new(text.to_owned()))
+    let failed = |source| Error::Template {
+        kind: content_use.id.kind(),
+        name: content_use.name.to_owned(),
+        source,
     };
-    let mut rendered = render(text, task, node, &find_content).map_err(failed)?;
+    let text = std::str::from_utf8(&opened.data).map_err(|_| failed(RenderError::NotUtf8))?;
+    let find = |kind: &str, target: &str| -> Result<Zeroizing<String>, RenderError> {
+        let missing =
+            || RenderError::Missing(format!("the task has no {kind} with target {target:?}"));
+        let mut uses = task.spec.container.contents();
+        let referenced_use = uses.find(|other| other.id.kind() == kind && is_target(other, target));
+        let referenced = contents
+            .open(task.id, &referenced_use.ok_or_else(missing)?)
+            .map_err(|error| RenderError::Missing(error.to_string()))?;
+        let inserted = std::str::from_utf8(&referenced.data).map_err(|_| RenderError::NotUtf8)?;
+        Ok(Zeroizing::new(inserted.to_owned()))
+    };
+    let mut rendered = render(text, task, node, &find).map_err(failed)?;
+    // The buffer is moved, because a copy of it would not be zeroized.
     Ok(Zeroizing::new(std::mem::take(&mut *rendered).into_bytes()))
 }
 
@@ -172,6 +177,7 @@ fn render(
         Placeholder::Field(field) => Ok(Zeroizing::new(task::value(&field, task, node)?)),
         Placeholder::Call(kind @ ("secret" | "config"), target) => find(kind, target),
         Placeholder::Call("env", name) => {
+            // The last definition of a variable counts.
             let mut variables = task.spec.container.env.iter().rev();
             let value = variables.find_map(|entry| entry.strip_prefix(name)?.strip_prefix('='));
             let missing = || RenderError::Missing(format!("the task has no variable {name:?}"));
@@ -182,12 +188,8 @@ fn render(
     })
 }
 
-fn unknown(kind: &str, target: &str) -> RenderError {
-    RenderError::Missing(format!("the task has no {kind} with target {target:?}"))
-}
-
-fn is_target(used: &ContentUse<'_>, target: &str) -> bool {
-    match used.target {
+fn is_target(content_use: &ContentUse<'_>, target: &str) -> bool {
+    match content_use.target {
         ReferenceTarget::File(file) => file.name == target,
         ReferenceTarget::Env(name) => name == target,
     }
@@ -196,12 +198,12 @@ fn is_target(used: &ContentUse<'_>, target: &str) -> bool {
 /// Returns `NAME=value` for a content that is passed as an environment variable.
 fn variable(
     name: &str,
-    used: &ContentUse<'_>,
+    content_use: &ContentUse<'_>,
     data: Zeroizing<Vec<u8>>,
 ) -> Result<Zeroizing<String>, Error> {
     let refuse = |reason| Error::Variable {
-        kind: used.id.kind(),
-        name: used.name.to_owned(),
+        kind: content_use.id.kind(),
+        name: content_use.name.to_owned(),
         variable: name.to_owned(),
         reason,
     };
@@ -209,7 +211,8 @@ fn variable(
     if text.contains('\0') {
         return Err(refuse("it contains a NUL character"));
     }
-    let length = name.len() + 1 + text.len();
+    let length = name.len() + "=".len() + text.len();
+    // The limit includes the final NUL, so `length` must stay below it.
     if length >= VARIABLE_BYTES_MAX {
         return Err(refuse("it is longer than 131071 bytes"));
     }
@@ -221,11 +224,15 @@ fn variable(
     Ok(pair)
 }
 
-fn parse_owner(used: &ContentUse<'_>, part: &'static str, value: &str) -> Result<u32, Error> {
+fn parse_owner(
+    content_use: &ContentUse<'_>,
+    field: &'static str,
+    value: &str,
+) -> Result<u32, Error> {
     value.parse().map_err(|_| Error::Owner {
-        kind: used.id.kind(),
-        name: used.name.to_owned(),
-        part,
+        kind: content_use.id.kind(),
+        name: content_use.name.to_owned(),
+        field,
         value: value.to_owned(),
     })
 }
@@ -235,10 +242,6 @@ mod tests {
     use types::Platform;
 
     use super::*;
-
-    fn node(platform: &Platform) -> TaskNode<'_> {
-        TaskNode { hostname: "m1", platform }
-    }
 
     #[test]
     fn templates_read_environment_secrets_and_configs() {
@@ -251,8 +254,8 @@ mod tests {
             other => Err(RenderError::Missing(format!("no {other}"))),
         };
         let expand = |text: &str| {
-            let whole = render(text, &task, node(&platform), &find)?;
-            Ok::<_, RenderError>(whole.to_string())
+            let node = TaskNode { hostname: "m1", platform: &platform };
+            render(text, &task, node, &find).map(|rendered| rendered.to_string())
         };
         for (text, expected) in [
             ("plain", "plain"),

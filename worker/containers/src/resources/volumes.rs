@@ -9,7 +9,6 @@ use types::TaskId;
 
 use super::{Preparation, Resource};
 use crate::shared::Shared;
-use crate::turns::Turn;
 
 pub(super) struct Volumes;
 
@@ -20,26 +19,26 @@ impl Resource for Volumes {
         if requests.is_empty() {
             return Ok(());
         }
-        // Anonymous volumes have an empty name, and are not recorded.
-        let names = requests.iter().map(|volume| volume.name.clone());
+        // The stored record lists the named volumes for a restarted daemon. Anonymous ones have an
+        // empty name, and the volume store knows their owner.
+        let names = requests.iter().map(|request| request.name.clone());
         preparation.record.volumes = names.filter(|name| !name.is_empty()).collect();
         // The task gives up its turn (one of the few permits to create a container) while it waits:
         // a plugin or a file server may respond late, and other tasks should be created meanwhile.
-        preparation.turn = Turn::default();
-        let store = &preparation.shared.volumes;
-        let name = preparation.task.name();
-        let attached = store.attach(preparation.task.id, &name, requests);
+        drop(std::mem::take(&mut preparation.turn));
+        let shared = &preparation.shared;
+        let task = preparation.task.id;
+        let task_name = preparation.task.name();
+        let attaching = shared.volumes.attach(task, &task_name, requests);
         let attached =
-            preparation.unless_stopped(attached).await?.map_err(|error| unavailable(&error))?;
+            preparation.unless_stopped(attaching).await?.map_err(|error| volume_error(&error))?;
         preparation.plan.spec.volumes.extend(attached);
         for request in &preparation.plan.volumes {
-            let volume = request.volume_name(preparation.task.id);
-            let event = preparation
-                .shared
-                .volume_event(preparation.task.id, &volume, "mount")
+            let event = shared
+                .volume_event(task, &request.volume_name(task), "mount")
                 .with("destination", &request.target)
                 .with("read/write", !request.readonly);
-            preparation.shared.events.report(event);
+            shared.events.report(event);
         }
         preparation.begin_turn().await
     }
@@ -54,7 +53,7 @@ impl Resource for Volumes {
         let store = preparation.shared.volumes.clone();
         let task = preparation.task.id;
         let completed = blocking(move || store.complete(task)).await;
-        completed.map_err(|error| unavailable(&error))
+        completed.map_err(|error| volume_error(&error))
     }
 
     /// Unmounts the volumes of plugins, so that other nodes can mount them.
@@ -63,6 +62,7 @@ impl Resource for Volumes {
         Ok(())
     }
 
+    /// Every error is temporary, so that the removal is repeated and no volume stays in use.
     async fn release(&self, shared: &Arc<Shared>, task: TaskId) -> Result<(), Error> {
         let store = shared.volumes.clone();
         let released = blocking(move || store.release(task)).await;
@@ -71,6 +71,6 @@ impl Resource for Volumes {
 }
 
 /// Converts an error of a volume. A fatal one lets the managers try another node.
-pub(crate) fn unavailable(error: &volume::Error) -> Error {
+pub(crate) fn volume_error(error: &volume::Error) -> Error {
     if error.is_temporary() { Error::temporary(error) } else { Error::fatal(error) }
 }

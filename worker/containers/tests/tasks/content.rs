@@ -1,5 +1,6 @@
 //! Secrets and configs in containers: content, permissions and mounts.
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use executor::{Content, Contents, Data, Error, Executor as _};
@@ -11,7 +12,11 @@ use types::{ConfigId, SecretBytes, SecretId, Task};
 
 use crate::machine::{Machine, output, sh, with_spec};
 
-/// A file with the owner `uid` and the group 33.
+/// The numbers of the IDs of the two configs.
+const PLAIN_CONFIG: u128 = 1;
+const TEMPLATE_CONFIG: u128 = 2;
+
+/// A file with the owner `uid`. Its group is 33, an arbitrary one that differs from all owners.
 fn file(name: &str, uid: &str, mode: u32) -> ReferenceTarget {
     ReferenceTarget::File(FileTarget {
         name: name.to_owned(),
@@ -41,17 +46,18 @@ fn config(number: u128, target: ReferenceTarget) -> ConfigReference {
 
 /// Sends a secret, a config, and a template that reads both, as managers would.
 fn send_contents(contents: &Contents) {
+    // Without a task in their keys, the contents are for all tasks.
     let key = |id| ContentKey { id, version: 1, task: None };
     let secret_key = key(ContentId::Secret(SecretId::from_number(1)));
-    let plain = Plain::new(b"hunter2".to_vec());
-    let sealed = contents.seal_key().seal(&secret_key.context(), plain).unwrap();
+    let plaintext = Plain::new(b"hunter2".to_vec());
+    let sealed = contents.seal_key().seal(&secret_key.context(), plaintext).unwrap();
     let data = Data::Sealed(SecretBytes::new(sealed));
     contents.put(secret_key, Content { data, is_template: false });
     let template = "{{.Service.Name}}:{{secret \"db\"}}:{{config \"plain\"}}";
-    for (number, text, is_template) in [(1, "port=80", false), (2, template, true)] {
+    for (number, text) in [(PLAIN_CONFIG, "port=80"), (TEMPLATE_CONFIG, template)] {
         let config_key = key(ContentId::Config(ConfigId::from_number(number)));
         let data = Data::Clear(SecretBytes::new(text.as_bytes().to_vec()));
-        contents.put(config_key, Content { data, is_template });
+        contents.put(config_key, Content { data, is_template: number == TEMPLATE_CONFIG });
     }
 }
 
@@ -64,41 +70,44 @@ fn task_with_contents(script: &str) -> Task {
             secret(ReferenceTarget::Env("DB_PASSWORD".to_owned())),
         ];
         container.configs = vec![
-            config(1, file("plain", "0", 0o444)),
-            config(2, file("/etc/app/app.conf", "0", 0o440)),
+            config(PLAIN_CONFIG, file("plain", "0", 0o444)),
+            config(TEMPLATE_CONFIG, file("/etc/app/app.conf", "0", 0o440)),
         ];
     })
 }
 
 #[tokio::test]
-async fn secrets_and_configs_are_files_in_memory() {
+async fn secrets_and_configs_reach_the_container_but_not_the_disk() {
     let Some(mut machine) = Machine::new() else { return };
     let contents = Contents::new();
     send_contents(&contents);
     machine.executor().set_contents(contents.clone());
-    // The script prints the contents, their modes and owners, two refused writes, the numbers of
-    // read-only mounts for the directory (1) and for single files (3), and the directory.
-    let script = "cat /run/secrets/db; echo; cat /etc/app/pw; echo; cat /plain; echo
-        cat /etc/app/app.conf; echo; echo $DB_PASSWORD
-        stat -c '%a %u %g' /run/secrets/db /etc/app/pw /plain /etc/app/app.conf
-        touch /run/secrets/x 2>/dev/null || echo refused; (echo >/plain) 2>/dev/null || echo refused
-        grep -c ' /run/secrets ro,nosuid,nodev,noexec' /proc/self/mountinfo
-        grep -E ' /(etc/app/(pw|app.conf)|plain) ro,nosuid,nodev,noexec' /proc/self/mountinfo | grep -c .
-        ls /run/secrets";
-    let expected = "hunter2\nhunter2\nport=80\nweb:hunter2:port=80\nhunter2\n\
-                    444 0 33\n400 1000 33\n444 0 33\n440 0 33\n\
-                    refused\nrefused\n1\n3\ndb";
-    assert_eq!(output(&machine, task_with_contents(script)).await, expected);
-    // This restarts the daemon with user namespaces, so the contents must be sent again.
+    let checks = [
+        ("cat /run/secrets/db; echo", "hunter2"),
+        ("cat /etc/app/pw; echo", "hunter2"),
+        ("cat /plain; echo", "port=80"),
+        ("cat /etc/app/app.conf; echo", "web:hunter2:port=80"),
+        ("echo $DB_PASSWORD", "hunter2"),
+        ("stat -c '%a %u %g' /run/secrets/db /etc/app/pw", "444 0 33\n400 1000 33"),
+        ("stat -c '%a %u %g' /plain /etc/app/app.conf", "444 0 33\n440 0 33"),
+        ("touch /run/secrets/x 2>/dev/null || echo refused", "refused"),
+        ("(echo >/plain) 2>/dev/null || echo refused", "refused"),
+        ("grep -c ' /run/secrets ro,nosuid,nodev,noexec' /proc/self/mountinfo", "1"),
+        ("grep -cE ' /etc/app/(pw|app.conf) ro,nosuid,nodev,noexec' /proc/self/mountinfo", "2"),
+        ("grep -c ' /plain ro,nosuid,nodev,noexec' /proc/self/mountinfo", "1"),
+        ("ls /run/secrets", "db"),
+    ];
+    let script = checks.map(|(command, _)| command).join("\n");
+    let expected = checks.map(|(_, printed)| printed).join("\n");
+    assert_eq!(output(&machine, task_with_contents(&script)).await, expected);
+    // User namespaces must not change the owners. The restarted daemon needs the contents again.
     machine.remap_users();
     machine.executor().set_contents(contents);
-    let with_user_namespace = output(&machine, task_with_contents(script)).await;
-    assert_eq!(with_user_namespace, expected);
-    let mut found = vec![];
-    find_in_files(machine.dir.path(), b"hunter2", &mut found);
+    assert_eq!(output(&machine, task_with_contents(&script)).await, expected);
+    let mut found = files_containing(machine.dir.path(), b"hunter2");
     // The secret is nowhere on disk, except in the logs, to which the script has printed it.
     found.retain(|path| !path.to_string_lossy().contains("/log/"));
-    assert_eq!(found, Vec::<std::path::PathBuf>::new());
+    assert_eq!(found, Vec::<PathBuf>::new());
 }
 
 #[tokio::test]
@@ -108,8 +117,8 @@ async fn task_waits_for_secrets_and_invalid_template_is_reported() {
     machine.executor().set_contents(contents.clone());
     let controller = machine.executor().controller(Arc::new(task_with_contents("true")));
     let waiting = controller.prepare().await.unwrap_err();
-    let text = "waiting for secret db version 1 from the managers".to_owned();
-    assert_eq!(waiting, Error::Temporary(text));
+    let reason = "waiting for secret db version 1 from the managers".to_owned();
+    assert_eq!(waiting, Error::Temporary(reason));
     send_contents(&contents);
     let without_config = with_spec(task_with_contents("true"), |spec| {
         // Removes the config `plain`, which the template reads.
@@ -121,13 +130,15 @@ async fn task_waits_for_secrets_and_invalid_template_is_reported() {
     assert_eq!(refused, expected);
 }
 
-/// Adds all files below `dir` that contain `needle` to `found`.
-fn find_in_files(dir: &std::path::Path, needle: &[u8], found: &mut Vec<std::path::PathBuf>) {
-    let Ok(entries) = std::fs::read_dir(dir) else { return };
+/// All files below `dir` that contain `needle`. Errors are ignored, because files can disappear
+/// while the daemon removes containers in the background.
+fn files_containing(dir: &Path, needle: &[u8]) -> Vec<PathBuf> {
+    let mut found = vec![];
+    let Ok(entries) = std::fs::read_dir(dir) else { return found };
     for entry in entries.filter_map(Result::ok) {
         let path = entry.path();
         match entry.file_type() {
-            Ok(kind) if kind.is_dir() => find_in_files(&path, needle, found),
+            Ok(kind) if kind.is_dir() => found.extend(files_containing(&path, needle)),
             Ok(kind) if kind.is_file() => {
                 let bytes = std::fs::read(&path).unwrap_or_default();
                 if bytes.windows(needle.len()).any(|window| window == needle) {
@@ -137,4 +148,5 @@ fn find_in_files(dir: &std::path::Path, needle: &[u8], found: &mut Vec<std::path
             Ok(_) | Err(_) => {}
         }
     }
+    found
 }

@@ -1,5 +1,6 @@
 //! Stopping tasks with a signal, after a grace period, and immediately.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use executor::Controller;
@@ -12,12 +13,13 @@ use crate::machine::{Machine, advance_to, lines, sh, with_spec};
 
 /// The exit code after SIGKILL.
 const KILLED: i32 = 137;
-
+/// The handler with which a shell ignores a signal.
+const IGNORE: &str = "";
 /// Just below the default grace period of 10 seconds.
 const BEFORE_GRACE_ENDS: Duration = Duration::from_secs(9);
 
-/// Starts a task, waits until it has installed its signal handler, and requests its shutdown.
-async fn start_for_shutdown(machine: &Machine, task: &mut Task) -> std::sync::Arc<dyn Controller> {
+/// Starts a task, waits until it has set its trap, and changes its desired state to shutdown.
+async fn start_for_shutdown(machine: &Machine, task: &mut Task) -> Arc<dyn Controller> {
     let controller = machine.controller(task);
     advance_to(&*controller, task, TaskState::Running).await;
     // The script prints one line, after it has set its trap.
@@ -26,7 +28,7 @@ async fn start_for_shutdown(machine: &Machine, task: &mut Task) -> std::sync::Ar
     controller
 }
 
-/// A task with the ID `number` that runs `handler` on a signal; an empty one ignores the signal.
+/// A task with the ID `number` whose shell runs `handler` on a signal.
 /// It sleeps in the background, because shells only run traps between commands or in `wait`.
 fn trapping(number: u128, signal: &str, handler: &str) -> Task {
     let script =
@@ -41,14 +43,17 @@ async fn stop_signal_is_sent_first() {
     let mut custom_signal = with_spec(trapping(2, "USR1", "exit 5"), |spec| {
         spec.container.stop_signal = "SIGUSR1".into();
     });
+    // The exit code shows which handler has run.
     for (task, code) in [(&mut default_signal, 4), (&mut custom_signal, 5)] {
         let controller = start_for_shutdown(&machine, task).await;
         let start = Instant::now();
         advance_to(&*controller, task, TaskState::Shutdown).await;
         assert!(start.elapsed() < BEFORE_GRACE_ENDS, "it exits within the grace period");
-        assert_eq!((task.status.state, task.status.err.as_str()), (TaskState::Shutdown, ""));
+        assert_eq!(task.status.state, TaskState::Shutdown);
+        assert!(task.status.err.is_empty(), "{}", task.status.err);
         let status = task.status.container_status.as_ref().unwrap();
-        assert_eq!((status.exit_code, status.pid), (Some(code), 0));
+        assert_eq!(status.exit_code, Some(code));
+        assert_eq!(status.pid, 0, "no process remains");
     }
 }
 
@@ -56,26 +61,28 @@ async fn stop_signal_is_sent_first() {
 async fn unresponsive_container_is_killed_after_grace_period() {
     let Some(machine) = Machine::new() else { return };
     let grace = Duration::from_millis(400);
-    let mut task = with_spec(trapping(1, "TERM", ""), |spec| {
+    let mut task = with_spec(trapping(1, "TERM", IGNORE), |spec| {
         spec.container.stop_grace_period = Some(grace);
     });
     let controller = start_for_shutdown(&machine, &mut task).await;
     let start = Instant::now();
     advance_to(&*controller, &mut task, TaskState::Shutdown).await;
     let took = start.elapsed();
-    assert!(grace <= took && took < grace + Duration::from_secs(5), "{took:?}");
+    let tolerance = Duration::from_secs(5);
+    assert!(grace <= took && took < grace + tolerance, "{took:?}");
     assert_eq!(task.status.container_status.unwrap().exit_code, Some(KILLED));
 }
 
 #[tokio::test]
 async fn canceled_stop_still_kills_after_grace_period() {
     let Some(machine) = Machine::new() else { return };
-    let mut task = with_spec(trapping(1, "TERM", ""), |spec| {
+    let mut task = with_spec(trapping(1, "TERM", IGNORE), |spec| {
         spec.container.stop_grace_period = Some(Duration::from_millis(300));
     });
     let controller = start_for_shutdown(&machine, &mut task).await;
-    let canceled = tokio::time::timeout(Duration::from_millis(100), controller.shutdown());
-    assert!(canceled.await.is_err());
+    // The call is dropped before the grace period ends.
+    let stopping = tokio::time::timeout(Duration::from_millis(100), controller.shutdown());
+    assert!(stopping.await.is_err());
     assert_eq!(with_timeout(controller.wait()).await.unwrap().code, KILLED);
 }
 
@@ -97,9 +104,9 @@ async fn prepared_container_stops_immediately() {
 #[tokio::test]
 async fn removal_stops_running_container() {
     let Some(machine) = Machine::new() else { return };
-    let mut task = trapping(1, "TERM", "");
+    let mut task = trapping(1, "TERM", IGNORE);
     let controller = start_for_shutdown(&machine, &mut task).await;
     with_timeout(controller.remove()).await.unwrap();
     assert!(!machine.container_dir(&task).exists());
-    assert!(machine.files("records").is_empty());
+    assert!(machine.files("records").is_empty(), "the daemon keeps no record of the container");
 }

@@ -1,16 +1,18 @@
 //! Properties of a task inside its container.
 //!
-//! `sh(id, script)` makes a task in slot 4 of the service `web`, on the node `m1`.
+//! `sh(id, script)` makes a task in slot 4 of the service `web`, on the node `m1`. `run` returns
+//! the final status and the logs of a task, and `output` the text of one that must succeed.
 
 use std::os::unix::fs::MetadataExt as _;
 
 use test_machine::skip;
 use types::TaskState;
 use types::container_spec::{BindOptions, Device, Mount, MountKind, SeccompMode, Ulimit};
+use types::id::short_id;
 use types::network::{NetworkAttachmentSpec, NetworkTarget};
-use types::resources::{BlockIoKind, BlockIoLimit};
+use types::resources::{BlockIoKind, BlockIoLimit, GenericResources};
 
-use crate::machine::{Machine, output, run, sh, with_spec};
+use crate::machine::{Machine, bind, output, run, sh, with_spec};
 
 /// The major number of loop devices.
 const LOOP_MAJOR: u32 = 7;
@@ -41,16 +43,17 @@ async fn environment_user_and_directory_match_the_spec() {
 #[tokio::test]
 async fn hostname_defaults_to_container_id() {
     let Some(machine) = Machine::new() else { return };
-    let task = sh(u128::MAX, "hostname; echo $HOSTNAME");
-    let short = swarm_containers::container_id(task.id)[..12].to_owned();
+    let task = sh(1, "hostname; echo $HOSTNAME");
+    let short = short_id(&swarm_containers::container_id(task.id)).to_owned();
     assert_eq!(output(&machine, task).await, format!("{short}\n{short}"));
 }
 
 #[tokio::test]
-async fn program_finds_its_container() {
+async fn container_has_the_marks_of_docker() {
     let Some(machine) = Machine::new() else { return };
     // Programs detect Docker by these files, and read the container ID from the source of a mount.
-    let script = "grep /etc/hostname /proc/self/mountinfo; [ -f /.dockerenv -a -L /etc/mtab ] && echo marked";
+    let script = "grep /etc/hostname /proc/self/mountinfo
+        [ -f /.dockerenv -a -L /etc/mtab ] && echo marked";
     let task = sh(1, script);
     let path = format!("/containers/{}/hostname", swarm_containers::container_id(task.id));
     let found = output(&machine, task).await;
@@ -63,19 +66,14 @@ async fn mounts_are_available_in_container() {
     let shared = machine.dir.path().join("shared");
     std::fs::create_dir(&shared).unwrap();
     std::fs::write(shared.join("in"), "from the machine\n").unwrap();
-    let bind = |target: &str| Mount {
-        source: shared.to_str().unwrap().to_owned(),
-        target: target.into(),
-        ..Mount::default()
-    };
     let script = "cat /data/in; echo hi > /data/out; touch /fixed/x 2>/dev/null || echo refused
         touch /x 2>/dev/null || echo read-only; echo y > /scratch/y; cat /scratch/y
         stat -f -c %T /scratch; stat -c %a /scratch";
     let task = with_spec(sh(1, script), |spec| {
         spec.container.read_only = true;
         spec.container.mounts = vec![
-            bind("/data"),
-            Mount { read_only: true, ..bind("/fixed") },
+            bind(&shared, "/data"),
+            Mount { read_only: true, ..bind(&shared, "/fixed") },
             Mount {
                 kind: MountKind::Tmpfs,
                 target: "/scratch".into(),
@@ -96,11 +94,8 @@ async fn network_mode_is_none_or_host() {
     let host_namespace = std::fs::read_link("/proc/self/ns/net").unwrap();
     let script = "ls -l /proc/self/ns/net | grep -o 'net:.*'; ls /sys/class/net";
     let host = with_spec(sh(1, script), |spec| {
-        spec.networks = vec![NetworkAttachmentSpec {
-            target: NetworkTarget::Host,
-            aliases: vec![],
-            driver_options: Default::default(),
-        }];
+        let target = NetworkTarget::Host;
+        spec.networks = vec![NetworkAttachmentSpec { target, ..NetworkAttachmentSpec::default() }];
     });
     let seen = output(&machine, host).await;
     assert_eq!(seen.lines().next(), host_namespace.to_str());
@@ -125,13 +120,24 @@ async fn capabilities_privileges_and_ulimits_match_the_spec() {
 }
 
 #[tokio::test]
-async fn runtime_options_match_the_spec() {
+async fn init_terminal_sysctls_and_devices_match_the_spec() {
     let Some(machine) = Machine::new() else { return };
-    let script = "echo $$; cd /proc/sys/net/ipv4; cat ip_unprivileged_port_start ping_group_range
-        cat /proc/sys/net/core/somaxconn /proc/self/oom_score_adj
-        [ -t 1 ] && echo terminal; stat -c %t:%T /dev/extra; stat -f -c %b:%s /dev/shm
-        grep Seccomp: /proc/self/status; echo $DOCKER_RESOURCE_SSD";
-    let task = with_spec(sh(1, script), |spec| {
+    let checks = [
+        // The init process has PID 1.
+        ("echo $$", "2"),
+        // As in Docker, all users may bind low ports and send pings by default.
+        ("cat /proc/sys/net/ipv4/ip_unprivileged_port_start", "0"),
+        ("cat /proc/sys/net/ipv4/ping_group_range", "0 2147483647"),
+        ("cat /proc/sys/net/core/somaxconn", "99"),
+        ("cat /proc/self/oom_score_adj", "77"),
+        ("[ -t 1 ] && echo terminal", "terminal"),
+        // The numbers of `/dev/null`, and 1 MiB in blocks.
+        ("stat -c %t:%T /dev/extra", "1:3"),
+        ("stat -f -c %b:%s /dev/shm", "256:4096"),
+        ("grep Seccomp: /proc/self/status", "Seccomp: 0"),
+        ("echo $DOCKER_RESOURCE_SSD", "2"),
+    ];
+    let task = with_spec(sh(1, &checks.map(|(command, _)| command).join("\n")), |spec| {
         let container = &mut spec.container;
         container.init = true;
         container.tty = true;
@@ -144,28 +150,23 @@ async fn runtime_options_match_the_spec() {
             path_in_container: "/dev/extra".to_owned(),
             cgroup_permissions: "rw".to_owned(),
         }];
-        let generic = &mut spec.resources.reservations.generic;
-        generic.0.insert("ssd".to_owned(), 2);
+        spec.resources.reservations.generic = GenericResources([("ssd".to_owned(), 2)].into());
     });
-    // The PID below init, the default sysctls (three numbers), somaxconn, the OOM score, the
-    // terminal, the numbers of /dev/null, 1 MiB of shm in blocks, no seccomp, and the SSDs.
-    let expected = "2 0 0 2147483647 99 77 terminal 1:3 256:4096 Seccomp: 0 2";
+    let expected = checks.map(|(_, printed)| printed).join(" ");
     let seen = output(&machine, task).await;
     assert_eq!(seen.split_whitespace().collect::<Vec<_>>().join(" "), expected);
 }
 
 #[tokio::test]
-async fn mount_options_match_the_spec() {
+async fn bind_source_is_created_and_tmpfs_is_executable() {
     let Some(machine) = Machine::new() else { return };
     let source = machine.dir.path().join("new/deep");
     let script = "cp /bin/busybox /run/echo && /run/echo executed; [ -d /data ] && echo created";
     let task = with_spec(sh(1, script), |spec| {
         spec.container.mounts = vec![
             Mount {
-                source: source.to_str().unwrap().to_owned(),
-                target: "/data".into(),
                 bind: BindOptions { create_mountpoint: true, ..BindOptions::default() },
-                ..Mount::default()
+                ..bind(&source, "/data")
             },
             Mount {
                 kind: MountKind::Tmpfs,
@@ -179,16 +180,25 @@ async fn mount_options_match_the_spec() {
     assert!(source.is_dir());
 }
 
+/// Installs a description in the format of the Container Device Interface (CDI), until the drop.
+fn install_cdi_description(json: &str) -> tempfile::TempPath {
+    std::fs::create_dir_all("/var/run/cdi").unwrap();
+    // The file is renamed into place, so that a parallel test never reads half of it.
+    let unfinished = tempfile::NamedTempFile::new_in("/var/run/cdi").unwrap();
+    std::fs::write(unfinished.path(), json).unwrap();
+    let path = unfinished.path().with_extension("json");
+    unfinished.persist(&path).unwrap();
+    tempfile::TempPath::try_from_path(path).unwrap()
+}
+
 #[tokio::test]
-async fn described_and_permitted_devices_are_available() {
+async fn cdi_devices_device_rules_input_and_io_limits_apply() {
     let Some(machine) = Machine::new() else { return };
     if !std::fs::metadata("/dev/loop0")
         .is_ok_and(|disk| rustix::fs::major(disk.rdev()) == LOOP_MAJOR)
     {
-        skip("no /dev/loop0");
-        return;
+        return skip("no /dev/loop0");
     }
-    // Describes a device in the format of the Container Device Interface (CDI).
     let kind = format!("swarm.test/unit-{}", std::process::id());
     let description = serde_json::json!({
         "cdiVersion": "0.6.0",
@@ -201,27 +211,27 @@ async fn described_and_permitted_devices_are_available() {
             },
         }],
     });
-    std::fs::create_dir_all("/var/run/cdi").unwrap();
-    // The file is renamed into place, so that a parallel test never reads half of it.
-    let unfinished = tempfile::NamedTempFile::new_in("/var/run/cdi").unwrap();
-    std::fs::write(unfinished.path(), description.to_string()).unwrap();
-    let path = unfinished.path().with_extension("json");
-    unfinished.persist(&path).unwrap();
-    let _removed_on_drop = tempfile::TempPath::try_from_path(path).unwrap();
+    let _removed_on_drop = install_cdi_description(&description.to_string());
     assert!(swarm_containers::cdi::names().contains(&format!("{kind}=a")));
-    let script = "echo $DESCRIBED; stat -c %t:%T /dev/described; mknod /dev/disk b 7 0
-        (: < /dev/disk) && echo read; (: >> /dev/disk) 2> /dev/null || echo protected
-        case $(readlink /proc/self/fd/0) in pipe*) echo open;; esac; cd /sys/fs/cgroup
-        cat blkio/blkio.throttle.read_bps_device io.max 2> /dev/null | grep -c '^7:0 .*1048576'";
-    let task = with_spec(sh(1, script), |spec| {
+    let rate = 1 << 20;
+    let script = format!(
+        "echo $DESCRIBED; stat -c %t:%T /dev/described
+        mknod /dev/disk b {LOOP_MAJOR} 0; (: < /dev/disk) && echo read
+        (: >> /dev/disk) 2> /dev/null || echo protected
+        case $(readlink /proc/self/fd/0) in pipe*) echo open;; esac
+        cd /sys/fs/cgroup; cat blkio/blkio.throttle.read_bps_device io.max 2> /dev/null |
+            grep -c '^{LOOP_MAJOR}:0 .*{rate}'"
+    );
+    let task = with_spec(sh(1, &script), |spec| {
         spec.container.devices =
             vec![Device { path_on_host: format!("{kind}=a"), ..Device::default() }];
-        spec.container.device_cgroup_rules = vec!["b 7:* rm".into()];
+        // Permits reading (r) and mknod (m) for all loop devices.
+        spec.container.device_cgroup_rules = vec![format!("b {LOOP_MAJOR}:* rm").as_str().into()];
         spec.container.open_stdin = true;
         spec.resources.block_io.limits = vec![BlockIoLimit {
             path: "/dev/loop0".to_owned(),
             kind: BlockIoKind::ReadBytes,
-            rate: 1 << 20,
+            rate,
         }];
     });
     // The variable and the device from CDI, the disk that the rule lets it read but not write, the
@@ -233,7 +243,7 @@ async fn described_and_permitted_devices_are_available() {
 #[tokio::test]
 async fn invalid_devices_are_rejected() {
     let Some(machine) = Machine::new() else { return };
-    for (number, path, words) in [
+    for (number, path, expected_error) in [
         (1, "/dev/nonexistent", "device /dev/nonexistent: No such file"),
         (2, "/bin/busybox", "device /bin/busybox: it is not a device"),
         (3, "example.com/gpu=0", "describes this CDI device"),
@@ -244,7 +254,7 @@ async fn invalid_devices_are_rejected() {
         });
         let (status, _) = run(&machine, task).await;
         assert_eq!(status.state, TaskState::Rejected, "{status:?}");
-        assert!(status.err.contains(words), "{}", status.err);
+        assert!(status.err.contains(expected_error), "{}", status.err);
     }
 }
 

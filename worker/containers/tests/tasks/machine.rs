@@ -1,8 +1,9 @@
-//! A test node with its own state directory, images and cgroups, removed at the end.
+//! A test node with its own state directory, images and cgroups, removed at the end, and helpers
+//! that make and run tasks. The shim is built on first use.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::os::unix::net::UnixListener;
+use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -18,6 +19,7 @@ use runtime::ProgramSource;
 use runtime::user_namespace::IdRange;
 use swarm_containers::{ContainerExecutor, NodeResources, Options};
 use test_machine::{Namespace, busybox, has_containers, leftovers, with_timeout};
+use types::container_spec::Mount;
 use types::logs::{LogLine, LogOptions};
 use types::network::NetworkAttachmentSpec;
 use types::{Labels, NodeId, ServiceId, Task, TaskSpec, TaskState, TaskStatus};
@@ -53,8 +55,8 @@ struct Daemon {
 }
 
 impl DaemonOptions {
-    fn open(self) -> Daemon {
-        let networks = network_services::Options {
+    fn start_daemon(self) -> Daemon {
+        let network_options = network_services::Options {
             state_dir: self.state_dir.join("network"),
             run_dir: self.state_dir.clone(),
             datapath: None,
@@ -64,8 +66,7 @@ impl DaemonOptions {
             bridge_defaults: network_services::BridgeDefaults::default(),
             events: events::Journal::default(),
         };
-        let networks = Networks::open(networks, &TaskGroup::default());
-        let networks = Arc::new(networks.unwrap());
+        let networks = Arc::new(Networks::open(network_options, &TaskGroup::default()).unwrap());
         let options = Options {
             run_dir: self.state_dir.clone(),
             state_dir: self.state_dir,
@@ -103,8 +104,8 @@ impl Machine {
         changes.config.env = vec!["FROM_IMAGE=1".to_owned()];
         changes.config.cmd = vec!["true".to_owned()];
         let name = Some("busybox".parse().unwrap());
-        let image =
-            images.import(&*busybox::archive(&[]).unwrap(), name, changes, &mut |_| {}).unwrap();
+        let archive = busybox::archive(&[]).unwrap();
+        let image = images.import(&*archive, name, changes, &mut |_progress| {}).unwrap();
         let number = NEXT_MACHINE.fetch_add(1, Ordering::Relaxed);
         let options = DaemonOptions {
             state_dir: dir.path().join("worker"),
@@ -113,7 +114,7 @@ impl Machine {
             images,
             volumes: open_volumes(dir.path()),
         };
-        let daemon = Some(options.clone().open());
+        let daemon = Some(options.clone().start_daemon());
         Some(Self { dir, image, options, daemon, network: None })
     }
 
@@ -134,7 +135,7 @@ impl Machine {
         self.daemon = None;
         self.options.volumes = open_volumes(self.dir.path());
         let options = self.options.clone();
-        self.daemon = Some(self.in_network(move || options.open()));
+        self.daemon = Some(self.in_network(move || options.start_daemon()));
     }
 
     /// Restarts the daemon with a user namespace for each new container.
@@ -191,36 +192,42 @@ impl Machine {
         std::fs::create_dir_all(&dir).unwrap();
         let listener = UnixListener::bind(dir.join(format!("{name}.sock"))).unwrap();
         let mountpoint = mountpoint.display().to_string();
-        let requests = Arc::new(Mutex::new(vec![]));
-        let received = Arc::clone(&requests);
+        let methods = Arc::new(Mutex::new(vec![]));
+        let server_methods = Arc::clone(&methods);
         std::thread::spawn(move || {
-            for stream in listener.incoming() {
-                let mut stream = BufReader::new(stream.unwrap());
-                let mut request = String::new();
-                stream.read_line(&mut request).unwrap();
-                let mut line = String::new();
-                let mut length = 0;
-                // The headers end with an empty line.
-                while stream.read_line(&mut line).unwrap() > "\r\n".len() {
-                    if let Some(value) = line.to_lowercase().strip_prefix("content-length:") {
-                        length = value.trim().parse().unwrap();
-                    }
-                    line.clear();
-                }
-                stream.read_exact(&mut vec![0; length]).unwrap();
-                let method = request.split(' ').nth(1).unwrap();
-                received.lock().push(method.to_owned());
-                let body = match method {
-                    "/Plugin.Activate" => "{\"Implements\":[\"VolumeDriver\"]}".to_owned(),
-                    "/VolumeDriver.Mount" => format!("{{\"Mountpoint\":\"{mountpoint}\"}}"),
-                    _ => "{\"Err\":\"\"}".to_owned(),
+            for connection in listener.incoming() {
+                let mut stream = connection.unwrap();
+                let method = read_method(&stream);
+                let body = match method.as_str() {
+                    "/Plugin.Activate" => r#"{"Implements":["VolumeDriver"]}"#.to_owned(),
+                    "/VolumeDriver.Mount" => format!(r#"{{"Mountpoint":"{mountpoint}"}}"#),
+                    _ => r#"{"Err":""}"#.to_owned(),
                 };
+                server_methods.lock().push(method);
                 let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", body.len());
-                stream.get_mut().write_all((head + &body).as_bytes()).unwrap();
+                stream.write_all((head + &body).as_bytes()).unwrap();
             }
         });
-        requests
+        methods
     }
+}
+
+/// Reads a request, and returns the path from a line like `POST /Plugin.Activate HTTP/1.1`.
+fn read_method(stream: &UnixStream) -> String {
+    let mut reader = BufReader::new(stream);
+    let mut request_line = String::new();
+    reader.read_line(&mut request_line).unwrap();
+    let mut header = String::new();
+    let mut body_length = 0;
+    // The headers end with an empty line.
+    while reader.read_line(&mut header).unwrap() > "\r\n".len() {
+        if let Some(value) = header.to_lowercase().strip_prefix("content-length:") {
+            body_length = value.trim().parse().unwrap();
+        }
+        header.clear();
+    }
+    reader.read_exact(&mut vec![0; body_length]).unwrap();
+    request_line.split(' ').nth(1).unwrap().to_owned()
 }
 
 impl Drop for Machine {
@@ -228,13 +235,15 @@ impl Drop for Machine {
         let executor = self.executor().clone();
         // Removes all containers, on another thread: `block_on` would panic inside an async test.
         let cleared = std::thread::spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            runtime.unwrap().block_on(executor.retain(&BTreeSet::new()))
+            let runtime =
+                tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            runtime.block_on(executor.retain(&BTreeSet::new()))
         })
         .join();
         if !std::thread::panicking() {
             cleared.expect("no panic").expect("all resources are removed");
-            assert!(self.containers().is_empty() && self.files("records").is_empty());
+            assert!(self.containers().is_empty(), "no containers remain");
+            assert!(self.files("records").is_empty(), "no records of containers remain");
             let cgroups = leftovers::cgroups(&self.options.cgroup_parent);
             assert_eq!(cgroups, Vec::<PathBuf>::new(), "no cgroups remain");
             assert!(!leftovers::has_mounts(self.dir.path()), "no mounts remain");
@@ -248,7 +257,7 @@ fn open_volumes(dir: &Path) -> VolumeStore {
     VolumeStore::open(&dir.join("state/volumes"), plugins).unwrap()
 }
 
-/// A task in slot 4 of the service `web` that runs a shell script. Its ID is `number`.
+/// A task with the ID `number` that runs a shell script, in slot 4 of the service `web` on node 3.
 pub(crate) fn sh(number: u128, script: &str) -> Task {
     let mut spec = TaskSpec::default();
     spec.container.image = "busybox".into();
@@ -264,6 +273,11 @@ pub(crate) fn sh(number: u128, script: &str) -> Task {
         status: TaskStatus { state: TaskState::Assigned, ..TaskStatus::default() },
         ..types::testing::task(number)
     }
+}
+
+/// A writable bind mount of a path of the node.
+pub(crate) fn bind(source: &Path, target: &str) -> Mount {
+    Mount { source: source.display().to_string(), target: target.into(), ..Mount::default() }
 }
 
 pub(crate) fn with_spec(mut task: Task, change: impl FnOnce(&mut TaskSpec)) -> Task {
@@ -326,7 +340,8 @@ fn shim() -> &'static Path {
             return Path::new(&programs).join("swarm-shim");
         }
         let test_program = std::env::current_exe().unwrap();
-        let directory = test_program.parent().and_then(Path::parent).unwrap();
+        // The test program is in `target/PROFILE/deps`.
+        let profile_dir = test_program.parent().and_then(Path::parent).unwrap();
         let mut build = Command::new(env!("CARGO"));
         build.args(["build", "--quiet", "--package", "swarm-shim"]);
         // With the environment of this test, cargo would rebuild dependencies such as ring.
@@ -336,10 +351,10 @@ fn shim() -> &'static Path {
                 build.env_remove(&*name);
             }
         }
-        if directory.ends_with("release") {
+        if profile_dir.ends_with("release") {
             build.arg("--release");
         }
         assert!(build.status().unwrap().success(), "the shim builds");
-        directory.join("swarm-shim")
+        profile_dir.join("swarm-shim")
     })
 }

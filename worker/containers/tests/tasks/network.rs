@@ -1,6 +1,6 @@
 //! Networks of tasks: interfaces, connections and cleanup.
 //!
-//! `sh(id, script)` makes a task. `advance_to` returns early if the task ends.
+//! `sh(id, script)` makes a task, and `output` runs one that must succeed and returns its text.
 
 use std::io::Write as _;
 use std::process::Command;
@@ -11,21 +11,19 @@ use test_machine::{until, with_timeout};
 use types::container_spec::HostAlias;
 use types::endpoint_table::{EndpointTable, NetworkSettings};
 use types::network::{
-    Network, NetworkAttachment, NetworkAttachmentSpec, NetworkSpec, NetworkTarget, PublishMode,
-    PublishedPort, Subnet,
+    DATA_PATH_PORT_DEFAULT, MANAGER_PORT_DEFAULT, Network, NetworkAttachment,
+    NetworkAttachmentSpec, NetworkSpec, NetworkTarget, PublishMode, PublishedPort, Subnet, VNI_MIN,
 };
 use types::{Meta, NetworkId, NodeId, Task, TaskState};
 
 use crate::machine::{Machine, advance_to, output, sh, with_spec};
-
-const MANAGER_PORT: u16 = 2377;
 
 /// The overlay network `web`, with IPv4 and IPv6.
 fn web() -> Network {
     let subnet = |subnet: &str, gateway: &str| Subnet {
         subnet: subnet.parse().unwrap(),
         gateway: gateway.parse().unwrap(),
-        vni: 4096,
+        vni: VNI_MIN,
     };
     Network {
         id: NetworkId::from_number(1),
@@ -43,33 +41,44 @@ fn machine_with_web() -> Option<Machine> {
     Some(machine)
 }
 
+/// Sends the daemon the address of node 3, on which the tasks of [`sh`] run.
+fn send_node_address(machine: &Machine) {
+    let addresses = vec!["192.0.2.1".parse().unwrap()];
+    machine.networks().set_node_addresses(NodeId::from_number(3), addresses, MANAGER_PORT_DEFAULT);
+}
+
 /// Sends the daemon its addresses and the network `web`, as the managers would.
 fn send_networks(machine: &Machine) {
-    let settings =
-        NetworkSettings { index: 1, data_path_port: 4789, proxy: None, gossip_keys: vec![] };
+    let settings = NetworkSettings {
+        index: 1,
+        data_path_port: DATA_PATH_PORT_DEFAULT,
+        proxy: None,
+        gossip_keys: vec![],
+    };
     let endpoints = EndpointTable {
         settings: Some(settings),
         networks: [(web().id, Arc::new(web()))].into(),
         ..EndpointTable::default()
     };
-    machine.networks().set_node_addresses(
-        NodeId::from_number(3),
-        vec!["192.0.2.1".parse().unwrap()],
-        MANAGER_PORT,
-    );
+    send_node_address(machine);
     machine.networks().set_endpoints(Arc::new(endpoints));
 }
 
+fn web_attachment(addresses: &[&str]) -> NetworkAttachment {
+    NetworkAttachment {
+        network: web().id,
+        addresses: addresses.iter().map(|address| address.parse().unwrap()).collect(),
+        aliases: vec![],
+    }
+}
+
+/// Puts a task on the network `web`, with these addresses.
 fn on_web(task: Task, addresses: &[&str]) -> Task {
     let mut task = with_spec(task, |spec| {
         let target = NetworkTarget::Id(web().id);
         spec.networks = vec![NetworkAttachmentSpec { target, ..Default::default() }];
     });
-    task.attachments = vec![NetworkAttachment {
-        network: web().id,
-        addresses: addresses.iter().map(|address| address.parse().unwrap()).collect(),
-        aliases: vec![],
-    }];
+    task.attachments = vec![web_attachment(addresses)];
     task
 }
 
@@ -77,6 +86,7 @@ fn on_web(task: Task, addresses: &[&str]) -> Task {
 fn links(machine: &Machine) -> Vec<String> {
     let output = machine.in_network(|| Command::new("ip").args(["-o", "link"]).output());
     let text = String::from_utf8(output.unwrap().stdout).unwrap();
+    // A line looks like `2: sw-in: <BROADCAST> mtu 1500`.
     let names = text.lines().filter_map(|line| line.split(": ").nth(1));
     names.filter(|name| name.starts_with("sw-")).map(str::to_owned).collect()
 }
@@ -89,23 +99,29 @@ async fn restarted_daemon_keeps_networks_until_update() {
     let add = ["link", "add", "sw-in", "type", "bridge"];
     let added = machine.in_network(move || Command::new("ip").args(add).status());
     assert!(added.unwrap().success());
-    let executor = machine.executor();
-    let networks = machine.networks();
-    let addresses = vec!["192.0.2.1".parse().unwrap()];
-    networks.set_node_addresses(NodeId::from_number(3), addresses, MANAGER_PORT);
-    with_timeout(executor.retain(&[].into())).await.unwrap();
+    send_node_address(&machine);
+    // This is the cleanup of a starting daemon that knows no tasks.
+    with_timeout(machine.executor().retain(&[].into())).await.unwrap();
     assert_eq!(links(&machine), ["sw-in"]);
     // Only the first endpoint table from the managers shows that no network needs the bridge.
-    networks.set_endpoints(Arc::default());
+    machine.networks().set_endpoints(Arc::default());
     until("unused links to be removed", async || links(&machine).is_empty()).await;
 }
 
 #[tokio::test]
 async fn task_has_addresses_and_dns() {
     let Some(machine) = machine_with_web() else { return };
-    let script = "ip -o addr | grep eth0 | grep -c -e 10.0.1.5/24 -e fd00:1::5/64
-        cat /etc/hosts | grep me; cat /etc/resolv.conf; ip route | grep -c default";
-    let task = with_spec(on_web(sh(1, script), &["10.0.1.5/24", "fd00:1::5/64"]), |spec| {
+    let checks = [
+        ("ip -o addr | grep eth0 | grep -c -e 10.0.1.5/24 -e fd00:1::5/64", "2"),
+        ("grep me /etc/hosts", "10.9.9.9\tnot-me\n10.0.1.5\tm1-me\nfd00:1::5\tm1-me"),
+        (
+            "cat /etc/resolv.conf",
+            "nameserver 127.0.0.11\nsearch corp.example\noptions timeout:1 ndots:0",
+        ),
+        ("ip route | grep -c default", "1"),
+    ];
+    let script = checks.map(|(command, _)| command).join("\n");
+    let task = with_spec(on_web(sh(1, &script), &["10.0.1.5/24", "fd00:1::5/64"]), |spec| {
         let container = &mut spec.container;
         container.hostname = "{{.Node.Hostname}}-me".to_owned();
         container.dns.search = vec!["corp.example".to_owned()];
@@ -113,11 +129,8 @@ async fn task_has_addresses_and_dns() {
         container.hosts =
             vec![HostAlias { address: "10.9.9.9".parse().unwrap(), name: "not-me".to_owned() }];
     });
-    // The number of addresses, lines of `hosts`, `resolv.conf`, and the number of default routes.
-    let expected = "2\n10.9.9.9\tnot-me\n10.0.1.5\tm1-me\nfd00:1::5\tm1-me\n\
-                    nameserver 127.0.0.11\nsearch corp.example\noptions timeout:1 ndots:0\n1";
-    assert_eq!(output(&machine, task).await, expected);
-    assert_eq!(links(&machine), Vec::<String>::new());
+    assert_eq!(output(&machine, task).await, checks.map(|(_, printed)| printed).join("\n"));
+    assert_eq!(links(&machine), Vec::<String>::new(), "the ended task leaves no links");
 }
 
 #[tokio::test]
@@ -127,6 +140,7 @@ async fn task_reaches_its_node_by_name() {
     let port = listener.local_addr().unwrap().port();
     std::thread::spawn(move || {
         for client in listener.incoming() {
+            // After an error, the output of the task fails the test.
             drop(client.and_then(|mut client| client.write_all(b"the node")));
         }
     });
@@ -141,7 +155,7 @@ async fn task_reaches_its_node_by_name() {
 #[tokio::test]
 async fn task_without_network_is_on_the_default_bridge() {
     let Some(machine) = machine_with_web() else { return };
-    // Counts addresses in 172.*, default routes, and loopback nameservers of the node.
+    // It has one address in 172.*, one default route, and none of the node's loopback nameservers.
     let script = "ip -o -4 addr show eth0 | grep -c 172.; ip route | grep -c default
         grep nameserver.127. /etc/resolv.conf | grep -vc 127.0.0.11 || true";
     for (number, networks) in [(1, &[][..]), (2, &["bridge"])] {
@@ -154,17 +168,17 @@ async fn task_without_network_is_on_the_default_bridge() {
         });
         assert_eq!(output(&machine, task).await, "1\n1\n0", "{networks:?}");
     }
-    // A running container stays on the default bridge when its task joins another network.
+}
+
+#[tokio::test]
+async fn running_task_stays_on_the_default_bridge_when_it_joins_a_network() {
+    let Some(machine) = machine_with_web() else { return };
     let script = "until ip addr show eth1 2>/dev/null | grep 10.0.1.7; do :; done
         ip -o -4 addr show eth0 | grep -c 172.";
-    let mut task = with_spec(sh(3, script), |spec| spec.networks = vec![]);
+    let mut task = with_spec(sh(1, script), |spec| spec.networks = vec![]);
     let controller = machine.controller(&task);
     advance_to(&*controller, &mut task, TaskState::Running).await;
-    task.attachments = vec![NetworkAttachment {
-        network: web().id,
-        addresses: vec!["10.0.1.7/24".parse().unwrap(), "fd00:1::7/64".parse().unwrap()],
-        aliases: vec![],
-    }];
+    task.attachments = vec![web_attachment(&["10.0.1.7/24", "fd00:1::7/64"])];
     with_timeout(controller.update(Arc::new(task.clone()))).await.unwrap();
     advance_to(&*controller, &mut task, TaskState::Complete).await;
     assert_eq!(task.status.state, TaskState::Complete, "{:?}", task.status);
@@ -172,7 +186,7 @@ async fn task_without_network_is_on_the_default_bridge() {
 }
 
 #[tokio::test]
-async fn connections_between_tasks_survive_daemon_restart() {
+async fn tasks_reach_each_other_after_a_daemon_restart() {
     let Some(mut machine) = machine_with_web() else { return };
     let mut server = on_web(sh(1, "echo hello | nc -l -p 80"), &["10.0.1.5/24", "fd00:1::5/64"]);
     let controller = machine.controller(&server);
@@ -197,9 +211,9 @@ async fn connections_between_tasks_survive_daemon_restart() {
 async fn task_waits_for_unknown_network() {
     let Some(machine) = machine_with_web() else { return };
     let mut task = on_web(sh(1, "true"), &["10.0.1.5/24"]);
-    task.attachments[0].network = NetworkId::from_number(9);
-    let spec = Arc::make_mut(&mut task.spec);
-    spec.networks[0].target = NetworkTarget::Id(NetworkId::from_number(9));
+    let unknown_network = NetworkId::from_number(9);
+    task.attachments[0].network = unknown_network;
+    Arc::make_mut(&mut task.spec).networks[0].target = NetworkTarget::Id(unknown_network);
     let controller = machine.controller(&task);
     let error = with_timeout(controller.prepare()).await.unwrap_err();
     assert!(matches!(error, executor::Error::Temporary(_)), "{error}");
@@ -208,7 +222,7 @@ async fn task_waits_for_unknown_network() {
 }
 
 #[tokio::test]
-async fn host_port_is_used_once() {
+async fn host_port_of_another_task_or_program_is_refused() {
     let Some(machine) = machine_with_web() else { return };
     let publish = |mut task: Task| {
         task.host_ports = vec![PublishedPort {
@@ -251,8 +265,9 @@ async fn allocated_host_port_is_reported() {
     }];
     // The test occupies the first ephemeral port, so the node must allocate the next one.
     let first_ephemeral = 32_768;
-    let listener =
-        machine.in_network(move || std::net::TcpListener::bind(("0.0.0.0", first_ephemeral)));
+    let listener = machine
+        .in_network(move || std::net::TcpListener::bind(("0.0.0.0", first_ephemeral)))
+        .unwrap();
     let controller = machine.controller(&task);
     advance_to(&*controller, &mut task, TaskState::Running).await;
     let [port] = &controller.status().unwrap().ports[..] else { panic!("one port was requested") };

@@ -1,6 +1,7 @@
 //! Reading the logs of a task.
 //!
-//! `sh(id, script)` makes a task. `advance_to` returns early if the task ends.
+//! `sh(id, script)` makes a task, and `advance_to` drives its controller to a state.
+//! `lines` collects the controller's logs, and `texts` converts them to strings.
 
 use std::time::Duration;
 
@@ -9,36 +10,37 @@ use test_machine::with_timeout;
 use types::logs::{LogOptions, LogStreamName};
 use types::{TaskState, Timestamp};
 
-use crate::machine::{Machine, advance_to, lines, sh, texts, with_spec};
+use crate::machine::{Machine, advance_to, bind, lines, sh, texts, with_spec};
 
 #[tokio::test]
 async fn log_options_select_output() {
     let Some(machine) = Machine::new() else { return };
+    // The pause gives `late` a timestamp of its own, which `since` can select.
     let script = "for i in $(seq 1000); do echo $i; done; sleep 0.2; echo late; echo err >&2";
     let mut task = sh(1, script);
     let controller = machine.controller(&task);
     advance_to(&*controller, &mut task, TaskState::Complete).await;
-    let all = with_timeout(lines(&*controller, LogOptions::default())).await;
+    let read = |options| with_timeout(lines(&*controller, options));
+    let all = read(LogOptions::default()).await;
     assert_eq!(all.len(), 1002, "1000 numbers, `late` and `err`");
     assert_eq!(texts(&all)[..2], ["1", "2"]);
     assert!(all.iter().all(|line| line.timestamp.is_set()));
 
     let only_stdout = LogOptions { stderr: false, ..LogOptions::default() };
-    let read = |options| lines(&*controller, options);
     let stdout_lines = read(only_stdout).await;
-    assert_eq!(texts(&stdout_lines)[998..], ["999", "1000", "late"]);
+    assert_eq!(texts(&stdout_lines)[1000 - 2..], ["999", "1000", "late"], "998 numbers precede");
     let late = all.iter().find(|line| line.text == b"late").unwrap();
     let since = LogOptions { since: late.timestamp, ..only_stdout };
     assert_eq!(texts(&read(since).await), ["late"]);
     let after_the_end = LogOptions { since: Timestamp(u64::MAX), ..LogOptions::default() };
-    assert_eq!(read(after_the_end).await.len(), 0);
+    assert_eq!(read(after_the_end).await, []);
     let only_stderr = LogOptions { stdout: false, ..LogOptions::default() };
     let errors = read(only_stderr).await;
     assert_eq!(texts(&errors), ["err"]);
     assert_eq!(errors[0].stream, LogStreamName::Stderr);
     // Following the logs of an ended container ends, too.
     let follow = LogOptions { follow: true, ..LogOptions::default() };
-    assert_eq!(with_timeout(read(follow)).await, all);
+    assert_eq!(read(follow).await, all);
 }
 
 #[tokio::test]
@@ -49,35 +51,31 @@ async fn output_is_followed_to_the_end() {
     std::fs::create_dir(&gate).unwrap();
     let script = "echo old; echo first; until [ -e /gate/open ]; do sleep 0.02; done
         for i in $(seq 500); do echo $i; done; echo -n last";
-    let mut task = with_spec(sh(1, script), |spec| {
-        spec.container.mounts = vec![types::container_spec::Mount {
-            source: gate.to_str().unwrap().to_owned(),
-            target: "/gate".into(),
-            ..types::container_spec::Mount::default()
-        }];
-    });
+    let mut task =
+        with_spec(sh(1, script), |spec| spec.container.mounts = vec![bind(&gate, "/gate")]);
     let controller = machine.controller(&task);
     advance_to(&*controller, &mut task, TaskState::Ready).await;
     let mut stream = controller.logs(LogOptions { follow: true, ..LogOptions::default() });
     advance_to(&*controller, &mut task, TaskState::Running).await;
-    let mut seen = Vec::new();
+    let mut first_lines = Vec::new();
     let mut has_caught_up = false;
     // An empty batch marks the end of the lines that existed when the stream began.
-    while seen.len() < 2 || !has_caught_up {
+    while first_lines.len() < 2 || !has_caught_up {
         let batch = with_timeout(stream.next()).await.unwrap().unwrap();
         has_caught_up |= batch.is_empty();
-        seen.extend(batch);
+        first_lines.extend(batch);
     }
-    assert_eq!(texts(&seen), ["old", "first"]);
+    assert_eq!(texts(&first_lines), ["old", "first"]);
     // The stream stays open and silent until the script may continue.
-    assert!(tokio::time::timeout(Duration::from_millis(50), stream.next()).await.is_err());
+    let silence = Duration::from_millis(50);
+    assert!(tokio::time::timeout(silence, stream.next()).await.is_err());
     std::fs::write(gate.join("open"), "").unwrap();
-    let mut seen = Vec::new();
+    let mut later_texts = Vec::new();
     while let Some(batch) = with_timeout(stream.next()).await {
-        seen.extend(texts(&batch.unwrap()));
+        later_texts.extend(texts(&batch.unwrap()));
     }
-    assert_eq!(seen.len(), 500 + 1, "the numbers and `last`");
-    assert_eq!((seen[0].as_str(), seen[500].as_str()), ("1", "last"));
+    assert_eq!(later_texts.len(), 500 + 1, "the numbers and `last`");
+    assert_eq!((later_texts[0].as_str(), later_texts[500].as_str()), ("1", "last"));
     advance_to(&*controller, &mut task, TaskState::Complete).await;
     assert_eq!(task.status.state, TaskState::Complete);
 }
@@ -89,15 +87,16 @@ async fn logs_are_the_bytes_of_the_program() {
     let mut task = sh(1, r"printf 'a\r\n\377\n%100000s\ntoken' x");
     let controller = machine.controller(&task);
     advance_to(&*controller, &mut task, TaskState::Complete).await;
-    let mut read = Vec::new();
+    let mut bytes = Vec::new();
     for line in with_timeout(lines(&*controller, LogOptions::default())).await {
-        read.extend(line.text);
+        bytes.extend(line.text);
         if !line.is_partial {
-            read.push(b'\n');
+            bytes.push(b'\n');
         }
     }
+    // `%100000s` pads the `x` with 99,999 spaces.
     let expected = [&b"a\r\n\xff\n"[..], " ".repeat(99_999).as_bytes(), b"x\ntoken"].concat();
-    assert_eq!(read, expected);
+    assert_eq!(bytes, expected);
 }
 
 #[tokio::test]

@@ -1,9 +1,8 @@
-//! The states of a task from creation to removal, its errors, and repeated or canceled requests.
+//! The states of a task, its errors, repeated or canceled requests, and the node's description.
 //!
-//! `sh(id, script)` makes a task. `advance_to` returns early if the task ends.
+//! `sh(id, script)` makes a task, and `advance_to` drives its controller to a state.
 
 use std::collections::BTreeSet;
-use std::time::Instant;
 
 use executor::Executor as _;
 use futures::future::join_all;
@@ -11,7 +10,7 @@ use test_machine::with_timeout;
 use types::TaskState;
 use types::logs::LogStreamName;
 
-use crate::machine::{Machine, advance_to, run, sh, texts, with_spec};
+use crate::machine::{Machine, advance_to, bind, run, sh, texts, with_spec};
 
 /// The exit code after SIGKILL.
 const KILLED: i32 = 137;
@@ -31,12 +30,13 @@ async fn task_runs_to_completion() {
     let (status, lines) = run(&machine, task.clone()).await;
     assert_eq!((status.state, status.message.as_str()), (TaskState::Complete, "finished"));
     let ended = status.container_status.unwrap();
-    assert_eq!((ended.exit_code, ended.pid, ended.oom_killed), (Some(0), 0, false));
-    let mut shown: Vec<_> = lines.iter().map(|line| line.stream).zip(texts(&lines)).collect();
-    // The order between the two streams is not defined.
-    shown.sort_by_key(|(stream, _)| *stream == LogStreamName::Stderr);
-    let out = (LogStreamName::Stdout, "out".to_owned());
-    assert_eq!(shown, [out, (LogStreamName::Stderr, "err".to_owned())]);
+    assert_eq!(ended.exit_code, Some(0));
+    assert_eq!(ended.pid, 0, "no process remains");
+    assert!(!ended.oom_killed);
+    let (stderr, stdout): (Vec<_>, Vec<_>) =
+        lines.into_iter().partition(|line| line.stream == LogStreamName::Stderr);
+    assert_eq!(texts(&stdout), ["out"]);
+    assert_eq!(texts(&stderr), ["err"]);
     assert!(!machine.executor().image_in_use(&machine.image));
 }
 
@@ -57,18 +57,16 @@ async fn errors_contain_the_reason() {
         "invalid mount config for type \"bind\": bind source path does not exist: {}",
         missing.display()
     );
-    let bind = types::container_spec::Mount {
-        source: missing.to_str().unwrap().to_owned(),
-        target: "/data".into(),
-        ..types::container_spec::Mount::default()
-    };
+    let missing_mount = bind(&missing, "/data");
+    // Each task has its expected state, exit code and error.
     let cases = [
         (sh(1, "exit 3"), TaskState::Failed, Some(3), "task: non-zero exit (3)"),
-        // The exit code of a killed program does not count as "out of memory" by itself.
-        (sh(2, "exit 137"), TaskState::Failed, Some(137), "task: non-zero exit (137)"),
+        // The OOM killer causes this code too, but the code alone does not mean "out of memory".
+        (sh(2, "exit 137"), TaskState::Failed, Some(KILLED), "task: non-zero exit (137)"),
         (
             with_spec(sh(3, ""), |spec| spec.container.command = vec!["/nope".to_owned()]),
             TaskState::Failed,
+            // As in shells, this code means that the program was not found.
             Some(127),
             "starting container failed: exec /nope: No such file or directory (os error 2)",
         ),
@@ -79,7 +77,7 @@ async fn errors_contain_the_reason() {
             "No such image: nope:1",
         ),
         (
-            with_spec(sh(5, ""), |spec| spec.container.mounts = vec![bind]),
+            with_spec(sh(5, ""), |spec| spec.container.mounts = vec![missing_mount]),
             TaskState::Rejected,
             None,
             &missing_source_error,
@@ -130,7 +128,6 @@ async fn image_in_use_is_not_removed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fifty_tasks_start_concurrently() {
     let Some(machine) = Machine::new() else { return };
-    let start = Instant::now();
     let started = join_all((1..=50).map(|number| {
         let mut task = sh(number, "echo $HOSTNAME; exec sleep 1000");
         let controller = machine.controller(&task);
@@ -140,7 +137,6 @@ async fn fifty_tasks_start_concurrently() {
         }
     }))
     .await;
-    println!("50 tasks started in {:?}", start.elapsed());
     let pids: BTreeSet<u32> = started
         .iter()
         .map(|(task, _)| {
@@ -148,7 +144,7 @@ async fn fifty_tasks_start_concurrently() {
             task.status.container_status.as_ref().unwrap().pid
         })
         .collect();
-    assert_eq!(pids.len(), 50);
+    assert_eq!(pids.len(), started.len(), "each task has its own process");
     join_all(started.iter().map(|(_, controller)| async move {
         with_timeout(controller.terminate()).await.unwrap();
         with_timeout(controller.remove()).await.unwrap();
@@ -196,12 +192,12 @@ async fn requests_are_idempotent() {
 #[tokio::test]
 async fn canceled_prepare_leaves_no_resources() {
     let Some(machine) = Machine::new() else { return };
-    for number in 1..=8 {
-        let task = sh(number, "sleep 1000");
+    for polls in 1..=8 {
+        let task = sh(polls, "sleep 1000");
         let controller = machine.controller(&task);
         let mut prepare = Box::pin(controller.prepare());
-        // Polls the creation `number` times, so that it is canceled at different points.
-        for _ in 0..number {
+        // Each round polls the creation once more, so that it is canceled at different points.
+        for _ in 0..polls {
             tokio::select! {
                 biased;
                 _ = &mut prepare => break,
@@ -211,15 +207,15 @@ async fn canceled_prepare_leaves_no_resources() {
         drop(prepare);
         with_timeout(controller.shutdown()).await.unwrap();
         with_timeout(controller.remove()).await.unwrap();
-        assert!(!machine.container_dir(&task).exists(), "{number}");
+        assert!(!machine.container_dir(&task).exists(), "{polls}");
     }
-    assert!(machine.files("records").is_empty());
+    assert!(machine.files("records").is_empty(), "the daemon keeps no record of a container");
 }
 
 #[tokio::test]
-async fn node_description_is_complete() {
+async fn node_description_has_hostname_and_platform() {
     let Some(machine) = Machine::new() else { return };
     let described = machine.executor().describe().await.unwrap();
-    assert_eq!(described.hostname, "m1");
+    assert_eq!(described.hostname, "m1", "the hostname of every `Machine`");
     assert_eq!(described.platform.os, "linux");
 }

@@ -1,6 +1,6 @@
 //! Containers survive the daemon, and the next one finds them in any state.
 //!
-//! `sh(id, script)` makes a task. `advance_to` returns early if the task ends.
+//! `sh(id, script)` makes a task, and `advance_to` drives its controller to a state.
 
 use std::collections::BTreeSet;
 
@@ -8,22 +8,16 @@ use executor::Executor as _;
 use runtime::state::{self, EXIT_FILE, STATE_FILE};
 use rustix::process::{Pid, Signal, kill_process};
 use test_machine::{until, with_timeout};
-use types::container_spec::Mount;
 use types::logs::LogOptions;
 use types::{Task, TaskState};
 
-use crate::machine::{Machine, advance_to, lines, sh, texts, with_spec};
+use crate::machine::{Machine, advance_to, bind, lines, sh, texts, with_spec};
 
 /// A task with the ID `number` that ends with code 7 once [`open_gate`] is called.
 fn gated(machine: &Machine, number: u128) -> Task {
     let script = "echo begun; until [ -e /gate/go ]; do sleep 0.02; done; echo over; exit 7";
-    with_spec(sh(number, script), |spec| {
-        spec.container.mounts = vec![Mount {
-            source: machine.dir.path().to_str().unwrap().to_owned(),
-            target: "/gate".into(),
-            ..Mount::default()
-        }];
-    })
+    let gate = bind(machine.dir.path(), "/gate");
+    with_spec(sh(number, script), |spec| spec.container.mounts = vec![gate])
 }
 
 fn open_gate(machine: &Machine) {
@@ -33,6 +27,13 @@ fn open_gate(machine: &Machine) {
 /// The processes of a container, including the shim: its parent, which outlives the daemon.
 fn processes(machine: &Machine, task: &Task) -> state::ContainerProcesses {
     state::read(&machine.container_dir(task), STATE_FILE).unwrap().unwrap()
+}
+
+/// Kills the shim of a container, and waits until it is gone.
+async fn kill_shim(machine: &Machine, task: &Task) {
+    let shim = processes(machine, task).shim;
+    kill_process(Pid::from_raw(shim.pid).unwrap(), Signal::KILL).unwrap();
+    until("the shim to exit", async || !shim.exists()).await;
 }
 
 #[tokio::test]
@@ -93,10 +94,8 @@ async fn shim_crash_during_restart_fails_the_task() {
     let Some(mut machine) = Machine::new() else { return };
     let mut task = gated(&machine, 1);
     advance_to(&*machine.controller(&task), &mut task, TaskState::Running).await;
-    let shim = processes(&machine, &task).shim;
     machine.reopen();
-    kill_process(Pid::from_raw(shim.pid).unwrap(), Signal::KILL).unwrap();
-    until("the shim to exit", async || !shim.exists()).await;
+    kill_shim(&machine, &task).await;
     for resumed in [TaskState::Accepted, TaskState::Running] {
         let mut task = task.clone();
         task.status.state = resumed;
@@ -116,13 +115,13 @@ async fn shim_crash_fails_the_task() {
     let controller = machine.controller(&task);
     advance_to(&*controller, &mut task, TaskState::Running).await;
     let shim = processes(&machine, &task).shim;
-    let ended = advance_to(&*controller, &mut task, TaskState::Complete);
-    let killed = async {
+    let waiting = advance_to(&*controller, &mut task, TaskState::Complete);
+    let killing = async {
         // Lets the controller begin to wait for the container first.
         tokio::task::yield_now().await;
         kill_process(Pid::from_raw(shim.pid).unwrap(), Signal::KILL).unwrap();
     };
-    tokio::join!(ended, killed);
+    tokio::join!(waiting, killing);
     assert_eq!(task.status.state, TaskState::Failed);
     assert!(task.status.err.starts_with("the container was lost: "), "{}", task.status.err);
 }
@@ -165,9 +164,7 @@ async fn container_lost_before_start_is_created_again() {
     let Some(mut machine) = Machine::new() else { return };
     let mut task = gated(&machine, 1);
     advance_to(&*machine.controller(&task), &mut task, TaskState::Ready).await;
-    let shim = processes(&machine, &task).shim;
-    kill_process(Pid::from_raw(shim.pid).unwrap(), Signal::KILL).unwrap();
-    until("the shim to exit", async || !shim.exists()).await;
+    kill_shim(&machine, &task).await;
     machine.reopen();
     // The agent had not recorded the preparation, and so repeats it.
     task.status.state = TaskState::Accepted;

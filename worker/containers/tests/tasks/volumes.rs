@@ -1,6 +1,4 @@
 //! Volumes of tasks: data, owners, removal, and volumes that do not respond.
-//!
-//! `sh(id, script)` makes a task. `advance_to` returns early if the task ends.
 
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
@@ -11,14 +9,15 @@ use std::sync::Arc;
 use executor::Error;
 use futures::future::join_all;
 use image::ImportChanges;
-use test_machine::{busybox, until, with_timeout};
+use test_machine::{busybox, skip, until, with_timeout};
 use types::container_spec::{Mount, MountKind};
 use types::volume::VolumeOptions;
 use types::{Task, TaskState};
 
 use crate::machine::{Machine, advance_to, output, run, sh, with_spec};
 
-/// An image with files in `/data`, which it declares as a volume.
+/// Imports the image `application`, which declares `/data` as a volume. `busybox::archive` gives
+/// its files the owner 999 and the mode 750.
 fn import_application(machine: &Machine) {
     let files = [("data/", ""), ("data/seed", "from the image"), ("srv/app/file", "app")];
     let mut changes = ImportChanges::default();
@@ -26,7 +25,8 @@ fn import_application(machine: &Machine) {
     changes.config.volumes = vec!["/data".to_owned()];
     let name = Some("application".parse().unwrap());
     let images = machine.executor().images();
-    images.import(&*busybox::archive(&files).unwrap(), name, changes, &mut |_| {}).unwrap();
+    let archive = busybox::archive(&files).unwrap();
+    images.import(&*archive, name, changes, &mut |_progress| {}).unwrap();
 }
 
 fn volume(source: &str, target: &str, options: VolumeOptions) -> Mount {
@@ -37,6 +37,10 @@ fn volume(source: &str, target: &str, options: VolumeOptions) -> Mount {
         volume: options,
         ..Mount::default()
     }
+}
+
+fn db_mounts() -> Vec<Mount> {
+    vec![volume("db", "/data", VolumeOptions::default())]
 }
 
 /// A task with the ID `number` that uses the image of [`import_application`].
@@ -51,13 +55,12 @@ fn application(number: u128, script: &str, mounts: Vec<Mount>) -> Task {
 async fn data_survives_tasks_and_restarts() {
     let Some(mut machine) = Machine::new() else { return };
     import_application(&machine);
-    let db = || vec![volume("db", "/data", VolumeOptions::default())];
     let script = "cat /data/seed; stat -c ' %u %a' /data; echo new > /data/seed; echo x > /data/x";
-    let first = output(&machine, application(1, script, db())).await;
+    let first = output(&machine, application(1, script, db_mounts())).await;
     // The volume gets the owner (999) and the mode (750) of the directory in the image.
     assert_eq!(first, "from the image 999 750");
     machine.reopen();
-    let second = output(&machine, application(2, "cat /data/seed /data/x", db())).await;
+    let second = output(&machine, application(2, "cat /data/seed /data/x", db_mounts())).await;
     assert_eq!(second, "new\nx", "files are copied to empty volumes only");
     let summary = machine.volumes().get("db").unwrap();
     assert!(summary.tasks.is_empty());
@@ -80,7 +83,8 @@ async fn declared_volume_is_writable_and_removed_with_its_task() {
     let volumes = machine.volumes().list();
     let [summary] = volumes.as_slice() else { panic!("{volumes:?}") };
     // An anonymous volume has a name of 64 hexadecimal digits. Test tasks are named `web.4`.
-    assert_eq!((summary.volume.name.len(), &summary.tasks[..]), (64, &["web.4".to_owned()][..]));
+    assert_eq!(summary.volume.name.len(), 64);
+    assert_eq!(summary.tasks, ["web.4"]);
     let refused = machine.volumes().remove(&summary.volume.name).await.unwrap_err();
     assert!(refused.to_string().contains("in use by task web.4"), "{refused}");
     let data = summary.mountpoint.clone().unwrap();
@@ -136,6 +140,7 @@ async fn image_is_mounted_read_only() {
     let task = with_spec(sh(1, script), |spec| {
         spec.container.mounts = vec![mount("/all", ""), mount("/app", "srv/app")];
     });
+    // The file, which has no line break, is printed through both mounts.
     assert_eq!(output(&machine, task).await, "appapprefused");
 }
 
@@ -144,8 +149,7 @@ async fn image_is_mounted_read_only() {
 async fn interrupted_copy_is_repeated() {
     let Some(mut machine) = Machine::new() else { return };
     import_application(&machine);
-    let db = || vec![volume("db", "/data", VolumeOptions::default())];
-    let mut task = application(1, "true", db());
+    let mut task = application(1, "true", db_mounts());
     advance_to(&*machine.controller(&task), &mut task, TaskState::Ready).await;
     let data = machine.volumes().get("db").unwrap().mountpoint.unwrap();
     assert!(!data.with_file_name("copying").exists(), "the copy is complete");
@@ -155,30 +159,29 @@ async fn interrupted_copy_is_repeated() {
     std::fs::write(data.with_file_name("copying"), "").unwrap();
     std::fs::write(data.join("seed"), "from").unwrap();
     machine.reopen();
-    let seen = output(&machine, application(2, "cat /data/seed", db())).await;
+    let seen = output(&machine, application(2, "cat /data/seed", db_mounts())).await;
     assert_eq!(seen, "from the image");
 }
 
-/// Both tasks are on the node when it returns after it seemed to be down.
+/// A node that seemed to be down can return, and then have both a task and its replacement.
 #[tokio::test]
 async fn task_waits_until_its_predecessor_has_stopped() {
     let Some(machine) = Machine::new() else { return };
     import_application(&machine);
-    let db = || vec![volume("db", "/data", VolumeOptions::default())];
-    // Ignores the stop signal.
-    let mut old = application(1, "trap '' TERM; while true; do sleep 1; done", db());
+    // The old task ignores the stop signal.
+    let mut old = application(1, "trap '' TERM; while true; do sleep 1; done", db_mounts());
     let old_controller = machine.controller(&old);
     advance_to(&*old_controller, &mut old, TaskState::Running).await;
     let stopped = Task { desired_state: TaskState::Shutdown, ..old.clone() };
     old_controller.update(Arc::new(stopped)).await.unwrap();
-    let mut new = application(2, "true", db());
-    let controller = machine.controller(&new);
-    advance_to(&*controller, &mut new, TaskState::Starting).await;
-    let waiting = with_timeout(controller.start()).await.unwrap_err();
+    let mut new = application(2, "true", db_mounts());
+    let new_controller = machine.controller(&new);
+    advance_to(&*new_controller, &mut new, TaskState::Starting).await;
+    let waiting = with_timeout(new_controller.start()).await.unwrap_err();
     let text = format!("waiting for task {} to stop, which uses the same volumes", old.id);
     assert_eq!(waiting, Error::Temporary(text));
     old_controller.terminate().await.unwrap();
-    advance_to(&*controller, &mut new, TaskState::Complete).await;
+    advance_to(&*new_controller, &mut new, TaskState::Complete).await;
     assert_eq!(new.status.state, TaskState::Complete, "{:?}", new.status);
 }
 
@@ -218,14 +221,13 @@ struct HangingFileSystem {
 impl HangingFileSystem {
     /// Returns `None` if FUSE is not available.
     fn mount(dir: &Path) -> Option<Self> {
-        let open = std::fs::OpenOptions::new().read(true).write(true).open("/dev/fuse");
         std::fs::create_dir(dir).unwrap();
-        let device = open.ok()?;
-        let options = format!("fd={},rootmode=40000,user_id=0,group_id=0", device.as_raw_fd());
-        let options = std::ffi::CString::new(options).unwrap();
+        let device = std::fs::OpenOptions::new().read(true).write(true).open("/dev/fuse").ok()?;
+        // The root mode is `S_IFDIR` in octal.
+        let text = format!("fd={},rootmode=40000,user_id=0,group_id=0", device.as_raw_fd());
+        let options = std::ffi::CString::new(text).unwrap();
         let flags = rustix::mount::MountFlags::empty();
-        let mounted = rustix::mount::mount("hanging", dir, "fuse", flags, options.as_c_str());
-        mounted.ok()?;
+        rustix::mount::mount("hanging", dir, "fuse", flags, options.as_c_str()).ok()?;
         Some(Self { dir: dir.to_owned(), _device: device })
     }
 }
@@ -242,6 +244,7 @@ async fn check_waiting_tasks(machine: &Machine, plugin: &str) {
     let cpus = std::thread::available_parallelism().unwrap().get();
     let stuck: Vec<_> = (0..cpus * 3)
         .map(|number| {
+            // The IDs begin at 10, so that they differ from those of the other tasks below.
             let task = with_spec(sh(10 + number as u128, "true"), |spec| {
                 spec.container.mounts = plugin_mounts(&format!("media{number}"), plugin);
             });
@@ -257,11 +260,11 @@ async fn check_waiting_tasks(machine: &Machine, plugin: &str) {
         prepared = preparing => panic!("{plugin} does not respond: {prepared:?}"),
         () = other_tasks => {}
     }
-    let removed = stuck.iter().map(async |controller| {
+    let removals = stuck.iter().map(async |controller| {
         controller.shutdown().await.unwrap();
         controller.remove().await.unwrap();
     });
-    with_timeout(join_all(removed)).await;
+    with_timeout(join_all(removals)).await;
     until("the containers are removed", async || machine.containers().is_empty()).await;
     let mut volumes = machine.volumes().list().into_iter();
     assert!(volumes.all(|volume| volume.tasks.is_empty()));
@@ -275,8 +278,7 @@ async fn volumes_that_do_not_respond_block_only_their_tasks() {
     let _plugin_that_never_responds = UnixListener::bind(plugins.join("silent.sock")).unwrap();
     check_waiting_tasks(&machine, "silent").await;
     let Some(hanging) = HangingFileSystem::mount(&machine.dir.path().join("hanging")) else {
-        println!("skipped: FUSE is not available");
-        return;
+        return skip("FUSE is not available");
     };
     machine.start_plugin("hanging", &hanging.dir);
     check_waiting_tasks(&machine, "hanging").await;

@@ -4,11 +4,12 @@
 use std::process::Command;
 use std::time::Duration;
 
-use runtime::spec::{CapabilityChanges, Resources};
+use runtime::spec::Resources;
 use runtime::{RuntimeSpec, Step};
 use test_machine::{until, with_timeout};
 
-use crate::harness::{Host, has_cgroup_v1, rerun_with_mounts};
+use crate::harness::{Host, add_capability, has_cgroup_v1, rerun_with_mounts};
+use crate::limits::memory_limit;
 
 #[tokio::test]
 async fn containers_run_with_cgroup_version_2_only() {
@@ -18,17 +19,15 @@ async fn containers_run_with_cgroup_version_2_only() {
     }
     let Some(host) = Host::new() else { return };
     // Despite all capabilities, the container cannot read `/dev/mem` (1:1) or write to its cgroup.
-    let all = CapabilityChanges { add: vec!["ALL".into()], drop: Vec::new() };
-    let script = "cat /proc/self/cgroup | grep ^0: ; grep -c . /sys/fs/cgroup/cgroup.procs; \
+    let script = "grep ^0: /proc/self/cgroup; [ -r /sys/fs/cgroup/cgroup.procs ] || exit; \
                   mknod /mem c 1 1 && echo made; head -c 1 /mem || echo refused; \
                   head -c 1 /dev/zero > /dev/null && echo zero; \
                   echo 1 > /sys/fs/cgroup/cgroup.freeze || echo read-only; exit 3";
-    let run = host.run(&RuntimeSpec { capabilities: all, ..host.sh(script) }).await;
-    assert_eq!(run.status.code, 3);
-    let lines: Vec<_> = run.stdout.lines().collect();
-    // The container sees its cgroup as the root. The second line, a number of processes, varies.
-    assert_eq!(lines[0], "0::/", "{run:?}");
-    assert_eq!(lines[2..], ["made", "refused", "zero", "read-only"], "{run:?}");
+    let run =
+        host.run(&RuntimeSpec { capabilities: add_capability("ALL"), ..host.sh(script) }).await;
+    assert_eq!(run.status.code, 3, "the script runs to its end");
+    // The first line shows that the container sees its cgroup as the root.
+    assert_eq!(run.stdout, "0::/\nmade\nrefused\nzero\nread-only\n", "{run:?}");
 
     // The container is created in its cgroup and killed through it.
     let container = host.start("c", &host.sh("sleep 1000 & sleep 1000")).await;
@@ -54,28 +53,24 @@ async fn containers_run_with_cgroup_version_2_only() {
 }
 
 #[tokio::test]
-async fn hidden_cgroup_hierarchies_are_handled() {
+async fn limits_apply_although_cgroup_hierarchies_are_hidden() {
     // `ip netns exec` mounts a new /sys.
     let mounts = "umount -l /sys && mount -t sysfs sysfs /sys && [ ! -e /sys/fs/cgroup/memory ]";
-    if !rerun_with_mounts("cgroups::hidden_cgroup_hierarchies_are_handled", mounts) {
+    if !rerun_with_mounts("cgroups::limits_apply_although_cgroup_hierarchies_are_hidden", mounts) {
         return;
     }
     let Some(host) = Host::new() else { return };
     let script = "ls /sys/fs/cgroup; sed 's/.*://' /proc/self/cgroup | sort -u; exit 3";
     let run = host.run(&host.sh(script)).await;
-    assert_eq!(run.status.code, 3, "{run:?}");
+    assert_eq!(run.status.code, 3, "the script runs to its end: {run:?}");
     // The container sees its cgroups as roots, and has the mounts of version 1 or of version 2.
     assert!(run.stdout.ends_with("/\n"), "{run:?}");
     assert!(run.stdout.contains("memory") || run.stdout.contains("cgroup.procs"), "{run:?}");
-    let resources = Resources {
-        memory_bytes: Some(12 << 20),
-        memory_and_swap_bytes: Some(12 << 20),
-        ..Resources::default()
-    };
     // Doubles a shell variable until the memory is exhausted.
     let script = "x=0123456789; while :; do x=$x$x; done";
-    let run = host.run(&RuntimeSpec { resources, ..host.sh(script) }).await;
+    let run = host.run(&RuntimeSpec { resources: memory_limit(12), ..host.sh(script) }).await;
     assert!(run.status.oom_killed, "{run:?}");
+    // A running container can be removed too.
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
     with_timeout(container.remove()).await.unwrap();
 }

@@ -9,10 +9,13 @@ use test_machine::{skip, with_timeout};
 
 use crate::harness::{Host, has_cgroup_v1};
 
-/// Reads a control file of the container `c`, by its names in version 1 and version 2.
+/// The ID of the container in each test.
+const ID: &str = "c";
+
+/// Reads a control file of the container, given by its names in cgroup version 1 and version 2.
 fn read_cgroup_file(host: &Host, [v1, v2]: [&str; 2]) -> String {
     let name = if has_cgroup_v1() { v1 } else { v2 };
-    let mut files = host.cgroups("c").into_iter().map(|dir| dir.join(name));
+    let mut files = host.cgroups(ID).into_iter().map(|dir| dir.join(name));
     let text = files.find_map(|file| std::fs::read_to_string(file).ok());
     text.expect(name).trim().to_owned()
 }
@@ -32,8 +35,9 @@ async fn update_removes_limits() {
         ["blkio.throttle.read_bps_device", "io.max"],
     ];
     let Some(host) = Host::new() else { return };
+    // An I/O limit needs a block device.
     let Ok(disk) = std::fs::metadata("/dev/loop0") else { return skip("no loop device") };
-    let container = host.start("c", &host.command(&["sleep", "1000"])).await;
+    let container = host.start(ID, &host.command(&["sleep", "1000"])).await;
     let defaults = FILES.map(|file| read_cgroup_file(&host, file));
     let limits = Resources {
         cpu: Some(CpuQuota::from_nano_cpus(500_000_000)),
@@ -49,27 +53,24 @@ async fn update_removes_limits() {
         ..reserving(20 << 20)
     };
     with_timeout(container.update(limits)).await.unwrap();
-    let limited = FILES.map(|file| read_cgroup_file(&host, file));
-    let no_limits = Resources::default();
-    with_timeout(container.update(no_limits)).await.unwrap();
-    assert_eq!(FILES.map(|file| read_cgroup_file(&host, file)), defaults);
-    for (([name, _], limited), default) in FILES.iter().zip(limited).zip(defaults) {
+    for (file, default) in FILES.into_iter().zip(&defaults) {
         // Recent kernels ignore the soft limit of version 1.
-        let is_optional = has_cgroup_v1() && name.contains("soft_limit");
-        assert!(limited != default || is_optional, "{name}");
+        let is_optional = has_cgroup_v1() && file[0].contains("soft_limit");
+        assert!(read_cgroup_file(&host, file) != *default || is_optional, "{file:?}");
     }
+    with_timeout(container.update(Resources::default())).await.unwrap();
+    assert_eq!(FILES.map(|file| read_cgroup_file(&host, file)), defaults);
 }
 
-/// The update is the first use of the cpuset controller: no container has started with a cpuset.
+/// No container has started with a cpuset, so the update must enable that controller itself.
 #[tokio::test]
 async fn update_adds_and_removes_a_cpuset() {
     let Some(host) = Host::new() else { return };
-    let container = host.start("c", &host.command(&["sleep", "1000"])).await;
+    let container = host.start(ID, &host.command(&["sleep", "1000"])).await;
     let first_cpu = Resources { cpuset_cpus: "0".to_owned(), ..Resources::default() };
     with_timeout(container.update(first_cpu)).await.unwrap();
     assert_eq!(read_cgroup_file(&host, ["cpuset.cpus", "cpuset.cpus"]), "0");
-    let no_limits = Resources::default();
-    with_timeout(container.update(no_limits)).await.unwrap();
+    with_timeout(container.update(Resources::default())).await.unwrap();
     let online_cpus = std::fs::read_to_string("/sys/devices/system/cpu/online").unwrap();
     let usable_cpus = read_cgroup_file(&host, ["cpuset.cpus", "cpuset.cpus.effective"]);
     assert_eq!(usable_cpus, online_cpus.trim());
@@ -78,13 +79,14 @@ async fn update_adds_and_removes_a_cpuset() {
 #[tokio::test]
 async fn memory_is_reserved() {
     let Some(host) = Host::new() else { return };
-    let spec = RuntimeSpec { resources: reserving(20 << 20), ..host.command(&["sleep", "1000"]) };
-    let _container = host.start("c", &spec).await;
+    let bytes = 20 << 20;
+    let spec = RuntimeSpec { resources: reserving(bytes), ..host.command(&["sleep", "1000"]) };
+    let _container = host.start(ID, &spec).await;
     let reserved = read_cgroup_file(&host, ["memory.soft_limit_in_bytes", "memory.low"]);
-    let unsupported = host.runtime.try_limits("c", &spec).unwrap();
+    let unsupported = host.runtime.try_limits(ID, &spec).unwrap();
     let is_reported = unsupported.contains(&Unsupported::Reservation);
     // The reservation either applies or is reported as unsupported, which only version 1 may do.
-    assert_eq!(reserved == (20 << 20).to_string(), !is_reported);
+    assert_ne!(reserved == bytes.to_string(), is_reported);
     assert!(has_cgroup_v1() || !is_reported);
 }
 
@@ -102,8 +104,8 @@ async fn unsupported_limits_do_not_prevent_the_start() {
         ..host.sh("echo started")
     };
     assert_eq!(host.run(&spec).await.stdout, "started\n");
-    let unsupported = host.runtime.try_limits("c", &spec).unwrap();
-    assert_eq!(unsupported.contains(&Unsupported::Swappiness), !has_cgroup_v1());
+    let unsupported = host.runtime.try_limits(ID, &spec).unwrap();
+    assert_eq!(unsupported.contains(&Unsupported::Swappiness), !has_cgroup_v1(), "only v1 has it");
 }
 
 #[tokio::test]
@@ -111,9 +113,9 @@ async fn absent_processors_are_detected_before_the_start() {
     let Some(host) = Host::new() else { return };
     let mut spec = host.sh("true");
     spec.resources.cpuset_cpus = "0".to_owned();
-    assert!(host.runtime.try_limits("c", &spec).unwrap().is_empty());
+    assert!(host.runtime.try_limits(ID, &spec).unwrap().is_empty());
     spec.resources.cpuset_cpus = "0,9999".to_owned();
-    let refused = host.runtime.try_limits("c", &spec).unwrap_err();
+    let refused = host.runtime.try_limits(ID, &spec).unwrap_err();
     let reason = refused.fault().unwrap().to_string();
     // The message ends with the list of processors, such as `0` or `0-3`.
     assert!(reason.contains("is not available: this node has 0"), "{reason}");

@@ -5,17 +5,19 @@ use std::process::Command;
 
 use runtime::RuntimeSpec;
 use runtime::spec::{
-    CpuQuota, DeviceKind, DeviceNode, DeviceRule, IoKind, IoLimit, Resources, Rlimit, Seccomp,
+    CpuQuota, DeviceKind, DeviceNode, DeviceRule, IoKind, IoLimit, MountSource, Resources, Rlimit,
+    RuntimeMount, Seccomp,
 };
 use serde_json::{Value, json};
 use test_machine::{busybox, skip};
 
-use crate::harness::{Host, has_cgroup_v1, private_bind};
+use crate::harness::{Host, bind_mount, has_cgroup_v1};
 
 /// Prints what a container sees, in sections `== name`. Omits known differences of crun: it creates
-/// `/dev/core` without `/proc/kcore`, and leaves the tmpfs on `/sys/fs/cgroup` writable.
+/// `/dev/core` without `/proc/kcore`, and leaves the tmpfs on `/sys/fs/cgroup` writable. `reason`
+/// keeps the end of an error, and the `sed` for mounts their path, type and options.
 const SCRIPT: &str = r#"
-section() { echo "== $1"; }
+section() { echo "== $1"; }; reason() { sed 's/.*: //'; }
 section identity; grep -E '^(Uid|Gid|Groups|Cap|NoNewPrivs|Seccomp:)' /proc/self/status; id
 section limits; sed 's/  */ /g' /proc/self/limits
 section environment; env | grep -v ^_= | sort; pwd; hostname; umask; cat /proc/self/oom_score_adj
@@ -27,7 +29,7 @@ section mounts; sed 's/^[0-9]* [0-9]* [^ ]* \([^ ]*\) \([^ ]*\) \([^ ]*\) .*- \(
 section masked; for p in /proc/acpi /proc/kcore /proc/keys /proc/timer_list /proc/sched_debug /sys/firmware /proc/scsi; do
   if [ -d $p ]; then echo "$p $(ls -A $p | grep -c .) entries"; elif [ -e $p ]; then echo "$p $(head -c 10 $p | grep -c .) lines"; else echo "$p none"; fi; done
 section readonly; for p in /proc/sys/kernel/panic /proc/sysrq-trigger /proc/irq/default_smp_affinity /sys/kernel/mm /etc/passwd /data/file; do
-  if [ -d $p ]; then touch $p/x 2>&1 | sed 's/.*: //'; elif [ -e $p ]; then (: >> $p) 2>&1 | sed 's/.*: //'; else echo none; fi; done
+  if [ -d $p ]; then touch $p/x 2>&1 | reason; elif [ -e $p ]; then (: >> $p) 2>&1 | reason; else echo none; fi; done
 section cgroups; cut -d: -f2,3 /proc/self/cgroup | grep -E '^(memory|pids|cpu|cpuacct|devices|freezer)' | sort
 cat /sys/fs/cgroup/memory/memory.limit_in_bytes /sys/fs/cgroup/pids/pids.max /sys/fs/cgroup/cpu/cpu.cfs_quota_us /sys/fs/cgroup/cpu/cpu.shares
 section network; ls /sys/class/net; cat /sys/class/net/lo/operstate
@@ -35,7 +37,7 @@ section descriptors; ls /proc/1/fd # no pipe: the shell would hold its ends mean
 section options; cat /proc/sys/net/core/somaxconn /sys/fs/cgroup/cpuset/cpuset.cpus \
   /sys/fs/cgroup/memory/memory.memsw.limit_in_bytes /sys/fs/cgroup/memory/memory.swappiness \
   /sys/fs/cgroup/blkio/blkio.throttle.read_bps_device /sys/fs/cgroup/blkio/blkio.throttle.write_iops_device
-(: < /dev/loop0) 2>&1 | sed 's/.*: //'; (: >> /dev/loop0) 2>&1 | sed 's/.*: //'; mkdir /tmp/made 2>&1 | sed 's/.*: //'
+(: < /dev/loop0) 2>&1 | reason; (: >> /dev/loop0) 2>&1 | reason; mkdir /tmp/made 2>&1 | reason
 section process; cut -d' ' -f1,4,5,6 /proc/1/stat; grep ^SigBlk /proc/1/status
 "#;
 
@@ -44,37 +46,36 @@ const OPTIONS_CASE: &str = "options";
 
 const NAMESPACES: [&str; 7] = ["cgroup", "ipc", "mnt", "net", "pid", "user", "uts"];
 
+const DEFAULT_CAPABILITIES: &str = "CHOWN DAC_OVERRIDE FSETID FOWNER MKNOD NET_RAW SETGID SETUID \
+                                    SETFCAP SETPCAP NET_BIND_SERVICE SYS_CHROOT KILL AUDIT_WRITE";
+
+/// The major number of loop devices, and the ID of the group `disk`.
+const LOOP_MAJOR: u32 = 7;
+const DISK_GID: u32 = 6;
+
 #[tokio::test]
 async fn crun_and_runc_agree() {
     let Some(host) = Host::new() else { return };
     if !has_cgroup_v1() {
-        skip("the comparison requires cgroup version 1");
-        return;
+        return skip("the comparison requires cgroup version 1");
     }
-    let data = host.dir.path().join("data");
-    std::fs::create_dir(&data).unwrap();
+    let data = host.create_dir("data");
     std::fs::write(data.join("file"), "").unwrap();
-    for (case, user, no_new_privileges, readonly_rootfs) in [
-        ("root", "0:0", false, false),
-        ("user", "1000:1001", true, true),
-        (OPTIONS_CASE, "0:0", false, false),
-    ] {
-        let mut spec = host.sh(SCRIPT);
+    for (case, user) in [("root", "0:0"), ("user", "1000:1001"), (OPTIONS_CASE, "0:0")] {
+        let is_restricted = case == "user";
         // The script compares its namespaces with those of this process, in `OUTSIDE_*`.
-        spec.env = NAMESPACES
-            .iter()
-            .map(|kind| {
-                let own = std::fs::read_link(format!("/proc/self/ns/{kind}")).unwrap();
-                format!("OUTSIDE_{kind}={}", own.display())
-            })
-            .collect();
-        spec.env.extend(["PATH=/bin".into(), "HOME=/h".into(), "HOSTNAME=diff".into()]);
-        spec = RuntimeSpec {
+        let mut env = Vec::from(NAMESPACES.map(|kind| {
+            let outside = std::fs::read_link(format!("/proc/self/ns/{kind}")).unwrap();
+            format!("OUTSIDE_{kind}={}", outside.display())
+        }));
+        env.extend(["PATH=/bin".into(), "HOME=/h".into(), "HOSTNAME=diff".into()]);
+        let mut spec = RuntimeSpec {
+            env,
             cwd: "/tmp".into(),
             user: user.into(),
             hostname: "diff".into(),
-            no_new_privileges,
-            readonly_rootfs,
+            no_new_privileges: is_restricted,
+            readonly_rootfs: is_restricted,
             seccomp: Seccomp::Unconfined,
             oom_score_adj: 100,
             rlimits: vec![Rlimit { name: "nofile".into(), soft: 512, hard: 1024 }],
@@ -86,24 +87,21 @@ async fn crun_and_runc_agree() {
                 pids_max: Some(64),
                 ..Resources::default()
             },
-            ..spec
+            ..host.sh(SCRIPT)
         };
         if case == OPTIONS_CASE {
             add_options(&mut spec);
         }
-        let ours = host.run(&spec).await;
-        assert_eq!(ours.status.code, 0, "{ours:?}");
-        let ours = sections(&ours.stdout);
-        for runtime in ["crun", "runc"] {
-            let Some(theirs) = run_with(&host, runtime, case, &spec, &data) else { continue };
-            let theirs = sections(&theirs);
-            for ((section, ours), (_, theirs)) in ours.iter().zip(&theirs) {
-                assert_eq!(
-                    ours, theirs,
-                    "{section} of {case}: swarm-shim (left) and {runtime} (right)"
-                );
+        let run = host.run(&spec).await;
+        assert_eq!(run.status.code, 0, "{run:?}");
+        let ours = sections(&run.stdout);
+        for program in ["crun", "runc"] {
+            let Some(output) = run_with(&host, program, case, &spec, &data) else { continue };
+            let theirs = sections(&output);
+            for (our_section, their_section) in ours.iter().zip(&theirs) {
+                assert_eq!(our_section, their_section, "{case}: swarm-shim and {program}");
             }
-            assert_eq!(ours.len(), theirs.len());
+            assert_eq!(ours.len(), theirs.len(), "no section is missing");
         }
     }
 }
@@ -111,7 +109,7 @@ async fn crun_and_runc_agree() {
 /// Adds a sysctl, a loop device, a seccomp profile and limits.
 fn add_options(spec: &mut RuntimeSpec) {
     let kind = DeviceKind::Block;
-    let major = 7;
+    let major = LOOP_MAJOR;
     let minor = 0;
     spec.sysctls.insert("net.core.somaxconn".into(), "77".into());
     spec.devices = vec![DeviceNode {
@@ -121,7 +119,7 @@ fn add_options(spec: &mut RuntimeSpec) {
         minor,
         mode: 0o640,
         uid: 0,
-        gid: 6,
+        gid: DISK_GID,
     }];
     spec.seccomp = Seccomp::Custom(serde_json::from_value(seccomp_profile()).unwrap());
     let resources = &mut spec.resources;
@@ -139,7 +137,9 @@ fn seccomp_profile() -> Value {
     json!({
         "defaultAction": "SCMP_ACT_ALLOW",
         "architectures": ["SCMP_ARCH_X86_64", "SCMP_ARCH_X86"],
-        "syscalls": [{ "names": ["mkdir", "mkdirat"], "action": "SCMP_ACT_ERRNO", "errnoRet": libc::ENOSPC }],
+        "syscalls": [
+            { "names": ["mkdir", "mkdirat"], "action": "SCMP_ACT_ERRNO", "errnoRet": libc::ENOSPC },
+        ],
     })
 }
 
@@ -147,97 +147,81 @@ fn seccomp_profile() -> Value {
 fn add_oci_options(config: &mut Value) {
     let linux = &mut config["linux"];
     linux["sysctl"] = json!({ "net.core.somaxconn": "77" });
-    linux["devices"] = json!([
-        { "path": "/dev/loop0", "type": "b", "major": 7, "minor": 0, "fileMode": 0o640, "uid": 0, "gid": 6 }
-    ]);
+    linux["devices"] = json!([{
+        "path": "/dev/loop0", "type": "b", "major": LOOP_MAJOR, "minor": 0,
+        "fileMode": 0o640, "uid": 0, "gid": DISK_GID,
+    }]);
     linux["seccomp"] = seccomp_profile();
     let resources = &mut linux["resources"];
     resources["devices"] = json!([
         { "allow": false, "access": "rwm" },
-        { "allow": true, "type": "b", "major": 7, "minor": 0, "access": "r" },
+        { "allow": true, "type": "b", "major": LOOP_MAJOR, "minor": 0, "access": "r" },
     ]);
     resources["cpu"]["cpus"] = json!("0");
     resources["memory"]["swap"] = json!(96 << 20);
     resources["memory"]["swappiness"] = json!(20);
     resources["blockIO"] = json!({
-        "throttleReadBpsDevice": [{ "major": 7, "minor": 0, "rate": 1 << 20 }],
-        "throttleWriteIOPSDevice": [{ "major": 7, "minor": 0, "rate": 50 }],
+        "throttleReadBpsDevice": [{ "major": LOOP_MAJOR, "minor": 0, "rate": 1 << 20 }],
+        "throttleWriteIOPSDevice": [{ "major": LOOP_MAJOR, "minor": 0, "rate": 50 }],
     });
 }
 
-fn mounts(data: &Path) -> Vec<runtime::spec::RuntimeMount> {
-    use runtime::spec::{MountSource, RuntimeMount};
+fn mounts(data: &Path) -> Vec<RuntimeMount> {
     let tmp = MountSource::Tmpfs { size_bytes: Some(1 << 20), mode: Some(0o1777) };
-    let bind = private_bind(data.to_owned());
     vec![
         RuntimeMount { target: "/tmp".into(), source: tmp, readonly: false },
-        RuntimeMount { target: "/data".into(), source: bind, readonly: true },
+        RuntimeMount { readonly: true, ..bind_mount(data, "/data") },
     ]
 }
 
 /// Runs `spec` with another runtime, and returns its output; `None` if it is not installed.
 fn run_with(
     host: &Host,
-    runtime: &str,
+    program: &str,
     case: &str,
     spec: &RuntimeSpec,
     data: &Path,
 ) -> Option<String> {
-    if Command::new(runtime).arg("--version").output().is_err() {
-        test_machine::missing(&format!("needs the package {runtime}"));
+    if Command::new(program).arg("--version").output().is_err() {
+        test_machine::missing(&format!("needs the package {program}"));
         return None;
     }
-    let bundle = host.dir.path().join(format!("{runtime}-{case}"));
+    let bundle = host.dir.path().join(format!("{program}-{case}"));
     busybox::unpack(&bundle.join("rootfs")).unwrap();
-    let id = format!("swarm-diff-{}-{runtime}-{case}", std::process::id());
+    let id = format!("swarm-diff-{}-{program}-{case}", std::process::id());
     let mut config = oci_config(&id, spec, data);
     if case == OPTIONS_CASE {
         add_oci_options(&mut config);
     }
-    let config = serde_json::to_vec(&config).unwrap();
-    std::fs::write(bundle.join("config.json"), config).unwrap();
-    // crun 1.8 does not support cgroup version 2 next to version 1, so version 2 is unmounted.
+    std::fs::write(bundle.join("config.json"), config.to_string()).unwrap();
+    // crun 1.8 rejects cgroup version 2 next to version 1, so a private mount namespace hides it.
     let script = "mount --make-rprivate / && { umount /sys/fs/cgroup/unified 2>/dev/null || true; } \
                   && exec \"$@\"";
     let output = Command::new("unshare")
-        .args(["-m", "sh", "-c", script, "sh", runtime, "run", "--bundle"])
+        .args(["-m", "sh", "-c", script, "sh", program, "run", "--bundle"])
         .arg(&bundle)
         .arg(&id)
         .stdin(std::process::Stdio::null())
         .output()
         .unwrap();
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     // The exit status is ignored, because `run` has usually deleted the container already.
-    Command::new(runtime).args(["delete", "--force", &id]).output().unwrap();
-    assert!(output.status.success(), "{runtime}: {}", text(&output.stderr));
-    Some(text(&output.stdout))
+    Command::new(program).args(["delete", "--force", &id]).output().unwrap();
+    assert!(output.status.success(), "{program}: {}", String::from_utf8_lossy(&output.stderr));
+    Some(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// The `config.json` that corresponds to `spec`, with Docker's default capabilities and mounts.
 fn oci_config(id: &str, spec: &RuntimeSpec, data: &Path) -> Value {
-    let caps: Vec<String> = [
-        "CHOWN",
-        "DAC_OVERRIDE",
-        "FSETID",
-        "FOWNER",
-        "MKNOD",
-        "NET_RAW",
-        "SETGID",
-        "SETUID",
-        "SETFCAP",
-        "SETPCAP",
-        "NET_BIND_SERVICE",
-        "SYS_CHROOT",
-        "KILL",
-        "AUDIT_WRITE",
-    ]
-    .iter()
-    .map(|name| format!("CAP_{name}"))
-    .collect();
-    let is_root = spec.user.starts_with("0:");
-    let (uid, gid) = if is_root { (0, 0) } else { (1000, 1001) };
-    let effective = if is_root { json!(caps) } else { json!([]) };
-    let mount = |destination: &str, kind: &str, options: &[&str]| json!({ "destination": destination, "type": kind, "source": kind, "options": options });
+    let capabilities: Vec<String> =
+        DEFAULT_CAPABILITIES.split(' ').map(|name| format!("CAP_{name}")).collect();
+    let ids: Vec<u32> = spec.user.split(':').map(|number| number.parse().unwrap()).collect();
+    let [uid, gid] = ids[..] else { panic!("the user must be UID:GID") };
+    let effective = if uid == 0 { json!(capabilities) } else { json!([]) };
+    let mount = |path: &str, kind: &str, options: &[&str]| {
+        json!({
+            "destination": path, "type": kind, "source": kind, "options": options,
+        })
+    };
     let namespaces =
         ["pid", "network", "ipc", "uts", "mount", "cgroup"].map(|kind| json!({ "type": kind }));
     json!({
@@ -248,7 +232,9 @@ fn oci_config(id: &str, spec: &RuntimeSpec, data: &Path) -> Value {
             "args": spec.args,
             "env": spec.env,
             "cwd": spec.cwd,
-            "capabilities": { "bounding": caps, "effective": effective, "permitted": effective },
+            "capabilities": {
+                "bounding": capabilities, "effective": effective, "permitted": effective,
+            },
             "rlimits": [{ "type": "RLIMIT_NOFILE", "soft": 512, "hard": 1024 }],
             "noNewPrivileges": spec.no_new_privileges,
             "oomScoreAdj": spec.oom_score_adj,
@@ -270,6 +256,7 @@ fn oci_config(id: &str, spec: &RuntimeSpec, data: &Path) -> Value {
             "cgroupsPath": format!("/{id}"),
             "resources": {
                 "devices": [{ "allow": false, "access": "rwm" }],
+                // Without a limit for swap, this runtime permits twice the memory in total.
                 "memory": { "limit": 64 << 20, "swap": 128 << 20 },
                 "cpu": { "shares": 512, "quota": 50_000, "period": 100_000 },
                 "pids": { "limit": 64 },
@@ -281,15 +268,8 @@ fn oci_config(id: &str, spec: &RuntimeSpec, data: &Path) -> Value {
     })
 }
 
-/// Sections of the script's output by name.
-fn sections(output: &str) -> Vec<(String, Vec<String>)> {
-    let mut sections: Vec<(String, Vec<String>)> = Vec::new();
-    for line in output.lines() {
-        match (line.strip_prefix("== "), sections.last_mut()) {
-            (Some(name), _) => sections.push((name.to_owned(), Vec::new())),
-            (None, Some((_, lines))) => lines.push(line.to_owned()),
-            (None, None) => panic!("output before the first section: {line}"),
-        }
-    }
-    sections
+/// The lines of each section of the script's output. The first line is the name of the section.
+fn sections(output: &str) -> Vec<Vec<&str>> {
+    assert!(output.starts_with("== "), "output before the first section: {output}");
+    output.split("\n== ").map(|section| section.split('\n').collect()).collect()
 }

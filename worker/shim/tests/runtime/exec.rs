@@ -1,26 +1,30 @@
 //! Additional processes in a running container. They end with the container.
 //! `Container::exec` waits for a program and collects its output; `spawn` streams the output.
-//! Exit codes: 125 setup failed, 126 not executable, 127 not found, 137 SIGKILL, 143 SIGTERM.
 
 use std::time::Duration;
 
-use runtime::spec::{ExecSpec, MountSource, Resources, RuntimeMount, RuntimeSpec, TerminalSize};
-use runtime::{Container, Error, ExecEvent, ExecProcess, ExecResult, Step};
+use runtime::control::{EXEC_OUTPUT_BYTES_MAX, EXECS_MAX};
+use runtime::log::Stream;
+use runtime::spec::{ExecSpec, Resources, RuntimeSpec, TerminalSize};
+use runtime::{Error, ExecEvent, ExecProcess, Step};
 use test_machine::{TIMEOUT, until, with_timeout};
 
-use crate::harness::Host;
+use crate::harness::{Host, exec_script, read_log, tmpfs_mount};
 
-async fn exec(container: &Container, script: &str) -> ExecResult {
-    let args = ["sh", "-c", script].map(String::from);
-    with_timeout(container.exec(&args, TIMEOUT)).await.unwrap()
-}
+// Exit codes of a program that did not run or did not end by itself.
+pub(crate) const SETUP_FAILED: i32 = 125;
+pub(crate) const NOT_EXECUTABLE: i32 = 126;
+pub(crate) const NOT_FOUND: i32 = 127;
+const KILLED: i32 = 128 + libc::SIGKILL;
 
 #[tokio::test]
 async fn exec_has_the_containers_restrictions() {
     let Some(host) = Host::new() else { return };
+    // Prints the namespaces, privileges, cgroups, variables, directory and name of a process.
     let script = "for n in mnt pid net ipc uts cgroup; do readlink /proc/self/ns/$n; done; \
-        sed -n '/^Cap/p; /^Seccomp:/p; /^NoNewPrivs/p; /^Uid/p; /^Gid/p; /^Groups/p; /^Sig/p' /proc/self/status; \
-        sed 's/^[0-9]*://' /proc/self/cgroup | sort; env | sort | grep -v '^_='; pwd; hostname; ls -l /proc/self/fd 2>/dev/null | grep -c socket || true";
+        grep -E '^(Cap|Seccomp:|NoNewPrivs|Uid|Gid|Groups|Sig)' /proc/self/status; \
+        sed 's/^[0-9]*://' /proc/self/cgroup | sort; env | sort | grep -v '^_='; pwd; hostname; \
+        ls -l /proc/self/fd 2>/dev/null | grep -c socket || true";
     let spec = RuntimeSpec {
         user: "1000:1000".into(),
         cwd: "/tmp/here".into(),
@@ -30,42 +34,28 @@ async fn exec_has_the_containers_restrictions() {
     };
     let container = host.start("confined", &spec).await;
     // The script ends with the number of its inherited sockets, which must be 0.
-    let main_output = until_logged(&container, "\n0\n").await;
-    let executed = exec(&container, script).await;
+    let main_output = || read_log(&container.log_dir(), Stream::Stdout);
+    until("the end of the script", async || main_output().ends_with("\n0\n")).await;
+    let executed = exec_script(&container, script).await;
     assert_eq!(executed.code, 0, "{}", executed.output);
-    let lines = |text: &str| text.lines().map(str::to_owned).collect::<Vec<_>>();
-    assert_eq!(lines(&main_output), lines(&executed.output));
+    assert_eq!(main_output(), executed.output);
     assert!(executed.output.contains("COLOUR=green"), "{}", executed.output);
     assert!(executed.output.contains("/tmp/here\ninside\n"), "{}", executed.output);
     with_timeout(container.remove()).await.unwrap();
-}
-
-/// Waits until the container's logged output ends with `end`, and returns it.
-async fn until_logged(container: &Container, end: &str) -> String {
-    let reading = async {
-        loop {
-            let text = crate::harness::read_log(&container.log_dir(), runtime::log::Stream::Stdout);
-            if text.ends_with(end) {
-                return text;
-            }
-            tokio::task::yield_now().await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, reading).await.expect("the container logs the text")
 }
 
 #[tokio::test]
 async fn exec_reports_exit_code_and_output() {
     let Some(host) = Host::new() else { return };
     let container = host.start("ends", &host.command(&["sleep", "1000"])).await;
-    assert_eq!(exec(&container, "echo out; echo err >&2; exit 7").await.code, 7);
-    assert_eq!(exec(&container, "kill -9 $$").await.code, 137);
-    let output = exec(&container, "echo out; echo err >&2").await.output;
+    assert_eq!(exec_script(&container, "echo out; echo err >&2; exit 7").await.code, 7);
+    assert_eq!(exec_script(&container, "kill -9 $$").await.code, KILLED);
+    let output = exec_script(&container, "echo out; echo err >&2").await.output;
     assert_eq!(output, "out\nerr\n");
-    let long = exec(&container, "seq 1 100000").await;
-    assert_eq!((long.code, long.output.len()), (0, 4096), "the remaining output is discarded");
+    let long = exec_script(&container, "seq 1 100000").await;
+    assert_eq!((long.code, long.output.len()), (0, EXEC_OUTPUT_BYTES_MAX), "the rest is dropped");
     let missing = with_timeout(container.exec(&["/no/such".into()], TIMEOUT)).await.unwrap();
-    assert_eq!(missing.code, 127);
+    assert_eq!(missing.code, NOT_FOUND);
     assert!(missing.output.contains("/no/such"), "{}", missing.output);
     with_timeout(container.remove()).await.unwrap();
 }
@@ -77,11 +67,11 @@ async fn exec_is_killed_after_timeout() {
     let args = ["sh", "-c", "sleep 999 & sleep 998"].map(String::from);
     let ended = with_timeout(container.exec(&args, Duration::from_millis(200))).await.unwrap();
     assert!(ended.timed_out);
-    assert_eq!(ended.code, 137);
-    let remaining = exec(&container, "ps | grep -c 'sleep 99[89]$'").await;
+    assert_eq!(ended.code, KILLED);
+    let remaining = exec_script(&container, "ps | grep -c 'sleep 99[89]$'").await;
     assert_eq!(remaining.output.trim(), "0", "its children were killed, too");
     // The container keeps running, and the next process has the full timeout.
-    assert!(!exec(&container, "true").await.timed_out);
+    assert!(!exec_script(&container, "true").await.timed_out);
     with_timeout(container.remove()).await.unwrap();
 }
 
@@ -91,13 +81,14 @@ async fn exec_ends_with_its_container() {
     let container = host.start("together", &host.command(&["sleep", "1000"])).await;
     let args = ["sleep", "999"].map(String::from);
     let (result, ()) = tokio::join!(container.exec(&args, TIMEOUT), async {
-        // Waits until the program runs.
-        while exec(&container, "ps | grep -c 'sleep 999$'").await.output.trim() == "0" {}
+        let count_programs =
+            async || exec_script(&container, "ps | grep -c 'sleep 999$'").await.output;
+        until("the program to run", async || count_programs().await.trim() != "0").await;
         container.kill().await.unwrap();
     });
     // Either the process is killed first, or the end of the container is reported first.
     match result {
-        Ok(ended) => assert_eq!(ended.code, 137),
+        Ok(ended) => assert_eq!(ended.code, KILLED),
         Err(error) => assert!(matches!(error, Error::Ended(_)), "{error:?}"),
     }
     with_timeout(container.wait()).await.unwrap();
@@ -114,7 +105,8 @@ async fn exec_counts_toward_container_limits() {
         ..host.command(&["sleep", "1000"])
     };
     let container = host.start("limits", &spec).await;
-    let many = exec(&container, "for n in 1 2 3 4; do sleep 5 & done; echo all").await;
+    // The shell exits when it cannot fork, and so never prints `all`.
+    let many = exec_script(&container, "for n in 1 2 3 4; do sleep 5 & done; echo all").await;
     assert!(!many.output.contains("all"), "{}", many.output);
     with_timeout(container.remove()).await.unwrap();
 }
@@ -124,21 +116,29 @@ async fn concurrent_execs_are_limited() {
     let Some(host) = Host::new() else { return };
     let container = host.start("many", &host.command(&["sleep", "1000"])).await;
     let args = ["sleep", "2"].map(String::from);
-    let all = futures::future::join_all((0..12).map(|_| container.exec(&args, TIMEOUT)));
-    let all = with_timeout(all).await;
-    let accepted = all.iter().filter(|ended| ended.is_ok()).count();
-    // The shim runs at most 8 at a time (`EXECS_MAX`), and refuses the others.
-    assert!((8..12).contains(&accepted), "{accepted}");
-    assert!(all.iter().flatten().all(|ended| ended.code == 0));
+    let requested = EXECS_MAX + 4;
+    let running = (0..requested).map(|_| container.exec(&args, TIMEOUT));
+    let results = with_timeout(futures::future::join_all(running)).await;
+    let accepted = results.iter().flatten().count();
+    // The shim refuses those beyond its limit, unless an earlier one has ended meanwhile.
+    assert!((EXECS_MAX..requested).contains(&accepted), "{accepted}");
+    assert!(results.iter().flatten().all(|ended| ended.code == 0));
     with_timeout(container.remove()).await.unwrap();
 }
 
-fn sh(script: &str) -> ExecSpec {
+fn script_spec(script: &str) -> ExecSpec {
     ExecSpec { args: ["sh", "-c", script].map(String::from).to_vec(), ..ExecSpec::default() }
 }
 
-/// Waits for the end of a program. Returns its stdout, stderr and exit code.
-pub(crate) async fn finish(mut process: ExecProcess) -> (String, String, i32) {
+/// The remaining output and the exit code of a program.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Finished {
+    pub(crate) stdout: String,
+    pub(crate) stderr: String,
+    pub(crate) code: i32,
+}
+
+pub(crate) async fn finish(mut process: ExecProcess) -> Finished {
     let mut output = Vec::new();
     let mut errors = Vec::new();
     loop {
@@ -149,7 +149,7 @@ pub(crate) async fn finish(mut process: ExecProcess) -> (String, String, i32) {
             ExecEvent::Disconnected => panic!("disconnected"),
             ExecEvent::Exited(code) => {
                 let text = |bytes| String::from_utf8(bytes).unwrap();
-                return (text(output), text(errors), code);
+                return Finished { stdout: text(output), stderr: text(errors), code };
             }
         }
     }
@@ -169,30 +169,29 @@ pub(crate) async fn until_output(process: &mut ExecProcess, end: &str) -> String
 }
 
 #[tokio::test]
-async fn spawned_program_has_its_own_streams() {
+async fn streams_of_a_spawned_program_block_neither_its_end_nor_signals() {
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
-    let with_input = ExecSpec { has_input: true, ..sh("cat; echo end >&2; exit 7") };
+    let with_input = ExecSpec { has_input: true, ..script_spec("cat; echo end >&2; exit 7") };
     let mut process = container.spawn(&with_input).await.unwrap();
     // 3 MiB are more than all buffers between the client and the program can hold.
     let text = "x".repeat(3 << 20);
     process.write(text.as_bytes());
     process.close_input();
     assert_eq!(process.pending_input(), text.len());
-    let (output, errors, code) = finish(process).await;
-    assert!(output == text, "{} bytes", output.len());
-    assert_eq!((errors.as_str(), code), ("end\n", 7));
+    let Finished { stdout, stderr, code } = finish(process).await;
+    assert!(stdout == text, "{} bytes", stdout.len());
+    assert_eq!((stderr.as_str(), code), ("end\n", 7));
     // Background processes keep the output open, and do not delay the end.
-    let without_input = container.spawn(&sh("cat; echo last; sleep 999 &")).await;
-    let expected = ("last\n".to_owned(), String::new(), 0);
-    assert_eq!(finish(without_input.unwrap()).await, expected);
+    let without_input = container.spawn(&script_spec("cat; echo last; sleep 999 &")).await.unwrap();
+    let expected = Finished { stdout: "last\n".to_owned(), stderr: String::new(), code: 0 };
+    assert_eq!(finish(without_input).await, expected);
     // Unread input does not block a signal.
-    let idle = ExecSpec { has_input: true, ..sh("exec sleep 998") };
+    let idle = ExecSpec { has_input: true, ..script_spec("exec sleep 998") };
     let mut process = container.spawn(&idle).await.unwrap();
     process.write(text.as_bytes());
     process.signal(libc::SIGTERM).await.unwrap();
-    let (_, _, code) = finish(process).await;
-    assert_eq!(code, 143);
+    assert_eq!(finish(process).await.code, 128 + libc::SIGTERM);
 }
 
 #[tokio::test]
@@ -207,63 +206,58 @@ async fn spawned_program_can_differ_from_its_container() {
     let container = host.start("c", &spec).await;
     let script = "id -u; pwd; echo $COLOUR $MORE $HOME; echo $(ls /proc/self/fd); \
         sed -n 's/^CapEff:.//p' /proc/self/status";
-    let (same, _, _) = finish(container.spawn(&sh(script)).await.unwrap()).await;
-    // Descriptor 3 is the directory that `ls` reads. The last line has the effective capabilities.
+    let same = finish(container.spawn(&script_spec(script)).await.unwrap()).await.stdout;
+    // User 1000 has the home `/srv`, `ls` opens descriptor 3, and the last line has capabilities.
     assert_eq!(same, "1000\n/tmp/here\ngreen /srv\n0 1 2 3\n0000000000000000\n");
     let as_root = ExecSpec {
         user: "root".into(),
         cwd: "/etc".into(),
         env: vec!["COLOUR=blue".into(), "MORE=1".into()],
-        ..sh(script)
+        ..script_spec(script)
     };
-    let (output, _, _) = finish(container.spawn(&as_root).await.unwrap()).await;
+    let output = finish(container.spawn(&as_root).await.unwrap()).await.stdout;
     // Root has Docker's default capabilities.
     assert_eq!(output, "0\n/etc\nblue 1 /root\n0 1 2 3\n00000000a80425fb\n");
     let privileged = ExecSpec { privileged: true, ..as_root };
-    let (output, _, _) = finish(container.spawn(&privileged).await.unwrap()).await;
+    let output = finish(container.spawn(&privileged).await.unwrap()).await.stdout;
     let capabilities = u64::from_str_radix(output.lines().last().unwrap(), 16).unwrap();
-    assert_ne!(capabilities & (1 << 21), 0, "CAP_SYS_ADMIN: {output}");
+    let sys_admin = rustix::thread::CapabilitySet::SYS_ADMIN.bits();
+    assert_ne!(capabilities & sys_admin, 0, "{output}");
 }
 
 #[tokio::test]
-async fn spawned_program_has_a_terminal() {
+async fn spawned_program_has_a_terminal_from_the_devpts_of_its_container() {
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
     let size = |rows, columns| TerminalSize { rows, columns };
     let program = ExecSpec {
         terminal: Some(size(10, 20)),
         user: "web".into(),
-        ..sh("readlink /proc/self/fd/0; (: < /dev/tty) && echo controlled; echo $TERM; \
+        ..script_spec(
+            "readlink /proc/self/fd/0; (: < /dev/tty) && echo controlled; echo $TERM; \
               trap 'echo interrupted; exit 9' INT; busybox stty size; read line; busybox stty size; \
-              echo errors >&2; sleep 1000 & wait")
+              echo errors >&2; sleep 1000 & wait",
+        )
     };
     let mut process = container.spawn(&program).await.unwrap();
     let output = until_output(&mut process, "10 20\r\n").await;
     assert_eq!(output, "/dev/pts/0\r\ncontrolled\r\nxterm\r\n10 20\r\n");
     process.resize(size(30, 40)).unwrap();
     process.write(b"line\n");
-    let output = until_output(&mut process, "errors\r\n").await;
-    assert_eq!(output, "line\r\n30 40\r\nerrors\r\n");
-    let ctrl_c = 3;
+    assert_eq!(until_output(&mut process, "errors\r\n").await, "line\r\n30 40\r\nerrors\r\n");
+    let ctrl_c = b'\x03';
     process.write(&[ctrl_c]);
-    let (output, _, code) = finish(process).await;
+    let Finished { stdout, code, .. } = finish(process).await;
     // The kernel sends the signal before it echoes the key, so the program can be faster.
-    assert_eq!(output.matches("^C").count(), 1, "{output:?}");
-    assert_eq!((&*output.replace("^C", ""), code), ("interrupted\r\n", 9));
+    assert_eq!(stdout.matches("^C").count(), 1, "{stdout:?}");
+    assert_eq!((&*stdout.replace("^C", ""), code), ("interrupted\r\n", 9));
 
     // CVE-2025-52565: a terminal is never opened through a file of a volume or an image.
-    let spec = RuntimeSpec {
-        mounts: vec![RuntimeMount {
-            target: "/dev/pts".into(),
-            source: MountSource::Tmpfs { size_bytes: None, mode: None },
-            readonly: false,
-        }],
-        ..host.command(&["sleep", "1000"])
-    };
+    let mounts = vec![tmpfs_mount("/dev/pts")];
+    let spec = RuntimeSpec { mounts, ..host.command(&["sleep", "1000"]) };
     let without_devpts = host.start("without", &spec).await;
     let error = without_devpts.spawn(&program).await.unwrap_err();
-    let fault = error.fault().expect("a fault");
-    assert_eq!(fault.step, Step::Stdio, "{error}");
+    assert_eq!(error.fault().expect("the shim reports the step").step, Step::Stdio, "{error}");
 }
 
 #[tokio::test]
@@ -271,19 +265,17 @@ async fn reason_is_reported_if_a_program_cannot_be_spawned() {
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
     let command = |name: &str| ExecSpec { args: vec![name.to_owned()], ..ExecSpec::default() };
-    let cwd = "/no/such".to_owned();
-    let user = "nobody".to_owned();
     for (program, step, code) in [
-        (command("missing"), Step::Exec, 127),
-        (command("/etc/passwd"), Step::Exec, 126),
-        (command(""), Step::Exec, 126),
-        (ExecSpec { cwd, ..sh("true") }, Step::Cwd, 125),
-        (ExecSpec { user, ..sh("true") }, Step::User, 125),
+        (command("missing"), Step::Exec, NOT_FOUND),
+        (command("/etc/passwd"), Step::Exec, NOT_EXECUTABLE),
+        (command(""), Step::Exec, NOT_EXECUTABLE),
+        (ExecSpec { cwd: "/missing".into(), ..script_spec("true") }, Step::Cwd, SETUP_FAILED),
+        (ExecSpec { user: "unknown".into(), ..script_spec("true") }, Step::User, SETUP_FAILED),
     ] {
         for terminal in [None, Some(TerminalSize::default())] {
             let program = ExecSpec { terminal, ..program.clone() };
             let error = container.spawn(&program).await.unwrap_err();
-            let fault = error.fault().expect("a fault");
+            let fault = error.fault().expect("the shim reports the step");
             assert_eq!((fault.step, fault.exit_code()), (step, code), "{error}");
             assert!(container.spawn_detached(&program).await.is_err());
         }
@@ -295,21 +287,21 @@ async fn spawned_program_ends_with_its_connection_unless_it_is_detached() {
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
     let with_terminal =
-        |script: &str| ExecSpec { terminal: Some(TerminalSize::default()), ..sh(script) };
-    // A detached program only reaches its `sleep` if its output is drained. With the last `;`, the
+        |script: &str| ExecSpec { terminal: Some(TerminalSize::default()), ..script_spec(script) };
+    // In `ps`, the two detached programs sleep 992 seconds, and the three connected ones 991. A
+    // detached one only reaches its `sleep` if its output is drained. With the last `;`, the
     // command line of the shell does not end with ` sleep 992`, so `count` ignores it.
     let busy = "seq 1 100000; exec sleep 992;";
-    container.spawn_detached(&sh(busy)).await.unwrap();
-    let detached = container.spawn_detached(&with_terminal(busy)).await;
-    detached.unwrap();
+    container.spawn_detached(&script_spec(busy)).await.unwrap();
+    container.spawn_detached(&with_terminal(busy)).await.unwrap();
     let connected = [
-        container.spawn(&sh("exec sleep 991")).await.unwrap(),
-        container.spawn(&sh("sleep 991; true")).await.unwrap(),
+        container.spawn(&script_spec("exec sleep 991")).await.unwrap(),
+        container.spawn(&script_spec("sleep 991; true")).await.unwrap(),
         container.spawn(&with_terminal("sleep 991")).await.unwrap(),
     ];
-    let count = async |name: &str| {
-        let listed = exec(&container, "ps").await.output;
-        listed.lines().filter(|line| line.ends_with(name)).count()
+    let count = async |suffix: &str| {
+        let listed = exec_script(&container, "ps").await.output;
+        listed.lines().filter(|line| line.ends_with(suffix)).count()
     };
     until("all programs", async || {
         (count(" sleep 991").await, count(" sleep 992").await) == (3, 2)
@@ -327,29 +319,28 @@ async fn many_spawned_programs_delay_no_request_and_leave_nothing() {
     let shim = host.shim_pid("c");
     let descriptors = || std::fs::read_dir(format!("/proc/{shim}/fd")).unwrap().count();
     let before = descriptors();
-    let program = ExecSpec { has_input: true, ..sh("cat") };
+    let program = ExecSpec { has_input: true, ..script_spec("cat") };
     // The shim accepts 64 connections for requests. Spawned programs must not count toward them.
-    let spawned = futures::future::join_all((0..100).map(|_| container.spawn(&program)));
-    let mut spawned = with_timeout(spawned).await;
-    assert_eq!(exec(&container, "echo here").await.output, "here\n");
+    let spawning = futures::future::join_all((0..100).map(|_| container.spawn(&program)));
+    let mut spawned = with_timeout(spawning).await;
+    assert_eq!(exec_script(&container, "echo here").await.output, "here\n");
+    // Half of the programs end with their input, and the other half with their connection.
     for process in spawned.drain(..50) {
         let mut process = process.unwrap();
         process.close_input();
-        let (_, _, code) = finish(process).await;
-        assert_eq!(code, 0);
+        assert_eq!(finish(process).await.code, 0);
     }
     drop(spawned);
     // `<=`, because `before` can still include the connection that started the container.
     until("the shim to release everything", async || descriptors() <= before).await;
     until("the end of all programs", async || {
-        exec(&container, "ps | grep -c ' cat$'").await.output == "0\n"
+        exec_script(&container, "ps | grep -c ' cat$'").await.output == "0\n"
     })
     .await;
 
     let process = container.spawn(&program).await.unwrap();
     container.kill().await.unwrap();
-    let (_, _, code) = finish(process).await;
-    assert_eq!(code, 137);
+    assert_eq!(finish(process).await.code, KILLED);
     let after_exit = container.spawn(&program).await;
     assert!(matches!(after_exit, Err(Error::Ended(_))), "{after_exit:?}");
 }

@@ -1,4 +1,5 @@
-//! Copies of files from and to containers, which can change every path meanwhile.
+//! Copies of files from and to containers, whose programs can change every path meanwhile, and the
+//! changes, layers and exports of containers.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
@@ -7,11 +8,12 @@ use std::os::unix::fs::symlink;
 use runtime::files::{FileError, FileRequest};
 use runtime::volume::{VolumeData, VolumeMount};
 use runtime::{Container, Error, RuntimeSpec};
-use test_machine::{TIMEOUT, until, with_timeout};
+use test_machine::{until, with_timeout};
 
-use crate::harness::Host;
-use crate::volumes::{Racer, directory, is_empty, volume};
+use crate::harness::{Host, exec_script};
+use crate::volumes::{Racer, is_empty, volume};
 
+/// A request for a file under its own name.
 fn read_from(path: &str) -> FileRequest {
     FileRequest::Read { path: path.to_owned(), follow_link: false, name: String::new() }
 }
@@ -23,6 +25,7 @@ enum Owners {
     Root,
 }
 
+/// A request that selects no other owner, and never replaces a directory by a file or the reverse.
 fn write_to(path: &str, owners: Owners) -> FileRequest {
     FileRequest::Write {
         path: path.to_owned(),
@@ -33,25 +36,23 @@ fn write_to(path: &str, owners: Owners) -> FileRequest {
 }
 
 /// Sends a request, and returns the response: for most requests, a tar archive.
-async fn output(container: &Container, request: &FileRequest) -> Result<Vec<u8>, Error> {
+async fn receive(container: &Container, request: &FileRequest) -> Result<Vec<u8>, Error> {
     let mut transfer = container.transfer_files(request)?;
-    let mut output = Vec::new();
+    let mut response = Vec::new();
     while let Some(data) = with_timeout(transfer.next()).await? {
-        output.extend(data);
+        response.extend(data);
     }
-    Ok(output)
+    Ok(response)
 }
 
 /// Returns the user ID and the content of each entry of an archive, by path.
-fn entries(archive: &[u8]) -> BTreeMap<String, (u64, String)> {
-    let mut archive = tar::Archive::new(archive);
-    let entries = archive.entries().unwrap().map(|entry| {
-        let mut entry = entry.unwrap();
+fn entries(bytes: &[u8]) -> BTreeMap<String, (u64, String)> {
+    let mut archive = tar::Archive::new(bytes);
+    let entries = archive.entries().unwrap().map(Result::unwrap).map(|mut entry| {
         let mut content = Vec::new();
         entry.read_to_end(&mut content).unwrap();
-        let content = String::from_utf8_lossy(&content).into_owned();
         let path = entry.path().unwrap().display().to_string();
-        (path, (entry.header().uid().unwrap(), content))
+        (path, (entry.header().uid().unwrap(), String::from_utf8_lossy(&content).into_owned()))
     });
     entries.collect()
 }
@@ -80,11 +81,7 @@ async fn send(container: &Container, request: &FileRequest, archive: &[u8]) -> R
     with_timeout(transfer.finish()).await
 }
 
-async fn sh(container: &Container, script: &str) -> String {
-    let args = ["sh", "-c", script].map(String::from);
-    with_timeout(container.exec(&args, TIMEOUT)).await.unwrap().output
-}
-
+/// The reason for which a request was refused.
 fn refusal(result: Result<(), Error>) -> String {
     match result.unwrap_err() {
         Error::Files { source, .. } => source.to_string(),
@@ -93,10 +90,10 @@ fn refusal(result: Result<(), Error>) -> String {
 }
 
 #[tokio::test]
-async fn files_are_those_that_the_container_sees() {
+async fn copies_see_the_files_and_limits_of_the_container() {
     let Some(host) = Host::new() else { return };
-    let data = directory(&host, "data");
-    let read_only = directory(&host, "fixed");
+    let data = host.create_dir("data");
+    let read_only = host.create_dir("read-only");
     let spec = RuntimeSpec {
         hostname: "inside".into(),
         volumes: vec![
@@ -106,14 +103,12 @@ async fn files_are_those_that_the_container_sees() {
         ..host.command(&["sleep", "1000"])
     };
     let container = host.start("c", &spec).await;
-    sh(
-        &container,
-        "echo text > /data/file; chown 7 /data/file; ln -s /data/file /link; ln -s data /dir",
-    )
-    .await;
-    let found = entries(&output(&container, &read_from("/data")).await.unwrap());
+    let setup =
+        "echo text > /data/file; chown 7 /data/file; ln -s /data/file /link; ln -s data /dir";
+    exec_script(&container, setup).await;
+    let found = entries(&receive(&container, &read_from("/data")).await.unwrap());
     assert_eq!(found["data/file"], (7, "text\n".to_owned()));
-    let hostname = entries(&output(&container, &read_from("etc/hostname")).await.unwrap());
+    let hostname = entries(&receive(&container, &read_from("etc/hostname")).await.unwrap());
     assert_eq!(hostname["hostname"], (0, "inside\n".to_owned()));
     let link = with_timeout(container.describe_file("link".into())).await.unwrap();
     assert_eq!((&*link.name, &*link.link_target), ("link", "/data/file"));
@@ -127,11 +122,11 @@ async fn files_are_those_that_the_container_sees() {
     send(&container, &write_to("/etc", Owners::Root), &archive_with("hostname", "changed"))
         .await
         .unwrap();
-    // The last `0` shows that no temporary file of the copy is left in `/etc`.
-    let script =
-        "stat -c '%u %a %n' /data/sub/new /data/kept; cat /etc/hostname; ls -A /etc | grep -c copy";
-    let expected = "0 755 /data/sub/new\n1000 4755 /data/kept\nchanged0\n";
-    assert_eq!(sh(&container, script).await, expected);
+    let printed = async |script: &str| exec_script(&container, script).await.output;
+    // A file that becomes root's loses its setuid bit.
+    assert_eq!(printed("stat -c '%u %a' /data/sub/new /data/kept").await, "0 755\n1000 4755\n");
+    assert_eq!(printed("cat /etc/hostname").await, "changed");
+    assert_eq!(printed("ls -A /etc | grep -c copy").await, "0\n", "no temporary file is left");
 
     for (path, archive, expected) in [
         ("/none", &new_file, "no such file or directory"),
@@ -139,6 +134,7 @@ async fn files_are_those_that_the_container_sees() {
         ("/data/file/", &new_file, "not a directory"),
         ("/proc/1/root", &new_file, "magic link"),
         ("/fixed", &new_file, "mounted volume is marked read-only"),
+        // The header has 512 bytes, so the archive ends in the block with the content.
         ("/data", &new_file[..600].to_vec(), "truncated"),
         ("/data", &archive_with("sub", ""), "cannot overwrite a directory"),
         ("/data", &archive_with("../x", ""), "leads out of the archive"),
@@ -153,12 +149,12 @@ async fn files_are_those_that_the_container_sees() {
 #[tokio::test]
 async fn copies_stay_in_a_container_that_changes_paths() {
     let Some(host) = Host::new() else { return };
-    let shared = directory(&host, "shared");
-    let outside = directory(&host, "outside");
+    let shared = host.create_dir("shared");
+    let outside = host.create_dir("outside");
     std::fs::write(outside.join("secret"), "secret").unwrap();
-    std::fs::create_dir(shared.join("a")).unwrap();
-    std::fs::write(shared.join("a/secret"), "own").unwrap();
-    symlink(&outside, shared.join("b")).unwrap();
+    std::fs::create_dir(shared.join("dir")).unwrap();
+    std::fs::write(shared.join("dir/secret"), "own").unwrap();
+    symlink(&outside, shared.join("link")).unwrap();
     let spec = RuntimeSpec {
         volumes: vec![volume("/shared", VolumeData::Directory(shared.clone()))],
         ..host.command(&["sleep", "1000"])
@@ -167,13 +163,12 @@ async fn copies_stay_in_a_container_that_changes_paths() {
     let new_file = archive_with("new/file", "");
     {
         // A thread swaps the directory and the link until the end of this block.
-        let _racer = Racer::start(shared.join("a"), shared.join("b"));
+        let _racer = Racer::start(shared.join("dir"), shared.join("link"));
         for _ in 0..50 {
             // A copy may fail because of the race, but must not use files of the host.
-            let _ = send(&container, &write_to("/shared/a", Owners::OfArchive), &new_file).await;
-            let found = output(&container, &read_from("/shared/a/secret")).await;
-            if let Ok(found) = found {
-                let (_, content) = &entries(&found)["secret"];
+            let _ = send(&container, &write_to("/shared/dir", Owners::OfArchive), &new_file).await;
+            if let Ok(archive) = receive(&container, &read_from("/shared/dir/secret")).await {
+                let (_, content) = &entries(&archive)["secret"];
                 assert_eq!(content, "own");
             }
         }
@@ -185,54 +180,42 @@ async fn copies_stay_in_a_container_that_changes_paths() {
 #[tokio::test]
 async fn changed_files_are_listed_as_in_docker() {
     let Some(host) = Host::new() else { return };
-    let base = directory(&host, "base");
+    let base = host.create_dir("base");
     for name in ["dir/kept", "dir/gone", "dir/same", "replaced/old", "quiet/file"] {
         let path = base.join(name);
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, "").unwrap();
     }
-    let script = "cat /dir/same; chmod 600 /dir/kept; rm /dir/gone
+    // Neither reading a file nor creating and removing one counts as a change.
+    let changing_script = "cat /dir/same; chmod 600 /dir/kept; rm /dir/gone
         rm -r /replaced; mkdir -p /replaced/new; touch /x; touch /tmp/y; rm /tmp/y";
     let spec = |script: &str| RuntimeSpec {
         layers: vec![host.image.clone(), base.clone()],
         ..host.sh(script)
     };
     // As in `docker diff`: A is added, C changed, D deleted. In a layer, `.wh.` marks a whiteout.
-    for (id, script, expected) in [
-        ("same", "true", ""),
-        (
-            "changed",
-            script,
-            "C /dir,D /dir/gone,C /dir/kept,C /replaced,A /replaced/new,D /replaced/old,A /x",
-        ),
-    ] {
+    let all_changes =
+        "C /dir,D /dir/gone,C /dir/kept,C /replaced,A /replaced/new,D /replaced/old,A /x";
+    let all_paths = "dir/,dir/.wh.gone,dir/kept,replaced/,replaced/.wh.old,replaced/new/,x";
+    for (id, script, expected_changes, expected_paths) in
+        [("same", "true", "", ""), ("changed", changing_script, all_changes, all_paths)]
+    {
         let container = host.start(id, &spec(script)).await;
         with_timeout(container.wait()).await.unwrap();
-        let changes = output(&container, &FileRequest::Changes).await.unwrap();
-        let changes = String::from_utf8(changes).unwrap();
-        let changes: Vec<String> = changes
+        let response = receive(&container, &FileRequest::Changes).await.unwrap();
+        // Each change is a letter, a path and a NUL byte.
+        let changes: Vec<String> = std::str::from_utf8(&response)
+            .unwrap()
             .split_terminator('\0')
-            .map(|line| format!("{} {}", &line[..1], &line[1..]))
+            .map(|change| format!("{} {}", &change[..1], &change[1..]))
             .collect();
-        assert_eq!(changes.join(","), expected);
-        let layer = output(&container, &FileRequest::Layer).await.unwrap();
-        let second_layer = output(&container, &FileRequest::Layer).await.unwrap();
-        assert!(layer == second_layer, "the archive is reproducible");
-        let layer: Vec<String> = entries(&layer).into_keys().collect();
-        let names = match id {
-            "same" => &[][..],
-            _ => &[
-                "dir/",
-                "dir/.wh.gone",
-                "dir/kept",
-                "replaced/",
-                "replaced/.wh.old",
-                "replaced/new/",
-                "x",
-            ],
-        };
-        assert_eq!(layer, names);
-        let export = entries(&output(&container, &FileRequest::Export).await.unwrap());
+        assert_eq!(changes.join(","), expected_changes);
+        let layer = receive(&container, &FileRequest::Layer).await.unwrap();
+        let second_layer = receive(&container, &FileRequest::Layer).await.unwrap();
+        assert!(layer == second_layer, "the archive, too large to print, is reproducible");
+        let paths: Vec<String> = entries(&layer).into_keys().collect();
+        assert_eq!(paths.join(","), expected_paths);
+        let export = entries(&receive(&container, &FileRequest::Export).await.unwrap());
         assert_eq!(export.contains_key("dir/gone"), id == "same");
         assert!(export.contains_key("quiet/file"));
         with_timeout(container.remove()).await.unwrap();
@@ -242,7 +225,7 @@ async fn changed_files_are_listed_as_in_docker() {
 #[tokio::test]
 async fn files_of_exited_containers_remain_accessible() {
     let Some(host) = Host::new() else { return };
-    let data = directory(&host, "data");
+    let data = host.create_dir("data");
     std::fs::write(data.join("file"), "data").unwrap();
     let spec = RuntimeSpec {
         volumes: vec![volume("/data", VolumeData::Directory(data.clone()))],
@@ -251,14 +234,14 @@ async fn files_of_exited_containers_remain_accessible() {
     };
     let container = host.start("c", &spec).await;
     with_timeout(container.wait()).await.unwrap();
-    let found = entries(&output(&container, &read_from("/file")).await.unwrap());
+    let found = entries(&receive(&container, &read_from("/file")).await.unwrap());
     assert_eq!(found["file"], (0, "text\n".to_owned()));
-    let found = entries(&output(&container, &read_from("/data/.")).await.unwrap());
+    let found = entries(&receive(&container, &read_from("/data/.")).await.unwrap());
     let (_, content) = &found["./file"];
     assert_eq!(content, "data");
     for path in ["/", "/data"] {
         send(&container, &write_to(path, Owners::Root), &archive_with("new", path)).await.unwrap();
-        let found = output(&container, &read_from(&format!("{path}/new"))).await.unwrap();
+        let found = receive(&container, &read_from(&format!("{path}/new"))).await.unwrap();
         assert_eq!(entries(&found)["new"], (0, path.to_owned()));
     }
     assert!(data.join("new").exists());
@@ -271,30 +254,26 @@ async fn files_of_exited_containers_remain_accessible() {
 async fn interrupted_copies_leave_the_previous_file() {
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
-    sh(&container, "mkdir /dir; echo old > /dir/file").await;
+    exec_script(&container, "mkdir /dir; echo old > /dir/file").await;
     let size = 10 << 20;
     let archive = archive_with("file", &"x".repeat(size));
     let mut transfer = container.transfer_files(&write_to("/dir", Owners::Root)).unwrap();
     let mut input = transfer.take_input().unwrap();
     input.write_all(&archive[..size / 2]).unwrap();
     drop((input, transfer));
-    let deadline = std::time::Instant::now() + TIMEOUT;
-    while sh(&container, "ls -A /dir; cat /dir/file").await != "file\nold\n" {
-        assert!(std::time::Instant::now() < deadline, "the incomplete file is removed");
-    }
+    let listing = async || exec_script(&container, "ls -A /dir; cat /dir/file").await.output;
+    until("the incomplete file to be removed", async || listing().await == "file\nold\n").await;
     // Dropping an unfinished read ends the `swarm-shim --files` process that serves it.
-    sh(&container, "dd if=/dev/zero of=/dir/large bs=1M count=10").await;
+    exec_script(&container, "dd if=/dev/zero of=/dir/large bs=1M count=10").await;
     let mut transfer = container.transfer_files(&read_from("/dir/large")).unwrap();
     assert!(with_timeout(transfer.next()).await.unwrap().is_some());
     drop(transfer);
     let arguments = format!("--files\0{}", host.options.state_dir.join("c").display());
-    while is_running(&arguments) {
-        assert!(std::time::Instant::now() < deadline, "the process ends");
-    }
+    until("the process to end", async || !is_running(&arguments)).await;
     with_timeout(container.remove()).await.unwrap();
 }
 
-/// Whether a process has these arguments, which NUL bytes separate.
+/// Whether a process has these arguments, which NUL bytes separate. One that has ended has none.
 fn is_running(arguments: &str) -> bool {
     let processes = std::fs::read_dir("/proc").unwrap();
     processes.flatten().any(|process| {
@@ -304,17 +283,18 @@ fn is_running(arguments: &str) -> bool {
 }
 
 #[tokio::test]
-async fn containers_of_earlier_versions_are_explained() {
+async fn refused_requests_name_their_reason() {
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
     // Older shims did not write this file. Without it, reading works, but listing changes fails.
     std::fs::remove_file(host.options.state_dir.join("c/files.json")).unwrap();
-    let found = output(&container, &read_from("/etc/passwd")).await;
+    let found = receive(&container, &read_from("/etc/passwd")).await;
     assert!(found.is_ok(), "{found:?}");
-    let error = output(&container, &FileRequest::Changes).await.unwrap_err();
+    let error = receive(&container, &FileRequest::Changes).await.unwrap_err();
     assert!(matches!(error, Error::EarlierVersion(_)), "{error}");
-    for (path, expected) in [("/none", "no such file"), ("/proc/version", "kernel")] {
-        let refused = refusal(output(&container, &read_from(path)).await.map(drop));
+    for (path, expected) in [("/none", "no such file"), ("/proc/version", "belongs to the kernel")]
+    {
+        let refused = refusal(receive(&container, &read_from(path)).await.map(drop));
         assert!(refused.contains(expected), "{path}: {refused}");
     }
     let missing = container.describe_file("/none".into()).await.unwrap_err();

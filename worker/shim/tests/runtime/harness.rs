@@ -5,11 +5,15 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use runtime::log::{LineEnd, Reader, Start, Stream};
-use runtime::spec::{MountSource, Propagation, Relabel, RuntimeSpec};
+use runtime::spec::{
+    CapabilityChanges, MountSource, Propagation, Relabel, RuntimeMount, RuntimeSpec,
+};
 use runtime::state::{ContainerProcesses, STATE_FILE};
 use runtime::user_namespace::IdRange;
-use runtime::{Container, Error, ExitStatus, ProgramSource, Runtime, RuntimeOptions};
-use test_machine::{busybox, has_containers, leftovers, skip, with_timeout};
+use runtime::{
+    Container, Error, ExecResult, ExitStatus, ProgramSource, Runtime, RuntimeOptions, Step,
+};
+use test_machine::{TIMEOUT, busybox, has_containers, leftovers, skip, with_timeout};
 
 /// The environment variable that is set while the tests run again with user namespaces.
 pub(crate) const WITH_USER_NAMESPACES: &str = "SWARM_TEST_USER_NAMESPACES";
@@ -29,11 +33,31 @@ pub(crate) fn has_cgroup_v1() -> bool {
     Path::new("/sys/fs/cgroup/memory").exists()
 }
 
-/// A recursive bind mount of a path of the host, through which no later mounts propagate.
-pub(crate) fn private_bind(path: PathBuf) -> MountSource {
-    let propagation = Propagation::Private;
-    let relabel = Relabel::default();
-    MountSource::Bind { path, propagation, recursive: true, writable_below: false, relabel }
+/// A writable, recursive bind mount of a path of the host, through which no later mounts propagate.
+pub(crate) fn bind_mount(source: &Path, target: &str) -> RuntimeMount {
+    let source = MountSource::Bind {
+        path: source.to_owned(),
+        propagation: Propagation::Private,
+        recursive: true,
+        writable_below: false,
+        relabel: Relabel::default(),
+    };
+    RuntimeMount { target: target.into(), source, readonly: false }
+}
+
+pub(crate) fn tmpfs_mount(target: &str) -> RuntimeMount {
+    let source = MountSource::Tmpfs { size_bytes: None, mode: None };
+    RuntimeMount { target: target.into(), source, readonly: false }
+}
+
+pub(crate) fn add_capability(name: &str) -> CapabilityChanges {
+    CapabilityChanges { add: vec![name.into()], drop: vec![] }
+}
+
+/// Runs a shell script in a running container, and waits for its end.
+pub(crate) async fn exec_script(container: &Container, script: &str) -> ExecResult {
+    let args = ["sh", "-c", script].map(String::from);
+    with_timeout(container.exec(&args, TIMEOUT)).await.unwrap()
 }
 
 /// Makes the names of cgroups and containers unique in this process.
@@ -59,32 +83,28 @@ pub(crate) struct Run {
 impl Host {
     /// Returns `None`, and reports the test as skipped, if this machine cannot run containers.
     pub(crate) fn new() -> Option<Self> {
-        Self::in_dir(tempfile::tempdir(), userns_remap_from_env())
+        Self::below(&std::env::temp_dir(), userns_remap_from_env())
     }
 
     /// Like [`Self::new`], with a user namespace for each container.
     pub(crate) fn with_user_namespaces() -> Option<Self> {
-        Self::in_dir(tempfile::tempdir(), Some(IdRange::default()))
+        Self::below(&std::env::temp_dir(), Some(IdRange::default()))
     }
 
     /// Like [`Self::new`] on a tmpfs, for tests that create many files.
     pub(crate) fn in_memory() -> Option<Self> {
-        Self::in_dir(tempfile::tempdir_in("/dev/shm"), userns_remap_from_env())
+        Self::on_file_system_of(Path::new("/dev/shm"))
     }
 
-    /// Like [`Self::new`] on the file system of a directory.
-    pub(crate) fn on(directory: &Path) -> Option<Self> {
-        Self::in_dir(tempfile::tempdir_in(directory), userns_remap_from_env())
+    pub(crate) fn on_file_system_of(directory: &Path) -> Option<Self> {
+        Self::below(directory, userns_remap_from_env())
     }
 
-    fn in_dir(
-        dir: std::io::Result<tempfile::TempDir>,
-        userns_remap: Option<IdRange>,
-    ) -> Option<Self> {
+    fn below(parent: &Path, userns_remap: Option<IdRange>) -> Option<Self> {
         if !has_containers() {
             return None;
         }
-        let dir = dir.expect("a temporary directory");
+        let dir = tempfile::tempdir_in(parent).expect("a temporary directory");
         let image = dir.path().join("image");
         busybox::unpack(&image).expect("an image");
         let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
@@ -97,6 +117,13 @@ impl Host {
         };
         let runtime = Runtime::new(options.clone()).expect("a runtime");
         Some(Self { runtime, options, dir, image })
+    }
+
+    /// Creates a directory for the test, outside the image and the state directory.
+    pub(crate) fn create_dir(&self, name: &str) -> PathBuf {
+        let path = self.dir.path().join(name);
+        std::fs::create_dir(&path).unwrap();
+        path
     }
 
     /// Makes the containers' root the owner of a file. Changes nothing without user namespaces.
@@ -136,6 +163,12 @@ impl Host {
         started.map(|()| run)
     }
 
+    /// The step of the setup at which a container fails.
+    pub(crate) async fn failed_step(&self, spec: &RuntimeSpec) -> Step {
+        let error = self.try_run(spec).await.unwrap_err();
+        error.fault().unwrap_or_else(|| panic!("no step has failed: {error}")).step
+    }
+
     /// Creates and starts a container.
     pub(crate) async fn start(&self, id: &str, spec: &RuntimeSpec) -> Container {
         let container = with_timeout(self.runtime.create(id, spec)).await.expect("it is created");
@@ -169,19 +202,19 @@ impl Drop for Host {
     fn drop(&mut self) {
         let runtime = self.runtime.clone();
         // `block_on` panics on the thread of an async test, so another thread removes containers.
-        let cleared = std::thread::spawn(move || {
-            let executor = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            executor.expect("an executor").block_on(async {
+        let cleanup = std::thread::spawn(move || {
+            let mut builder = tokio::runtime::Builder::new_current_thread();
+            builder.enable_all().build().expect("an async runtime").block_on(async {
                 for id in runtime.list().expect("containers") {
                     let container = runtime.attach(&id).await.expect("attached");
-                    container.expect("it is there").remove().await.expect("removed");
+                    container.expect("it is listed").remove().await.expect("removed");
                 }
             });
             runtime.remove_cgroup_parent()
         })
         .join();
         if !std::thread::panicking() {
-            cleared.expect("cleared").expect("the parent cgroup can be removed");
+            cleanup.expect("the cleanup does not panic").expect("the parent cgroup can be removed");
             assert_eq!(self.parent_cgroups(), Vec::<PathBuf>::new(), "no cgroups are left");
             assert!(!self.has_mounts(), "no mounts are left");
         }
@@ -189,7 +222,9 @@ impl Drop for Host {
 }
 
 /// The environment variable with the test name in the child process of [`rerun_with_mounts`].
-const RERUN_TEST: &str = "SWARM_TEST_INSIDE";
+const RERUN_TEST: &str = "SWARM_TEST_RERUN";
+/// The exit code with which that process reports that its mounts failed, which skips the test.
+const MOUNTS_FAILED: i32 = 77;
 
 /// Runs `test` again in a child process, in a mount namespace that the shell commands `mounts` have
 /// changed, and checks that it passes. Returns `true` only in the child, which runs the test body.
@@ -201,9 +236,9 @@ pub(crate) fn rerun_with_mounts(test: &str, mounts: &str) -> bool {
         return false;
     }
     let executable = std::env::current_exe().expect("this test's program");
-    // Exit code 77 means that the mounts failed, and skips the test.
     let script = format!(
-        "set -e; mount --make-rprivate /; {{ {mounts}; }} || exit 77; exec \"$0\" --exact \"$1\" --nocapture"
+        "set -e; mount --make-rprivate /; {{ {mounts}; }} || exit {MOUNTS_FAILED}
+         exec \"$0\" --exact \"$1\" --nocapture"
     );
     let output = Command::new("unshare")
         .args(["-m", "sh", "-c", &script])
@@ -213,7 +248,7 @@ pub(crate) fn rerun_with_mounts(test: &str, mounts: &str) -> bool {
         .output()
         .expect("unshare runs");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    if output.status.code() == Some(77) {
+    if output.status.code() == Some(MOUNTS_FAILED) {
         skip(&format!("the mounts are not possible here: {}", text(&output.stderr).trim()));
         return false;
     }
@@ -223,8 +258,8 @@ pub(crate) fn rerun_with_mounts(test: &str, mounts: &str) -> bool {
 
 /// Logged lines of a stream, each with a newline.
 pub(crate) fn read_log(dir: &Path, stream: Stream) -> String {
-    let since_ns = 0;
-    let mut reader = Reader::open(dir, Start::Oldest, since_ns).expect("a log");
+    let since_epoch_ns = 0;
+    let mut reader = Reader::open(dir, Start::Oldest, since_epoch_ns).expect("a log");
     let mut text = Vec::new();
     while let Some(record) = reader.next().expect("a readable log") {
         if record.stream == stream {
@@ -240,15 +275,16 @@ pub(crate) fn read_log(dir: &Path, stream: Stream) -> String {
 /// A script that creates a socket with `socketcall`, like old 32-bit programs. Its exit code is the
 /// error number.
 #[cfg(target_arch = "x86_64")]
-pub(crate) fn socketcall(family: libc::c_int) -> String {
-    // An ELF header, a program header, and instructions that use the number of arguments as the
-    // family. That number includes the name of the program.
+pub(crate) fn socketcall_script(family: libc::c_int) -> String {
+    // An ELF header, a program header, and code for `exit(-min(socket(argc, SOCK_STREAM, 0), 0))`.
+    // The number of arguments, which includes the name of the program, thus selects the family.
     const PROGRAM: &str = "\
         7f454c4601010100000000000000000002000300010000005480040834000000000000000000000034002000\
         01000000000000000100000000000000008004080080040871000000710000000500000000100000\
         586a006a015089e16a015b6a6658cd8031dbf7d8780289c331c040cd80";
-    let hex = PROGRAM.as_bytes().chunks(2);
-    let escaped: String = hex.map(|hex| format!("\\x{}", String::from_utf8_lossy(hex))).collect();
-    let arguments = family - 1;
-    format!("printf '{escaped}' > /p; chmod +x /p; /p $(seq {arguments})")
+    let pairs = PROGRAM.as_bytes().chunks(2);
+    let escaped: String =
+        pairs.map(|pair| format!("\\x{}", String::from_utf8_lossy(pair))).collect();
+    let argument_count = family - 1;
+    format!("printf '{escaped}' > /p; chmod +x /p; /p $(seq {argument_count})")
 }

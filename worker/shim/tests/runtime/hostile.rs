@@ -1,15 +1,17 @@
 //! Malicious images and volumes. Each attack has worked against some runtime.
 
-use std::os::unix::fs::symlink;
+use std::fs::Permissions;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use runtime::spec::{CapabilityChanges, MountSource, RuntimeMount};
 use runtime::{RuntimeSpec, Step};
 use test_machine::{until, with_timeout};
 
-use crate::harness::{Host, private_bind};
+use crate::escape::DESCRIPTORS;
+use crate::harness::{Host, add_capability, bind_mount, tmpfs_mount};
+use crate::volumes::{RACE_ATTEMPTS, is_empty, relative_to_any_directory};
 
 /// Returns two layers: a new one with symbolic links (path and target), and below it the image.
 fn layers_with_links(host: &Host, name: &str, links: &[(&str, &str)]) -> Vec<PathBuf> {
@@ -25,35 +27,26 @@ fn layers_with_links(host: &Host, name: &str, links: &[(&str, &str)]) -> Vec<Pat
 #[tokio::test]
 async fn image_with_symlinked_kernel_directories_is_rejected() {
     let Some(host) = Host::new() else { return };
-    let outside = host.dir.path().join("outside");
-    std::fs::create_dir(&outside).unwrap();
-    let relative_outside = format!("../../../../../../..{}", outside.display());
-    for (index, name) in ["proc", "dev", "sys"].into_iter().enumerate() {
-        for (target_index, target) in
-            ["/etc", outside.to_str().unwrap(), relative_outside.as_str(), "/proc/1/root"]
-                .into_iter()
-                .enumerate()
-        {
-            let layers = layers_with_links(
-                &host,
-                &format!("layer-{index}-{target_index}"),
-                &[(name, target)],
-            );
+    let outside = host.create_dir("outside");
+    let relative_outside = relative_to_any_directory(&outside);
+    let targets = ["/etc", outside.to_str().unwrap(), relative_outside.as_str(), "/proc/1/root"];
+    for name in ["proc", "dev", "sys"] {
+        for (index, target) in targets.into_iter().enumerate() {
+            let layers = layers_with_links(&host, &format!("{name}-{index}"), &[(name, target)]);
             let error = host.try_run(&RuntimeSpec { layers, ..host.sh("true") }).await.unwrap_err();
-            let fault = error.fault().expect("a fault");
+            let fault = error.fault().expect("the shim reports the failed step");
             assert_eq!(fault.step, Step::Mount, "{error}");
             assert!(fault.reason.contains("symbolic link"), "{error}");
         }
     }
-    assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0);
+    assert!(is_empty(&outside));
 }
 
 #[tokio::test]
 async fn symlinks_in_the_image_stay_inside() {
     let Some(host) = Host::new() else { return };
-    let outside = host.dir.path().join("outside");
-    std::fs::create_dir(&outside).unwrap();
-    let relative_outside = format!("../../../../../../..{}", outside.display());
+    let outside = host.create_dir("outside");
+    let relative_outside = relative_to_any_directory(&outside);
     let before = std::fs::read_to_string("/etc/hosts").unwrap();
     let layers = layers_with_links(
         &host,
@@ -65,26 +58,27 @@ async fn symlinks_in_the_image_stay_inside() {
             ("etc/resolv.conf", "/run/deep/resolv.conf"),
         ],
     );
-    let source = MountSource::Tmpfs { size_bytes: None, mode: None };
     let spec = RuntimeSpec {
         layers,
         cwd: "/work/made".into(),
-        mounts: vec![RuntimeMount { target: "/data/made".into(), source, readonly: false }],
-        hostname: "caught".into(),
-        ..host.sh("pwd; cat /etc/hosts-elsewhere | grep -c caught; cat /run/deep/resolv.conf >/dev/null && echo read")
+        mounts: vec![tmpfs_mount("/data/made")],
+        hostname: "marker".into(),
+        ..host.sh("pwd; grep -c marker /etc/hosts-elsewhere
+            cat /run/deep/resolv.conf >/dev/null && echo read")
     };
     let run = host.run(&spec).await;
-    // The targets of the links exist inside the container, and contain the generated files.
+    // The targets of the links are inside the container, and contain the generated files: one
+    // line of `hosts` has the hostname, and `resolv.conf` can be read.
     assert!(run.stdout.contains(&format!("{}/made", outside.display())), "{run:?}");
     assert!(run.stdout.ends_with("1\nread\n"), "{run:?}");
-    assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0, "no file was created outside");
+    assert!(is_empty(&outside), "no file was created outside");
     assert_eq!(std::fs::read_to_string("/etc/hosts").unwrap(), before);
     assert!(!Path::new("/etc/hosts-elsewhere").exists());
 }
 
 /// Magic links are those in `/proc` that lead to an open file, regardless of the root directory.
 #[tokio::test]
-async fn image_with_magic_links_is_rejected() {
+async fn magic_links_in_the_image_or_as_working_directory_are_rejected() {
     let Some(host) = Host::new() else { return };
     for (number, target) in
         ["/proc/1/root/tmp", "/proc/self/cwd", "/proc/self/fd/0"].into_iter().enumerate()
@@ -96,27 +90,21 @@ async fn image_with_magic_links_is_rejected() {
         assert_eq!(error.fault().map(|fault| fault.step), Some(Step::Mount));
         assert!(error.to_string().contains("magic link"), "{error}");
     }
-    // The runtime never has more than 24 open descriptors.
-    for number in 0..24 {
+    for number in DESCRIPTORS {
         let spec = RuntimeSpec { cwd: format!("/proc/self/fd/{number}"), ..host.sh("true") };
-        let error = host.try_run(&spec).await.unwrap_err();
-        assert_eq!(error.fault().map(|fault| fault.step), Some(Step::Cwd));
+        assert_eq!(host.failed_step(&spec).await, Step::Cwd);
     }
 }
 
 #[tokio::test]
 async fn container_cannot_overwrite_the_runtime() {
     let Some(host) = Host::new() else { return };
-    // A script whose interpreter is the runtime's program, as in CVE-2019-5736. Before the program
-    // starts, PID 1 is a copy of the shim.
-    std::fs::write(host.image.join("bin/evil"), "#!/proc/self/exe\n").unwrap();
-    let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
-    std::fs::set_permissions(host.image.join("bin/evil"), mode).unwrap();
     let spec = RuntimeSpec {
+        // PID 1 then stays a copy of the shim.
         init: true,
         // The AppArmor profile would already deny access to PID 1, which is unconfined.
         without_apparmor: true,
-        capabilities: CapabilityChanges { add: vec!["ALL".into()], drop: Vec::new() },
+        capabilities: add_capability("ALL"),
         ..host.sh(
             "readlink /proc/1/exe; (echo x > /proc/1/exe) 2>&1; head -c 4 /proc/1/exe | tail -c 3",
         )
@@ -127,21 +115,24 @@ async fn container_cannot_overwrite_the_runtime() {
     assert_eq!(run.stdout.starts_with("/memfd:swarm-shim (deleted)\n"), is_visible, "{run:?}");
     let refused = ["Text file busy", "Operation not permitted", "Permission denied"];
     assert!(refused.iter().any(|words| run.stdout.contains(words)), "{run:?}");
-    assert_eq!(run.stdout.ends_with("ELF\n"), is_visible, "{run:?}");
-    // Whether or not the script runs, the next container uses an unmodified shim.
+    assert_eq!(run.stdout.ends_with("ELF\n"), is_visible, "the magic number of a program: {run:?}");
+    // The interpreter of this script is the runtime's program, as in CVE-2019-5736. Whether or not
+    // it runs, the next container uses an unmodified shim.
+    std::fs::write(host.image.join("bin/evil"), "#!/proc/self/exe\n").unwrap();
+    std::fs::set_permissions(host.image.join("bin/evil"), Permissions::from_mode(0o755)).unwrap();
     let _ = host.try_run(&host.command(&["evil"])).await;
     assert_eq!(host.run(&host.sh("echo fine")).await.stdout, "fine\n");
 }
 
+/// Files are masked with the null device (1:3), even if the image has another `/dev/null`.
 #[tokio::test]
 async fn masked_files_are_empty_with_any_image() {
     let Some(host) = Host::new() else { return };
     let layer = host.dir.path().join("null");
     std::fs::create_dir_all(layer.join("dev")).unwrap();
     std::fs::write(layer.join("dev/null"), "not null").unwrap();
-    let layers = vec![layer, host.image.clone()];
     let spec = RuntimeSpec {
-        layers,
+        layers: vec![layer, host.image.clone()],
         ..host.sh("cat /proc/keys /dev/null; stat -c '%F %t:%T' /proc/keys")
     };
     let run = host.run(&spec).await;
@@ -155,8 +146,7 @@ async fn special_and_endless_user_files_are_rejected() {
         let layers =
             layers_with_links(&host, &format!("passwd-{index}"), &[("etc/passwd", target)]);
         let spec = RuntimeSpec { layers, user: "web".into(), ..host.sh("id") };
-        let error = host.try_run(&spec).await.unwrap_err();
-        assert_eq!(error.fault().map(|fault| fault.step), Some(Step::User), "{error}");
+        assert_eq!(host.failed_step(&spec).await, Step::User, "{target}");
     }
 }
 
@@ -165,6 +155,7 @@ async fn special_and_endless_user_files_are_rejected() {
 #[tokio::test]
 async fn numeric_users_are_numbers() {
     let Some(host) = Host::new() else { return };
+    // These names are numbers, but stand for other IDs. The script prints UID, GID and groups.
     let passwd = "0:x:7:7::/:/bin/sh\n2147483648:x:0:0::/:/bin/sh\n1234:x:0:0::/:/bin/sh\n";
     std::fs::write(host.image.join("etc/passwd"), passwd).unwrap();
     std::fs::write(host.image.join("etc/group"), "77:x:0:\n").unwrap();
@@ -191,14 +182,15 @@ async fn symlinked_etc_stays_inside() {
     let before = std::fs::read_to_string("/etc/hosts").unwrap();
     std::fs::rename(host.image.join("etc"), host.image.join("files")).unwrap();
     for target in ["/files", "../../../../../../files"] {
+        // In the first round, there is no link to remove.
         let _ = std::fs::remove_file(host.image.join("etc"));
         symlink(target, host.image.join("etc")).unwrap();
         let spec = RuntimeSpec {
             user: "web".into(),
-            hostname: "caught".into(),
-            ..host.sh("id -u; grep -c caught /files/hosts")
+            hostname: "marker".into(),
+            ..host.sh("id -u; grep -c marker /files/hosts")
         };
-        assert_eq!(host.run(&spec).await.stdout, "1000\n1\n", "{target}");
+        assert_eq!(host.run(&spec).await.stdout, "1000\n1\n", "ID and hostname, with {target}");
     }
     assert_eq!(std::fs::read_to_string("/etc/hosts").unwrap(), before);
 }
@@ -211,7 +203,8 @@ async fn inheritable_capabilities_are_empty() {
     for user in ["", "web"] {
         let spec = RuntimeSpec {
             user: user.into(),
-            capabilities: CapabilityChanges { add: vec!["ALL".into()], drop: vec![] },
+            capabilities: add_capability("ALL"),
+            // Without its zeros, an empty mask leaves only the name of the set.
             ..host.sh("grep -E 'Cap(Inh|Amb)' /proc/self/status | tr -d '0\\t\\n'")
         };
         assert_eq!(host.run(&spec).await.stdout, "CapInh:CapAmb:\n", "{user:?}");
@@ -223,47 +216,37 @@ async fn inheritable_capabilities_are_empty() {
 #[tokio::test]
 async fn concurrent_symlink_changes_cannot_escape_the_root() {
     let Some(host) = Host::new() else { return };
-    let volume = host.dir.path().join("volume");
-    let outside = host.dir.path().join("outside");
-    std::fs::create_dir_all(volume.join("a")).unwrap();
-    std::fs::create_dir(&outside).unwrap();
-    symlink(&outside, volume.join("b")).unwrap();
+    let volume = host.create_dir("volume");
+    let outside = host.create_dir("outside");
+    let mounts = vec![bind_mount(&volume, "/volume"), tmpfs_mount("/volume/dir/below")];
+    let spec = RuntimeSpec { mounts, ..host.sh("true") };
+    std::fs::create_dir(volume.join("dir")).unwrap();
+    symlink(&outside, volume.join("link")).unwrap();
     let stop = Arc::new(AtomicBool::new(false));
-    let racer = std::thread::spawn({
-        let volume = volume.clone();
-        let stop = Arc::clone(&stop);
-        move || {
-            let mut swaps = 0u64;
-            while !stop.load(Ordering::Relaxed) {
-                // Three renames swap the directory and the link.
-                for (from, to) in [("a", "t"), ("b", "a"), ("t", "b")] {
-                    let _ = std::fs::rename(volume.join(from), volume.join(to));
-                }
-                swaps += 1;
+    let racer_stop = Arc::clone(&stop);
+    let racer = std::thread::spawn(move || {
+        let mut swaps = 0u64;
+        while !racer_stop.load(Ordering::Relaxed) {
+            for (from, to) in [("dir", "spare"), ("link", "dir"), ("spare", "link")] {
+                // This can fail if the runtime creates `dir` between two renames.
+                let _ = std::fs::rename(volume.join(from), volume.join(to));
             }
-            swaps
+            swaps += 1;
         }
+        swaps
     });
-    let bind = RuntimeMount {
-        target: "/volume".into(),
-        source: private_bind(volume.clone()),
-        readonly: false,
-    };
-    let source = MountSource::Tmpfs { size_bytes: None, mode: None };
-    let below = RuntimeMount { target: "/volume/a/below".into(), source, readonly: false };
-    let spec = RuntimeSpec { mounts: vec![bind, below], ..host.sh("true") };
-    for _ in 0..30 {
+    for _ in 0..RACE_ATTEMPTS {
         // The container may fail because of the race, but must not change the host.
         let _ = host.try_run(&spec).await;
     }
     stop.store(true, Ordering::Relaxed);
-    assert!(racer.join().unwrap() > 100, "the race took place");
-    assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0, "no file was created outside");
+    assert!(racer.join().unwrap() > 100, "too few swaps for a race");
+    assert!(is_empty(&outside), "no file was created outside");
     assert!(!host.has_mounts());
 }
 
 #[tokio::test]
-async fn fork_bomb_ends_with_its_container() {
+async fn thirty_forking_loops_that_ignore_signals_end_with_their_container() {
     let Some(host) = Host::new() else { return };
     let script = "i=0; while [ $i -lt 30 ]; do \
                   (trap '' TERM HUP INT; while :; do sleep 0.01 & wait; done) & \
@@ -271,7 +254,7 @@ async fn fork_bomb_ends_with_its_container() {
     let container = host.start("bomb", &host.sh(script)).await;
     let dir = host.cgroups("bomb").into_iter().find(|dir| dir.join("cgroup.procs").exists());
     let procs = dir.expect("a cgroup").join("cgroup.procs");
-    let count = || std::fs::read_to_string(&procs).map_or(0, |text| text.lines().count());
+    let count = || std::fs::read_to_string(&procs).unwrap().lines().count();
     until("more than 30 processes", async || count() > 30).await;
     with_timeout(container.remove()).await.unwrap();
     assert!(host.cgroups("bomb").is_empty());

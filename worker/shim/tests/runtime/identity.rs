@@ -1,15 +1,17 @@
-//! User IDs, capabilities and other privileges of containers.
+//! User IDs, capabilities and other privileges of containers, their ulimits and their environment.
 
 use runtime::spec::{CapabilityChanges, Rlimit, Seccomp};
 use runtime::{RuntimeSpec, Step};
 
-use crate::harness::Host;
+use crate::harness::{Host, add_capability};
 
-/// Docker's default capabilities, as the bit mask of `/proc/self/status`.
+// Sets of capabilities, as the bit masks of `/proc/self/status`. The default is Docker's.
 const DEFAULT_CAPABILITIES: &str = "00000000a80425fb";
+const NO_CAPABILITIES: &str = "0000000000000000";
+const ONLY_NET_ADMIN: &str = "0000000000001000";
 
-fn strings(strings: &[&str]) -> Vec<String> {
-    strings.iter().map(|name| String::from(*name)).collect()
+fn strings(texts: &[&str]) -> Vec<String> {
+    texts.iter().map(|text| String::from(*text)).collect()
 }
 
 /// A field of `/proc/self/status` in a container's output.
@@ -34,12 +36,10 @@ async fn user_and_groups_are_read_from_the_image() {
             additional_groups: strings(additional),
             ..host.sh("id; echo $HOME")
         };
-        let run = host.run(&spec).await;
-        assert_eq!(run.stdout, expected, "{user}");
+        assert_eq!(host.run(&spec).await.stdout, expected, "{user}");
     }
-    let spec = RuntimeSpec { user: "nobody".into(), ..host.sh("id") };
-    let error = host.try_run(&spec).await.unwrap_err();
-    assert_eq!(error.fault().map(|fault| fault.step), Some(Step::User), "{error}");
+    let spec = RuntimeSpec { user: "not-in-the-image".into(), ..host.sh("id") };
+    assert_eq!(host.failed_step(&spec).await, Step::User);
     assert!(host.runtime.list().unwrap().is_empty(), "a failure leaves no resources");
 }
 
@@ -52,7 +52,7 @@ async fn capabilities_seccomp_and_privileges_match_the_spec() {
         assert_eq!(field(&run.stdout, set), DEFAULT_CAPABILITIES, "{set}");
     }
     for set in ["CapInh:", "CapAmb:"] {
-        assert_eq!(field(&run.stdout, set), "0000000000000000", "{set}");
+        assert_eq!(field(&run.stdout, set), NO_CAPABILITIES, "{set}");
     }
     assert_eq!(field(&run.stdout, "NoNewPrivs:"), "0");
     assert_eq!(field(&run.stdout, "Seccomp:"), "2", "filter mode");
@@ -64,15 +64,15 @@ async fn capabilities_seccomp_and_privileges_match_the_spec() {
         ..host.sh(script)
     };
     let run = host.run(&changed).await;
-    assert_eq!(field(&run.stdout, "CapEff:"), "0000000000001000", "only CAP_NET_ADMIN");
-    assert_eq!(field(&run.stdout, "CapBnd:"), "0000000000001000");
+    assert_eq!(field(&run.stdout, "CapEff:"), ONLY_NET_ADMIN);
+    assert_eq!(field(&run.stdout, "CapBnd:"), ONLY_NET_ADMIN);
     assert_eq!(field(&run.stdout, "NoNewPrivs:"), "1");
     assert_eq!(field(&run.stdout, "Seccomp:"), "0");
 
     let unprivileged = RuntimeSpec { user: "web".into(), ..host.sh(script) };
     let run = host.run(&unprivileged).await;
-    assert_eq!(field(&run.stdout, "CapPrm:"), "0000000000000000");
-    assert_eq!(field(&run.stdout, "CapEff:"), "0000000000000000");
+    assert_eq!(field(&run.stdout, "CapPrm:"), NO_CAPABILITIES);
+    assert_eq!(field(&run.stdout, "CapEff:"), NO_CAPABILITIES);
     assert_eq!(field(&run.stdout, "CapBnd:"), DEFAULT_CAPABILITIES);
 }
 
@@ -80,7 +80,7 @@ async fn capabilities_seccomp_and_privileges_match_the_spec() {
 #[tokio::test]
 async fn old_32_bit_programs_have_network() {
     let Some(host) = Host::new() else { return };
-    let run = host.run(&host.sh(&crate::harness::socketcall(libc::AF_INET))).await;
+    let run = host.run(&host.sh(&crate::harness::socketcall_script(libc::AF_INET))).await;
     // The script exits with the error number of creating a socket through `socketcall`.
     assert_eq!(run.status.code, 0, "{run:?}");
 }
@@ -88,15 +88,16 @@ async fn old_32_bit_programs_have_network() {
 #[tokio::test]
 async fn seccomp_profile_follows_capabilities() {
     let Some(host) = Host::new() else { return };
-    // Mounting and setting the host name need CAP_SYS_ADMIN, which is missing. `mknod` needs
-    // CAP_MKNOD, which is a default capability.
+    // The seccomp filter permits `mount` and `sethostname` only with CAP_SYS_ADMIN, which is
+    // missing. `mknod` needs CAP_MKNOD, which is a default capability.
     let script = "mount -t tmpfs none /bin && echo mounted; mknod /n c 1 3 && echo made; \
-                  sethostname 2>/dev/null; hostname other && echo renamed; cat /proc/self/uid_map";
+                  hostname other && echo renamed";
     let run = host.run(&host.sh(script)).await;
     assert!(!run.stdout.contains("mounted") && !run.stdout.contains("renamed"), "{run:?}");
     assert!(run.stdout.contains("made"), "{run:?}");
     let admin = RuntimeSpec {
-        capabilities: CapabilityChanges { add: strings(&["SYS_ADMIN"]), drop: Vec::new() },
+        capabilities: add_capability("SYS_ADMIN"),
+        // The AppArmor profile forbids mounts.
         without_apparmor: true,
         ..host.sh("mkdir /x && mount -t tmpfs none /x && echo mounted; hostname other && hostname")
     };
@@ -110,7 +111,7 @@ async fn devices_outside_the_list_cannot_be_opened() {
     // Character device 1:1 is `/dev/mem`. A container can create its node but not open it, even
     // with all capabilities.
     let spec = RuntimeSpec {
-        capabilities: CapabilityChanges { add: strings(&["ALL"]), drop: Vec::new() },
+        capabilities: add_capability("ALL"),
         ..host.sh("mknod /mem c 1 1 && echo made; head -c 1 /mem && echo read; \
                    head -c 1 /dev/zero >/dev/null && echo zero")
     };
@@ -120,7 +121,7 @@ async fn devices_outside_the_list_cannot_be_opened() {
 }
 
 #[tokio::test]
-async fn ulimits_are_set_and_unknown_ones_rejected() {
+async fn ulimits_are_set_and_invalid_ones_rejected() {
     let Some(host) = Host::new() else { return };
     let limit = |name: &str, soft, hard| Rlimit { name: name.into(), soft, hard };
     let spec = RuntimeSpec {
@@ -130,8 +131,7 @@ async fn ulimits_are_set_and_unknown_ones_rejected() {
     assert_eq!(host.run(&spec).await.stdout, "100\n200\n0\nunlimited\n");
     for bad in [limit("speed", 1, 1), limit("nofile", 2, 1)] {
         let spec = RuntimeSpec { rlimits: vec![bad], ..host.sh("true") };
-        let error = host.try_run(&spec).await.unwrap_err();
-        assert_eq!(error.fault().map(|fault| fault.step), Some(Step::Rlimit), "{error}");
+        assert_eq!(host.failed_step(&spec).await, Step::Rlimit);
     }
 }
 

@@ -5,43 +5,33 @@ use std::path::Path;
 
 use runtime::Step;
 use runtime::spec::{
-    Dns, HostEntry, MountSource, Namespace, Propagation, RuntimeMount, RuntimeSpec,
+    Dns, HostEntry, MountSource, Namespace, Propagation, Relabel, RuntimeMount, RuntimeSpec,
 };
 use test_machine::with_timeout;
 
-use crate::harness::{Host, private_bind, rerun_with_mounts};
-
-fn bind(source: &Path, target: &str) -> RuntimeMount {
-    let source = private_bind(source.to_owned());
-    RuntimeMount { target: target.into(), source, readonly: false }
-}
+use crate::harness::{Host, add_capability, bind_mount, rerun_with_mounts, tmpfs_mount};
 
 fn read_only_bind(source: &Path, target: &str) -> RuntimeMount {
-    RuntimeMount { readonly: true, ..bind(source, target) }
-}
-
-fn tmpfs(target: &str, size_bytes: Option<u64>, mode: Option<u32>) -> RuntimeMount {
-    let source = MountSource::Tmpfs { size_bytes, mode };
-    RuntimeMount { target: target.into(), source, readonly: false }
+    RuntimeMount { readonly: true, ..bind_mount(source, target) }
 }
 
 #[tokio::test]
 async fn container_has_its_own_namespaces() {
     let Some(host) = Host::new() else { return };
-    let kinds = ["mnt", "pid", "net", "ipc", "uts", "cgroup"];
-    let script = "for n in mnt pid net ipc uts cgroup; do readlink /proc/self/ns/$n; done; \
-                  cat /proc/self/cgroup | sed 's/.*://' | sort -u; echo $$; ps | grep -c sh";
-    let run = host.run(&host.sh(script)).await;
+    let kinds = ["net", "mnt", "pid", "ipc", "uts", "cgroup"];
+    let read_links = kinds.map(|kind| format!("readlink /proc/self/ns/{kind}")).join("; ");
+    let script = format!("{read_links}; sed 's/.*://' /proc/self/cgroup | sort -u; echo $$");
+    let run = host.run(&host.sh(&script)).await;
     let lines: Vec<_> = run.stdout.lines().collect();
     for (kind, inside) in kinds.iter().zip(&lines) {
         let outside = std::fs::read_link(format!("/proc/self/ns/{kind}")).unwrap();
         assert_ne!(outside.to_str(), Some(*inside), "{kind}");
     }
-    assert_eq!(lines[6..8], ["/", "1"], "its cgroups are root cgroups, and its PID is 1");
-    let shared = RuntimeSpec { network: Namespace::Host, ..host.sh(script) };
-    let run = host.run(&shared).await;
+    assert_eq!(lines[kinds.len()..], ["/", "1"], "its cgroups are root cgroups, and its PID is 1");
+    let on_host_network = RuntimeSpec { network: Namespace::Host, ..host.sh(&script) };
+    let run = host.run(&on_host_network).await;
     let outside = std::fs::read_link("/proc/self/ns/net").unwrap();
-    assert_eq!(run.stdout.lines().nth(2), outside.to_str(), "the line of `net`");
+    assert_eq!(run.stdout.lines().next(), outside.to_str(), "the line of `net`");
 }
 
 #[tokio::test]
@@ -64,8 +54,7 @@ async fn network_of_another_process_can_be_joined() {
     let run = host.run(&RuntimeSpec { network, ..host.sh("readlink /proc/self/ns/net") }).await;
     assert_eq!(run.stdout.trim(), expected.to_str().unwrap());
     let network = Namespace::Join("/nonexistent".into());
-    let error = host.try_run(&RuntimeSpec { network, ..host.sh("true") }).await.unwrap_err();
-    assert_eq!(error.fault().map(|fault| fault.step), Some(Step::Network), "{error}");
+    assert_eq!(host.failed_step(&RuntimeSpec { network, ..host.sh("true") }).await, Step::Network);
     with_timeout(first.remove()).await.unwrap();
 }
 
@@ -77,7 +66,7 @@ async fn own_network_has_a_working_loopback() {
 }
 
 #[tokio::test]
-async fn writes_do_not_change_the_image() {
+async fn layers_must_exist_and_are_never_changed() {
     let Some(host) = Host::new() else { return };
     let top = host.dir.path().join("top");
     std::fs::create_dir_all(top.join("etc")).unwrap();
@@ -100,7 +89,7 @@ async fn readonly_root_leaves_mounts_writable() {
     let Some(host) = Host::new() else { return };
     let spec = RuntimeSpec {
         readonly_rootfs: true,
-        mounts: vec![tmpfs("/scratch", None, None)],
+        mounts: vec![tmpfs_mount("/scratch")],
         ..host.sh("touch /x; touch /etc/x; touch /scratch/x && touch /dev/shm/x && echo ok")
     };
     let run = host.run(&spec).await;
@@ -111,22 +100,23 @@ async fn readonly_root_leaves_mounts_writable() {
 #[tokio::test]
 async fn tmpfs_and_bind_mounts_have_their_options() {
     let Some(host) = Host::new() else { return };
-    let shared = host.dir.path().join("shared");
-    std::fs::create_dir(&shared).unwrap();
+    let shared = host.create_dir("shared");
     std::fs::write(shared.join("file"), "of the machine").unwrap();
+    let source = MountSource::Tmpfs { size_bytes: Some(1 << 20), mode: Some(0o750) };
     let spec = RuntimeSpec {
         mounts: vec![
-            bind(&shared, "/data/deep"),
-            tmpfs("/data", Some(1 << 20), Some(0o750)),
+            // This mount is listed before its parent, so the runtime must sort them.
+            bind_mount(&shared, "/data/deep"),
+            RuntimeMount { source, ..tmpfs_mount("/data") },
             read_only_bind(&shared, "/fixed"),
             read_only_bind(&shared.join("file"), "/etc/one"),
         ],
-        ..host.sh(
-            "stat -c %a /data; df -k /data | tail -n 1 | sed 's/ \\+/ /g' | grep -o '^[^ ]* [0-9]*'; \
-             cat /data/deep/file; echo; echo new > /data/deep/new; cat /etc/one; echo; \
-             touch /fixed/x; touch /etc/one; grep -E ' /(data|fixed) ' /proc/self/mountinfo \
-             | sed 's/.* \\(\\/[a-z]*\\) \\([^ ]*\\) .*/\\1 \\2/'",
-        )
+        ..host.sh(r"stat -c %a /data
+            df -k /data | tail -n 1 | tr -s ' ' | grep -o '^[^ ]* [0-9]*'
+            cat /data/deep/file; echo; echo new > /data/deep/new; cat /etc/one; echo
+            touch /fixed/x; touch /etc/one
+            grep -E ' /(data|fixed) ' /proc/self/mountinfo |
+                sed 's/.* \(\/[a-z]*\) \([^ ]*\) .*/\1 \2/' # keeps the path and the options")
     };
     let run = host.run(&spec).await;
     let lines: Vec<_> = run.stdout.lines().collect();
@@ -137,12 +127,17 @@ async fn tmpfs_and_bind_mounts_have_their_options() {
     assert_eq!(run.stderr.matches("Read-only file system").count(), 2, "{run:?}");
     assert_eq!(std::fs::read_to_string(shared.join("new")).unwrap(), "new\n");
     assert!(!shared.join("x").exists());
+}
+
+#[tokio::test]
+async fn invalid_mounts_are_refused() {
+    let Some(host) = Host::new() else { return };
     for (mount, reason) in [
-        (bind(Path::new("/nonexistent"), "/x"), "/nonexistent"),
-        (bind(Path::new("relative"), "/x"), "absolute"),
-        (tmpfs("/proc/x", None, None), "/proc"),
-        (tmpfs("/", None, None), "root directory"),
-        (tmpfs("/bin/sh/x", None, None), "Not a directory"),
+        (bind_mount(Path::new("/nonexistent"), "/x"), "/nonexistent"),
+        (bind_mount(Path::new("relative"), "/x"), "absolute"),
+        (tmpfs_mount("/proc/x"), "/proc"),
+        (tmpfs_mount("/"), "root directory"),
+        (tmpfs_mount("/bin/sh/x"), "Not a directory"),
     ] {
         let spec = RuntimeSpec { mounts: vec![mount], ..host.sh("true") };
         let error = host.try_run(&spec).await.unwrap_err();
@@ -155,28 +150,21 @@ async fn tmpfs_and_bind_mounts_have_their_options() {
 async fn readonly_bind_includes_submounts() {
     let Some(host) = Host::new() else { return };
     // A container with a tmpfs provides a directory with a mount below it.
-    let provider = host
-        .start(
-            "provider",
-            &RuntimeSpec {
-                mounts: vec![tmpfs("/srv/below", None, None)],
-                ..host.command(&["sleep", "1000"])
-            },
-        )
-        .await;
-    let source = format!("/proc/{}/root/srv", provider.pid());
+    let mounts = vec![tmpfs_mount("/srv/below")];
+    let provider_spec = RuntimeSpec { mounts, ..host.command(&["sleep", "1000"]) };
+    let provider = host.start("provider", &provider_spec).await;
     for recursive in [true, false] {
-        let mut mount = read_only_bind(Path::new(&source), "/bound");
-        mount.source = MountSource::Bind {
-            path: source.clone().into(),
+        let source = MountSource::Bind {
+            path: format!("/proc/{}/root/srv", provider.pid()).into(),
             propagation: Propagation::Private,
             recursive,
             writable_below: false,
-            relabel: Default::default(),
+            relabel: Relabel::None,
         };
+        let mount = RuntimeMount { target: "/bound".into(), source, readonly: true };
         let spec = RuntimeSpec { mounts: vec![mount], ..host.sh("touch /bound/below/x; true") };
         match host.try_run(&spec).await {
-            // Read-only is either the tmpfs or, without `recursive`, the directory that it covers.
+            // The write hits the tmpfs or, without `recursive`, the directory that it covers.
             Ok(run) => assert!(run.stderr.contains("Read-only"), "{run:?}"),
             // Old kernels can only clone mounts of the current namespace, so the mount step fails.
             Err(error) => {
@@ -190,10 +178,11 @@ async fn readonly_bind_includes_submounts() {
 #[tokio::test]
 async fn kernel_paths_are_masked_or_readonly() {
     let Some(host) = Host::new() else { return };
-    let script = "for p in /proc/kcore /proc/keys /proc/timer_list /proc/interrupts; do \
-                  [ -e $p ] && head -c 1 $p; done; ls -A /sys/firmware /proc/acpi 2>/dev/null \
-                  | grep -v :; for p in /proc/sys/vm/swappiness /proc/sysrq-trigger \
-                  /sys/kernel/mm/ksm/run; do [ -e $p ] && (echo 1 > $p) 2>&1; done; true";
+    let script = "for file in kcore keys timer_list interrupts; do
+            [ -e /proc/$file ] && head -c 1 /proc/$file; done
+        ls -A /sys/firmware /proc/acpi 2>/dev/null | grep -v :
+        for path in /proc/sys/vm/swappiness /proc/sysrq-trigger /sys/kernel/mm/ksm/run; do
+            [ -e $path ] && (echo 1 > $path) 2>&1; done; true";
     let run = host.run(&host.sh(script)).await;
     // Masked paths print nothing, so each line is the error of a write.
     let refused = run.stdout.matches("Read-only file system").count();
@@ -208,10 +197,7 @@ async fn kernel_paths_are_masked_or_readonly() {
     assert_eq!(run.stdout, "/sys/devices/system/cpu/cpu0/topology\n", "{run:?}");
     // `/proc/sys` stays read-only even with all capabilities.
     let spec = RuntimeSpec {
-        capabilities: runtime::spec::CapabilityChanges {
-            add: vec!["ALL".into()],
-            drop: Vec::new(),
-        },
+        capabilities: add_capability("ALL"),
         ..host.sh("echo 1 > /proc/sys/vm/swappiness")
     };
     assert!(host.run(&spec).await.stderr.contains("Read-only"));
@@ -226,8 +212,7 @@ async fn namespaced_sysctls_can_be_set() {
     assert_eq!(host.run(&spec).await.stdout, "77\n88\n");
     let mut spec = host.sh("true");
     spec.sysctls.insert("kernel.core_pattern".into(), "|/evil".into());
-    let error = host.try_run(&spec).await.unwrap_err();
-    assert_eq!(error.fault().map(|fault| fault.step), Some(Step::Sysctl), "{error}");
+    assert_eq!(host.failed_step(&spec).await, Step::Sysctl);
 }
 
 #[tokio::test]
@@ -259,7 +244,7 @@ async fn hosts_and_resolv_conf_match_the_spec() {
 #[tokio::test]
 async fn container_inherits_no_host_resources() {
     let name = "isolation::container_inherits_no_host_resources";
-    // As on a host with systemd, all mounts have shared propagation. The container's must not.
+    // The test runs again with shared mounts, as on a host with systemd. The first run ends here.
     if !rerun_with_mounts(name, "mount --make-rshared /") {
         return;
     }
@@ -273,6 +258,6 @@ async fn container_inherits_no_host_resources() {
     }
     assert_eq!(run.stdout.lines().count(), 4, "three standard streams and the program: {run:?}");
     let run = host.run(&host.sh("cat /proc/self/mountinfo")).await;
-    assert!(!run.stdout.contains(" /old"), "{run:?}");
-    assert!(run.stdout.lines().all(|line| !line.contains("shared:")), "{run:?}");
+    assert!(!run.stdout.contains(" /old"), "the former root is unmounted: {run:?}");
+    assert!(run.stdout.lines().all(|line| !line.contains("shared:")), "all are private: {run:?}");
 }

@@ -8,38 +8,30 @@ use test_machine::{skip, with_timeout};
 
 use crate::harness::{Host, has_cgroup_v1};
 
+/// A limit for the memory in MiB, which swap cannot extend.
+pub(crate) fn memory_limit(mib: u64) -> Resources {
+    let memory_bytes = Some(mib << 20);
+    Resources { memory_bytes, memory_and_swap_bytes: memory_bytes, ..Resources::default() }
+}
+
 #[tokio::test]
-async fn memory_limit_is_reported_as_out_of_memory() {
+async fn killed_child_is_reported_as_out_of_memory() {
     let Some(host) = Host::new() else { return };
-    let resources = Resources {
-        memory_bytes: Some(16 << 20),
-        memory_and_swap_bytes: Some(16 << 20),
-        ..Resources::default()
-    };
-    // The input has no line break, so the program must keep it in memory.
+    let limited = |script: &str| RuntimeSpec { resources: memory_limit(16), ..host.sh(script) };
+    // The input has no line break, so `grep` must keep it in memory.
     let script = "dd if=/dev/zero bs=1M count=64 2>/dev/null | tr '\\0' x | grep -c y";
-    let exceeds = RuntimeSpec {
-        resources: resources.clone(),
-        ..host.sh(&format!("exec sh -c \"{script}\"; exit $?"))
-    };
-    let run = host.run(&exceeds).await;
+    let run = host.run(&limited(script)).await;
     assert!(run.status.oom_killed, "{run:?}");
-    let fits = RuntimeSpec { resources, ..host.sh("echo fine") };
-    let run = host.run(&fits).await;
+    let run = host.run(&limited("echo fine")).await;
     assert_eq!((run.status.code, run.status.oom_killed), (0, false));
 }
 
 #[tokio::test]
 async fn memory_limit_applies_to_the_init_process() {
     let Some(host) = Host::new() else { return };
-    let resources = Resources {
-        memory_bytes: Some(12 << 20),
-        memory_and_swap_bytes: Some(12 << 20),
-        ..Resources::default()
-    };
     // Doubles a shell variable until the memory is exhausted.
     let script = "x=0123456789; while :; do x=$x$x; done";
-    let run = host.run(&RuntimeSpec { resources, ..host.sh(script) }).await;
+    let run = host.run(&RuntimeSpec { resources: memory_limit(12), ..host.sh(script) }).await;
     assert_eq!(run.status.code, 128 + libc::SIGKILL, "{run:?}");
     assert_eq!(run.status.signal, Some(libc::SIGKILL));
     assert!(run.status.oom_killed);
@@ -59,7 +51,7 @@ async fn pids_limit_is_enforced() {
 }
 
 #[tokio::test]
-async fn container_reads_its_own_limits() {
+async fn container_reads_its_own_limits_but_cannot_change_them() {
     let Some(host) = Host::new() else { return };
     let resources = Resources {
         cpu: Some(CpuQuota::from_nano_cpus(500_000_000)),
@@ -86,7 +78,7 @@ async fn container_reads_its_own_limits() {
 }
 
 #[tokio::test]
-async fn invalid_limits_create_no_resources() {
+async fn invalid_limit_leaves_no_cgroup_or_state() {
     let Some(host) = Host::new() else { return };
     let resources = Resources { memory_bytes: Some(1), ..Resources::default() };
     let spec = RuntimeSpec { resources, ..host.sh("true") };
@@ -102,7 +94,8 @@ async fn oom_score_and_shm_size_are_set() {
     let spec = RuntimeSpec {
         oom_score_adj: 321,
         shm_size_bytes: 1 << 20,
-        ..host.sh("cat /proc/self/oom_score_adj; dd if=/dev/zero of=/dev/shm/x bs=1k count=2000 2>/dev/null; stat -c %s /dev/shm/x")
+        ..host.sh("cat /proc/self/oom_score_adj
+            dd if=/dev/zero of=/dev/shm/x bs=1k count=2000 2>/dev/null; stat -c %s /dev/shm/x")
     };
     assert_eq!(host.run(&spec).await.stdout, "321\n1048576\n");
 }
@@ -111,29 +104,27 @@ async fn oom_score_and_shm_size_are_set() {
 #[tokio::test]
 async fn container_without_limits_has_defaults() {
     let Some(host) = Host::new() else { return };
-    let script = "ulimit -n; ulimit -Hn; ulimit -u; df -k /dev/shm | tail -n 1 | tr -s ' ' | sed 's/[^ ]* //; s/ .*//'";
+    let script = "ulimit -n; ulimit -Hn; ulimit -u
+        df -k /dev/shm | tail -n 1 | tr -s ' ' | sed 's/[^ ]* //; s/ .*//' # keeps the size";
     let run = host.run(&host.sh(script)).await;
     // Without permission to raise limits, the container has those of this process.
     let can_raise = rustix::thread::capabilities(None)
         .is_ok_and(|sets| sets.effective.contains(CapabilitySet::SYS_RESOURCE));
-    let hard_limit =
-        |resource, default: Option<u64>| match rustix::process::getrlimit(resource).maximum {
-            Some(limit) if !can_raise => Some(limit),
-            _ => default,
-        };
-    let files = hard_limit(Resource::Nofile, Some(1 << 20)).unwrap_or(1 << 20);
+    let inherited = |resource| rustix::process::getrlimit(resource).maximum.filter(|_| !can_raise);
+    let files_hard = inherited(Resource::Nofile).unwrap_or(1 << 20);
+    let files_soft = files_hard.min(65_536);
     let processes =
-        hard_limit(Resource::Nproc, None).map_or("unlimited".to_owned(), |limit| limit.to_string());
-    // The soft and the hard limit of open files, the limit of processes, and `/dev/shm` in KiB.
-    let expected = format!("{}\n{files}\n{processes}\n65536\n", files.min(65536));
+        inherited(Resource::Nproc).map_or("unlimited".to_owned(), |limit| limit.to_string());
+    let shm_kib = 64 << 10;
+    let expected = format!("{files_soft}\n{files_hard}\n{processes}\n{shm_kib}\n");
     assert_eq!(run.stdout, expected, "{run:?}");
     let script = "cat /sys/fs/cgroup/pids/pids.max || cat /sys/fs/cgroup/pids.max";
     let run = host.run(&host.sh(script)).await;
     let limit: u64 = run.stdout.trim().parse().expect("a number");
-    assert!((1000..=16_384).contains(&limit), "{limit}");
+    assert!((1000..=16_384).contains(&limit), "small hosts lower the default of 16,384: {limit}");
 }
 
-/// All containers together must leave memory and processes for the daemon.
+/// All containers together get at least half of the memory, but leave 128 MiB and some processes.
 #[tokio::test]
 async fn containers_leave_resources_for_the_host() {
     let Some(host) = Host::new() else { return };
@@ -144,12 +135,13 @@ async fn containers_leave_resources_for_the_host() {
         let text = files.find_map(|path| std::fs::read_to_string(path).ok())?;
         text.trim().parse().ok()
     };
-    let info = std::fs::read_to_string("/proc/meminfo").unwrap();
-    let total_kib = info.split_ascii_whitespace().nth(1).expect("MemTotal");
-    let total = total_kib.parse::<u64>().unwrap() * 1024;
-    let memory = read("memory.limit_in_bytes").or_else(|| read("memory.max"));
-    if let (Some(memory), Some(pids)) = (memory, read("pids.max")) {
-        assert!((total / 2..=total - (128 << 20)).contains(&memory), "{memory} of {total}");
+    let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap();
+    let total_kib = meminfo.split_ascii_whitespace().nth(1).expect("MemTotal");
+    let total_bytes = total_kib.parse::<u64>().unwrap() * 1024;
+    let memory_max = read("memory.limit_in_bytes").or_else(|| read("memory.max"));
+    if let (Some(memory_max), Some(pids)) = (memory_max, read("pids.max")) {
+        let permitted = total_bytes / 2..=total_bytes - (128 << 20);
+        assert!(permitted.contains(&memory_max), "{memory_max} of {total_bytes}");
         let threads_max = std::fs::read_to_string("/proc/sys/kernel/threads-max").unwrap();
         assert!(pids < threads_max.trim().parse().unwrap(), "{pids} of {threads_max}");
     } else {
@@ -161,16 +153,16 @@ async fn containers_leave_resources_for_the_host() {
 /// With cgroup version 1, Java before 25 ignores all limits unless the container has each hierarchy
 /// that the script lists. With version 2, it only needs the mount on `/sys/fs/cgroup`.
 #[tokio::test]
-async fn java_detects_container_limits() {
+async fn cgroups_are_mounted_as_java_expects() {
     let Some(host) = Host::new() else { return };
     if !has_cgroup_v1() {
         let script = "grep -c ' / /sys/fs/cgroup .* - cgroup2 ' /proc/self/mountinfo";
         assert_eq!(host.run(&host.sh(script)).await.stdout, "1\n");
         return;
     }
-    let script = "for name in memory cpu cpuacct cpuset pids blkio; do \
-                  grep -q \" /sys/fs/cgroup/[a-z,]*$name[a-z,]* .* - cgroup \" /proc/self/mountinfo || echo no $name; \
-                  done; cat /sys/fs/cgroup/cpuset/cpuset.cpus";
+    let script = "for name in memory cpu cpuacct cpuset pids blkio; do
+            grep -q \" /sys/fs/cgroup/[a-z,]*$name[a-z,]* .* - cgroup \" /proc/self/mountinfo ||
+                echo no $name; done; cat /sys/fs/cgroup/cpuset/cpuset.cpus";
     let run = host.run(&host.sh(script)).await;
     let host_cpus = std::fs::read_to_string("/sys/fs/cgroup/cpuset/cpuset.cpus").unwrap();
     assert_eq!(run.stdout, host_cpus, "{run:?}");

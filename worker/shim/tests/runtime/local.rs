@@ -1,4 +1,4 @@
-//! Features of containers without a service: restarts, shared namespaces, pauses, quotas, limits.
+//! Features of local containers: restarts, shared namespaces, pauses, limits, privileges, parents.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,12 +10,12 @@ use runtime::spec::{Namespace, Resources, RuntimeSpec};
 use runtime::{Container, Runtime};
 use test_machine::{leftovers, skip, until, with_timeout};
 
-use crate::harness::{Host, read_log};
+use crate::harness::{Host, add_capability, read_log};
 
-/// Starts an exited container again, with its files.
-async fn rerun(host: &Host, id: &str, spec: &RuntimeSpec) -> Container {
-    let restarted = host.runtime.restart(id, spec, ContainerSecrets::default());
-    let container = with_timeout(restarted).await.unwrap();
+/// Runs the program of a container that has its files and is not running.
+async fn start_existing(host: &Host, id: &str, spec: &RuntimeSpec) -> Container {
+    let restarting = host.runtime.restart(id, spec, ContainerSecrets::default());
+    let container = with_timeout(restarting).await.unwrap();
     with_timeout(container.start()).await.unwrap();
     container
 }
@@ -25,6 +25,7 @@ async fn container_runs_again_with_its_files_and_logs() {
     let Some(host) = Host::new() else { return };
     let spec = RuntimeSpec {
         keeps_files: true,
+        // The script prints the number of its run, by counting the lines in `/runs`.
         ..host.sh("echo $0 >> /runs; busybox wc -l < /runs; rm /etc/passwd || exit 9; exit 7")
     };
     // A container that has only its files counts as exited, so even its first run is a restart.
@@ -32,10 +33,10 @@ async fn container_runs_again_with_its_files_and_logs() {
     assert_eq!(never_run.exit_status().unwrap().unwrap().code, 0);
     // Only the first run can remove `/etc/passwd`, because later runs keep its changes.
     for (run, code) in [(1, 7), (2, 9), (3, 9)] {
-        let container = rerun(&host, "c", &spec).await;
+        let container = start_existing(&host, "c", &spec).await;
         let status = with_timeout(container.wait()).await.unwrap();
         assert_eq!((status.code, status.error), (code, None));
-        let expected: String = (1..=run).map(|run| format!("{run}\n")).collect();
+        let expected: String = (1..=run).map(|number| format!("{number}\n")).collect();
         assert_eq!(read_log(&container.log_dir(), Stream::Stdout), expected);
         until("the end of the container", async || {
             host.cgroups("c").is_empty() && !host.has_mounts()
@@ -44,8 +45,8 @@ async fn container_runs_again_with_its_files_and_logs() {
     }
     // A failed start keeps the files too.
     let missing = host.command(&["/missing"]);
-    let restarted = host.runtime.restart("c", &missing, ContainerSecrets::default());
-    let container = with_timeout(restarted).await.unwrap();
+    let restarting = host.runtime.restart("c", &missing, ContainerSecrets::default());
+    let container = with_timeout(restarting).await.unwrap();
     assert!(with_timeout(container.start()).await.is_err());
     with_timeout(container.wait()).await.unwrap();
     let runs = std::fs::read_to_string(host.runtime.files_dir("c").join("runs")).unwrap();
@@ -60,22 +61,21 @@ fn namespace(container: &Container, kind: &str) -> Namespace {
 async fn containers_share_namespaces() {
     let Some(host) = Host::new() else { return };
     let first = host.start("first", &host.sh("echo hello > /dev/shm/file; exec sleep 1000")).await;
-    until("its file", async || {
+    until("the file of the first container", async || {
         let file = format!("/proc/{}/root/dev/shm/file", first.pid());
         std::fs::read_to_string(file).is_ok_and(|text| text == "hello\n")
     })
     .await;
+    // Both `sleep 2000` must end with the second container, although the PID namespace remains.
+    let script = "cat /dev/shm/file; ps | grep -c '[s]leep 1000'; sleep 2000 & sleep 2000 & exit 3";
     let second = RuntimeSpec {
         pid: namespace(&first, "pid"),
         ipc: namespace(&first, "ipc"),
-        // Both `sleep 2000` must end with this container, although the PID namespace remains.
-        ..host
-            .sh("cat /dev/shm/file; ps | grep -c '[s]leep 1000'; sleep 2000 & sleep 2000 & exit 3")
+        ..host.sh(script)
     };
     let run = host.run(&second).await;
     assert_eq!((run.status.code, run.stdout.as_str()), (3, "hello\n1\n"), "{run:?}");
-    let processes = first.processes().unwrap();
-    assert_eq!(processes, [first.pid()]);
+    assert_eq!(first.processes().unwrap(), [first.pid()]);
     let alone = host.sh("ls /dev/shm | busybox wc -l; ps | grep -c '[s]leep'");
     assert_eq!(host.run(&alone).await.stdout, "0\n0\n");
 }
@@ -90,12 +90,12 @@ async fn container_shares_namespaces_of_the_host() {
         shares_hostname: true,
         ..host.sh(script)
     };
-    let output = std::process::Command::new("sh").args(["-c", script]).output().unwrap();
+    let output = Command::new("sh").args(["-c", script]).output().unwrap();
     let expected = String::from_utf8(output.stdout).unwrap();
     let run = host.run(&shared).await;
     assert_eq!(run.stdout, expected, "{run:?}");
     let own = host.run(&host.sh(script)).await.stdout;
-    assert!(own.lines().zip(expected.lines()).all(|(own, host)| own != host), "{own}");
+    assert!(own.lines().zip(expected.lines()).all(|(inside, outside)| inside != outside), "{own}");
 }
 
 #[tokio::test]
@@ -105,10 +105,11 @@ async fn container_pauses_and_gets_new_limits() {
     let logged_bytes = || read_log(&container.log_dir(), Stream::Stdout).len();
     until("output", async || logged_bytes() > 0).await;
     with_timeout(container.set_paused(true)).await.unwrap();
-    // The shim may still write what it has received.
-    tokio::time::sleep(Duration::from_millis(200)).await;
+    // The shim may still write what it has received. A second wait then proves the silence.
+    let wait = Duration::from_millis(200);
+    tokio::time::sleep(wait).await;
     let before = logged_bytes();
-    tokio::time::sleep(Duration::from_millis(200)).await;
+    tokio::time::sleep(wait).await;
     assert_eq!(logged_bytes(), before);
     with_timeout(container.set_paused(false)).await.unwrap();
     until("more output", async || logged_bytes() > before).await;
@@ -116,10 +117,9 @@ async fn container_pauses_and_gets_new_limits() {
     let limits =
         Resources { memory_bytes: Some(64 << 20), pids_max: Some(77), ..Resources::default() };
     with_timeout(container.update(limits)).await.unwrap();
-    let read = |name: &str| {
-        let cgroups = host.cgroups("c").into_iter();
-        cgroups.filter_map(|dir| std::fs::read_to_string(dir.join(name)).ok()).next()
-    };
+    let cgroups = host.cgroups("c");
+    let read =
+        |name: &str| cgroups.iter().find_map(|dir| std::fs::read_to_string(dir.join(name)).ok());
     assert_eq!(read("pids.max").unwrap(), "77\n");
     let memory = read("memory.max").or_else(|| read("memory.limit_in_bytes"));
     assert_eq!(memory.unwrap(), format!("{}\n", 64 << 20));
@@ -131,21 +131,19 @@ async fn container_pauses_and_gets_new_limits() {
 #[tokio::test]
 async fn privileged_container_can_mount_and_write_to_sys() {
     let Some(host) = Host::new() else { return };
+    // In a user namespace, a container has no privileges on the host.
     if host.options.userns_remap.is_some() {
         return;
     }
+    let script = "mkdir /mnt && mount -t tmpfs tmpfs /mnt && grep -c ' /sys sysfs rw' /proc/mounts";
     let spec = RuntimeSpec {
-        capabilities: runtime::spec::CapabilityChanges {
-            add: vec!["ALL".to_owned()],
-            drop: vec![],
-        },
+        capabilities: add_capability("ALL"),
         seccomp: runtime::spec::Seccomp::Unconfined,
         without_apparmor: true,
         writable_sys: true,
         masked_paths: vec![],
         readonly_paths: vec![],
-        ..host
-            .sh("mkdir /mnt && mount -t tmpfs tmpfs /mnt && grep -c ' /sys sysfs rw' /proc/mounts")
+        ..host.sh(script)
     };
     let run = host.run(&spec).await;
     assert_eq!((run.status.code, run.stdout.as_str()), (0, "1\n"), "{run:?}");
@@ -179,6 +177,7 @@ impl QuotaDisk {
 
 impl Drop for QuotaDisk {
     fn drop(&mut self) {
+        // This fails if the disk could not be mounted.
         drop(Command::new("umount").arg(self.root()).output());
     }
 }
@@ -195,7 +194,7 @@ async fn size_of_written_files_is_limited() {
     let refused = host.try_run(&limited(&host)).await.unwrap_err().to_string();
     assert!(refused.contains("mounted with the option prjquota"), "{refused}");
     let Some(disk) = QuotaDisk::mount() else { return skip("the kernel has no project quotas") };
-    let host = Host::on(&disk.root()).unwrap();
+    let host = Host::on_file_system_of(&disk.root()).unwrap();
     match host.try_run(&limited(&host)).await {
         Ok(run) => {
             assert_eq!(run.status.code, 3, "the third file exceeds the quota: {run:?}");
@@ -226,20 +225,17 @@ async fn container_has_the_requested_parent_cgroup() {
     }
     container.kill().await.unwrap();
     container.remove().await.unwrap();
-    let (tenant, _) = parent.split_once('/').unwrap();
     assert!(leftovers::cgroups(Path::new(&parent).join("c")).is_empty());
     // The runtime leaves the requested parents, so the test removes them.
-    for cgroup in leftovers::cgroups(Path::new(&parent)) {
-        std::fs::remove_dir(cgroup).unwrap();
-    }
-    for cgroup in leftovers::cgroups(Path::new(tenant)) {
+    let (tenant, _) = parent.split_once('/').unwrap();
+    for cgroup in [parent.as_str(), tenant].into_iter().flat_map(leftovers::cgroups) {
         std::fs::remove_dir(cgroup).unwrap();
     }
 }
 
 /// A container that was killed while paused can exit before the request to unpause it returns.
 #[tokio::test]
-async fn paused_container_continues_to_its_end() {
+async fn killed_container_can_be_unpaused() {
     let Some(host) = Host::new() else { return };
     for _ in 0..test_machine::short_or_long(10, 100) {
         let container = host.start("c", &host.sh("sleep 1000")).await;

@@ -1,7 +1,7 @@
 //! Log files, and log servers that are slow, restarted or never read.
 
 use std::fs::File;
-use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Seek as _};
+use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Seek as _, Write as _};
 use std::net::TcpListener;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixDatagram;
@@ -9,18 +9,21 @@ use std::path::Path;
 
 use runtime::log::Stream;
 use runtime::spec::{LogAddress, LogFormat, LogOptions, LogReceiver};
+use rustix::process::{Pid, Signal, kill_process};
 use test_machine::{until, with_timeout};
 use types::log_driver::SyslogFormat;
 
 use crate::harness::{Host, read_log};
 
+pub(crate) const FACILITY_LOCAL0: u8 = 16;
+
 /// Logs to a socket in the native protocol of journald, with a copy in files.
-fn journald(socket: &Path, fields: &[(&str, &str)]) -> LogOptions {
-    let field = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
+fn journald_options(socket: &Path, fields: &[(&str, &str)]) -> LogOptions {
+    let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
     LogOptions {
         receiver: Some(LogReceiver {
             address: LogAddress::Unix(socket.to_owned()),
-            format: LogFormat::Journald { fields: fields.iter().map(field).collect() },
+            format: LogFormat::Journald { fields: fields.iter().map(owned).collect() },
         }),
         ..LogOptions::default()
     }
@@ -29,7 +32,7 @@ fn journald(socket: &Path, fields: &[(&str, &str)]) -> LogOptions {
 /// The value of a field of a journald message. The value must not contain line breaks.
 fn field<'m>(message: &'m str, name: &str) -> Option<&'m str> {
     let mut fields = message.lines().filter_map(|line| line.split_once('='));
-    fields.find(|(other, _)| *other == name).map(|(_, value)| value)
+    fields.find(|(field_name, _)| *field_name == name).map(|(_, value)| value)
 }
 
 /// Number of lines that a notice in the files reports as dropped.
@@ -52,7 +55,8 @@ async fn files_use_limited_space() {
     assert_eq!(with_timeout(container.wait()).await.unwrap().code, 0);
     let files = std::fs::read_dir(container.log_dir()).unwrap();
     let size: u64 = files.map(|file| file.unwrap().metadata().unwrap().len()).sum();
-    assert!(size > 128 << 10 && size <= 192 << 10, "two full files and a part: {size} bytes");
+    let full = spec.log.file_bytes_max;
+    assert!(size > 2 * full && size <= 3 * full, "two full files and a part: {size} bytes");
     assert!(read_log(&container.log_dir(), Stream::Stdout).ends_with("\n300000\n"));
 }
 
@@ -61,32 +65,32 @@ async fn journald_receives_fields_and_large_messages() {
     let Some(host) = Host::new() else { return };
     let path = host.dir.path().join("journal");
     let socket = UnixDatagram::bind(&path).unwrap();
-    for size in [10, 300_000] {
+    // A message that is too large for a datagram arrives in one sealed memfd instead.
+    for (size, memfd_count) in [(10, 0), (300_000, 1)] {
         let large = "x".repeat(size);
         let spec = runtime::RuntimeSpec {
-            log: journald(&path, &[("CONTAINER_NAME", "web.1"), ("LARGE", &large)]),
+            log: journald_options(&path, &[("CONTAINER_NAME", "web.1"), ("LARGE", &large)]),
             ..host.sh("echo hello; echo oops >&2")
         };
         assert_eq!(host.run(&spec).await.stdout, "hello\n");
         let mut seen = Vec::new();
-        for _ in 0..2 {
+        for _stream in [Stream::Stdout, Stream::Stderr] {
             let mut bytes = vec![0; 100_000];
             let mut files = Vec::<OwnedFd>::new();
             let count = fd_socket::receive(&socket, &mut bytes, &mut files).unwrap();
             let mut message = String::from_utf8(bytes[..count].to_vec()).unwrap();
-            // A message that is too large for a datagram arrives as a sealed memfd instead.
-            assert_eq!(files.len(), usize::from(size > 100_000));
+            assert_eq!(files.len(), memfd_count);
             for file in files {
                 let mut file = File::from(file);
                 file.rewind().unwrap();
                 file.read_to_string(&mut message).unwrap();
-                let change = std::io::Write::write(&mut file, b"x");
-                assert_eq!(change.unwrap_err().kind(), ErrorKind::PermissionDenied);
+                let write_error = file.write(b"x").unwrap_err();
+                assert_eq!(write_error.kind(), ErrorKind::PermissionDenied, "it is sealed");
             }
             assert_eq!(field(&message, "CONTAINER_NAME"), Some("web.1"));
             assert_eq!(field(&message, "LARGE"), Some(large.as_str()));
-            let text = field(&message, "MESSAGE").unwrap().to_owned();
-            seen.push((text, field(&message, "PRIORITY").unwrap().to_owned()));
+            let owned_field = |name| field(&message, name).unwrap().to_owned();
+            seen.push((owned_field("MESSAGE"), owned_field("PRIORITY")));
         }
         seen.sort();
         // The syslog priorities: 6 is info, 3 is error.
@@ -105,14 +109,14 @@ async fn slow_server_delays_the_container_but_not_the_shim() {
     let path = host.dir.path().join("journal");
     let socket = UnixDatagram::bind(&path).unwrap();
     let spec = runtime::RuntimeSpec {
-        log: journald(&path, &[]),
+        log: journald_options(&path, &[]),
         ..host.sh(&format!("seq 1 {LINES} | sed 's/$/{padding}/'; touch /done"))
     };
     let container = host.start("c", &spec).await;
     // The first message has arrived, so the server counts as reachable.
     socket.recv(&mut [0; 2000]).unwrap();
     let done = host.runtime.files_dir("c").join("done");
-    // Only a few requests, because a server that accepts nothing for 10 s counts as unreachable.
+    // The shim still answers. The check is short, because a server counts as lost after 10 s.
     for _ in 0..10 {
         with_timeout(container.phase()).await.unwrap();
         assert!(!done.exists(), "the container waits for the server");
@@ -137,7 +141,7 @@ async fn non_blocking_mode_drops_and_counts_lines() {
     let Some(host) = Host::new() else { return };
     let path = host.dir.path().join("journal");
     let socket = UnixDatagram::bind(&path).unwrap();
-    let mut log = journald(&path, &[]);
+    let mut log = journald_options(&path, &[]);
     // A buffer selects the non-blocking mode: lines that do not fit into it are dropped.
     log.buffer_bytes = Some(64 << 10);
     let spec = runtime::RuntimeSpec { log, ..host.sh(&format!("seq 1 {LINES}")) };
@@ -161,26 +165,23 @@ async fn non_blocking_files_do_not_wait_for_the_disk() {
     spec.log.buffer_bytes = Some(1 << 20);
     let container = with_timeout(host.runtime.create("c", &spec)).await.unwrap();
     let shim = host.shim_pid("c");
-    let children = format!("/proc/{shim}/task/{shim}/children");
+    let children_file = format!("/proc/{shim}/task/{shim}/children");
     // With a buffer, a second child of the shim writes the log files.
     let mut writer = None;
     until("the process that writes files", async || {
-        let children = std::fs::read_to_string(&children).unwrap();
-        let mut children = children.split_whitespace().map(|pid| pid.parse::<i32>().unwrap());
-        writer = children.find(|pid| *pid != container.pid());
+        let children = std::fs::read_to_string(&children_file).unwrap();
+        let mut pids = children.split_whitespace().map(|pid| pid.parse::<i32>().unwrap());
+        writer = pids.find(|pid| *pid != container.pid());
         writer.is_some()
     })
     .await;
     // Stopping the writer imitates a disk that does not respond.
-    let signal = |signal| {
-        let pid = rustix::process::Pid::from_raw(writer.unwrap()).unwrap();
-        rustix::process::kill_process(pid, signal).unwrap();
-    };
-    signal(rustix::process::Signal::STOP);
+    let writer_pid = Pid::from_raw(writer.unwrap()).unwrap();
+    kill_process(writer_pid, Signal::STOP).unwrap();
     with_timeout(container.start()).await.unwrap();
     until("the end of the output", async || host.runtime.files_dir("c").join("done").exists())
         .await;
-    signal(rustix::process::Signal::CONT);
+    kill_process(writer_pid, Signal::CONT).unwrap();
     with_timeout(container.kill()).await.unwrap();
     with_timeout(container.wait()).await.unwrap();
     let written = read_log(&container.log_dir(), Stream::Stdout).lines().count();
@@ -199,33 +200,30 @@ async fn syslog_continues_after_a_restart_of_the_server() {
         address: LogAddress::Tcp(address),
         format: LogFormat::Syslog {
             version: SyslogFormat::Rfc5424,
-            facility: 16,
+            facility: FACILITY_LOCAL0,
             hostname: "m1".to_owned(),
             tag: "web".to_owned(),
         },
     });
     let container = host.start("c", &spec).await;
     let pid = container.pid();
-    let read = tokio::task::spawn_blocking(move || {
-        let mut listener = Some(listener);
+    // Returns the first five numbers. The server then stops, because it drops its listener.
+    let serve = move |server: TcpListener| {
+        let (stream, _) = server.accept().unwrap();
         let mut numbers = Vec::new();
-        // The server closes after five lines, and then starts again on the same address.
-        for _ in 0..2 {
-            let server = listener.take().unwrap_or_else(|| TcpListener::bind(address).unwrap());
-            let (stream, _) = server.accept().unwrap();
-            for line in BufReader::new(stream).lines().take(5) {
-                // Messages on a stream end with a line break.
-                let line = line.unwrap();
-                let (head, number) = line.rsplit_once(' ').unwrap();
-                // 134 is facility 16 * 8 + severity 6 (info). Version 1 and the year follow.
-                assert!(head.starts_with("<134>1 20"), "{line}");
-                assert!(head.ends_with(&format!("Z m1 web {pid} - -")), "{line}");
-                numbers.push(number.parse::<u32>().unwrap());
-            }
+        for line in BufReader::new(stream).lines().take(5).map(Result::unwrap) {
+            let (head, number) = line.rsplit_once(' ').unwrap();
+            // 134 is the facility 16 * 8 + severity 6 (info). Version 1 and the year follow.
+            assert!(head.starts_with("<134>1 20"), "{line}");
+            assert!(head.ends_with(&format!("Z m1 web {pid} - -")), "{line}");
+            numbers.push(number.parse::<u32>().unwrap());
         }
         numbers
+    };
+    let serving = tokio::task::spawn_blocking(move || {
+        [serve(listener), serve(TcpListener::bind(address).unwrap())].concat()
     });
-    let numbers = with_timeout(read).await.unwrap();
+    let numbers = with_timeout(serving).await.unwrap();
     assert_eq!(numbers[..5], [1, 2, 3, 4, 5]);
     assert!(numbers.is_sorted() && numbers.len() == 10, "{numbers:?}");
     container.kill().await.unwrap();
@@ -239,12 +237,12 @@ async fn complete_files_are_compressed() {
     spec.log.files_max = 10;
     spec.log.compress = true;
     let expected: String = (1..=20_000).map(|number| format!("{number}\n")).collect();
-    for (id, buffer_bytes) in [("a", None), ("b", Some(64 << 20))] {
+    for (id, buffer_bytes) in [("blocking", None), ("non-blocking", Some(64 << 20))] {
         spec.log.buffer_bytes = buffer_bytes;
         let container = host.start(id, &spec).await;
         let dir = container.log_dir();
         let has = |name: &str| dir.join(name).exists();
-        until("the first file to be compressed", async || {
+        until("the log file with the number 1 to be compressed", async || {
             has("0000000001.gz") && !has("0000000001")
         })
         .await;

@@ -1,19 +1,21 @@
-//! Options of a container: terminal, devices, processors, block devices, seccomp profiles, hooks.
+//! Options of a container (terminal, input, devices, limits, seccomp profiles, hooks), and leaks.
 
 use std::borrow::Cow;
 use std::os::unix::fs::MetadataExt;
 
 use runtime::spec::{
-    DeviceKind, DeviceNode, DeviceRule, Hook, IoKind, IoLimit, MountSource, Resources,
-    RuntimeMount, Seccomp,
+    DeviceKind, DeviceNode, DeviceRule, Hook, IoKind, IoLimit, Resources, RuntimeMount, Seccomp,
 };
 use runtime::{RuntimeSpec, Step};
 use test_machine::{skip, until};
 
-use crate::harness::{Host, has_cgroup_v1, private_bind, rerun_with_mounts};
+use crate::harness::{Host, bind_mount, has_cgroup_v1, rerun_with_mounts, tmpfs_mount};
+
+/// The major number of loop devices.
+const LOOP_MAJOR: u32 = 7;
 
 #[tokio::test]
-async fn program_runs_in_its_own_terminal() {
+async fn program_runs_in_a_terminal_from_its_own_devpts() {
     let Some(host) = Host::new() else { return };
     let spec = RuntimeSpec {
         tty: true,
@@ -26,17 +28,9 @@ async fn program_runs_in_its_own_terminal() {
     assert_eq!(run.status.code, 3);
     let expected = "terminal\r\n/dev/pts/0\r\ncontrolled\r\nconsole\r\nxterm\r\nlate\r\n";
     assert_eq!(run.stdout, expected, "{run:?}");
-    let without_pts = RuntimeSpec {
-        mounts: vec![RuntimeMount {
-            target: "/dev/pts".into(),
-            source: MountSource::Tmpfs { size_bytes: None, mode: None },
-            readonly: false,
-        }],
-        ..spec
-    };
     // CVE-2025-52565: a terminal is never opened through a file of a volume or an image.
-    let error = host.try_run(&without_pts).await.unwrap_err();
-    assert_eq!(error.fault().map(|fault| fault.step), Some(Step::Stdio), "{error}");
+    let without_pts = RuntimeSpec { mounts: vec![tmpfs_mount("/dev/pts")], ..spec };
+    assert_eq!(host.failed_step(&without_pts).await, Step::Stdio);
 }
 
 #[tokio::test]
@@ -50,11 +44,11 @@ async fn standard_input_is_empty_or_stays_open() {
 }
 
 /// The loop device 7:0 as `/dev/disks/a`, and a rule that grants `access` to all loop devices.
-fn disk(access: &'static str) -> (DeviceNode, DeviceRule) {
+fn loop_device(access: &'static str) -> (DeviceNode, DeviceRule) {
     let node = DeviceNode {
         path: "/dev/disks/a".into(),
         kind: DeviceKind::Block,
-        major: 7,
+        major: LOOP_MAJOR,
         minor: 0,
         mode: 0o640,
         uid: 0,
@@ -62,7 +56,7 @@ fn disk(access: &'static str) -> (DeviceNode, DeviceRule) {
     };
     let rule = DeviceRule {
         kind: DeviceKind::Block,
-        major: Some(7),
+        major: Some(LOOP_MAJOR),
         minor: None,
         access: Cow::Borrowed(access),
     };
@@ -72,15 +66,15 @@ fn disk(access: &'static str) -> (DeviceNode, DeviceRule) {
 #[tokio::test]
 async fn devices_have_their_permissions() {
     let Some(host) = Host::new() else { return };
-    if !std::fs::metadata("/dev/loop0").is_ok_and(|disk| rustix::fs::major(disk.rdev()) == 7) {
-        skip("no /dev/loop0");
-        return;
+    let loop0 = std::fs::metadata("/dev/loop0");
+    if !loop0.is_ok_and(|metadata| rustix::fs::major(metadata.rdev()) == LOOP_MAJOR) {
+        return skip("no /dev/loop0");
     }
     let script = "stat -c '%F %a %g %t:%T' /dev/disks/a; (: < /dev/disks/a) && echo read; \
                   (: >> /dev/disks/a) && echo written; true";
     // `m` only permits `mknod`.
     for (access, expected) in [("r", "read\n"), ("rw", "read\nwritten\n"), ("m", "")] {
-        let (node, rule) = disk(access);
+        let (node, rule) = loop_device(access);
         let spec = RuntimeSpec {
             devices: vec![node],
             resources: Resources { devices: vec![rule], ..Resources::default() },
@@ -95,7 +89,7 @@ async fn devices_have_their_permissions() {
 #[tokio::test]
 async fn processors_swap_and_block_devices_are_limited() {
     let Some(host) = Host::new() else { return };
-    let limit = |kind, rate| IoLimit { major: 7, minor: 0, kind, rate };
+    let limit = |kind, rate| IoLimit { major: LOOP_MAJOR, minor: 0, kind, rate };
     let is_v1 = has_cgroup_v1();
     let resources = Resources {
         cpuset_cpus: "0".into(),
@@ -125,13 +119,13 @@ async fn processors_swap_and_block_devices_are_limited() {
         ..host.sh("cd /sys/fs/cgroup; grep -H . blkio/blkio.*weight io.*weight")
     };
     let run = host.run(&weighted).await;
-    // `io.weight` ranges from 1 to 10000 instead of 10 to 1000, so weight 500 becomes 4950.
+    // `io.weight` scales 10..=1000 to 1..=10000, so 500 becomes 1 + 490 * 9999 / 990 = 4950.
     let is_set = |line: &str| match line.strip_prefix("io.weight:") {
         Some(value) => value == "default 4950",
         None => line.ends_with("weight:500") || line.ends_with("weight:default 500"),
     };
     assert!(run.stdout.lines().all(is_set), "{run:?}");
-    let unsupported = host.runtime.try_limits("c", &weighted).unwrap();
+    let unsupported = host.runtime.try_limits("trial", &weighted).unwrap();
     let is_reported = unsupported.contains(&runtime::Unsupported::IoWeight);
     assert_eq!(is_reported, run.stdout.is_empty(), "{run:?}");
 }
@@ -152,9 +146,10 @@ async fn seccomp_profile_of_a_user_applies() {
 }
 
 #[tokio::test]
-async fn hooks_prepare_the_file_system() {
+async fn hooks_prepare_the_file_system_or_fail_the_start() {
     let Some(host) = Host::new() else { return };
-    // The hook runs on the host and finds the container's files like the hooks of GPU vendors.
+    // Like the hooks of GPU vendors, it finds the container's files through the state on its input.
+    // It runs on the host, where `/etc/os-release` exists.
     let script = r#"
         bundle=$(sed 's/.*"bundle":"\([^"]*\)".*/\1/')
         grep -q '"path":"rootfs"' "$bundle/config.json" || exit 4
@@ -166,20 +161,15 @@ async fn hooks_prepare_the_file_system() {
         env: vec!["PATH=/usr/bin:/bin".into(), "GREETING=hello".into()],
         timeout_seconds: Some(10),
     };
-    let data = host.dir.path().join("data");
-    std::fs::create_dir(&data).unwrap();
+    let data = host.create_dir("data");
     std::fs::write(data.join("file"), "mounted\n").unwrap();
     let spec = RuntimeSpec {
-        mounts: vec![RuntimeMount {
-            target: "/data".into(),
-            source: private_bind(data),
-            readonly: true,
-        }],
+        mounts: vec![RuntimeMount { readonly: true, ..bind_mount(&data, "/data") }],
         hooks: vec![hook(script), hook("exit 0")],
         readonly_rootfs: true,
         ..host.sh("cat /copied; grep -c -e /old -e config.json /proc/self/mountinfo")
     };
-    // The final `0` shows that no mount that was made for the hooks remains in the container.
+    // The final `0` shows that the mounts for the hooks, such as of the host's root, are gone.
     assert_eq!(host.run(&spec).await.stdout, "mounted\nhello\n0\n");
     let failing = RuntimeSpec { hooks: vec![hook("echo no driver; exit 5")], ..host.sh("true") };
     let error = host.try_run(&failing).await.unwrap_err();
@@ -197,21 +187,18 @@ fn open_files() -> usize {
 
 /// Escapes like CVE-2024-21626 need a leaked descriptor, so even failed starts must close theirs.
 #[test]
-fn no_path_leaks_descriptors() {
-    // In a process of its own, because other tests open files. The command `true` mounts nothing.
-    if !rerun_with_mounts("options::no_path_leaks_descriptors", "true") {
+fn no_start_leaks_descriptors() {
+    // The test runs again in a process of its own, because other tests open files. It needs no
+    // mounts, and the first run ends here.
+    if !rerun_with_mounts("options::no_start_leaks_descriptors", "true") {
         return;
     }
-    let executor = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    executor.unwrap().block_on(async {
+    let async_runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    async_runtime.block_on(async {
         let Some(host) = Host::new() else { return };
+        // Descriptor 3 is the directory that `ls` reads.
         let list_extra_descriptors = "ls /proc/self/fd | grep -v -x -e 0 -e 1 -e 2 -e 3; true";
-        let (node, rule) = disk("r");
-        let bad_mount = RuntimeMount {
-            target: "/proc/x".into(),
-            source: MountSource::Tmpfs { size_bytes: None, mode: None },
-            readonly: false,
-        };
+        let (node, rule) = loop_device("r");
         let spec_with = |change: &dyn Fn(&mut RuntimeSpec)| {
             let mut spec = host.sh(list_extra_descriptors);
             change(&mut spec);
@@ -224,9 +211,10 @@ fn no_path_leaks_descriptors() {
             spec_with(&|spec| spec.init = true),
             spec_with(&|spec| spec.devices = vec![node.clone()]),
             spec_with(&|spec| spec.resources.devices = vec![rule.clone()]),
+            // The remaining specs fail, at different steps.
             spec_with(&|spec| spec.args = vec!["/nonexistent".into()]),
             spec_with(&|spec| spec.user = "nobody".into()),
-            spec_with(&|spec| spec.mounts = vec![bad_mount.clone()]),
+            spec_with(&|spec| spec.mounts = vec![tmpfs_mount("/proc/x")]),
             spec_with(&|spec| spec.layers = vec!["/nonexistent".into()]),
             spec_with(&|spec| spec.resources.memory_bytes = Some(1)),
             spec_with(&|spec| spec.cwd = "/proc/self/fd/3".into()),
@@ -235,8 +223,8 @@ fn no_path_leaks_descriptors() {
             }),
         ];
         // The runtime keeps some descriptors from its first container, so counting starts after it.
-        let _ = host.try_run(&specs[0]).await;
-        until("the end of the thread that removes its files", async || {
+        host.run(&specs[0]).await;
+        until("the end of the thread that removes that container's files", async || {
             let mut threads = std::fs::read_dir("/proc/self/task").unwrap().flatten();
             !threads.any(|thread| {
                 std::fs::read(thread.path().join("comm")).is_ok_and(|name| name == b"removal\n")

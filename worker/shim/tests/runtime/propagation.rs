@@ -1,19 +1,17 @@
-//! Mounts that appear below a bind mount. Each test runs itself again in a mount namespace of its
-//! own, where it can mount on `/mnt`.
+//! Mounts that appear below a bind mount. Each test runs itself again, by its name, in a mount
+//! namespace where it can mount on `/mnt`. `rerun_with_mounts` returns `false` in the first run.
 
-use std::path::Path;
 use std::process::Command;
 
-use runtime::spec::{CapabilityChanges, MountSource, Propagation, RuntimeMount};
-use runtime::{Container, RuntimeSpec, Step};
-use test_machine::{TIMEOUT, with_timeout};
+use runtime::spec::{MountSource, Propagation, Relabel, RuntimeMount};
+use runtime::{RuntimeSpec, Step};
+use test_machine::with_timeout;
 
-use crate::harness::{Host, rerun_with_mounts};
+use crate::harness::{Host, add_capability, exec_script, rerun_with_mounts};
 
 fn mount_tmpfs(path: &str) {
     std::fs::create_dir_all(path).unwrap();
-    let mounted = Command::new("mount").args(["-t", "tmpfs", "none", path]).status();
-    assert!(mounted.unwrap().success(), "{path}");
+    test_machine::run(Command::new("mount").args(["-t", "tmpfs", "none", path])).unwrap();
 }
 
 fn is_mounted(path: &str) -> bool {
@@ -22,8 +20,8 @@ fn is_mounted(path: &str) -> bool {
     mounts.lines().any(|line| line.split(' ').nth(4) == Some(path))
 }
 
-/// A container that has a bind mount of `path` on `/data`, and may mount file systems itself.
-fn spec(host: &Host, path: &str, propagation: Propagation) -> RuntimeSpec {
+/// A container with a bind mount of `path` on `/data`. It may mount, which AppArmor would forbid.
+fn spec_with_bind(host: &Host, path: &str, propagation: Propagation) -> RuntimeSpec {
     RuntimeSpec {
         mounts: vec![RuntimeMount {
             target: "/data".into(),
@@ -32,19 +30,14 @@ fn spec(host: &Host, path: &str, propagation: Propagation) -> RuntimeSpec {
                 propagation,
                 recursive: true,
                 writable_below: false,
-                relabel: Default::default(),
+                relabel: Relabel::None,
             },
             readonly: false,
         }],
-        capabilities: CapabilityChanges { add: vec!["SYS_ADMIN".into()], drop: vec![] },
+        capabilities: add_capability("SYS_ADMIN"),
         without_apparmor: true,
         ..host.sh("sleep 1000")
     }
-}
-
-async fn exec(container: &Container, script: &str) -> String {
-    let args = ["sh", "-c", script].map(String::from);
-    with_timeout(container.exec(&args, TIMEOUT)).await.unwrap().output
 }
 
 #[tokio::test]
@@ -55,26 +48,28 @@ async fn bind_mounts_propagate_as_requested() {
     }
     let Some(host) = Host::new() else { return };
     // Whether a new mount of the host appears in the container, and the reverse.
-    for (index, propagation, appears_inside, appears_outside) in [
-        (0, Propagation::Private, false, false),
-        (1, Propagation::Slave, true, false),
-        (2, Propagation::Shared, true, true),
+    for (propagation, appears_inside, appears_outside) in [
+        (Propagation::Private, false, false),
+        (Propagation::Slave, true, false),
+        (Propagation::Shared, true, true),
     ] {
-        let container = host.start("c", &spec(&host, "/mnt", propagation)).await;
-        let outer = format!("/mnt/outer{index}");
-        let inner = format!("inner{index}");
-        mount_tmpfs(&outer);
-        let script = format!("grep -c /data/outer{index} /proc/self/mountinfo");
-        let count = exec(&container, &script).await;
+        let container = host.start("c", &spec_with_bind(&host, "/mnt", propagation)).await;
+        let outer = format!("outer-{propagation:?}");
+        let inner = format!("inner-{propagation:?}");
+        mount_tmpfs(&format!("/mnt/{outer}"));
+        let counting = format!("grep -c /data/{outer} /proc/self/mountinfo");
+        let count = exec_script(&container, &counting).await.output;
         assert_eq!(count.trim() == "1", appears_inside, "{propagation:?}");
-        let script = format!("mkdir /data/{inner} && mount -t tmpfs none /data/{inner} && echo ok");
-        assert_eq!(exec(&container, &script).await, "ok\n");
+        let mounting =
+            format!("mkdir /data/{inner} && mount -t tmpfs none /data/{inner} && echo ok");
+        assert_eq!(exec_script(&container, &mounting).await.output, "ok\n");
         assert_eq!(is_mounted(&format!("/mnt/{inner}")), appears_outside, "{propagation:?}");
         with_timeout(container.remove()).await.unwrap();
     }
-    // Shared propagation has no effect if the source is on a private mount, so it is refused.
+    // Shared propagation is refused for a source on a private mount, which all except `/mnt` are.
     let private = host.dir.path().to_str().unwrap();
-    let error = host.try_run(&spec(&host, private, Propagation::Shared)).await.unwrap_err();
+    let error =
+        host.try_run(&spec_with_bind(&host, private, Propagation::Shared)).await.unwrap_err();
     assert_eq!(error.fault().map(|fault| fault.step), Some(Step::Mount));
     assert!(error.to_string().contains("not on a shared mount"), "{error}");
 }
@@ -87,20 +82,20 @@ async fn mounts_below_a_read_only_bind_mount_can_be_writable() {
     }
     let Some(host) = Host::new() else { return };
     mount_tmpfs("/mnt/below");
-    assert!(Path::new("/mnt/below").exists());
+    // The script prints where it can write. Without `recursive`, it does not see the tmpfs below.
+    let script = "touch /data/x && echo top; touch /data/below/x && echo below; true";
     for (recursive, writable_below, expected) in
         [(true, false, ""), (true, true, "below\n"), (false, false, "")]
     {
-        let mut spec = spec(&host, "/mnt", Propagation::Private);
-        spec.args =
-            host.sh("touch /data/x && echo top; touch /data/below/x && echo below; true").args;
+        let mut spec = spec_with_bind(&host, "/mnt", Propagation::Private);
+        spec.args = ["sh", "-c", script].map(String::from).to_vec();
         spec.mounts[0].readonly = true;
         spec.mounts[0].source = MountSource::Bind {
             path: "/mnt".into(),
             propagation: Propagation::Private,
             recursive,
             writable_below,
-            relabel: Default::default(),
+            relabel: Relabel::None,
         };
         let run = host.run(&spec).await;
         assert_eq!(run.stdout, expected, "{run:?}");

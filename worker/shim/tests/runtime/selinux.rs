@@ -3,15 +3,17 @@
 use std::path::Path;
 
 use runtime::spec::{MountSource, Propagation, Relabel, RuntimeMount, SelinuxContext};
-use runtime::volume::{VolumeData, VolumeMount};
+use runtime::volume::VolumeData;
 use runtime::{Container, Runtime, RuntimeOptions, RuntimeSpec};
 use test_machine::{TIMEOUT, skip, with_timeout};
 
-use crate::harness::Host;
+use crate::harness::{Host, tmpfs_mount};
+use crate::volumes::volume;
 
 /// The SELinux label of a file, without the trailing NUL byte.
-fn label(path: impl AsRef<Path>) -> String {
-    let mut value = [0; 200];
+fn file_label(path: impl AsRef<Path>) -> String {
+    const LABEL_BYTES_MAX: usize = 200;
+    let mut value = [0; LABEL_BYTES_MAX];
     let length = rustix::fs::lgetxattr(path.as_ref(), "security.selinux", &mut value)
         .unwrap_or_else(|errno| panic!("{}: {errno}", path.as_ref().display()));
     let text = String::from_utf8_lossy(&value[..length]);
@@ -33,7 +35,7 @@ async fn label_of_program(container: &Container) -> String {
 }
 
 /// An environment in which containers have labels; `None` skips the test.
-fn host() -> Option<Host> {
+fn selinux_host() -> Option<Host> {
     if !Path::new("/sys/fs/selinux/enforce").exists() {
         skip("the kernel has no SELinux policy");
         return None;
@@ -46,62 +48,51 @@ fn host() -> Option<Host> {
 
 #[tokio::test]
 async fn files_have_the_label_of_the_container() {
-    let Some(host) = host() else { return };
-    let dir = |name: &str| {
-        let path = host.dir.path().join(name);
-        std::fs::create_dir(&path).unwrap();
+    let Some(host) = selinux_host() else { return };
+    let dir_with_file = |name: &str| {
+        let path = host.create_dir(name);
         std::fs::write(path.join("file"), "").unwrap();
         path
     };
-    let bound = dir("bound");
-    let volume = dir("volume");
-    let mount =
-        |target: &str, source| RuntimeMount { target: target.to_owned(), source, readonly: false };
-    let bind = MountSource::Bind {
-        path: bound,
+    let volume_dir = dir_with_file("volume");
+    let source = MountSource::Bind {
+        path: dir_with_file("bound"),
         propagation: Propagation::Private,
         recursive: true,
         writable_below: false,
         relabel: Relabel::Private,
     };
-    let tmpfs = MountSource::Tmpfs { size_bytes: None, mode: None };
+    let bind = RuntimeMount { target: "/bound".to_owned(), source, readonly: false };
     let spec = RuntimeSpec {
-        mounts: vec![mount("/bound", bind), mount("/tmp", tmpfs)],
-        volumes: vec![VolumeMount {
-            target: "/data".to_owned(),
-            data: VolumeData::Directory(volume.clone()),
-            subpath: String::new(),
-            readonly: false,
-            copy: false,
-        }],
+        mounts: vec![bind, tmpfs_mount("/tmp")],
+        volumes: vec![volume("/data", VolumeData::Directory(volume_dir.clone()))],
         ..host.sh("echo > /made; exec sleep 1000")
     };
-    let container = host.start("a", &spec).await;
+    let container = host.start("labeled", &spec).await;
     let exec_label = label_of_program(&container).await;
     let (_, level) = type_and_level(&exec_label);
     let root = format!("/proc/{}/root", container.pid());
     let paths = "/ /bin/busybox /dev /dev/null /dev/pts /dev/shm /dev/mqueue /etc/hosts /tmp /bound \
                  /bound/file";
     for path in paths.split(' ') {
-        let label = label(format!("{root}{path}"));
+        let label = file_label(format!("{root}{path}"));
         assert_eq!(type_and_level(&label), ("container_file_t", level), "{path}");
     }
+    // The level `s0` has no categories, so all containers can read the image and use the volume.
     for (path, expected) in [
         (host.image.join("bin/busybox"), ("container_ro_file_t", "s0")),
-        (host.options.state_dir.join("a/upper"), ("container_file_t", level)),
+        (host.options.state_dir.join("labeled/upper"), ("container_file_t", level)),
+        (volume_dir.join("file"), ("container_file_t", "s0")),
+        (volume_dir, ("container_file_t", "s0")),
     ] {
-        assert_eq!(type_and_level(&label(&path)), expected, "{}", path.display());
-    }
-    // A volume has the level `s0` without categories, so that all containers can access it.
-    for path in [volume.clone(), volume.join("file")] {
-        assert_eq!(type_and_level(&label(&path)), ("container_file_t", "s0"), "{}", path.display());
+        assert_eq!(type_and_level(&file_label(&path)), expected, "{}", path.display());
     }
     container.kill().await.unwrap();
 }
 
 #[tokio::test]
 async fn processes_have_their_own_label_or_the_requested_one() {
-    let Some(host) = host() else { return };
+    let Some(host) = selinux_host() else { return };
     let mut labels = Vec::new();
     for id in ["a", "b"] {
         let container = host.start(id, &host.sh("exec sleep 1000")).await;

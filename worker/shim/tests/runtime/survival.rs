@@ -1,5 +1,5 @@
-//! Recovery after the daemon, the shim, or both were killed. A second `Runtime` with the same
-//! options acts as the restarted daemon, and `Runtime::attach` finds an existing container.
+//! Containers under stress: killed daemons and shims, floods of requests, a full disk. A second
+//! `Runtime` with the same options acts as the restarted daemon.
 
 use std::fs::Permissions;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -10,35 +10,41 @@ use std::time::Duration;
 use runtime::control::{PROTOCOL, Phase};
 use runtime::log::{Follower, Reader, Start, Stream};
 use runtime::spec::ExecSpec;
-use runtime::state::{ContainerProcesses, Process, SOCKET_FILE};
-use runtime::{ProgramSource, Runtime, Step};
-use test_machine::{until, with_timeout};
+use runtime::state::{ContainerProcesses, Process, SOCKET_FILE, STATE_FILE};
+use runtime::{Container, ProgramSource, Runtime, Step};
+use rustix::process::{Pid, Signal, kill_process};
+use test_machine::{TIMEOUT, until, with_timeout};
 
+use crate::exit::{stop, until_up};
 use crate::harness::{Host, read_log, rerun_with_mounts};
 
-fn state(host: &Host, id: &str) -> ContainerProcesses {
-    let dir = host.options.state_dir.join(id);
-    runtime::state::read(&dir, runtime::state::STATE_FILE).unwrap().expect("a state")
+const EXIT_4_ON_SIGTERM: &str = "trap 'exit 4' TERM; echo up; while :; do sleep 0.01; done";
+
+fn stored_processes(host: &Host, id: &str) -> ContainerProcesses {
+    runtime::state::read(&host.options.state_dir.join(id), STATE_FILE).unwrap().expect("a state")
 }
 
-fn kill_9(process: Process) {
+async fn find(runtime: &Runtime, id: &str) -> Container {
+    with_timeout(runtime.attach(id)).await.unwrap().expect("the container exists")
+}
+
+fn kill(process: Process) {
     assert!(process.exists());
-    let status = std::process::Command::new("kill").args(["-9", &process.pid.to_string()]).status();
-    assert!(status.unwrap().success());
+    kill_process(Pid::from_raw(process.pid).unwrap(), Signal::KILL).unwrap();
 }
 
 fn is_gone(process: Process) -> bool {
-    // A zombie counts as ended, because its new parent may be slow to reap it.
+    // A zombie, `PID (NAME) Z …`, counts as ended, because its new parent may be slow to reap it.
+    let is_zombie =
+        |stat: String| stat.rsplit(')').next().is_some_and(|rest| rest.starts_with(" Z"));
     !process.exists()
-        || std::fs::read_to_string(format!("/proc/{}/stat", process.pid))
-            .is_ok_and(|stat| stat.rsplit(')').next().is_some_and(|rest| rest.starts_with(" Z")))
+        || std::fs::read_to_string(format!("/proc/{}/stat", process.pid)).is_ok_and(is_zombie)
 }
 
 #[tokio::test]
 async fn containers_survive_their_daemon() {
     let Some(host) = Host::new() else { return };
-    let script = "trap 'exit 4' TERM; echo up; while :; do sleep 0.01; done";
-    let container = host.start("c", &host.sh(script)).await;
+    let container = host.start("c", &host.sh(EXIT_4_ON_SIGTERM)).await;
     let waiting = with_timeout(host.runtime.create("waiting", &host.sh("exit 6"))).await.unwrap();
     let pid = container.pid();
     let waiting_pid = waiting.pid();
@@ -48,15 +54,13 @@ async fn containers_survive_their_daemon() {
     let mut ids = next_daemon.list().unwrap();
     ids.sort();
     assert_eq!(ids, ["c", "waiting"]);
-    let container = with_timeout(next_daemon.attach("c")).await.unwrap().expect("it is there");
+    let container = find(&next_daemon, "c").await;
     assert_eq!(container.pid(), pid);
     assert_eq!(container.phase().await.unwrap(), Phase::Running);
-    until("output", async || read_log(&container.log_dir(), Stream::Stdout) == "up\n").await;
-    let status =
-        with_timeout(container.stop(libc::SIGTERM, Duration::from_secs(20))).await.unwrap();
-    assert_eq!(status.code, 4);
+    until_up(&container).await;
+    assert_eq!(stop(&container).await.code, 4);
 
-    let waiting = with_timeout(next_daemon.attach("waiting")).await.unwrap().expect("it is there");
+    let waiting = find(&next_daemon, "waiting").await;
     assert_eq!((waiting.pid(), waiting.phase().await.unwrap()), (waiting_pid, Phase::Created));
     with_timeout(waiting.start()).await.unwrap();
     assert_eq!(with_timeout(waiting.wait()).await.unwrap().code, 6);
@@ -81,17 +85,14 @@ async fn containers_of_earlier_versions_are_controlled() {
         std::fs::set_permissions(&program, Permissions::from_mode(0o700)).unwrap();
         host.options.shim = ProgramSource::Path(program);
         host.runtime = Runtime::new(host.options.clone()).unwrap();
-        let script = "trap 'exit 4' TERM; echo up; while :; do sleep 0.01; done";
-        drop(host.start("c", &host.sh(script)).await);
-        assert_eq!(state(&host, "c").protocol, protocol);
+        drop(host.start("c", &host.sh(EXIT_4_ON_SIGTERM)).await);
+        assert_eq!(stored_processes(&host, "c").protocol, protocol);
 
         host.runtime = Runtime::new(current_options).unwrap();
-        let found = with_timeout(host.runtime.attach("c")).await.unwrap();
-        let container = found.expect("it is there");
+        let container = find(&host.runtime, "c").await;
         assert_eq!(container.phase().await.unwrap(), Phase::Running);
         let echo = ["echo".to_owned(), "here".to_owned()];
-        let executed = container.exec(&echo, Duration::from_secs(20)).await;
-        assert_eq!(executed.unwrap().output, "here\n");
+        assert_eq!(container.exec(&echo, TIMEOUT).await.unwrap().output, "here\n");
         // These shims support neither streamed programs nor attached clients.
         let spawned = container.spawn(&ExecSpec::default()).await;
         let has_input = true;
@@ -99,18 +100,17 @@ async fn containers_of_earlier_versions_are_controlled() {
             let error = refused.unwrap_err().to_string();
             assert!(error.contains("by an earlier version of swarmd"), "{error}");
         }
-        until("output", async || read_log(&container.log_dir(), Stream::Stdout) == "up\n").await;
-        let stopped = with_timeout(container.stop(libc::SIGTERM, Duration::from_secs(20))).await;
-        assert_eq!(stopped.unwrap().code, 4);
+        until_up(&container).await;
+        assert_eq!(stop(&container).await.code, 4);
         with_timeout(container.remove()).await.unwrap();
     }
 }
 
 #[tokio::test]
-async fn requests_of_newer_daemons_fail_alone() {
+async fn unknown_request_fails_without_closing_the_connection() {
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.sh("sleep 1000")).await;
-    assert_eq!(state(&host, "c").protocol, PROTOCOL);
+    assert_eq!(stored_processes(&host, "c").protocol, PROTOCOL);
     let socket = host.options.state_dir.join("c").join(SOCKET_FILE);
     let mut stream = UnixStream::connect(socket).unwrap();
     // This shim does not know the operation `later`, but must still answer the next request.
@@ -128,11 +128,11 @@ async fn requests_of_newer_daemons_fail_alone() {
 async fn exit_without_daemon_is_recorded() {
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.sh("sleep 0.05; echo bye; exit 9")).await;
-    let shim = state(&host, "c").shim;
+    let shim = stored_processes(&host, "c").shim;
     drop(container);
     until("the shim to exit", async || is_gone(shim)).await;
     let next_daemon = Runtime::new(host.options.clone()).unwrap();
-    let container = with_timeout(next_daemon.attach("c")).await.unwrap().expect("it is there");
+    let container = find(&next_daemon, "c").await;
     assert_eq!(container.exit_status().unwrap().expect("an exit").code, 9);
     assert_eq!(with_timeout(container.wait()).await.unwrap().code, 9);
     assert_eq!(read_log(&container.log_dir(), Stream::Stdout), "bye\n");
@@ -143,14 +143,15 @@ async fn exit_without_daemon_is_recorded() {
 async fn container_ends_with_its_shim() {
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.sh("sleep 1000 & sleep 1000")).await;
-    let ContainerProcesses { shim, init, .. } = state(&host, "c");
+    let ContainerProcesses { shim, init, .. } = stored_processes(&host, "c");
     let mut waiters = tokio::task::JoinSet::new();
     for _ in 0..3 {
         let container = container.clone();
         waiters.spawn(async move { container.wait().await.unwrap() });
     }
+    // Lets the waiters begin to wait before the shim dies.
     tokio::task::yield_now().await;
-    kill_9(shim);
+    kill(shim);
     let mut statuses = with_timeout(waiters.join_all()).await;
     let status = statuses.pop().expect("a status per waiter");
     assert!(statuses.iter().all(|other| *other == status), "all clients receive the same status");
@@ -166,17 +167,16 @@ async fn container_ends_with_its_shim() {
 #[tokio::test]
 async fn dead_shim_is_cleaned_up_on_attach() {
     let Some(host) = Host::new() else { return };
-    let container = host.start("c", &host.command(&["sleep", "1000"])).await;
-    let created = with_timeout(host.runtime.create("d", &host.sh("true"))).await.unwrap();
-    drop((container, created));
-    let running = state(&host, "c");
-    let created = state(&host, "d");
-    kill_9(running.shim);
-    kill_9(created.shim);
+    drop(host.start("c", &host.command(&["sleep", "1000"])).await);
+    drop(with_timeout(host.runtime.create("d", &host.sh("true"))).await.unwrap());
+    let running = stored_processes(&host, "c");
+    let created = stored_processes(&host, "d");
+    kill(running.shim);
+    kill(created.shim);
     until("the shims' ends", async || is_gone(running.shim) && is_gone(created.shim)).await;
     let next_daemon = Runtime::new(host.options.clone()).unwrap();
     for id in ["c", "d"] {
-        let container = with_timeout(next_daemon.attach(id)).await.unwrap().expect("it is there");
+        let container = find(&next_daemon, id).await;
         let status = with_timeout(container.wait()).await.unwrap();
         assert_eq!(status.error.map(|fault| fault.step), Some(Step::ShimDied));
         assert!(host.cgroups(id).is_empty());
@@ -187,22 +187,21 @@ async fn dead_shim_is_cleaned_up_on_attach() {
 #[tokio::test]
 async fn process_that_survives_its_shim_is_killed() {
     let Some(host) = Host::new() else { return };
-    // The kernel clears the parent death signal of set-user-ID programs. Only the shim's record or
-    // the cgroup identify such a process.
+    // The kernel clears the parent death signal of set-user-ID programs. The runtime must find such
+    // a process through the shim's state file or, without that file, through the cgroup.
     let program = host.image.join("suid/busybox");
     std::fs::create_dir(host.image.join("suid")).unwrap();
     std::fs::copy("/bin/busybox", &program).unwrap();
-    let mode = std::os::unix::fs::PermissionsExt::from_mode(0o4755);
-    std::fs::set_permissions(&program, mode).unwrap();
+    std::fs::set_permissions(&program, Permissions::from_mode(0o4755)).unwrap();
     for has_state in [true, false] {
         let mut spec = host.command(&["/suid/busybox", "sleep", "1000"]);
         spec.user = "web".into();
         let container = host.start("c", &spec).await;
-        let ContainerProcesses { shim, init, .. } = state(&host, "c");
+        let ContainerProcesses { shim, init, .. } = stored_processes(&host, "c");
         if !has_state {
-            std::fs::remove_file(host.options.state_dir.join("c/state.json")).unwrap();
+            std::fs::remove_file(host.options.state_dir.join("c").join(STATE_FILE)).unwrap();
         }
-        kill_9(shim);
+        kill(shim);
         until("the shim to exit", async || is_gone(shim)).await;
         assert!(!is_gone(init), "the kernel must not have killed it");
         let status = with_timeout(container.wait()).await.unwrap();
@@ -219,11 +218,8 @@ async fn flooded_shim_keeps_its_container() {
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
     let socket = host.options.state_dir.join("c").join(SOCKET_FILE);
-    // The shim accepts 64 connections. Further requests wait, but the shim is not considered dead.
-    let mut held = Vec::new();
-    for _ in 0..80 {
-        held.push(UnixStream::connect(&socket).unwrap());
-    }
+    // The shim accepts 64 of these. Further requests wait, but the shim is not considered dead.
+    let held: Vec<_> = (0..80).map(|_| UnixStream::connect(&socket).unwrap()).collect();
     let response = tokio::time::timeout(Duration::from_millis(100), container.phase()).await;
     assert!(response.is_err(), "it has to wait: {response:?}");
     drop(held);
@@ -242,7 +238,7 @@ async fn incomplete_container_is_cleaned_up() {
     let dir = host.options.state_dir.join("c");
     std::fs::create_dir(&dir).unwrap();
     std::fs::write(dir.join(runtime::state::MADE_FILE), "").unwrap();
-    let container = with_timeout(host.runtime.attach("c")).await.unwrap().expect("it is there");
+    let container = find(&host.runtime, "c").await;
     let status = with_timeout(container.wait()).await.unwrap();
     assert_eq!(status.error.map(|fault| fault.step), Some(Step::ShimDied));
     assert_eq!(container.pid(), 0, "it never had a process");
@@ -254,12 +250,13 @@ async fn incomplete_container_is_cleaned_up() {
 async fn output_can_be_followed() {
     let Some(host) = Host::new() else { return };
     let mut spec = host.sh("for i in $(seq 1 400); do echo line $i; sleep 0.001; done");
+    // The files are small, so that the follower must pass several rotations.
     spec.log.file_bytes_max = 2000;
     spec.log.files_max = 10;
     let container = with_timeout(host.runtime.create("c", &spec)).await.unwrap();
     let log_dir = container.log_dir();
-    let since_ns = 0;
-    let reader = Reader::open(&log_dir, Start::Oldest, since_ns).unwrap();
+    let since_epoch_ns = 0;
+    let reader = Reader::open(&log_dir, Start::Oldest, since_epoch_ns).unwrap();
     let mut follower = Follower::new(&log_dir, reader).unwrap();
     with_timeout(container.start()).await.unwrap();
     for number in 1..=400 {
@@ -292,9 +289,9 @@ async fn many_containers_run_concurrently() {
 }
 
 #[tokio::test]
-async fn full_disk_drops_output_and_keeps_container() {
+async fn container_survives_a_full_disk() {
     if !rerun_with_mounts(
-        "survival::full_disk_drops_output_and_keeps_container",
+        "survival::container_survives_a_full_disk",
         "mount -t tmpfs -o size=8m tmpfs /mnt && export TMPDIR=/mnt",
     ) {
         return;
@@ -312,9 +309,7 @@ async fn full_disk_drops_output_and_keeps_container() {
     assert!(format!("{error:?}").contains(&libc::ENOSPC.to_string()), "no space left: {error:?}");
     assert_eq!(host.runtime.list().unwrap(), ["c"]);
     assert!(host.cgroups("d").is_empty());
-    let status =
-        with_timeout(container.stop(libc::SIGTERM, Duration::from_secs(20))).await.unwrap();
-    assert_eq!(status.code, 4);
+    assert_eq!(stop(&container).await.code, 4);
     until("the cgroups to be removed", async || host.cgroups("c").is_empty()).await;
 
     std::fs::remove_file(&filler).unwrap();

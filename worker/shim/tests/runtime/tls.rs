@@ -9,18 +9,18 @@ use test_registry::{Authority, Identity, Tls};
 use types::log_driver::{SyslogFormat, SyslogTls};
 
 use crate::harness::Host;
+use crate::logs::FACILITY_LOCAL0;
 
-/// Logs to a server with TLS.
-fn syslog_with_tls(address: SocketAddr, options: SyslogTls) -> Option<LogReceiver> {
-    Some(LogReceiver {
+fn tls_receiver(address: SocketAddr, options: SyslogTls) -> LogReceiver {
+    LogReceiver {
         address: LogAddress::Tls { address, host: "localhost".to_owned(), options },
         format: LogFormat::Syslog {
             version: SyslogFormat::Rfc5424,
-            facility: 16,
+            facility: FACILITY_LOCAL0,
             hostname: "m1".to_owned(),
             tag: "web".to_owned(),
         },
-    })
+    }
 }
 
 /// Accepts a connection and returns the texts of its first `count` messages.
@@ -31,14 +31,15 @@ fn receive(listener: &TcpListener, tls: &Tls, count: usize) -> std::io::Result<V
     let mut messages = Vec::new();
     for _ in 0..count {
         // RFC 5425: each message starts with its size.
-        let mut size = Vec::new();
-        stream.read_until(b' ', &mut size)?;
-        let size = String::from_utf8_lossy(&size).trim_end().parse::<usize>();
-        let mut message = vec![0; size.map_err(std::io::Error::other)?];
-        stream.read_exact(&mut message)?;
-        let message = String::from_utf8_lossy(&message).into_owned();
+        let mut digits = Vec::new();
+        stream.read_until(b' ', &mut digits)?;
+        let size = String::from_utf8_lossy(&digits).trim_end().parse::<usize>();
+        let mut bytes = vec![0; size.map_err(std::io::Error::other)?];
+        stream.read_exact(&mut bytes)?;
+        let message = String::from_utf8_lossy(&bytes);
+        // The two dashes are the empty message ID and the empty structured data.
         let (head, text) = message.rsplit_once(" - - ").expect(&message);
-        // 134 is facility 16 * 8 + severity 6 (info). Version 1 and the year follow.
+        // 134 is the facility 16 * 8 + severity 6 (info). Version 1 and the year follow.
         assert!(head.starts_with("<134>1 20"), "{message}");
         messages.push(text.to_owned());
     }
@@ -55,15 +56,16 @@ async fn syslog_with_tls_verifies_both_sides() {
     let Some(host) = Host::new() else { return };
     let trusted_ca = Authority::new();
     let other_ca = Authority::new();
-    let file = |name: &str, text: &str| {
+    let write = |name: &str, text: &str| {
         let path = host.dir.path().join(name);
         std::fs::write(&path, text).unwrap();
         path.to_str().unwrap().to_owned()
     };
     let client = trusted_ca.issue(&["client"]);
-    let with_ca = SyslogTls { ca: Some(file("ca.pem", &trusted_ca.pem())), ..SyslogTls::default() };
+    let with_ca =
+        SyslogTls { ca: Some(write("ca.pem", &trusted_ca.pem())), ..SyslogTls::default() };
     let with_client = SyslogTls {
-        client: Some((file("client.pem", &client.certificate), file("client.key", &client.key))),
+        client: Some((write("client.pem", &client.certificate), write("client.key", &client.key))),
         ..with_ca.clone()
     };
     let unverified = SyslogTls { skip_verify: true, ..SyslogTls::default() };
@@ -71,7 +73,7 @@ async fn syslog_with_tls_verifies_both_sides() {
     let mutual = server(&trusted.identity, Some(&trusted_ca));
     let untrusted = server(&other_ca.issue(&["localhost"]), None);
     let wrong_name = server(&trusted_ca.issue(&["other.example"]), None);
-    for (name, options, server, is_accepted) in [
+    for (name, options, settings, is_accepted) in [
         ("known CA", &with_ca, &trusted, true),
         ("client certificate", &with_client, &mutual, true),
         ("no client certificate", &with_ca, &mutual, false),
@@ -82,14 +84,21 @@ async fn syslog_with_tls_verifies_both_sides() {
     ] {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut spec = host.sh("echo hello");
-        spec.log.receiver = syslog_with_tls(listener.local_addr().unwrap(), options.clone());
-        let server = server.clone();
-        let received = tokio::task::spawn_blocking(move || receive(&listener, &server, 1));
+        spec.log.receiver = Some(tls_receiver(listener.local_addr().unwrap(), options.clone()));
+        let tls = settings.clone();
+        let receiving = tokio::task::spawn_blocking(move || receive(&listener, &tls, 1));
         assert_eq!(host.run(&spec).await.stdout, "hello\n", "{name}");
-        let received = with_timeout(received).await.unwrap();
+        let received = with_timeout(receiving).await.unwrap();
         let expected = is_accepted.then(|| vec!["hello".to_owned()]);
         assert_eq!(received.as_ref().ok(), expected.as_ref(), "{name}: {received:?}");
     }
+}
+
+/// Binds like a restarted server. A process that another test has forked can keep the old socket
+/// open until its exec.
+fn bind_again(address: SocketAddr) -> TcpListener {
+    let bind = || Ok(TcpListener::bind(address).map_err(|error| error.to_string()));
+    test_machine::wait_for("the port", bind).unwrap()
 }
 
 #[tokio::test]
@@ -102,37 +111,21 @@ async fn syslog_with_tls_continues_after_a_wrong_certificate() {
     let address = listener.local_addr().unwrap();
     let mut spec = host.sh("i=0; while :; do i=$((i+1)); echo $i; sleep 0.01; done");
     let options = SyslogTls { ca: ca.to_str().map(str::to_owned), ..SyslogTls::default() };
-    spec.log.receiver = syslog_with_tls(address, options);
+    spec.log.receiver = Some(tls_receiver(address, options));
     let container = host.start("c", &spec).await;
     let good = server(&authority.issue(&["localhost"]), None);
     let wrong = server(&Authority::new().issue(&["localhost"]), None);
-    let read = tokio::task::spawn_blocking(move || {
-        let mut listener = Some(listener);
-        let mut numbers = Vec::new();
-        for (tls, is_good) in [(&good, true), (&wrong, false), (&good, true)] {
-            // Only the first round has a listener. The others bind again, like a restarted server.
-            let listener = listener.take();
-            // A process that another test has forked keeps the old socket open until its exec.
-            let bind = || {
-                test_machine::wait_for("the port", || {
-                    Ok(TcpListener::bind(address).map_err(|error| error.to_string()))
-                })
-            };
-            let listener = listener.unwrap_or_else(|| bind().unwrap());
-            match receive(&listener, tls, 5) {
-                Ok(texts) if is_good => {
-                    numbers.extend(texts.iter().map(|text| text.parse::<u32>().unwrap()));
-                }
-                Err(error) if !is_good => {
-                    assert!(error.to_string().contains("received fatal alert"), "{error}");
-                }
-                other => panic!("{other:?}"),
-            }
-        }
-        numbers
+    let receiving = tokio::task::spawn_blocking(move || {
+        // Each round is a run of the server, which stops when its listener is dropped.
+        let round = |listener: TcpListener, tls: &Tls| receive(&listener, tls, 5);
+        let before = round(listener, &good).unwrap();
+        let error = round(bind_again(address), &wrong).unwrap_err();
+        assert!(error.to_string().contains("received fatal alert"), "{error}");
+        [before, round(bind_again(address), &good).unwrap()].concat()
     });
-    let numbers = with_timeout(read).await.unwrap();
+    let texts = with_timeout(receiving).await.unwrap();
+    let numbers: Vec<u32> = texts.iter().map(|text| text.parse().unwrap()).collect();
     assert_eq!(numbers[..5], [1, 2, 3, 4, 5]);
-    assert!(numbers.is_sorted() && numbers.len() == 10, "{numbers:?}");
+    assert!(numbers.is_sorted() && numbers.len() == 2 * 5, "two good rounds: {numbers:?}");
     container.kill().await.unwrap();
 }

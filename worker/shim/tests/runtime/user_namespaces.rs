@@ -1,71 +1,64 @@
-//! Containers in user namespaces: their users, the owners of files, and the defenses that other
-//! tests check.
+//! Containers in user namespaces: their users, the owners of files, and their capabilities. The
+//! tests of several other modules also run again in user namespaces.
 
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::process::Command;
 
-use runtime::spec::{CapabilityChanges, MountSource, Namespace, RuntimeMount};
+use runtime::spec::Namespace;
 use runtime::volume::{VolumeData, VolumeMount};
 use runtime::{Runtime, RuntimeSpec};
-use test_machine::{TIMEOUT, with_timeout};
+use test_machine::with_timeout;
 
-use crate::harness::{Host, WITH_USER_NAMESPACES, private_bind, rerun_with_mounts};
+use crate::harness::{
+    Host, WITH_USER_NAMESPACES, add_capability, bind_mount, exec_script, rerun_with_mounts,
+    tmpfs_mount,
+};
+use crate::volumes::volume;
 
 #[tokio::test]
 async fn root_is_an_unprivileged_user_of_the_host() {
     let Some(host) = Host::with_user_namespaces() else { return };
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
-    let root = host.options.userns_remap.unwrap().root();
+    let remap = host.options.userns_remap.unwrap();
+    let root_id = remap.root();
     let status = std::fs::read_to_string(format!("/proc/{}/status", container.pid())).unwrap();
     for name in ["Uid", "Gid"] {
-        let ids = format!("{name}:\t{root}\t{root}\t{root}\t{root}");
+        // These are the real, effective, saved and file system IDs.
+        let ids = format!("{name}:\t{root_id}\t{root_id}\t{root_id}\t{root_id}");
         assert!(status.lines().any(|line| line == ids), "{status}");
     }
     let namespace = |pid: &str| std::fs::read_link(format!("/proc/{pid}/ns/user")).unwrap();
-    let own = namespace(&container.pid().to_string());
-    assert_ne!(own, namespace("self"));
+    let inside = namespace(&container.pid().to_string());
+    assert_ne!(inside, namespace("self"));
     // An exec joins the user namespace. Its map shows the range `START:COUNT` as `0 START COUNT`.
     let script = "readlink /proc/self/ns/user; id -u; id -g; cat /proc/self/uid_map | tr -s ' '";
-    let args = ["sh", "-c", script].map(String::from);
-    let executed = with_timeout(container.exec(&args, TIMEOUT)).await.unwrap();
-    let map = host.options.userns_remap.unwrap().to_string();
-    let expected = format!("{}\n0\n0\n 0 {}\n", own.display(), map.replace(':', " "));
-    assert_eq!(executed.output, expected);
+    let range = remap.to_string().replace(':', " ");
+    let expected = format!("{}\n0\n0\n 0 {range}\n", inside.display());
+    assert_eq!(exec_script(&container, script).await.output, expected);
     with_timeout(container.remove()).await.unwrap();
 }
 
 #[tokio::test]
 async fn files_have_the_same_owners_inside_and_on_disk() {
     let Some(host) = Host::with_user_namespaces() else { return };
-    let directory = |name: &str| {
-        let path = host.dir.path().join(name);
-        std::fs::create_dir(&path).unwrap();
-        path
-    };
-    let volume = directory("volume");
-    let empty_volume = directory("new");
-    let shared = directory("shared");
+    let web_volume = host.create_dir("web");
+    let empty_volume = host.create_dir("empty");
+    let shared = host.create_dir("shared");
+    // The user `web` of the image is 1000:1001.
     std::fs::write(host.image.join("etc/web"), "").unwrap();
     chown(host.image.join("etc/web"), Some(1000), Some(1001)).unwrap();
-    chown(&volume, Some(1000), Some(1001)).unwrap();
+    chown(&web_volume, Some(1000), Some(1001)).unwrap();
     std::fs::write(shared.join("private"), "").unwrap();
-    let private = std::fs::Permissions::from_mode(0o600);
-    std::fs::set_permissions(shared.join("private"), private).unwrap();
+    let owner_only = std::fs::Permissions::from_mode(0o600);
+    std::fs::set_permissions(shared.join("private"), owner_only).unwrap();
     let volume_mount = |target: &str, path: &std::path::Path| VolumeMount {
-        target: target.into(),
-        data: VolumeData::Directory(path.to_owned()),
-        subpath: String::new(),
-        readonly: false,
         copy: true,
+        ..volume(target, VolumeData::Directory(path.to_owned()))
     };
-    let bind = private_bind(shared.clone());
-    let tmpfs = MountSource::Tmpfs { size_bytes: None, mode: None };
-    let mount =
-        |target: &str, source| RuntimeMount { target: target.into(), source, readonly: false };
     let spec = RuntimeSpec {
         cwd: "/made/here".into(),
-        volumes: vec![volume_mount("/volume", &volume), volume_mount("/etc", &empty_volume)],
-        mounts: vec![mount("/shared", bind), mount("/memory", tmpfs)],
+        volumes: vec![volume_mount("/volume", &web_volume), volume_mount("/etc", &empty_volume)],
+mounts: vec![bind_mount(&shared, "/shared"), tmpfs_mount("/memory")],
         ..host.sh(
             "stat -c '%u %n' / /bin/busybox /made/here /dev /dev/null /dev/shm /dev/pts/ptmx /memory \
              /proc/1 /proc/1/fd/1 /etc/hosts /etc/passwd | grep -v '^0 '
@@ -83,7 +76,7 @@ async fn files_have_the_same_owners_inside_and_on_disk() {
         let file = path.metadata().unwrap();
         (file.uid(), file.gid())
     };
-    assert_eq!(owner(volume.join("root")), (0, 0));
+    assert_eq!(owner(web_volume.join("root")), (0, 0));
     assert_eq!(owner(empty_volume.join("root")), (0, 0));
     assert_eq!(owner(empty_volume.join("web")), (1000, 1001), "copied from the image");
 }
@@ -98,11 +91,12 @@ async fn capabilities_apply_to_the_containers_own_namespaces() {
          cat /proc/sys/net/ipv4/ip_unprivileged_port_start /proc/sys/kernel/shmmni
          mknod /sda b 8 0 2>/dev/null || echo refused",
     );
-    // Linux 6.1 has no `net.core` parameters in user namespaces.
+    // This uses `net.ipv4`, because Linux 6.1 has no `net.core` parameters in user namespaces.
     let port_start = "net.ipv4.ip_unprivileged_port_start";
     let sysctls = [(port_start, "77"), ("kernel.shmmni", "88")];
     spec.sysctls = sysctls.map(|(name, value)| (name.into(), value.into())).into();
-    spec.capabilities = CapabilityChanges { add: vec!["ALL".into()], drop: vec![] };
+    spec.capabilities = add_capability("ALL");
+    // The AppArmor profile forbids mounts.
     spec.without_apparmor = true;
     std::fs::create_dir(host.image.join("mnt")).unwrap();
     let run = host.run(&spec).await;
@@ -116,7 +110,7 @@ async fn capabilities_do_not_apply_to_the_network_of_the_host() {
     let Some(host) = Host::with_user_namespaces() else { return };
     let spec = RuntimeSpec {
         network: Namespace::Host,
-        capabilities: CapabilityChanges { add: vec!["NET_ADMIN".into()], drop: vec![] },
+        capabilities: add_capability("NET_ADMIN"),
         // The script sets the current MTU again, so the host is unchanged even if that succeeds.
         ..host.sh("readlink /proc/self/ns/net; mtu=$(cat /sys/class/net/lo/mtu)
              busybox ip link set lo mtu $mtu 2>&1 | sed 's/.*: //'")
@@ -126,7 +120,7 @@ async fn capabilities_do_not_apply_to_the_network_of_the_host() {
     assert_eq!(host.run(&spec).await.stdout, expected);
 }
 
-/// Runs the tests of the listed modules again, with a user namespace for each container.
+/// Runs the tests that attack or configure containers again, each container in a user namespace.
 #[test]
 fn other_tests_pass_in_user_namespaces() {
     let output = Command::new(std::env::current_exe().unwrap())
@@ -140,6 +134,7 @@ fn other_tests_pass_in_user_namespaces() {
 
 #[test]
 fn unsupported_file_system_is_reported_at_the_start() {
+    // The test runs again on a ramfs, which has no ID-mapped mounts. The first run ends here.
     let test = "user_namespaces::unsupported_file_system_is_reported_at_the_start";
     if !rerun_with_mounts(test, "mount -t ramfs ramfs /mnt && export TMPDIR=/mnt") {
         return;

@@ -13,7 +13,10 @@ use test_machine::with_timeout;
 
 use crate::harness::Host;
 
-/// A writable mount of a whole volume. `copy: true` would fill it with the files of the image.
+/// How many containers are started during the swaps of a [`Racer`].
+pub(crate) const RACE_ATTEMPTS: usize = 30;
+
+/// A writable mount of a whole volume, into which nothing is copied from the image.
 pub(crate) fn volume(target: &str, data: VolumeData) -> VolumeMount {
     VolumeMount {
         target: target.into(),
@@ -24,13 +27,12 @@ pub(crate) fn volume(target: &str, data: VolumeData) -> VolumeMount {
     }
 }
 
-pub(crate) fn directory(host: &Host, name: &str) -> PathBuf {
-    let path = host.dir.path().join(name);
-    std::fs::create_dir(&path).unwrap();
-    path
+/// A relative path to an absolute one, with enough `..` to reach the root from a test's files.
+pub(crate) fn relative_to_any_directory(path: &Path) -> String {
+    format!("../../../../../../..{}", path.display())
 }
 
-/// Swaps two files until it is dropped.
+/// Swaps two files continuously in a thread, until it is dropped.
 pub(crate) struct Racer {
     stop: Arc<AtomicBool>,
     /// Returns the number of swaps.
@@ -59,7 +61,7 @@ impl Drop for Racer {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         let swaps = self.thread.take().unwrap().join().unwrap();
-        assert!(std::thread::panicking() || swaps > 100, "the race took place");
+        assert!(std::thread::panicking() || swaps > 100, "too few swaps for a race: {swaps}");
     }
 }
 
@@ -70,13 +72,13 @@ pub(crate) fn is_empty(dir: &Path) -> bool {
 #[tokio::test]
 async fn volumes_provide_directories_file_systems_and_images() {
     let Some(host) = Host::new() else { return };
-    let data = directory(&host, "data");
-    let lower = directory(&host, "lower");
-    let upper = directory(&host, "upper");
+    let data = host.create_dir("data");
+    let lower = host.create_dir("lower");
+    let upper = host.create_dir("upper");
     std::fs::write(lower.join("a"), "lower ").unwrap();
     std::fs::write(lower.join("b"), "lower ").unwrap();
     std::fs::write(upper.join("b"), "upper ").unwrap();
-    let memory = FileSystem {
+    let tmpfs = FileSystem {
         fs_type: "tmpfs".into(),
         device: "tmpfs".into(),
         options: "size=1m,mode=700,noexec".into(),
@@ -84,7 +86,8 @@ async fn volumes_provide_directories_file_systems_and_images() {
     let spec = RuntimeSpec {
         volumes: vec![
             volume("/image", VolumeData::Image(vec![upper, lower])),
-            volume("/data/memory", VolumeData::FileSystem(memory)),
+            // This volume is listed before its parent, so the runtime must sort them.
+            volume("/data/memory", VolumeData::FileSystem(tmpfs)),
             volume("/data", VolumeData::Directory(data.clone())),
         ],
         ..host.sh("cat /image/a /image/b; touch /image/x 2>/dev/null || echo refused
@@ -92,17 +95,18 @@ async fn volumes_provide_directories_file_systems_and_images() {
              grep ' /data/memory ' /proc/self/mountinfo | grep -c noexec")
     };
     let run = host.run(&spec).await;
+    // The upper layer hides `b` of the lower, the image is read-only, and the tmpfs is `noexec`.
     assert_eq!(run.stdout, "lower upper refused\n1\n", "{run:?}");
     assert_eq!(std::fs::read(data.join("x")).unwrap(), b"x\n");
     assert!(is_empty(&data.join("memory")), "mounted only in the container");
     assert!(!host.has_mounts());
 }
 
-/// As in Docker, `hosts`, `hostname` and `resolv.conf` lie above a volume, so names still resolve.
+/// As in Docker, `hosts`, `hostname` and `resolv.conf` are mounted over a volume, so names resolve.
 #[tokio::test]
 async fn volume_on_etc_does_not_hide_generated_files() {
     let Some(host) = Host::new() else { return };
-    let data = directory(&host, "data");
+    let data = host.create_dir("data");
     let mut spec = RuntimeSpec {
         hostname: "inside".into(),
         volumes: vec![VolumeMount {
@@ -111,10 +115,11 @@ async fn volume_on_etc_does_not_hide_generated_files() {
         }],
         ..host.sh("cat /etc/hostname; grep -c inside /etc/hosts; grep -c web /etc/passwd")
     };
+    // The generated files have the hostname, and the copied `passwd` has the image's user `web`.
     assert_eq!(host.run(&spec).await.stdout, "inside\n1\n1\n");
     assert_eq!(std::fs::read(data.join("hostname")).unwrap(), b"", "only a mount point");
     // The same applies to a read-only volume.
-    spec.volumes[0].data = VolumeData::Directory(directory(&host, "read-only"));
+    spec.volumes[0].data = VolumeData::Directory(host.create_dir("read-only"));
     spec.volumes[0].readonly = true;
     assert_eq!(host.run(&spec).await.stdout, "inside\n1\n1\n");
 }
@@ -124,8 +129,8 @@ async fn volume_on_etc_does_not_hide_generated_files() {
 #[tokio::test]
 async fn subpath_cannot_leave_the_volume() {
     let Some(host) = Host::new() else { return };
-    let data = directory(&host, "data");
-    let outside = directory(&host, "outside");
+    let data = host.create_dir("data");
+    let outside = host.create_dir("outside");
     std::fs::create_dir(data.join("sub")).unwrap();
     symlink(&outside, data.join("link")).unwrap();
     symlink("../outside", data.join("up")).unwrap();
@@ -141,7 +146,7 @@ async fn subpath_cannot_leave_the_volume() {
     }
     {
         let _racer = Racer::start(data.join("sub"), data.join("link"));
-        for _ in 0..30 {
+        for _ in 0..RACE_ATTEMPTS {
             // The container may fail because of the race, but must not change the host.
             let _ = host.try_run(&with_subpath("sub")).await;
         }
@@ -155,13 +160,13 @@ async fn subpath_cannot_leave_the_volume() {
 #[tokio::test]
 async fn volume_never_receives_files_of_the_host() {
     let Some(host) = Host::new() else { return };
-    let data = directory(&host, "data");
-    let outside = directory(&host, "outside");
+    let data = host.create_dir("data");
+    let outside = host.create_dir("outside");
     std::fs::write(outside.join("secret"), "").unwrap();
-    let relative = format!("../../../../../../..{}", outside.display());
+    let relative = relative_to_any_directory(&outside);
     let targets = [outside.to_str().unwrap(), &relative, "/proc/1/root/etc", "/proc/self/cwd"];
     for (number, target) in targets.into_iter().enumerate() {
-        let layer = directory(&host, &format!("layer-{number}"));
+        let layer = host.create_dir(&format!("layer-{number}"));
         symlink(target, layer.join("data")).unwrap();
         let spec = RuntimeSpec {
             layers: vec![layer, host.image.clone()],
@@ -171,7 +176,7 @@ async fn volume_never_receives_files_of_the_host() {
             }],
             ..host.sh("true")
         };
-        // Links to missing files are created in the container, those through /proc are refused.
+        // Either result is safe: a missing target is created in the container, `/proc` is refused.
         let _ = host.try_run(&spec).await;
         assert!(is_empty(&data), "{target}");
     }
@@ -182,21 +187,21 @@ async fn volume_never_receives_files_of_the_host() {
 #[tokio::test]
 async fn target_in_another_volume_stays_in_the_container() {
     let Some(host) = Host::new() else { return };
-    let shared = directory(&host, "shared");
-    let inner = directory(&host, "inner");
-    let outside = directory(&host, "outside");
-    std::fs::create_dir(shared.join("a")).unwrap();
-    symlink(&outside, shared.join("b")).unwrap();
+    let shared = host.create_dir("shared");
+    let inner = host.create_dir("inner");
+    let outside = host.create_dir("outside");
+    std::fs::create_dir(shared.join("dir")).unwrap();
+    symlink(&outside, shared.join("link")).unwrap();
     let spec = RuntimeSpec {
         volumes: vec![
             volume("/shared", VolumeData::Directory(shared.clone())),
-            VolumeMount { copy: true, ..volume("/shared/a/below", VolumeData::Directory(inner)) },
+            VolumeMount { copy: true, ..volume("/shared/dir/below", VolumeData::Directory(inner)) },
         ],
         ..host.sh("true")
     };
     {
-        let _racer = Racer::start(shared.join("a"), shared.join("b"));
-        for _ in 0..30 {
+        let _racer = Racer::start(shared.join("dir"), shared.join("link"));
+        for _ in 0..RACE_ATTEMPTS {
             // The container may fail because of the race, but must not change the host.
             let _ = host.try_run(&spec).await;
         }
@@ -210,28 +215,28 @@ async fn target_in_another_volume_stays_in_the_container() {
 #[tokio::test]
 async fn working_directory_and_secrets_in_a_volume_stay_in_the_container() {
     let Some(host) = Host::new() else { return };
-    let shared = directory(&host, "shared");
-    let outside = directory(&host, "outside");
-    std::fs::create_dir(shared.join("a")).unwrap();
-    symlink(&outside, shared.join("b")).unwrap();
+    let shared = host.create_dir("shared");
+    let outside = host.create_dir("outside");
+    std::fs::create_dir(shared.join("dir")).unwrap();
+    symlink(&outside, shared.join("link")).unwrap();
     let spec = RuntimeSpec {
-        cwd: "/shared/a/work".into(),
+        cwd: "/shared/dir/work".into(),
         volumes: vec![volume("/shared", VolumeData::Directory(shared.clone()))],
         ..host.sh("true")
     };
     let file = ContentFile { path: "key".into(), uid: 0, gid: 0, mode: 0o400, data: b"secret" };
     let mut created = 0;
     {
-        let _racer = Racer::start(shared.join("a"), shared.join("b"));
-        for number in 0..30 {
+        let _racer = Racer::start(shared.join("dir"), shared.join("link"));
+        for number in 0..RACE_ATTEMPTS {
             let mount = host.runtime.content_mount(std::slice::from_ref(&file)).unwrap();
-            let target = MountTarget::Files(vec![("key".into(), "/shared/a/secret".into())]);
+            let target = MountTarget::Files(vec![("key".into(), "/shared/dir/secret".into())]);
             let secrets =
                 ContainerSecrets { env: vec![], mounts: vec![SecretMount { mount, target }] };
             let id = format!("race-{number}");
-            let container = host.runtime.create_with(&id, &spec, secrets);
+            let creating = host.runtime.create_with(&id, &spec, secrets);
             // The container may fail because of the race, but must not change the host.
-            if let Ok(container) = with_timeout(container).await {
+            if let Ok(container) = with_timeout(creating).await {
                 created += 1;
                 with_timeout(container.remove()).await.unwrap();
             }

@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use types::container_spec::{Mount, MountKind};
 use types::logs::LogOptions;
-use types::network::{PublishMode, PublishedPort};
+use types::network::{MANAGER_PORT_DEFAULT, PublishMode, PublishedPort};
 use types::resources::GenericResources;
 use types::secret::{ConfigReference, ContentId, ContentKey, FileTarget, ReferenceTarget};
 use types::{ConfigId, NodeId, SecretBytes, Task, TaskId, TaskState};
@@ -27,12 +27,15 @@ use machine::{Machine, advance_to, lines, sh, texts, with_spec};
 #[expect(dead_code, reason = "other tests use the rest")]
 mod machine;
 
-const MANAGER_PORT: u16 = 2377;
+/// The message of a [`Fault::Error`].
+const INJECTED_ERROR: &str = "on purpose";
+
+/// The name of a method of [`Resource`], and the index of the resource in [`RESOURCES`].
+type Request = (&'static str, usize);
 
 /// Observes the requests to all resources, and interferes with one of them.
 struct Requests {
-    /// The method and the resource index of each request so far.
-    seen: Mutex<Vec<(&'static str, usize)>>,
+    seen: Mutex<Vec<Request>>,
     fault: Fault,
     /// Notified when the request of a [`Fault::Crash`] is reached.
     has_crashed: Notify,
@@ -57,22 +60,22 @@ struct ObservedResource {
 impl ObservedResource {
     async fn intercept(
         &self,
-        name: &'static str,
+        method: &'static str,
         request: impl Future<Output = Result<(), Error>>,
     ) -> Result<(), Error> {
-        let number = {
+        let request_index = {
             let mut seen = self.requests.seen.lock();
-            seen.push((name, self.index));
+            seen.push((method, self.index));
             seen.len() - 1
         };
         match self.requests.fault {
-            Fault::Crash(at) if at == number => {
+            Fault::Crash(at) if at == request_index => {
                 self.requests.has_crashed.notify_one();
                 std::future::pending().await
             }
-            Fault::Error(at) if at == number => {
+            Fault::Error(at) if at == request_index => {
                 request.await?;
-                Err(Error::Fatal("on purpose".to_owned()))
+                Err(Error::Fatal(INJECTED_ERROR.to_owned()))
             }
             Fault::Crash(_) | Fault::Error(_) => request.await,
         }
@@ -90,18 +93,15 @@ impl Resource for ObservedResource {
         preparation: &mut Preparation,
         container: &Container,
     ) -> Result<(), Error> {
-        let connected = self.resource.connect(preparation, container);
-        self.intercept("connect", connected).await
+        self.intercept("connect", self.resource.connect(preparation, container)).await
     }
 
     async fn disconnect(&self, shared: &Arc<Shared>, task: TaskId) -> Result<(), Error> {
-        let disconnected = self.resource.disconnect(shared, task);
-        self.intercept("disconnect", disconnected).await
+        self.intercept("disconnect", self.resource.disconnect(shared, task)).await
     }
 
     async fn release(&self, shared: &Arc<Shared>, task: TaskId) -> Result<(), Error> {
-        let released = self.resource.release(shared, task);
-        self.intercept("release", released).await
+        self.intercept("release", self.resource.release(shared, task)).await
     }
 }
 
@@ -119,8 +119,7 @@ impl Node {
         let name = Some("application".parse().unwrap());
         let archive = busybox::archive(&files).unwrap();
         let images = machine.executor().images();
-        let imported = images.import(&*archive, name, ImportChanges::default(), &mut |_| {});
-        imported.unwrap();
+        images.import(&*archive, name, ImportChanges::default(), &mut |_progress| {}).unwrap();
         let remote = machine.dir.path().join("remote");
         std::fs::create_dir(&remote).unwrap();
         let plugin_calls = machine.start_plugin("remote", &remote);
@@ -133,7 +132,8 @@ impl Node {
     fn send_cluster_state(&self) {
         let networks = self.machine.networks();
         let address = "192.0.2.1".parse().unwrap();
-        networks.set_node_addresses(NodeId::from_number(3), vec![address], MANAGER_PORT);
+        // The tasks of `sh` are assigned to node 3.
+        networks.set_node_addresses(NodeId::from_number(3), vec![address], MANAGER_PORT_DEFAULT);
         networks.set_endpoints(Arc::default());
         let contents = Contents::new();
         let key =
@@ -151,6 +151,7 @@ impl Node {
         self.send_cluster_state();
     }
 
+    /// A controller without local options. It needs static resources, so the observers are leaked.
     fn observed_controller(&self, task: &Task, fault: Fault) -> (Arc<Inner>, &'static Requests) {
         let requests: &Requests = Box::leak(Box::new(Requests {
             seen: Mutex::default(),
@@ -177,23 +178,23 @@ impl Node {
         assert!(machine.files("network/sandboxes").is_empty(), "{case}");
         assert!(!machine.executor().image_in_use(&machine.image), "{case}");
         let volumes = machine.volumes().list();
-        let is_unused = |summary: &VolumeSummary| {
+        let is_named_and_unused = |summary: &VolumeSummary| {
             ["db", "media"].contains(&summary.volume.name.as_str()) && summary.tasks.is_empty()
         };
-        assert!(volumes.iter().all(is_unused), "{case}: {volumes:?}");
+        assert!(volumes.iter().all(is_named_and_unused), "{case}: {volumes:?}");
         // After a crash, the next daemon can repeat a request to unmount, which the plugin rejects.
-        let count = |mounts: usize, request: &String| match request.as_str() {
+        let open_mounts_after = |mounts: usize, request: &String| match request.as_str() {
             "/VolumeDriver.Mount" => mounts + 1,
             "/VolumeDriver.Unmount" => mounts.saturating_sub(1),
             _ => mounts,
         };
-        let is_unmounted = async || self.plugin_calls.lock().iter().fold(0, count) == 0;
+        let is_unmounted = async || self.plugin_calls.lock().iter().fold(0, open_mounts_after) == 0;
         until("the plugin to unmount", is_unmounted).await;
     }
 }
 
-/// A task that uses each resource. The node has one GPU and one port 8080, so a leak fails the next
-/// task.
+/// A task that uses each resource. A [`Machine`] has only one GPU and one port 8080, so a leak
+/// fails the next task.
 fn task(number: u128) -> Task {
     let volume = |source: &str, target: &str| Mount {
         kind: MountKind::Volume,
@@ -238,30 +239,30 @@ fn task(number: u128) -> Task {
 /// The output of [`task`]: the config and the seed file without a separator, the GPU, and a path.
 const OUTPUT: [&str; 3] = ["configuredfrom the image", "gpu0", "/other/bin/sh"];
 
-/// The request `name` to each resource in reverse order, as entries of [`Requests::seen`].
-fn backward(name: &'static str) -> impl Iterator<Item = (&'static str, usize)> {
-    (0..RESOURCES.len()).rev().map(move |index| (name, index))
+/// A request for `method` to each resource, in reverse order.
+fn backward(method: &'static str) -> impl Iterator<Item = Request> {
+    (0..RESOURCES.len()).rev().map(move |index| (method, index))
 }
 
 #[tokio::test]
 async fn errors_release_everything_in_reverse_order() {
     let Some(node) = Node::new() else { return };
-    for number in 0.. {
-        let task = task(1 + number as u128);
-        let (inner, requests) = node.observed_controller(&task, Fault::Error(number));
+    for request_index in 0.. {
+        let task = task(1 + request_index as u128);
+        let (inner, requests) = node.observed_controller(&task, Fault::Error(request_index));
         let created = inner.create_or_resume().await;
         let seen = requests.seen.lock().clone();
         if created.is_ok() {
-            // `number` is beyond the last request, so the creation has met no error.
+            // No request has failed. Resources are acquired in order, and connected in reverse.
             let acquired = (0..RESOURCES.len()).map(|index| ("acquire", index));
             assert!(seen.into_iter().eq(acquired.chain(backward("connect"))));
             node.machine.controller(&task).remove().await.unwrap();
             break;
         }
-        assert_eq!(created, Err(Error::Fatal("on purpose".to_owned())));
+        assert_eq!(created, Err(Error::Fatal(INJECTED_ERROR.to_owned())));
         let released = backward("disconnect").chain(backward("release"));
-        assert!(seen[number + 1..].iter().copied().eq(released), "{seen:?}");
-        node.check_released(&format!("{:?}", seen[number])).await;
+        assert!(seen[request_index + 1..].iter().copied().eq(released), "{seen:?}");
+        node.check_released(&format!("{:?}", seen[request_index])).await;
     }
     node.check_released("the container").await;
 }
@@ -279,25 +280,25 @@ async fn run_lifecycle(inner: &Arc<Inner>) {
 #[tokio::test]
 async fn next_daemon_continues_after_a_crash_at_each_request() {
     let Some(mut node) = Node::new() else { return };
-    for number in 0.. {
-        let mut task = task(1 + number as u128);
-        let (inner, requests) = node.observed_controller(&task, Fault::Crash(number));
+    for request_index in 0.. {
+        let mut task = task(1 + request_index as u128);
+        let (inner, requests) = node.observed_controller(&task, Fault::Crash(request_index));
         tokio::select! {
             () = run_lifecycle(&inner) => break,
             () = requests.has_crashed.notified() => {}
         }
         let seen = requests.seen.lock().clone();
-        let case = format!("{number}: {:?}", seen[number]);
+        let case = format!("{request_index}: {:?}", seen[request_index]);
         drop(inner);
         node.restart();
         let machine = &node.machine;
         let controller = machine.controller(&task);
         // Resource 0 is the last to be disconnected after the exit.
-        let has_exited = seen.contains(&("disconnect", 0));
-        if has_exited {
+        let is_disconnected = seen.contains(&("disconnect", 0));
+        if is_disconnected {
             controller.remove().await.unwrap();
-        } else if number % 2 == 0 {
-            // After every second crash the task is still assigned, and runs to its end.
+        } else if request_index % 2 == 0 {
+            // In half of the remaining cases, the task is still assigned, and runs to its end.
             advance_to(&*controller, &mut task, TaskState::Complete).await;
             assert_eq!(task.status.state, TaskState::Complete, "{case}: {:?}", task.status);
             assert_eq!(machine.containers(), [task.id.to_string()], "{case}");
@@ -305,7 +306,7 @@ async fn next_daemon_continues_after_a_crash_at_each_request() {
             assert_eq!(texts(&output), OUTPUT, "{case}");
             controller.remove().await.unwrap();
         } else {
-            // The managers have removed the task in the meantime.
+            // In the other half, the managers have removed the task in the meantime.
             machine.executor().retain(&BTreeSet::new()).await.unwrap();
         }
         node.check_released(&case).await;
@@ -338,6 +339,7 @@ async fn requests_to_resources_can_be_repeated() {
     advance_to(&*controller, &mut task, TaskState::Complete).await;
     let output = lines(&*controller, LogOptions::default()).await;
     assert_eq!(texts(&output), OUTPUT);
+    // Each resource is disconnected twice.
     for resource in RESOURCES.iter().chain(RESOURCES) {
         resource.disconnect(shared, task.id).await.unwrap();
     }
@@ -352,7 +354,7 @@ async fn requests_to_resources_can_be_repeated() {
 #[tokio::test]
 async fn container_that_does_not_start_is_disconnected() {
     let Some(node) = Node::new() else { return };
-    for number in 1..3 {
+    for number in [1, 2] {
         let mut task = with_spec(task(number), |spec| {
             spec.container.command = vec!["/nope".to_owned()];
         });

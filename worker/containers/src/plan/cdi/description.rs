@@ -1,5 +1,5 @@
 //! Parses files of the Container Device Interface (CDI), which describe devices such as GPUs.
-//! Fields that containers do not use are ignored.
+//! Fields that containers do not use are ignored. A missing path becomes an empty text.
 
 use super::yaml::{self, Value};
 
@@ -20,19 +20,19 @@ pub(super) struct Device {
 #[derive(Default)]
 pub(super) struct Edits {
     pub(super) env: Vec<String>,
-    pub(super) device_nodes: Vec<Node>,
+    pub(super) device_files: Vec<DeviceFile>,
     pub(super) mounts: Vec<Mount>,
     pub(super) hooks: Vec<Hook>,
-    pub(super) groups: Vec<u32>,
+    pub(super) additional_gids: Vec<u32>,
 }
 
 /// A device file at `path` in the container.
-pub(super) struct Node {
+pub(super) struct DeviceFile {
     pub(super) path: String,
     /// Empty if it equals `path`.
     pub(super) host_path: String,
     /// `b` for a block device, `c` or `u` for a character device; empty if it is not given.
-    pub(super) kind: String,
+    pub(super) device_type: String,
     pub(super) major: Option<u32>,
     pub(super) minor: Option<u32>,
     pub(super) file_mode: Option<u32>,
@@ -48,14 +48,13 @@ pub(super) struct Mount {
     pub(super) options: Vec<String>,
 }
 
-/// A program that runs at the stage `hook_name`, such as `createContainer`.
+/// A program that runs at a stage of the container's life, such as `createContainer`.
 pub(super) struct Hook {
-    pub(super) hook_name: String,
+    pub(super) stage: String,
     pub(super) path: String,
     pub(super) args: Vec<String>,
     pub(super) env: Vec<String>,
-    /// In seconds.
-    pub(super) timeout: Option<u32>,
+    pub(super) timeout_seconds: Option<u32>,
 }
 
 impl Description {
@@ -64,57 +63,57 @@ impl Description {
         let file = yaml::parse(text)?;
         Ok(Self {
             kind: file.required("kind", Value::text)?,
-            devices: file.or_default("devices", |devices| devices.list(device))?,
-            container_edits: file.or_default("containerEdits", edits)?,
+            devices: file.or_default("devices", |devices| devices.list(parse_device))?,
+            container_edits: file.or_default("containerEdits", parse_edits)?,
         })
     }
 }
 
-fn device(map: &Value) -> Result<Device, String> {
+fn parse_device(fields: &Value) -> Result<Device, String> {
     Ok(Device {
-        name: map.required("name", Value::text)?,
-        container_edits: map.or_default("containerEdits", edits)?,
+        name: fields.required("name", Value::text)?,
+        container_edits: fields.or_default("containerEdits", parse_edits)?,
     })
 }
 
-fn edits(map: &Value) -> Result<Edits, String> {
+fn parse_edits(fields: &Value) -> Result<Edits, String> {
     Ok(Edits {
-        env: map.or_default("env", Value::texts)?,
-        device_nodes: map.or_default("deviceNodes", |nodes| nodes.list(node))?,
-        mounts: map.or_default("mounts", |mounts| mounts.list(mount))?,
-        hooks: map.or_default("hooks", |hooks| hooks.list(hook))?,
-        groups: map.or_default("additionalGids", |groups| groups.list(Value::number))?,
+        env: fields.or_default("env", Value::texts)?,
+        device_files: fields.or_default("deviceNodes", |files| files.list(parse_device_file))?,
+        mounts: fields.or_default("mounts", |mounts| mounts.list(parse_mount))?,
+        hooks: fields.or_default("hooks", |hooks| hooks.list(parse_hook))?,
+        additional_gids: fields.or_default("additionalGids", |gids| gids.list(Value::number))?,
     })
 }
 
-fn node(map: &Value) -> Result<Node, String> {
-    Ok(Node {
-        path: map.or_default("path", Value::text)?,
-        host_path: map.or_default("hostPath", Value::text)?,
-        kind: map.or_default("type", Value::text)?,
-        major: map.optional("major", Value::number)?,
-        minor: map.optional("minor", Value::number)?,
-        file_mode: map.optional("fileMode", Value::number)?,
-        permissions: map.or_default("permissions", Value::text)?,
-        uid: map.optional("uid", Value::number)?,
-        gid: map.optional("gid", Value::number)?,
+fn parse_device_file(fields: &Value) -> Result<DeviceFile, String> {
+    Ok(DeviceFile {
+        path: fields.or_default("path", Value::text)?,
+        host_path: fields.or_default("hostPath", Value::text)?,
+        device_type: fields.or_default("type", Value::text)?,
+        major: fields.optional("major", Value::number)?,
+        minor: fields.optional("minor", Value::number)?,
+        file_mode: fields.optional("fileMode", Value::number)?,
+        permissions: fields.or_default("permissions", Value::text)?,
+        uid: fields.optional("uid", Value::number)?,
+        gid: fields.optional("gid", Value::number)?,
     })
 }
 
-fn mount(map: &Value) -> Result<Mount, String> {
+fn parse_mount(fields: &Value) -> Result<Mount, String> {
     Ok(Mount {
-        host_path: map.or_default("hostPath", Value::text)?,
-        container_path: map.or_default("containerPath", Value::text)?,
-        options: map.or_default("options", Value::texts)?,
+        host_path: fields.or_default("hostPath", Value::text)?,
+        container_path: fields.or_default("containerPath", Value::text)?,
+        options: fields.or_default("options", Value::texts)?,
     })
 }
 
-fn hook(map: &Value) -> Result<Hook, String> {
+fn parse_hook(fields: &Value) -> Result<Hook, String> {
     Ok(Hook {
-        hook_name: map.or_default("hookName", Value::text)?,
-        path: map.or_default("path", Value::text)?,
-        args: map.or_default("args", Value::texts)?,
-        env: map.or_default("env", Value::texts)?,
-        timeout: map.optional("timeout", Value::number)?,
+        stage: fields.or_default("hookName", Value::text)?,
+        path: fields.or_default("path", Value::text)?,
+        args: fields.or_default("args", Value::texts)?,
+        env: fields.or_default("env", Value::texts)?,
+        timeout_seconds: fields.optional("timeout", Value::number)?,
     })
 }

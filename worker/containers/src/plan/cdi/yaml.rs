@@ -1,4 +1,5 @@
-//! Reads YAML, and so JSON, with limits on size, depth and aliases.
+//! Reads the device descriptions of the Container Device Interface (CDI), which are YAML or JSON,
+//! with limits on size, depth and aliases.
 
 use std::collections::HashMap;
 
@@ -7,24 +8,24 @@ use granit_parser::{Event, Parser, ScalarStyle, Tag, options};
 /// Maximum depth of nested maps and lists. CDI descriptions need seven levels.
 const DEPTH_MAX: usize = 64;
 
-/// Maximum number of values, including those that anchors keep and aliases repeat.
+/// Maximum number of values, including the copies that are stored for anchors and made for aliases.
 const VALUES_MAX: usize = 1_000_000;
 
-/// A text counts as one more value toward [`VALUES_MAX`] per this number of bytes.
+/// A long text counts as several values toward [`VALUES_MAX`]: one more for each so many bytes.
 const TEXT_BYTES_PER_VALUE: usize = 64;
 
 /// The parser's anchor ID of a value without an anchor.
 const NO_ANCHOR: usize = 0;
 
-/// A value of a document. Scalars stay text until their reader knows the type: `name: 0` is a text.
+/// A value of a document. Scalars stay text until the caller requests a type: `name: 0` is a text.
 #[derive(Clone, Debug)]
 pub(super) struct Value {
     line: usize,
     content: Content,
     /// The number of values in it, including itself, for [`VALUES_MAX`].
-    count: usize,
+    value_count: usize,
     /// The levels of maps and lists in it.
-    height: usize,
+    depth: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -44,11 +45,12 @@ pub(super) fn parse(text: &str) -> Result<Value, String> {
         let line = span.start.line();
         let finished_document =
             reader.process(event, line).map_err(|problem| format!("line {line}: {problem}"))?;
-        if let Some(value) = finished_document.filter(Value::is_present)
-            && document.replace(value).is_some()
-        {
+        // Empty documents are skipped.
+        let Some(value) = finished_document.filter(Value::is_present) else { continue };
+        if document.is_some() {
             return Err(format!("line {line}: a file can only have one document"));
         }
+        document = Some(value);
     }
     document.ok_or_else(|| "the file is empty".to_owned())
 }
@@ -104,14 +106,14 @@ impl Value {
     pub(super) fn number(&self) -> Result<u32, String> {
         let invalid = || self.expected("a number of 32 bits, such as 438, 0o666 or 0x1b6");
         let Content::Text(text) = &self.content else { return Err(invalid()) };
-        let text = text.trim().trim_start_matches('+').replace('_', "");
-        let (digits, radix) = match text.split_at_checked(2) {
+        let literal = text.trim().trim_start_matches('+').replace('_', "");
+        let (digits, radix) = match literal.split_at_checked(2) {
             Some(("0x" | "0X", digits)) => (digits, 16),
             Some(("0o" | "0O", digits)) => (digits, 8),
             Some(("0b" | "0B", digits)) => (digits, 2),
-            // The versions of YAML disagree about the value of `0666`.
-            Some(_) if text.starts_with('0') => return Err(invalid()),
-            _ => (text.as_str(), 10),
+            // `0666` is ambiguous: it is octal in YAML 1.1, and decimal in YAML 1.2.
+            Some(_) if literal.starts_with('0') => return Err(invalid()),
+            _ => (literal.as_str(), 10),
         };
         u32::from_str_radix(digits, radix).map_err(|_| invalid())
     }
@@ -129,15 +131,17 @@ impl Value {
     }
 }
 
+/// Builds values from the events of the parser.
 #[derive(Default)]
 struct Reader {
     /// Maps and lists that are not complete yet.
     open: Vec<Collection>,
     anchors: HashMap<usize, Value>,
     /// The number of values so far, for [`VALUES_MAX`].
-    count: usize,
+    value_count: usize,
 }
 
+/// A map or list whose end has not been read yet.
 struct Collection {
     line: usize,
     /// The parser's ID of its anchor, or [`NO_ANCHOR`].
@@ -152,13 +156,14 @@ impl Reader {
         let (value, anchor) = match event {
             Event::SequenceStart { anchor_id, .. } | Event::MappingStart { anchor_id, .. } => {
                 self.open.push(Collection { line, anchor: anchor_id, items: Vec::new() });
-                return self.add_to_limits(1, 0).map(|()| None);
+                self.add_to_limits(1, 0)?;
+                return Ok(None);
             }
             Event::SequenceEnd { .. } => self.close(|items| Ok(Content::List(items)))?,
-            Event::MappingEnd { .. } => self.close(map)?,
+            Event::MappingEnd { .. } => self.close(build_map)?,
             Event::Scalar { value, style, anchor_id, tag, .. } => {
-                let scalar = scalar(value.into_owned(), style, tag.as_deref(), line);
-                self.add_to_limits(scalar.count, 0)?;
+                let scalar = build_scalar(value.into_owned(), style, tag.as_deref(), line);
+                self.add_to_limits(scalar.value_count, scalar.depth)?;
                 (scalar, anchor_id)
             }
             Event::Alias { anchor_id, .. } => {
@@ -167,14 +172,15 @@ impl Reader {
                     .get(&anchor_id)
                     .cloned()
                     .ok_or("the alias is part of its own anchor")?;
-                self.add_to_limits(target.count, target.height)?;
+                self.add_to_limits(target.value_count, target.depth)?;
                 (target, NO_ANCHOR)
             }
             // The other events, such as the start of a document, carry no value.
             _ => return Ok(None),
         };
         if anchor != NO_ANCHOR {
-            self.add_to_limits(value.count, 0)?;
+            // The copy for the anchor takes memory too.
+            self.add_to_limits(value.value_count, 0)?;
             self.anchors.insert(anchor, value.clone());
         }
         let Some(parent) = self.open.last_mut() else { return Ok(Some(value)) };
@@ -182,15 +188,15 @@ impl Reader {
         Ok(None)
     }
 
-    /// Counts `count` more values that reach `height` levels deeper, and checks both limits.
-    fn add_to_limits(&mut self, count: usize, height: usize) -> Result<(), String> {
-        self.count += count;
-        if self.count > VALUES_MAX {
+    /// Counts values that reach `added_levels` below the open collections, and checks both limits.
+    fn add_to_limits(&mut self, added_values: usize, added_levels: usize) -> Result<(), String> {
+        self.value_count += added_values;
+        if self.value_count > VALUES_MAX {
             return Err(format!(
                 "the file has more than {VALUES_MAX} values, including those that aliases repeat"
             ));
         }
-        if self.open.len() + height > DEPTH_MAX {
+        if self.open.len() + added_levels > DEPTH_MAX {
             return Err(format!("values are nested deeper than {DEPTH_MAX} levels"));
         }
         Ok(())
@@ -204,28 +210,28 @@ impl Reader {
         let open = self.open.pop().expect("the parser closes what it opened");
         let value = Value {
             line: open.line,
-            count: 1 + open.items.iter().map(|item| item.count).sum::<usize>(),
-            height: 1 + open.items.iter().map(|item| item.height).max().unwrap_or(0),
+            value_count: 1 + open.items.iter().map(|item| item.value_count).sum::<usize>(),
+            depth: 1 + open.items.iter().map(|item| item.depth).max().unwrap_or(0),
             content: content(open.items)?,
         };
         Ok((value, open.anchor))
     }
 }
 
-fn scalar(text: String, style: ScalarStyle, tag: Option<&Tag>, line: usize) -> Value {
+fn build_scalar(text: String, style: ScalarStyle, tag: Option<&Tag>, line: usize) -> Value {
     let is_null = matches!(style, ScalarStyle::Plain { .. })
         && tag.is_none_or(|tag| tag.original() == "!!null")
         && matches!(text.as_str(), "" | "~" | "null" | "Null" | "NULL");
     Value {
         line,
-        count: 1 + text.len() / TEXT_BYTES_PER_VALUE,
-        height: 0,
+        value_count: 1 + text.len() / TEXT_BYTES_PER_VALUE,
+        depth: 0,
         content: if is_null { Content::Null } else { Content::Text(text) },
     }
 }
 
 /// Builds a map from alternating keys and values. The key `<<` merges other maps into it.
-fn map(items: Vec<Value>) -> Result<Content, String> {
+fn build_map(items: Vec<Value>) -> Result<Content, String> {
     let mut fields = HashMap::new();
     let mut merged = Vec::new();
     let mut items = items.into_iter();
@@ -302,7 +308,7 @@ mod tests {
     #[test]
     fn errors_name_field_line_and_value() {
         let document = parse("a:\n  b: x").unwrap();
-        let error = document.or_default("a", |a| a.or_default("b", Value::texts));
+        let error = document.or_default("a", |outer| outer.or_default("b", Value::texts));
         assert_eq!(error.unwrap_err(), "a: b: line 2: expected a list, not \"x\"");
     }
 
@@ -310,22 +316,23 @@ mod tests {
     fn invalid_and_excessive_documents_are_refused() {
         // A "billion laughs" document: each level repeats an alias of the previous level.
         let chain = |levels: usize, repetitions: usize| {
-            let level = |level: usize| {
+            let line = |level: usize| {
                 let aliases = format!("*a{level},").repeat(repetitions);
                 format!("- &a{} [{aliases}]\n", level + 1)
             };
-            "- &a0 x\n".to_owned() + &(0..levels).map(level).collect::<String>()
+            "- &a0 x\n".to_owned() + &(0..levels).map(line).collect::<String>()
         };
-        let long = format!("[&a {}{}]", "x".repeat(1 << 16), ", *a".repeat(1024));
+        // Few values, but 1024 aliases of a text of 64 KiB count as more than `VALUES_MAX`.
+        let repeated_text = format!("[&a {}{}]", "x".repeat(64 << 10), ", *a".repeat(1024));
         for (document, problem) in [
             ("# nothing", "is empty"),
             ("a: 1\n---\na: 2", "one document"),
             ("a: 1\na: 2", "is repeated"),
             ("&a [*a]", "its own anchor"),
-            (&("[".repeat(65) + &"]".repeat(65)), "nested deeper"),
-            (&chain(64, 1), "nested deeper"),
+            (&("[".repeat(DEPTH_MAX + 1) + &"]".repeat(DEPTH_MAX + 1)), "nested deeper"),
+            (&chain(DEPTH_MAX, 1), "nested deeper"),
             (&chain(9, 9), "values, including"),
-            (&long, "values, including"),
+            (&repeated_text, "values, including"),
         ] {
             let error = parse(document).map(drop).unwrap_err();
             assert!(error.contains(problem), "{problem}: {error}");

@@ -11,9 +11,13 @@ use crate::request::NetworkRequest;
 use crate::sandbox::Sandbox;
 use crate::verify_result::VerifyResult;
 
+/// The sender of the result of a command.
 pub(crate) type Reply<T> = oneshot::Sender<Result<T, Error>>;
 
-/// A call of a method of [`crate::NetworkHandle`], which documents the arguments and the reply.
+/// A call of the method of [`crate::NetworkHandle`] with the same name. `task` can also be the ID
+/// of a local container. `Adjust` changes its networks. `Retain` releases all tasks except `known`,
+/// and returns the running ones with their PIDs. `Flush` waits until all rules are up to date.
+/// `Verify` repairs the kernel state and reports on it; `ReconcileNow` only schedules a repair.
 #[derive(Debug)]
 pub(crate) enum Command {
     Reserve { task: TaskId, request: NetworkRequest, reply: Reply<Sandbox> },
@@ -29,6 +33,6 @@ pub(crate) enum Command {
 }
 
 pub(crate) fn respond<T>(reply: Reply<T>, result: Result<T, Error>) {
-    // The caller may have dropped the receiver.
+    // The receiver is gone if the call was cancelled.
     let _ = reply.send(result);
 }

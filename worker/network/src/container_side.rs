@@ -5,11 +5,12 @@ mod bandwidth;
 mod compare;
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use netlink_packet_route::link::LinkAttribute;
+use rustix::io::Errno;
 
 use crate::interface_options::NAME_PLACEHOLDER;
 use crate::message::{self, LinkState};
@@ -27,70 +28,73 @@ const OFF: &str = "0";
 const ON: &str = "1";
 
 /// Configures the namespace as `sandbox` describes it. `mtus` has one entry for each interface.
-/// `replies` is the route of replies to clients of published ports. Idempotent.
+/// Replies to clients of published ports return to the routing mesh on `reply_route`. Idempotent.
 pub(crate) fn set_up(
-    namespace: &OwnedFd,
+    namespace_fd: &OwnedFd,
     sandbox: &Sandbox,
     mtus: &[u32],
-    replies: ReplyRoute,
+    reply_route: ReplyRoute,
 ) -> io::Result<()> {
-    namespace::inside(namespace, || {
+    namespace::inside(namespace_fd, || {
         for interface in &sandbox.interfaces {
             set_parameters(interface)?;
         }
         let mut socket = Socket::open()?;
-        let links = observe::links(&mut socket)?;
-        let mut requests = Vec::new();
+        let links = observe::read_links(&mut socket)?;
+        let mut requests: Vec<Request> = Vec::new();
         let mut indices = Vec::new();
         // Kernels without IPv6 support reject its addresses.
-        let has_ipv6 = std::fs::exists("/proc/sys/net/ipv6")?;
+        let kernel_has_ipv6 = std::fs::exists("/proc/sys/net/ipv6")?;
         for (interface, mtu) in sandbox.interfaces.iter().zip(mtus) {
             let name = LinkName::existing(&interface.name);
-            let index = links.iter().find(|(_, link, _)| *link == name).map(|(index, ..)| *index);
-            let not_found = || io::Error::new(io::ErrorKind::NotFound, interface.name.clone());
-            let index = index.ok_or_else(not_found)?;
-            indices.push(index);
-            let added = requests_for(interface, index, *mtu, replies);
-            requests.extend(added.into_iter().filter(|request| has_ipv6 || !request.is_ipv6()));
+            let Some(link) = links.iter().find(|link| link.name == name) else {
+                return Err(io::Error::new(io::ErrorKind::NotFound, interface.name.clone()));
+            };
+            indices.push(link.index);
+            requests.extend(requests_for(interface, link.index, *mtu, reply_route));
         }
+        requests.retain(|request| kernel_has_ipv6 || !request.is_ipv6());
         // The bandwidth is limited before any interface is up, so that no packet evades the limit.
-        let mtu = mtus.iter().copied().max().unwrap_or_default();
-        bandwidth::limit(&mut socket, sandbox.bandwidth, &indices, mtu)?;
+        let largest_mtu = mtus.iter().copied().max().unwrap_or_default();
+        bandwidth::limit(&mut socket, sandbox.bandwidth, &indices, largest_mtu)?;
         execute_additions(&mut socket, &requests)
     })
 }
 
 /// Executes requests that add objects. An object that already exists is not an error.
 fn execute_additions(socket: &mut Socket, requests: &[Request]) -> io::Result<()> {
-    let mut errors = socket.execute(requests)?.into_iter().map(|(_, errno)| errno);
-    let error = errors.find(|errno| *errno != rustix::io::Errno::EXIST);
-    error.map_or(Ok(()), |errno| Err(errno.into()))
+    match socket.execute(requests)?.into_iter().find(|(_, errno)| *errno != Errno::EXIST) {
+        Some((_, errno)) => Err(errno.into()),
+        None => Ok(()),
+    }
 }
 
 /// Removes macvlan and ipvlan interfaces. A veth interface disappears with its host side instead.
-pub(crate) fn remove(namespace: &OwnedFd, interfaces: &[&Interface]) -> io::Result<()> {
+pub(crate) fn remove(namespace_fd: &OwnedFd, interfaces: &[&Interface]) -> io::Result<()> {
     let names = interfaces.iter().map(|interface| LinkName::existing(&interface.name));
     let requests: Vec<Request> = names.map(|name| message::delete_link(&name)).collect();
     // Rejections are ignored, because a program of the container may have removed an interface.
-    namespace::inside(namespace, || Socket::open()?.execute(&requests).map(drop))
+    namespace::inside(namespace_fd, || Socket::open()?.execute(&requests).map(drop))
 }
 
-fn requests_for(interface: &Interface, index: u32, mtu: u32, replies: ReplyRoute) -> Vec<Request> {
+fn requests_for(interface: &Interface, index: u32, mtu: u32, route: ReplyRoute) -> Vec<Request> {
     let mut requests = vec![message::set_link(index, vec![LinkAttribute::Mtu(mtu)], LinkState::Up)];
     let addresses = interface.all_addresses();
     requests.extend(addresses.map(|address| message::add_address(index, *address)));
     let on_link = interface.on_link.iter();
     requests.extend(on_link.map(|subnet| message::add_route(index, *subnet, None)));
     for gateway in &interface.gateways {
+        // The default subnet of each family is 0.0.0.0/0 or ::/0.
         let default_route = match gateway {
-            IpAddr::V4(_) => IpNet::V4(Ipv4Net::new(Ipv4Addr::UNSPECIFIED, 0).expect("0 fits")),
-            IpAddr::V6(_) => IpNet::V6(Ipv6Net::new(Ipv6Addr::UNSPECIFIED, 0).expect("0 fits")),
+            IpAddr::V4(_) => IpNet::V4(Ipv4Net::default()),
+            IpAddr::V6(_) => IpNet::V6(Ipv6Net::default()),
         };
         requests.push(message::add_route(index, default_route, Some(*gateway)));
     }
     for gateway in &interface.mesh_gateways {
-        if interface.address(gateway.is_ipv4()).is_some() {
-            requests.extend(message::route_replies(index, *gateway, replies, mtu));
+        let has_family = |address: &IpNet| address.addr().is_ipv4() == gateway.is_ipv4();
+        if interface.addresses.iter().any(has_family) {
+            requests.extend(message::route_replies(index, *gateway, route, mtu));
         }
     }
     requests
@@ -106,20 +110,22 @@ fn set_parameters(interface: &Interface) -> io::Result<()> {
         result => result,
     };
     let has_ipv6 = interface.all_addresses().any(|address| address.addr().is_ipv6());
-    // No autoconfigured addresses, as in Docker.
+    // As in Docker, an interface without an IPv6 address must not configure one by itself.
     set(&format!("/proc/sys/net/ipv6/conf/{name}/disable_ipv6"), if has_ipv6 { OFF } else { ON })?;
     if has_ipv6 {
-        // Duplicate address detection is useless: addresses are unique, and no node would answer.
+        // Addresses are unique and static: duplicate detection and router advertisements are off.
         set(&format!("/proc/sys/net/ipv6/conf/{name}/accept_dad"), OFF)?;
         set(&format!("/proc/sys/net/ipv6/conf/{name}/accept_ra"), OFF)?;
     }
     if interface.is_ingress {
-        // Clients of published ports have any address, so the reverse path filter would drop them.
+        // The reverse path filter would drop clients of published ports, which have any address.
+        // The kernel uses the larger of the values of the interface and of `all`.
         set(&format!("/proc/sys/net/ipv4/conf/{name}/rp_filter"), OFF)?;
         set("/proc/sys/net/ipv4/conf/all/rp_filter", OFF)?;
     }
-    for (path, value) in &interface.sysctls {
-        let path = format!("/proc/sys/net/{}", path.replace(NAME_PLACEHOLDER, name));
+    // Unlike above, a missing parameter is an error, because the user has requested it.
+    for (pattern, value) in &interface.sysctls {
+        let path = format!("/proc/sys/net/{}", pattern.replace(NAME_PLACEHOLDER, name));
         let written = std::fs::write(&path, value);
         written.map_err(|error| io::Error::new(error.kind(), format!("{path}: {error}")))?;
     }

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use crate::plan::ChangeKind;
 
+/// The live counters, which the networking thread updates. [`Counts`] is a snapshot of them.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     passes: AtomicU64,
-    pass_last_us: AtomicU64,
+    last_pass_micros: AtomicU64,
     /// Indexed by the discriminant of [`ChangeKind`].
     repairs: [AtomicU64; ChangeKind::ALL.len()],
     refusals: AtomicU64,
@@ -24,7 +25,7 @@ pub struct Counts {
     pub pass_last: Duration,
     /// Unexpected differences that passes have found and repaired, by kind.
     pub repairs: BTreeMap<ChangeKind, u64>,
-    /// Changes that the kernel refused.
+    /// Changes that the kernel refused. The statistics of a node show them as `failed_changes`.
     pub refusals: u64,
 }
 
@@ -32,7 +33,7 @@ impl Counters {
     pub(crate) fn count_pass(&self, duration: Duration) {
         self.passes.fetch_add(1, Ordering::Relaxed);
         let micros = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
-        self.pass_last_us.store(micros, Ordering::Relaxed);
+        self.last_pass_micros.store(micros, Ordering::Relaxed);
     }
 
     pub(crate) fn count_repair(&self, kind: ChangeKind) {
@@ -49,7 +50,7 @@ impl Counters {
             .map(|kind| (kind, self.repairs[kind as usize].load(Ordering::Relaxed)));
         Counts {
             passes: self.passes.load(Ordering::Relaxed),
-            pass_last: Duration::from_micros(self.pass_last_us.load(Ordering::Relaxed)),
+            pass_last: Duration::from_micros(self.last_pass_micros.load(Ordering::Relaxed)),
             repairs: repairs.collect(),
             refusals: self.refusals.load(Ordering::Relaxed),
         }

@@ -23,26 +23,29 @@ const CHECK_INTERVAL: Duration = Duration::from_micros(200);
 pub(crate) struct Deletions(VecDeque<JoinHandle<()>>);
 
 impl Deletions {
-    /// Returns when the links are gone or the attempt has failed. The caller checks what remains.
+    /// Returns when the links are gone or their deletion has failed, so the caller checks what
+    /// remains. Only a failure of `socket` is an error.
     pub(crate) fn delete(&mut self, socket: &mut Socket, names: &[&LinkName]) -> io::Result<()> {
         // A late request must not delete a new link with the same name. So the links are first
         // marked with a link group, and the request deletes that group.
         let marks: Vec<_> = names.iter().map(|name| message::mark_link(name)).collect();
         let rejections = socket.execute(&marks)?;
+        // The kernel rejects the mark of a link that does not exist.
         let is_any_marked = rejections.len() != names.len();
         if !is_any_marked {
             return Ok(());
         }
-        self.wait_until_at_most(THREADS_MAX - 1);
+        self.join_until_at_most(THREADS_MAX - 1);
         let delete = || {
             let request = [message::delete_marked_links()];
-            // An error is ignored, because the caller finds the links that remain.
+            // Errors, also that of `spawn`, are ignored, because the caller finds remaining links.
             drop(Socket::open().and_then(|mut socket| socket.execute(&request)));
         };
         let builder = thread::Builder::new().name("link-deletion".to_owned());
         let Ok(thread) = builder.spawn(delete) else { return Ok(()) };
         for name in names {
-            while !thread.is_finished() && observe::index_of(socket, name).is_ok() {
+            let mut exists = || observe::index_of(socket, name).is_ok();
+            while !thread.is_finished() && exists() {
                 thread::sleep(CHECK_INTERVAL);
             }
         }
@@ -50,10 +53,10 @@ impl Deletions {
         Ok(())
     }
 
-    fn wait_until_at_most(&mut self, count: usize) {
+    fn join_until_at_most(&mut self, running_threads: usize) {
         self.0.retain(|thread| !thread.is_finished());
-        let surplus = self.0.len().saturating_sub(count);
-        // The threads do not panic, so their results are empty.
+        let surplus = self.0.len().saturating_sub(running_threads);
+        // `join` only fails after a panic, which these threads cannot have.
         for thread in self.0.drain(..surplus) {
             drop(thread.join());
         }
@@ -62,7 +65,7 @@ impl Deletions {
 
 impl Drop for Deletions {
     fn drop(&mut self) {
-        self.wait_until_at_most(0);
+        self.join_until_at_most(0);
     }
 }
 
@@ -72,7 +75,7 @@ mod tests {
 
     use super::*;
 
-    /// A container that restarts creates its links again at once.
+    /// A container that restarts creates its links again at once, also beyond the limit of threads.
     #[test]
     fn names_are_free_at_once_and_new_links_stay() {
         if !has_namespaces() {

@@ -2,10 +2,12 @@
 //!
 //! Each subnet of an overlay network has a VXLAN network identifier (VNI) and a tunnel: a VXLAN or
 //! TAP device that connects the bridge of the network to other nodes. "Port" means a bridge port.
+//! Containers on overlay networks reach the outside through the outbound bridge of their node.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use ipnet::IpNet;
 use types::NetworkId;
 use types::network::{Mac, Network, NetworkDriver, node_mac};
 
@@ -28,14 +30,15 @@ pub(crate) struct NodeContext<'a> {
     /// The physical network between the nodes, which limits the MTU.
     pub(crate) underlay: Underlay,
     pub(crate) encryption: &'a EncryptionState,
-    /// VNIs for which the host firewall drops packets of unknown senders.
+    /// VNIs for which the packet filter drops packets of unknown senders.
     pub(crate) guarded_vnis: &'a BTreeSet<u32>,
 }
 
+/// The progress of the setup of encrypted networks.
 #[derive(Debug, Default)]
 pub(crate) struct EncryptionState {
     pub(crate) wireguard: Wireguard,
-    /// VNIs for which the packet filter blocks plaintext.
+    /// VNIs whose unencrypted packets the packet filter drops.
     pub(crate) blocked_vnis: BTreeSet<u32>,
     /// VNIs with a device: TAP, or VXLAN above the kernel's WireGuard device.
     pub(crate) vnis_with_device: BTreeSet<u32>,
@@ -55,17 +58,15 @@ impl EncryptionState {
 }
 
 impl NetworkInputs {
-    /// Overlay networks of a node with these containers: theirs, and the ingress network.
+    /// The overlay networks to which these containers are attached, and the ingress network.
     pub(crate) fn overlays(&self, sandboxes: &[&Sandbox]) -> Vec<&Network> {
         let interfaces = sandboxes.iter().flat_map(|sandbox| &sandbox.interfaces);
-        let mut present: BTreeSet<NetworkId> =
+        let mut network_ids: BTreeSet<NetworkId> =
             interfaces.filter_map(|interface| interface.network).collect();
-        present.extend(self.ingress().map(|network| network.id));
-        let networks = present.iter().filter_map(|id| self.network(*id));
-        networks
-            .map(AsRef::as_ref)
-            .filter(|network| network.spec.driver == NetworkDriver::Overlay)
-            .collect()
+        network_ids.extend(self.ingress().map(|network| network.id));
+        let networks = network_ids.iter().filter_map(|id| self.network(*id));
+        let overlays = networks.filter(|network| network.spec.driver == NetworkDriver::Overlay);
+        overlays.map(AsRef::as_ref).collect()
     }
 }
 
@@ -79,16 +80,13 @@ impl<'a> NodeContext<'a> {
         self.inputs.overlays(self.sandboxes)
     }
 
-    /// MTU of an interface on a network; `None` means the bridge for outbound traffic of overlays.
+    /// MTU of an interface, at most `requested`. `network` is `None` on the outbound bridge.
     pub(crate) fn mtu(&self, network: Option<NetworkId>, requested: Option<u32>) -> u32 {
-        let known = network.and_then(|id| self.inputs.network(id));
-        match known {
+        match network.and_then(|id| self.inputs.network(id)) {
             Some(network) if network.spec.driver == NetworkDriver::Overlay => {
                 self.underlay.overlay_mtu(network.spec.encrypted, requested)
             }
-            Some(_) | None => {
-                requested.map_or(self.underlay.mtu, |requested| requested.min(self.underlay.mtu))
-            }
+            Some(_) | None => requested.unwrap_or(u32::MAX).min(self.underlay.mtu),
         }
     }
 }
@@ -100,59 +98,63 @@ pub(crate) fn bridge_of(network: &Network) -> LinkName {
 
 pub(crate) fn desired(context: NodeContext<'_>) -> KernelState {
     let mut state = KernelState::default();
-    let mac = node_mac(context.index());
     for network in context.overlays() {
-        add_overlay(context, network, mac, &mut state);
+        add_overlay(context, network, &mut state);
     }
     for sandbox in context.sandboxes {
-        add_host_sides(context, sandbox, mac, &mut state);
+        add_host_sides(context, sandbox, &mut state);
     }
     state.policy = port_policy(&state);
     state
 }
 
-/// Returns what the containers of `context` add to `known`, the state for all other containers.
-/// `None` if they need more than new ports, such as a bridge or the address of another endpoint.
+/// The fast path for new containers, which are the only ones in `context`. Returns what they add to
+/// the `known` state, or `None` if they need more than new ports, such as a bridge.
 pub(crate) fn additions(context: NodeContext<'_>, known: &KernelState) -> Option<KernelState> {
     let mut added = KernelState::default();
     for sandbox in context.sandboxes {
-        add_host_sides(context, sandbox, node_mac(context.index()), &mut added);
+        add_host_sides(context, sandbox, &mut added);
     }
     added.policy = port_policy(&added);
-    let is_known = |name: &LinkName, link: &Link| {
+    let is_known_bridge = |name: &LinkName, link: &Link| {
         link.kind == LinkKind::Bridge && known.links.contains_key(name)
     };
-    added.links.retain(|name, link| !is_known(name, link));
+    added.links.retain(|name, link| !is_known_bridge(name, link));
     added.addresses.retain(|address| !known.addresses.contains(address));
     let is_new_port = |(name, link): (&LinkName, &Link)| {
         link.kind == LinkKind::Veth && !known.links.contains_key(name)
     };
-    let macs: BTreeSet<Mac> = added.port_macs.iter().map(|(_, mac)| *mac).collect();
-    let only_adds = added.links.iter().all(is_new_port)
-        && added.addresses.is_empty()
-        && !added.neighbors.keys().any(|key| known.neighbors.contains_key(key))
-        && !known.port_macs.iter().any(|(_, mac)| macs.contains(mac));
+    let new_macs: BTreeSet<Mac> = added.port_macs.iter().map(|(_, mac)| *mac).collect();
+    let takes_over_address = added.neighbors.keys().any(|key| known.neighbors.contains_key(key))
+        || known.port_macs.iter().any(|(_, mac)| new_macs.contains(mac));
+    let only_adds =
+        added.links.iter().all(is_new_port) && added.addresses.is_empty() && !takes_over_address;
     only_adds.then_some(added)
 }
 
-fn bridge_link(mac: Mac, mtu: u32) -> Link {
+fn bridge_link(context: NodeContext<'_>, mtu: u32) -> Link {
+    let mac = node_mac(context.index());
     Link { kind: LinkKind::Bridge, mac: Some(mac), mtu, is_up: true, port: None }
 }
 
+/// The address of a bridge as the gateway of a subnet; `None` if their families do not fit.
+fn gateway_address(bridge: &LinkName, gateway: IpAddr, subnet: IpNet) -> Option<(LinkName, IpNet)> {
+    Some((bridge.clone(), IpNet::new(gateway, subnet.prefix_len()).ok()?))
+}
+
 /// Adds the bridge of an overlay network, its tunnels and its remote endpoints.
-fn add_overlay(context: NodeContext<'_>, network: &Network, mac: Mac, state: &mut KernelState) {
+fn add_overlay(context: NodeContext<'_>, network: &Network, state: &mut KernelState) {
     let bridge = bridge_of(network);
     let mtu = context.mtu(Some(network.id), requested_mtu(network));
-    state.links.insert(bridge.clone(), bridge_link(mac, mtu));
+    state.links.insert(bridge.clone(), bridge_link(context, mtu));
     if network.spec.ingress {
         // The gateway address is the same on every node, because each node only answers its own
         // containers.
         for subnet in &network.subnets {
-            if let Ok(address) = ipnet::IpNet::new(subnet.gateway, subnet.subnet.prefix_len()) {
-                state.addresses.insert((bridge.clone(), address));
-            }
+            state.addresses.extend(gateway_address(&bridge, subnet.gateway, subnet.subnet));
         }
     }
+    // There are no tunnels before the managers have sent their settings.
     let Some(settings) = &context.inputs.endpoints.settings else { return };
     let mut remotes = remote_endpoints(context, network);
     let has_tap = network.spec.encrypted && context.encryption.wireguard == Wireguard::UserSpace;
@@ -171,21 +173,22 @@ fn add_overlay(context: NodeContext<'_>, network: &Network, mac: Mac, state: &mu
         }
         add_vxlan_devices(context, network, &remotes, udp_port, mtu, state);
     }
-    let tunnels = tunnels_of(network);
+    let possible_tunnels = tunnels_of(network);
     for remote in remotes {
-        let tunnel = if has_tap {
+        let device = if has_tap {
             LinkName::encrypted(remote.vni)
         } else {
-            LinkName::tunnel(remote.vni, remote.node_address.is_ipv6())
+            LinkName::vxlan(remote.vni, remote.node_address)
         };
-        if !state.links.contains_key(&tunnel) {
-            continue;
+        if !state.links.contains_key(&device) {
+            continue; // The tunnel is not usable yet.
         }
-        // A MAC address has one location: the last entry wins, as for neighbor entries.
-        remove_remote_mac(&tunnels, remote.mac, state);
-        state.port_macs.insert((tunnel.clone(), remote.mac));
+        // A MAC address can appear twice while a task moves. The last entry wins.
+        remove_remote_mac(&possible_tunnels, remote.mac, state);
+        // The bridge sends the frames to the tunnel, and a VXLAN device on to the node.
+        state.port_macs.insert((device.clone(), remote.mac));
         if !has_tap {
-            state.tunnel_macs.insert((tunnel, remote.mac), remote.node_address);
+            state.tunnel_macs.insert((device, remote.mac), remote.node_address);
         }
         for address in remote.addresses {
             state.neighbors.insert((bridge.clone(), address), remote.mac);
@@ -193,8 +196,8 @@ fn add_overlay(context: NodeContext<'_>, network: &Network, mac: Mac, state: &mu
     }
 }
 
-/// Adds a VXLAN device for each subnet and address family, because senders use the VNI of the
-/// destination. A subnet is omitted until the packet filter checks the packets of its VNI.
+/// Adds a VXLAN device for each subnet, whose VNI senders use, and for each address family over
+/// which other nodes are reached. A subnet is omitted until the packet filter checks its VNI.
 fn add_vxlan_devices(
     context: NodeContext<'_>,
     network: &Network,
@@ -203,21 +206,20 @@ fn add_vxlan_devices(
     mtu: u32,
     state: &mut KernelState,
 ) {
-    let locals: BTreeSet<IpAddr> = remotes.iter().map(|remote| remote.local_address).collect();
-    let subnets = network.subnets.iter();
-    let usable = subnets.filter(|subnet| {
+    let sources: BTreeSet<IpAddr> = remotes.iter().map(|remote| remote.local_address).collect();
+    let usable = network.subnets.iter().filter(|subnet| {
         if network.spec.encrypted {
             context.encryption.is_ready(subnet.vni)
         } else {
             context.guarded_vnis.contains(&subnet.vni)
         }
     });
-    for (subnet, local) in usable.flat_map(|subnet| locals.iter().map(move |ip| (subnet, ip))) {
-        let kind = LinkKind::Vxlan { vni: subnet.vni, port: udp_port, local: *local };
-        state.links.insert(
-            LinkName::tunnel(subnet.vni, local.is_ipv6()),
-            tunnel_link(kind, mtu, bridge_of(network)),
-        );
+    for subnet in usable {
+        for &local in &sources {
+            let kind = LinkKind::Vxlan { vni: subnet.vni, port: udp_port, local };
+            let link = tunnel_link(kind, mtu, bridge_of(network));
+            state.links.insert(LinkName::vxlan(subnet.vni, local), link);
+        }
     }
 }
 
@@ -225,10 +227,8 @@ fn add_vxlan_devices(
 fn add_taps(context: NodeContext<'_>, network: &Network, mtu: u32, state: &mut KernelState) {
     for subnet in &network.subnets {
         if context.encryption.is_ready(subnet.vni) {
-            state.links.insert(
-                LinkName::encrypted(subnet.vni),
-                tunnel_link(LinkKind::Tap, mtu, bridge_of(network)),
-            );
+            let link = tunnel_link(LinkKind::Tap, mtu, bridge_of(network));
+            state.links.insert(LinkName::encrypted(subnet.vni), link);
         }
     }
 }
@@ -240,11 +240,9 @@ fn tunnel_link(kind: LinkKind, mtu: u32, bridge: LinkName) -> Link {
 /// The names that tunnels of a network can have.
 fn tunnels_of(network: &Network) -> Vec<LinkName> {
     let vnis: BTreeSet<u32> = network.subnets.iter().map(|subnet| subnet.vni).collect();
-    let names_of_vni = |vni| {
-        let [ipv4, ipv6] = [false, true].map(|is_ipv6| LinkName::tunnel(vni, is_ipv6));
-        [ipv4, ipv6, LinkName::encrypted(vni)]
-    };
-    vnis.into_iter().flat_map(names_of_vni).collect()
+    let names_of =
+        |vni| [LinkName::vxlan_v4(vni), LinkName::vxlan_v6(vni), LinkName::encrypted(vni)];
+    vnis.into_iter().flat_map(names_of).collect()
 }
 
 /// Removes a MAC address from behind these tunnels.
@@ -257,40 +255,28 @@ fn remove_remote_mac(tunnels: &[LinkName], mac: Mac, state: &mut KernelState) {
 }
 
 /// Adds the host side of a container's interfaces.
-fn add_host_sides(context: NodeContext<'_>, sandbox: &Sandbox, mac: Mac, state: &mut KernelState) {
+fn add_host_sides(context: NodeContext<'_>, sandbox: &Sandbox, state: &mut KernelState) {
     for interface in &sandbox.interfaces {
-        let InterfaceKind::Bridge { bridge: name, port, is_isolated } = &interface.base else {
+        let InterfaceKind::Bridge { bridge, port, is_isolated } = &interface.base else {
             continue;
         };
         let mtu = context.mtu(interface.network, interface.requested_mtu);
         // The bridge stays even if the managers have not sent its network, because the container
         // has an interface on it.
-        state.links.entry(name.clone()).or_insert_with(|| bridge_link(mac, mtu));
-        let subnets = match interface.network {
-            None => context.local_subnets.outbound(),
-            Some(network) => context.local_subnets.of(network),
-        };
+        state.links.entry(bridge.clone()).or_insert_with(|| bridge_link(context, mtu));
+        let subnets = context.local_subnets.of_interface(interface.network);
         for subnet in subnets {
-            let length = subnet.subnet.prefix_len();
-            if let Ok(address) = ipnet::IpNet::new(subnet.gateway, length) {
-                state.addresses.insert((name.clone(), address));
-            }
+            state.addresses.extend(gateway_address(bridge, subnet.gateway, subnet.subnet));
         }
-        state.links.insert(
-            port.clone(),
-            Link {
-                kind: LinkKind::Veth,
-                mac: None,
-                mtu,
-                is_up: true,
-                port: Some(BridgePort {
-                    // Only bridges on which the node has an address lead to published ports.
-                    is_hairpin: !subnets.is_empty(),
-                    is_isolated: *is_isolated,
-                    ..BridgePort::container(name.clone())
-                }),
-            },
-        );
+        let settings = BridgePort {
+            // A container that calls its own published port gets its packets back on the same port.
+            // That only happens on bridges on which the node has an address.
+            is_hairpin: !subnets.is_empty(),
+            is_isolated: *is_isolated,
+            ..BridgePort::container(bridge.clone())
+        };
+        let link = Link { kind: LinkKind::Veth, mac: None, mtu, is_up: true, port: Some(settings) };
+        state.links.insert(port.clone(), link);
         // A container on this node takes precedence over a remote endpoint with its MAC address.
         let network = interface.network.and_then(|id| context.inputs.network(id));
         if let Some(network) = network {
@@ -298,10 +284,10 @@ fn add_host_sides(context: NodeContext<'_>, sandbox: &Sandbox, mac: Mac, state: 
         }
         state.port_macs.insert((port.clone(), interface.mac));
         for address in interface.all_addresses() {
-            state.neighbors.insert((name.clone(), address.addr()), interface.mac);
+            state.neighbors.insert((bridge.clone(), address.addr()), interface.mac);
         }
     }
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

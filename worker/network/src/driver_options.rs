@@ -3,7 +3,7 @@
 use types::network::NetworkSpec;
 
 use crate::interface_options::is_interface_name;
-use crate::state::{LinkName, WIREGUARD_DEVICE};
+use crate::state::{LINK_PREFIX, LinkName, WIREGUARD_DEVICE};
 
 /// Option of a bridge network: the name of its bridge, for the firewall rules of an administrator.
 pub const BRIDGE_NAME_OPTION: &str = "com.docker.network.bridge.name";
@@ -18,15 +18,19 @@ pub const INTERFACE_PREFIX_OPTION: &str = "com.docker.network.container_iface_pr
 /// Whether a user can give this name to a bridge: it must differ from those of the daemon's links.
 #[must_use]
 pub fn is_bridge_name(name: &str) -> bool {
-    is_interface_name(name)
-        && !LinkName::existing(name).has_our_prefix()
-        && name != WIREGUARD_DEVICE
+    is_interface_name(name) && !name.starts_with(LINK_PREFIX) && name != WIREGUARD_DEVICE
 }
 
-/// The name that the user has chosen for the bridge of a network.
+/// The name that the user has chosen for the bridge of a network. A `config_only` network is just a
+/// template for others, and has no bridge.
 pub(crate) fn named_bridge(spec: &NetworkSpec) -> Option<LinkName> {
     let name = spec.options.get(BRIDGE_NAME_OPTION)?;
     (!spec.config_only).then(|| LinkName::existing(name))
+}
+
+/// The address with which the packets of a network leave the node. An invalid one is ignored.
+pub(crate) fn source_address(spec: &NetworkSpec) -> Option<std::net::IpAddr> {
+    spec.options.get(SOURCE_OPTION)?.parse().ok()
 }
 
 /// Whether packets of a network leave the node with the node's address as their source.

@@ -1,6 +1,8 @@
-//! Desired WireGuard tunnels of encrypted networks, and the rules that block their plaintext.
+//! Desired WireGuard tunnels of encrypted networks, and the rules that block their plaintext. The
+//! index of a node is a number from the managers, which determines its tunnel and MAC addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use nft::plaintext_guard::{EncryptedNetworks, TunnelDevice, TunnelSender};
 use tunnel::{
@@ -14,21 +16,21 @@ use crate::inputs::NetworkInputs;
 use crate::mtu::path;
 use crate::remote_endpoints::remote_endpoints;
 use crate::sandbox::requested_mtu;
-use crate::state::LinkName;
-use crate::wireguard::{DEVICE, Wireguard};
+use crate::state::{LinkName, WIREGUARD_DEVICE};
+use crate::wireguard::Wireguard;
 
 /// VXLAN network identifiers (VNIs) of all known encrypted networks. Their packets must never leave
 /// in plaintext, even if this node has no endpoint on them.
 pub(crate) fn encrypted_vnis(inputs: &NetworkInputs) -> BTreeSet<u32> {
-    let networks = inputs.endpoints.networks.values();
-    networks
-        .filter(|network| network.spec.encrypted && network.spec.driver == NetworkDriver::Overlay)
-        .flat_map(|network| &network.subnets)
-        .map(|subnet| subnet.vni)
-        .collect()
+    let is_encrypted = |network: &&Arc<Network>| {
+        network.spec.encrypted && network.spec.driver == NetworkDriver::Overlay
+    };
+    let encrypted = inputs.endpoints.networks.values().filter(is_encrypted);
+    encrypted.flat_map(|network| &network.subnets).map(|subnet| subnet.vni).collect()
 }
 
-/// Returns the networks whose plaintext the packet filter must block.
+/// Returns the input of the rules that block plaintext. The kernel's WireGuard carries VXLAN
+/// packets on its own port and device; in user space, no VXLAN packet may leave at all.
 pub(crate) fn encrypted_networks(context: NodeContext<'_>) -> EncryptedNetworks {
     let mut vnis = encrypted_vnis(context.inputs);
     // Includes the VNIs of removed networks until their last device is gone.
@@ -36,28 +38,27 @@ pub(crate) fn encrypted_networks(context: NodeContext<'_>) -> EncryptedNetworks 
     let (port, device) = match context.encryption.wireguard {
         Wireguard::UserSpace => (data_path_port(context.inputs), None),
         Wireguard::Kernel => {
-            let device =
-                TunnelDevice { interface: DEVICE.to_owned(), senders: tunnel_senders(context) };
+            let senders = tunnel_senders(context);
+            let device = TunnelDevice { interface: WIREGUARD_DEVICE.to_owned(), senders };
             (tunnel::VXLAN_PORT, Some(device))
         }
     };
     EncryptedNetworks { networks: vnis, port, device }
 }
 
-/// Returns the desired tunnels without the node's keys. Excludes networks whose plaintext the
-/// packet filter does not block yet.
+/// Returns the desired tunnels without the node's keys, which the owner of the handle adds.
+/// Excludes networks whose plaintext the packet filter does not block yet.
 pub(crate) fn desired_tunnels(context: NodeContext<'_>) -> DesiredTunnels {
     let mut networks = Vec::new();
     let mut peer_indices = BTreeSet::new();
-    let encrypted = context.overlays().into_iter().filter(|network| network.spec.encrypted);
-    for network in encrypted {
+    for network in context.overlays().into_iter().filter(|network| network.spec.encrypted) {
         let mtu = context.mtu(Some(network.id), requested_mtu(network));
-        let neighbors = neighbors(context, network);
+        let neighbors = neighbor_entries(context, network);
         peer_indices.extend(neighbors.iter().filter_map(|neighbor| neighbor.peer));
         // Each subnet gets all neighbors, because an endpoint also sends to the other subnets.
         let vnis: BTreeSet<u32> = network.subnets.iter().map(|subnet| subnet.vni).collect();
-        let blocked = vnis.intersection(&context.encryption.blocked_vnis);
-        networks.extend(blocked.map(|vni| EncryptedNetwork {
+        let protected = vnis.intersection(&context.encryption.blocked_vnis);
+        networks.extend(protected.map(|vni| EncryptedNetwork {
             vni: *vni,
             device: LinkName::encrypted(*vni).to_string(),
             mtu,
@@ -76,21 +77,20 @@ pub(crate) fn desired_tunnels(context: NodeContext<'_>) -> DesiredTunnels {
 /// Returns the tunnel address and MAC address of each endpoint on another node, by VNI.
 pub(crate) fn tunnel_senders(context: NodeContext<'_>) -> BTreeMap<u32, BTreeSet<TunnelSender>> {
     let mut senders = BTreeMap::new();
-    let overlays = context.overlays().into_iter();
-    for network in overlays.filter(|network| network.spec.encrypted) {
-        let remotes = remote_endpoints(context, network);
-        let remotes: BTreeSet<_> =
-            remotes.iter().map(|remote| (tunnel_address(remote.node_index), remote.mac)).collect();
+    for network in context.overlays().into_iter().filter(|network| network.spec.encrypted) {
+        let network_senders: BTreeSet<_> = remote_endpoints(context, network)
+            .iter()
+            .map(|remote| (tunnel_address(remote.node_index), remote.mac))
+            .collect();
         // An endpoint sends to all subnets of its network, not only to its own.
-        let subnets = network.subnets.iter();
-        senders.extend(subnets.map(|subnet| (subnet.vni, remotes.clone())));
+        senders.extend(network.subnets.iter().map(|subnet| (subnet.vni, network_senders.clone())));
     }
     senders
 }
 
-/// Returns one entry for each MAC address of a network. If several endpoints have the address, a
-/// container on this node wins, and otherwise the last of [`remote_endpoints`].
-fn neighbors(context: NodeContext<'_>, network: &Network) -> Vec<NeighborEntry> {
+/// Returns one entry for each MAC address of a network; `peer` is `None` on this node. If several
+/// endpoints have the address, a local one wins, and otherwise the last of [`remote_endpoints`].
+fn neighbor_entries(context: NodeContext<'_>, network: &Network) -> Vec<NeighborEntry> {
     let mut neighbors = BTreeMap::new();
     for remote in remote_endpoints(context, network) {
         let mac = remote.mac;
@@ -103,6 +103,7 @@ fn neighbors(context: NodeContext<'_>, network: &Network) -> Vec<NeighborEntry> 
         let addresses = interface.addresses.iter().map(|address| address.addr()).collect();
         neighbors.insert(mac, NeighborEntry { mac, addresses, peer: None });
     }
+    // On the ingress network, the node itself sends and receives frames.
     if network.spec.ingress {
         let mac = node_mac(context.index());
         neighbors.insert(mac, NeighborEntry { mac, addresses: Vec::new(), peer: None });
@@ -116,7 +117,7 @@ fn peer_nodes(inputs: &NetworkInputs, indices: &BTreeSet<u32>) -> Vec<PeerNode> 
     peers
         .filter(|peer| peer.node != inputs.node && indices.contains(&peer.index))
         .filter_map(|peer| {
-            let (_, address) = path(&inputs.data_path, &peer.data_path)?;
+            let (_own_address, address) = path(&inputs.data_path, &peer.data_path)?;
             Some(PeerNode {
                 index: peer.index,
                 address,

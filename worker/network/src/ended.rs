@@ -1,4 +1,5 @@
-//! Addresses of ended tasks, whose connections are reset.
+//! Tracks the addresses of ended tasks. The packet filter resets the connections of their clients,
+//! which would otherwise wait for a timeout.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
@@ -7,8 +8,8 @@ use types::{NetworkId, TaskId};
 
 use crate::inputs::NetworkInputs;
 
-/// Maximum number of ended addresses that reject new connections. Some clients resolve a name only
-/// once and keep using its address. The oldest entries are dropped first.
+/// Maximum number of ended addresses to which new connections are refused, for clients that still
+/// use the result of an old DNS query. Beyond it, the oldest addresses are forgotten.
 const REFUSED_MAX: usize = 256;
 
 /// An address of a task on a network.
@@ -17,22 +18,21 @@ pub(crate) type Endpoint = (NetworkId, IpAddr);
 /// Finds ended endpoints by comparing successive inputs, and remembers the most recent ones.
 #[derive(Debug, Default)]
 pub(crate) struct EndedEndpoints {
+    /// The task that had each endpoint in the last inputs.
     existing: BTreeMap<Endpoint, TaskId>,
     /// Ended endpoints whose address no other task has taken since, the most recent last.
     refused: VecDeque<Endpoint>,
 }
 
 impl EndedEndpoints {
-    /// Applies new inputs, and returns the endpoints that have ended. An endpoint ends when the
-    /// managers remove it after its task has stopped, or when its node is marked as down. Draining
-    /// tasks and tasks on unreachable nodes still exist. Another task may already have the address.
+    /// Applies new inputs, and returns the endpoints that have ended: the managers have removed
+    /// them, or marked their node as down. Draining tasks and tasks on unreachable nodes still
+    /// exist. If another task already has the address, the endpoint is returned, but not refused.
     pub(crate) fn update(&mut self, inputs: &NetworkInputs) -> BTreeSet<Endpoint> {
-        let existing: BTreeMap<Endpoint, TaskId> = existing_endpoints(inputs).collect();
+        let existing = existing_endpoints(inputs);
         let previous = std::mem::take(&mut self.existing).into_iter();
-        let ended: BTreeSet<Endpoint> = previous
-            .filter(|(endpoint, task)| existing.get(endpoint) != Some(task))
-            .map(|(endpoint, _)| endpoint)
-            .collect();
+        let gone = previous.filter(|(endpoint, task)| existing.get(endpoint) != Some(task));
+        let ended: BTreeSet<Endpoint> = gone.map(|(endpoint, _)| endpoint).collect();
         self.refused.extend(&ended);
         self.refused.retain(|endpoint| !existing.contains_key(endpoint));
         let excess = self.refused.len().saturating_sub(REFUSED_MAX);
@@ -41,12 +41,12 @@ impl EndedEndpoints {
         ended
     }
 
-    /// Ended endpoints, to which the packet filter of each container rejects connections.
+    /// Ended endpoints, to which the packet filter of each container refuses connections.
     pub(crate) fn refused(&self) -> impl Iterator<Item = &Endpoint> {
         self.refused.iter()
     }
 
-    /// Whether a task has this address.
+    /// Whether a task has this address on this network.
     pub(crate) fn exists(&self, endpoint: &Endpoint) -> bool {
         self.existing.contains_key(endpoint)
     }
@@ -57,15 +57,18 @@ impl EndedEndpoints {
     }
 }
 
-fn existing_endpoints(inputs: &NetworkInputs) -> impl Iterator<Item = (Endpoint, TaskId)> {
+fn existing_endpoints(inputs: &NetworkInputs) -> BTreeMap<Endpoint, TaskId> {
+    // A node only counts as down if the managers have marked it so.
     let is_up = |node| inputs.endpoints.peers.get(node).is_none_or(|peer| peer.alive);
-    let tasks = inputs.endpoints.tasks.values().filter(move |task| is_up(&task.node));
-    let attachments =
-        tasks.flat_map(|task| task.attachments.iter().map(|attachment| (task.task, attachment)));
-    attachments.flat_map(|(task, attachment)| {
-        let addresses = attachment.addresses.iter();
-        addresses.map(move |address| ((attachment.network, address.addr()), task))
-    })
+    let mut existing = BTreeMap::new();
+    for endpoint in inputs.endpoints.tasks.values().filter(|task| is_up(&task.node)) {
+        for attachment in &endpoint.attachments {
+            for address in &attachment.addresses {
+                existing.insert((attachment.network, address.addr()), endpoint.task);
+            }
+        }
+    }
+    existing
 }
 
 #[cfg(test)]
@@ -73,12 +76,10 @@ mod tests {
     use std::sync::Arc;
 
     use types::endpoint_table::{EndpointTable, Peer, TaskEndpoint};
-    use types::network::NetworkAttachment;
-    use types::{NodeId, ServiceId, TaskId};
+    use types::{NodeId, TaskId};
 
     use super::*;
-
-    const NETWORK: NetworkId = NetworkId::MIN;
+    use crate::desired::tests::task;
 
     fn address(number: u128) -> IpAddr {
         IpAddr::from([10, 0, 1, u8::try_from(number).unwrap()])
@@ -94,24 +95,12 @@ mod tests {
     /// Inputs with a task on each of these nodes, at an address with the node's number.
     fn tasks_on(nodes: &[u128], state: State) -> NetworkInputs {
         let mut endpoints = EndpointTable::default();
-        for number in nodes {
-            let node = NodeId::from_number(*number);
-            let task = TaskEndpoint {
-                task: TaskId::from_number(*number),
-                service: ServiceId::from_number(1),
-                slot: 1,
-                node,
-                name: "web.1".to_owned(),
-                hostname: String::new(),
-                attachments: vec![NetworkAttachment {
-                    network: NETWORK,
-                    addresses: vec![ipnet::IpNet::new(address(*number), 24).unwrap()],
-                    aliases: vec![],
-                }],
-                serving: state == State::Serving,
-                weight: 1,
-                other_routes: vec![],
-                is_candidate: false,
+        for &number in nodes {
+            let node = NodeId::from_number(number);
+            let serving = state == State::Serving;
+            let endpoint = TaskEndpoint {
+                serving,
+                ..task(number, number, &format!("{}/24", address(number)))
             };
             let peer = Peer {
                 node,
@@ -120,20 +109,20 @@ mod tests {
                 wireguard_keys: vec![],
                 alive: state != State::NodeDown,
             };
-            endpoints.tasks.insert(task.task, Arc::new(task));
+            endpoints.tasks.insert(endpoint.task, Arc::new(endpoint));
             endpoints.peers.insert(node, Arc::new(peer));
         }
-        NetworkInputs::new(NodeId::from_number(99), vec![], Arc::new(endpoints))
+        let node_without_tasks = NodeId::from_number(99);
+        NetworkInputs::new(node_without_tasks, vec![], Arc::new(endpoints))
     }
 
     fn endpoints(numbers: &[u128]) -> BTreeSet<Endpoint> {
-        let numbers = numbers.iter();
-        numbers.map(|number| (NETWORK, address(*number))).collect()
+        numbers.iter().map(|number| (NetworkId::from_number(1), address(*number))).collect()
     }
 
     #[test]
-    fn connections_are_reset_after_final_exit() {
-        let unreachable = Arc::new([NodeId::from_number(2)].into());
+    fn endpoints_end_when_removed_or_when_their_node_is_down() {
+        let unreachable = Arc::new(BTreeSet::from([NodeId::from_number(2)]));
         for (case, next_inputs, expected) in [
             ("unchanged", tasks_on(&[1, 2], State::Serving), &[][..]),
             ("draining", tasks_on(&[1, 2], State::Draining), &[]),
@@ -162,11 +151,11 @@ mod tests {
         tracked.update(&tasks_on(&[], State::Serving));
         assert_eq!(tracked.update(&tasks_on(&[1], State::Serving)), endpoints(&[]));
         assert_eq!(tracked.refused().count(), 0);
-        assert!(tracked.exists(&(NETWORK, address(1))));
+        assert!(tracked.exists(&(NetworkId::from_number(1), address(1))));
     }
 
-    /// In a full subnet, the next task has the address before this node learns that the previous
-    /// one has ended.
+    /// In a full subnet, an address is reused at once. The next task then has it before this node
+    /// learns that the previous one has ended.
     #[test]
     fn connections_to_the_previous_task_of_an_address_are_reset() {
         let mut tracked = EndedEndpoints::default();
@@ -183,14 +172,11 @@ mod tests {
     #[test]
     fn all_connections_are_reset_if_many_tasks_end_together() {
         let mut inputs = tasks_on(&[1], State::Serving);
-        let endpoint = inputs.endpoints.tasks.values().next().unwrap();
         let tasks: BTreeMap<_, _> = (0..2 * REFUSED_MAX as u128)
             .map(|number| {
-                let mut task = TaskEndpoint::clone(endpoint);
-                task.task = TaskId::from_number(number);
-                let address = IpAddr::from([10, 1, (number >> 8) as u8, number as u8]);
-                task.attachments[0].addresses = vec![ipnet::IpNet::new(address, 16).unwrap()];
-                (task.task, Arc::new(task))
+                let [.., high, low] = number.to_be_bytes();
+                let endpoint = task(number, 1, &format!("10.1.{high}.{low}/16"));
+                (endpoint.task, Arc::new(endpoint))
             })
             .collect();
         Arc::make_mut(&mut inputs.endpoints).tasks = tasks;

@@ -11,20 +11,21 @@ pub enum Error {
     /// A file or directory is unusable.
     #[error(transparent)]
     File(#[from] files::FileError),
+    /// A system call has failed. `doing` is like "read the node's links".
     #[error("failed to {doing}")]
     Kernel {
         doing: &'static str,
         #[source]
         source: std::io::Error,
     },
-    /// The kernel rejected a change.
+    /// The kernel rejected a planned change of a link, such as "add link sw-in".
     #[error("{change}")]
     Change {
         change: String,
         #[source]
         source: std::io::Error,
     },
-    /// The managers have not sent their view of the cluster, the network configuration, yet.
+    /// The managers have not sent the configuration of the networks yet.
     #[error("waiting for network configuration from the managers")]
     NoView,
     /// The packet filter rejected a change.
@@ -42,6 +43,7 @@ pub enum Error {
         /// Name of the task or container.
         holder: String,
     },
+    /// A program that runs directly on this node listens on the port.
     #[error(
         "port {port}/{protocol} of this node is in use by {program}: publish another port, or stop \
          what listens there"
@@ -49,7 +51,7 @@ pub enum Error {
     PortInUse {
         port: u16,
         protocol: types::network::Protocol,
-        /// Name and PID of the program, if known.
+        /// Name and PID of the program, or a note that the daemon cannot see it.
         program: String,
     },
     #[error("network {0} is not known to this node yet")]
@@ -60,12 +62,12 @@ pub enum Error {
     #[error("network {network:?} requires interface {parent:?}, which does not exist on this node")]
     UnknownParent { network: String, parent: String },
     #[error("invalid {option} {mode:?} of network {network:?}: valid values are {allowed}")]
-    Mode { network: String, option: &'static str, mode: String, allowed: &'static str },
+    InvalidMode { network: String, option: &'static str, mode: String, allowed: &'static str },
     #[error("the kernel of this node does not support {0}")]
     Unsupported(&'static str),
-    /// Tasks cannot be attached to this network.
+    /// A network of the driver `host` or `none`, on which a container cannot get an interface.
     #[error("network {0:?} of driver {1} has no interfaces")]
-    NotAttachable(String, NetworkDriver),
+    NoInterfaces(String, NetworkDriver),
     #[error("the task has no address on network {0:?}")]
     NoAddress(String),
     /// All default subnets are in use on the node.
@@ -83,7 +85,7 @@ pub enum Error {
     NameTaken(String),
     #[error("the container already has an interface {0}: choose another name")]
     InterfaceTaken(String),
-    /// The user has named a bridge like a link of the machine or the bridge of another network.
+    /// The name that the user has given to a bridge belongs to another link or network.
     #[error(
         "this node already has an interface {0}: choose another value for \
          com.docker.network.bridge.name, or use --driver macvlan to join an existing network"
@@ -121,6 +123,7 @@ impl Error {
         Self::Filter(Box::new(error))
     }
 
+    /// Returns a function for `map_err` that creates an [`Error::Kernel`].
     pub(crate) fn kernel(doing: &'static str) -> impl FnOnce(std::io::Error) -> Self {
         move |source| Self::Kernel { doing, source }
     }

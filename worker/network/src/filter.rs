@@ -6,15 +6,16 @@ mod shares;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
+use ipnet::IpNet;
 use nft::mesh::{NodeBridges, Outbound, Subnet};
 use nft::{Backend, Frontend, Port, Service, Services};
 use types::endpoint_table::TaskEndpoint;
 use types::network::{Affinity, NetworkDriver, Protocol, PublishMode, PublishedPort};
 use types::{NetworkId, ServiceId};
 
-use self::shares::{Shares, may_serve};
+use self::shares::{Weights, may_serve};
 use crate::desired::bridge_of;
-use crate::driver_options::masquerades;
+use crate::driver_options::{masquerades, source_address};
 use crate::ended::Endpoint;
 use crate::inputs::NetworkInputs;
 use crate::local::LocalSubnets;
@@ -22,7 +23,8 @@ use crate::sandbox::{InterfaceKind, Sandbox};
 use crate::state::LinkName;
 
 /// Address of the embedded DNS server, as in Docker.
-const NAMES_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11));
+const DNS_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11));
+const DNS_PORT: u16 = 53;
 
 /// Port on which DNS really listens, so that programs in the container can use port 53 on all their
 /// addresses. Above Linux's range for outgoing connections (32768 to 60999).
@@ -47,28 +49,25 @@ impl BalancerInputs {
         let tasks_on = |service, network| backends.get(&(service, network)).unwrap_or(&no_backends);
         let mut balancer = Self::default();
         for service in inputs.endpoints.services.values() {
-            for address in &service.virtual_ips {
-                let frontend = Frontend::address(address.address.addr());
+            for virtual_ip in &service.virtual_ips {
+                let frontend = Frontend::address(virtual_ip.address.addr());
+                let tasks = tasks_on(service.service, virtual_ip.network);
                 let target = Service {
-                    backends: of_family(
-                        tasks_on(service.service, address.network),
-                        frontend.address,
-                    ),
-                    affinity: affinity(service.affinity),
+                    backends: of_family(tasks, frontend.address),
+                    affinity: to_nft_affinity(service.affinity),
                     ..Service::default()
                 };
-                let services = balancer.by_network.entry(address.network).or_default();
-                services.insert(frontend, target);
+                balancer.by_network.entry(virtual_ip.network).or_default().insert(frontend, target);
             }
             let Some(ingress) = inputs.ingress() else { continue };
             let is_ingress = |port: &&PublishedPort| port.mode == PublishMode::Ingress;
             for port in service.ports.iter().filter(is_ingress) {
                 for frontend in frontends(port) {
-                    let family = of_family(tasks_on(service.service, ingress.id), frontend.address);
+                    let tasks = of_family(tasks_on(service.service, ingress.id), frontend.address);
                     let to_port = |backend: Backend| backend.with_port(port.target_port);
                     let target = Service {
-                        backends: family.into_iter().map(to_port).collect(),
-                        affinity: affinity(service.affinity),
+                        backends: tasks.into_iter().map(to_port).collect(),
+                        affinity: to_nft_affinity(service.affinity),
                         // During a canary deployment, all tasks on this node can be of one version,
                         // so preferring them would distort the share of the new version.
                         prefers_local: port.prefer_local && service.candidate_share == 0,
@@ -81,8 +80,9 @@ impl BalancerInputs {
         balancer
     }
 
-    /// Adds each address of an ended task as a service without backends, which refuses connections.
-    pub(crate) fn refuse<'a>(&mut self, ended: impl Iterator<Item = &'a Endpoint>) {
+    /// Adds each address of an ended task as a service without backends, so that clients that still
+    /// use it are refused instead of waiting for a timeout.
+    pub(crate) fn refuse_ended_tasks<'a>(&mut self, ended: impl Iterator<Item = &'a Endpoint>) {
         for (network, address) in ended {
             let services = self.by_network.entry(*network).or_default();
             services.entry(Frontend::address(*address)).or_default();
@@ -98,9 +98,9 @@ impl BalancerInputs {
             .map(|(frontend, target)| (*frontend, target.clone()))
             .collect();
         if sandbox.has_dns() {
-            let server = Backend::new(NAMES_ADDRESS).with_port(NAMES_PORT);
+            let server = Backend::new(DNS_ADDRESS).with_port(NAMES_PORT);
             for protocol in [nft::Protocol::Udp, nft::Protocol::Tcp] {
-                let requested = Frontend::port(NAMES_ADDRESS, protocol, 53);
+                let requested = Frontend::port(DNS_ADDRESS, protocol, DNS_PORT);
                 services.insert(requested, Service::new([server]));
             }
         }
@@ -114,9 +114,9 @@ impl BalancerInputs {
             let addresses = sandbox.outer_addresses();
             for port in &sandbox.host_ports {
                 for frontend in frontends(port) {
-                    let of_family =
+                    let is_same_family =
                         |address: &&IpAddr| address.is_ipv4() == frontend.address.is_ipv4();
-                    let Some(address) = addresses.iter().find(of_family) else { continue };
+                    let Some(address) = addresses.iter().find(is_same_family) else { continue };
                     let backend = Backend::new(*address).with_port(port.target_port).local();
                     let target = Service {
                         backends: vec![backend],
@@ -131,10 +131,8 @@ impl BalancerInputs {
     }
 }
 
-/// The pairs of service and network with a serving task on a live node. Only for these are tasks on
-/// lost nodes, which gossip considers dead, omitted: if all nodes of a service seem dead, this node
-/// is more likely partitioned.
-fn reachable(inputs: &NetworkInputs) -> BTreeSet<(ServiceId, NetworkId)> {
+/// The pairs of service and network with a serving task on a node that gossip considers alive.
+fn served_pairs(inputs: &NetworkInputs) -> BTreeSet<(ServiceId, NetworkId)> {
     let tasks = inputs.endpoints.tasks.values();
     tasks
         .filter(|task| may_serve(&inputs.endpoints, task) && !inputs.is_lost(task.node))
@@ -145,12 +143,14 @@ fn reachable(inputs: &NetworkInputs) -> BTreeSet<(ServiceId, NetworkId)> {
         .collect()
 }
 
+/// Lists the tasks of each service. A node is lost if gossip considers it dead. Its tasks are only
+/// omitted if the service has others: if all seem dead, this node is more likely partitioned.
 fn backends(inputs: &NetworkInputs) -> Backends {
-    let reachable = if inputs.lost.is_empty() { BTreeSet::new() } else { reachable(inputs) };
+    let reachable = if inputs.lost.is_empty() { BTreeSet::new() } else { served_pairs(inputs) };
     let is_omitted = |task: &TaskEndpoint, network| {
         inputs.is_lost(task.node) && reachable.contains(&(task.service, network))
     };
-    let shares = Shares::new(&inputs.endpoints, is_omitted);
+    let weights = Weights::new(&inputs.endpoints, is_omitted);
     let mut backends = Backends::new();
     for task in inputs.endpoints.tasks.values() {
         for attachment in &task.attachments {
@@ -165,12 +165,12 @@ fn backends(inputs: &NetworkInputs) -> Backends {
                 let mut backend = Backend::new(address.addr());
                 // With weight 0, a task gets no new connections, but existing ones continue.
                 backend.weight = if may_serve(&inputs.endpoints, task) {
-                    shares.weight(task, attachment.network)
+                    weights.weight(task, attachment.network)
                 } else {
                     0
                 };
                 backend.is_local = task.node == inputs.node;
-                // If two tasks have the same address, only the one that serves is listed.
+                // A new task can have the address of an ending one. Only the serving one is listed.
                 match listed.iter_mut().find(|known| known.address == backend.address) {
                     Some(known) if known.weight == 0 => *known = backend,
                     Some(_) => {}
@@ -187,7 +187,7 @@ fn of_family(backends: &[Backend], address: IpAddr) -> Vec<Backend> {
     backends.iter().filter(has_family).copied().collect()
 }
 
-fn affinity(affinity: Affinity) -> nft::Affinity {
+fn to_nft_affinity(affinity: Affinity) -> nft::Affinity {
     match affinity {
         Affinity::None => nft::Affinity::None,
         Affinity::SourceIp => nft::Affinity::SourceAddress,
@@ -202,11 +202,8 @@ fn frontends(port: &PublishedPort) -> Vec<Frontend> {
     };
     let number = port.published_port;
     match port.host_ip {
-        // The unspecified address stands for all addresses of its family.
-        Some(address) => {
-            let port = Some(Port { protocol, number });
-            vec![Frontend { address, port }]
-        }
+        Some(address) => vec![Frontend { address, port: Some(Port { protocol, number }) }],
+        // Without an address, the port is published on all addresses of both families.
         None => Frontend::published(protocol, number).to_vec(),
     }
 }
@@ -223,7 +220,7 @@ pub(crate) fn node_bridges(
     local: &LocalSubnets,
 ) -> NodeBridges {
     let ingress = inputs.ingress();
-    // The index of the node is only used on the ingress network, and is 0 without one.
+    // The index, which the managers assign to the node, is only used on the ingress network.
     let settings = if ingress.is_some() { inputs.endpoints.settings.as_ref() } else { None };
     let mut node_bridges = NodeBridges {
         ingress: ingress.map(|network| bridge_of(network).to_string()),
@@ -234,31 +231,24 @@ pub(crate) fn node_bridges(
     let mut outbound: BTreeMap<LinkName, Outbound> = BTreeMap::new();
     for interface in sandboxes.iter().flat_map(|sandbox| &sandbox.interfaces) {
         let InterfaceKind::Bridge { bridge, is_isolated, .. } = &interface.base else { continue };
-        let network = interface.network.and_then(|id| inputs.network(id));
-        let is_local = network.is_none_or(|network| network.spec.driver == NetworkDriver::Bridge);
-        let is_internal = network.is_some_and(|network| network.spec.internal);
         if interface.is_ingress {
             continue;
         }
+        // An interface without a network is on the outbound bridge.
+        let network = interface.network.and_then(|id| inputs.network(id));
+        let is_local = network.is_none_or(|network| network.spec.driver == NetworkDriver::Bridge);
+        let is_internal = network.is_some_and(|network| network.spec.internal);
+        // The node forwards nothing for overlay bridges: their containers use the outbound bridge.
         if !is_local || is_internal {
             internal.insert(bridge.to_string());
             continue;
         }
-        let subnets = match interface.network {
-            None => local.outbound(),
-            Some(network) => local.of(network),
-        };
+        let subnets = local.of_interface(interface.network);
+        let to_nft = |net: IpNet| Subnet { address: net.addr(), prefix_bits: net.prefix_len() };
         outbound.entry(bridge.clone()).or_insert_with(|| Outbound {
             bridge: bridge.to_string(),
-            source: network
-                .and_then(|network| network.spec.options.get(crate::SOURCE_OPTION)?.parse().ok()),
-            subnets: subnets
-                .iter()
-                .map(|local| Subnet {
-                    address: local.subnet.addr(),
-                    prefix_bits: local.subnet.prefix_len(),
-                })
-                .collect(),
+            source: network.and_then(|network| source_address(&network.spec)),
+            subnets: subnets.iter().map(|own| to_nft(own.subnet)).collect(),
             isolated: *is_isolated,
             masquerades: network.is_none_or(|network| masquerades(&network.spec)),
         });

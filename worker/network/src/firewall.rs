@@ -1,4 +1,4 @@
-//! Works beside the firewall of the host: ufw, firewalld, or the iptables rules of Docker.
+//! Admits the traffic of containers in ufw, firewalld, or the iptables rules of Docker.
 //!
 //! In netfilter, a packet must pass all tables, so a table of ours cannot accept what another one
 //! drops. These firewalls drop forwarded packets by default, and with them all traffic of
@@ -19,16 +19,16 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use types::host_check::{Finding, Firewall};
 
-use crate::state::PREFIX;
+use crate::state::LINK_PREFIX;
 
 /// Limits of the pause before a check. A firewall is loaded in many steps, and each one triggers a
 /// check. To not slow the loading down, the pause is as long as the last check took.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
-/// Delay of the first attempt after a failure. It doubles up to [`PERIOD`].
+/// Delay of the first attempt after a failure. It doubles up to [`CHECK_INTERVAL`].
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Interval of checks for the legacy tables of iptables, whose changes the kernel does not report.
-const PERIOD: Duration = Duration::from_secs(30);
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Whether the daemon adds its interfaces to the firewall of the host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,24 +45,25 @@ pub(crate) struct Admission {
 }
 
 impl Admission {
-    /// Starts in the network namespace of the calling thread.
+    /// Starts in the network namespace of the calling thread. `Off` only removes earlier rules.
     pub(crate) fn start(
         integration: FirewallIntegration,
         named_bridges: BTreeSet<String>,
     ) -> io::Result<Self> {
-        let (wake, woken) = sync_channel(1);
-        let (named_bridges, watched) = watch::channel(named_bridges);
-        let thread = std::thread::Builder::new().name("firewall".to_owned());
-        thread.spawn(move || match integration {
-            FirewallIntegration::On => keep_admitted(&woken, &watched),
+        let (wake, wake_ups) = sync_channel(1);
+        let (named_bridges, bridge_updates) = watch::channel(named_bridges);
+        let builder = std::thread::Builder::new().name("firewall".to_owned());
+        builder.spawn(move || match integration {
+            FirewallIntegration::On => keep_admitted(&wake_ups, &bridge_updates),
             FirewallIntegration::Off => withdraw(),
         })?;
         Ok(Self { named_bridges, wake })
     }
 
-    /// Sets the bridges that users have named, which the pattern of [`PREFIX`] does not match.
+    /// Sets the bridges that users have named, which the pattern of [`LINK_PREFIX`] does not match.
     pub(crate) fn set_named_bridges(&self, bridges: BTreeSet<String>) {
-        if self.named_bridges.send_replace(bridges) != *self.named_bridges.borrow() {
+        let previous = self.named_bridges.send_replace(bridges);
+        if previous != *self.named_bridges.borrow() {
             self.check();
         }
     }
@@ -74,15 +75,16 @@ impl Admission {
     }
 }
 
-fn keep_admitted(woken: &Receiver<()>, named_bridges: &watch::Receiver<BTreeSet<String>>) {
+fn keep_admitted(wake_ups: &Receiver<()>, named_bridges: &watch::Receiver<BTreeSet<String>>) {
     let mut retry_delay = None;
-    let mut trusted = BTreeSet::new();
+    let mut in_firewalld = BTreeSet::new();
     loop {
         let start = Instant::now();
-        let interfaces = interfaces(&named_bridges.borrow());
-        retry_delay = match (admit(&interfaces, &mut trusted), retry_delay) {
+        let interfaces = interface_patterns(&named_bridges.borrow());
+        retry_delay = match (admit(&interfaces, &mut in_firewalld), retry_delay) {
             (Ok(()), _) => None,
-            (Err(_), Some(delay)) => Some(PERIOD.min(delay * 2)),
+            (Err(_), Some(delay)) => Some(CHECK_INTERVAL.min(delay * 2)),
+            // Only the first of a series of failures is logged.
             (Err(error), None) => {
                 tracing::warn!(%error, "failed to admit containers in the firewall of the host");
                 Some(RETRY_DELAY)
@@ -90,7 +92,7 @@ fn keep_admitted(woken: &Receiver<()>, named_bridges: &watch::Receiver<BTreeSet<
         };
         let pause = start.elapsed().clamp(PAUSE_MIN, PAUSE_MAX);
         loop {
-            match woken.recv_timeout(retry_delay.unwrap_or(PERIOD)) {
+            match wake_ups.recv_timeout(retry_delay.unwrap_or(CHECK_INTERVAL)) {
                 Err(RecvTimeoutError::Disconnected) => return,
                 // Only a failure or a legacy table needs a check without a notification.
                 Err(RecvTimeoutError::Timeout)
@@ -100,9 +102,9 @@ fn keep_admitted(woken: &Receiver<()>, named_bridges: &watch::Receiver<BTreeSet<
         }
         std::thread::sleep(pause);
         // The next check covers the notifications of that pause.
-        let _ = woken.try_recv();
-        // The `Admission` may have been dropped during that pause.
-        if named_bridges.has_changed().is_err() {
+        let _ = wake_ups.try_recv();
+        let is_admission_dropped = named_bridges.has_changed().is_err();
+        if is_admission_dropped {
             return;
         }
     }
@@ -110,33 +112,33 @@ fn keep_admitted(woken: &Receiver<()>, named_bridges: &watch::Receiver<BTreeSet<
 
 /// The interfaces of containers as firewalls name them, with `+` as the wildcard. A bridge whose
 /// name they would read as a pattern or an option is omitted.
-fn interfaces(named_bridges: &BTreeSet<String>) -> BTreeSet<String> {
+fn interface_patterns(named_bridges: &BTreeSet<String>) -> BTreeSet<String> {
     let is_plain = |name: &&String| {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
         !name.starts_with('-') && name.bytes().all(is_allowed)
     };
     let named = named_bridges.iter().filter(is_plain).cloned();
-    named.chain([format!("{PREFIX}+")]).collect()
+    named.chain([format!("{LINK_PREFIX}+")]).collect()
 }
 
-/// Adds the interfaces to all firewalls of the host. `trusted` has the interfaces that were added
-/// to firewalld before.
-fn admit(interfaces: &BTreeSet<String>, trusted: &mut BTreeSet<String>) -> io::Result<()> {
+/// Adds the interfaces to all firewalls of the host, and then returns the first error.
+/// `in_firewalld` has the interfaces that were added to firewalld before.
+fn admit(interfaces: &BTreeSet<String>, in_firewalld: &mut BTreeSet<String>) -> io::Result<()> {
     // Only firewalls with a table in this network namespace count, because `firewall-cmd` can also
     // reach the firewalld of another namespace.
     let firewalls = nft::foreign::firewalls().map_err(io::Error::other)?;
     let programs = iptables::programs(firewalls).into_iter();
     let mut results: Vec<_> =
         programs.map(|program| iptables::admit(&program, interfaces)).collect();
-    // The program of firewalld is slow, and most changes, such as those of fail2ban, do not concern
-    // us.
+    // The program of firewalld is slow, so it only runs if its rules may lack an interface. Most
+    // changes, such as those of fail2ban, do not concern us.
     let is_known = |name: &String| nft::foreign::firewalld_knows(name.trim_end_matches('+'));
     let is_current = || {
-        trusted == interfaces
-            && trusted.iter().all(|interface| is_known(interface).unwrap_or(false))
+        in_firewalld == interfaces
+            && in_firewalld.iter().all(|interface| is_known(interface).unwrap_or(false))
     };
     if firewalls.has_firewalld && !is_current() {
-        results.push(firewalld::admit(interfaces, trusted));
+        results.push(firewalld::admit(interfaces, in_firewalld));
     }
     results.into_iter().collect()
 }
@@ -144,6 +146,7 @@ fn admit(interfaces: &BTreeSet<String>, trusted: &mut BTreeSet<String>) -> io::R
 /// Removes the iptables rules of an earlier daemon. firewalld forgets ours at its next reload.
 fn withdraw() {
     for program in iptables::programs(nft::foreign::firewalls().unwrap_or_default()) {
+        // Admitting no interface removes all our rules.
         if let Err(error) = iptables::admit(&program, &BTreeSet::new()) {
             tracing::warn!(%error, "failed to remove rules from the firewall of the host");
         }
@@ -161,13 +164,14 @@ pub enum Callers {
 }
 
 /// Returns the firewall of this machine, if it closes ports by default, and those of `ports`, such
-/// as `80/tcp`, that it does not open for the callers. Blocks.
+/// as `80/tcp`, that it does not open for the callers. The result is only advice, so a firewall
+/// that cannot be read and an invalid port count as open. Blocks.
 #[must_use]
 pub fn closed_ports(ports: &[String], callers: Callers) -> Option<(Firewall, Vec<String>)> {
     let firewalls = nft::foreign::firewalls().ok()?;
-    let closed = |is_open: &dyn Fn(&str, u16) -> bool| {
-        let is_closed = |port: &&String| {
-            let (number, protocol) = port.split_once('/').unwrap_or_default();
+    let closed_unless = |is_open: &dyn Fn(&str, u16) -> bool| {
+        let is_closed = |text: &&String| {
+            let (number, protocol) = text.split_once('/').unwrap_or_default();
             number.parse().is_ok_and(|port| !is_open(protocol, port))
         };
         ports.iter().filter(is_closed).cloned().collect()
@@ -177,19 +181,19 @@ pub fn closed_ports(ports: &[String], callers: Callers) -> Option<(Firewall, Vec
             && let Ok(zones) = firewalld::zones_in_use(callers)
         {
             let is_open = |protocol: &str, port| firewalld::is_open(&zones, protocol, port);
-            return Some((Firewall::Firewalld, closed(&is_open)));
+            return Some((Firewall::Firewalld, closed_unless(&is_open)));
         }
         return Some((Firewall::Firewalld, vec![]));
     }
     iptables::programs(firewalls).iter().find_map(|program| {
         let rules = iptables::list(program).ok()?;
-        let firewall = iptables::firewall(&rules)?;
+        let firewall = iptables::closing_firewall(&rules)?;
         let is_open = |protocol: &str, port| iptables::is_open(&rules, protocol, port, callers);
-        Some((firewall, closed(&is_open)))
+        Some((firewall, closed_unless(&is_open)))
     })
 }
 
-/// Reports the firewalls that drop the traffic of containers. Blocks.
+/// Reports the firewalls that drop the traffic of containers, as far as they can be read. Blocks.
 #[must_use]
 pub fn forwarding_findings() -> Vec<Finding> {
     let finding = |subject: &str, remedy: String| {
@@ -202,29 +206,33 @@ pub fn forwarding_findings() -> Vec<Finding> {
         )
     };
     let mut findings = vec![];
-    for chain in nft::foreign::closed_forward_chains(PREFIX).unwrap_or_default() {
+    for chain in nft::foreign::closed_forward_chains(LINK_PREFIX).unwrap_or_default() {
+        // A chain is named `FAMILY TABLE CHAIN`. These two belong to iptables.
         let remedy = match chain.strip_suffix(" filter FORWARD") {
             Some(family @ ("ip" | "ip6")) => {
-                let rule = |flag| format!("{family}tables -I FORWARD -{flag} {PREFIX}+ -j ACCEPT");
+                let rule =
+                    |flag| format!("{family}tables -I FORWARD -{flag} {LINK_PREFIX}+ -j ACCEPT");
                 remedy_with(['i', 'o'].map(rule).join(" && "))
             }
             _ => format!(
-                "add `iifname \"{PREFIX}*\" accept` and `oifname \"{PREFIX}*\" accept` to it"
+                "add `iifname \"{LINK_PREFIX}*\" accept` and `oifname \"{LINK_PREFIX}*\" accept` \
+                 to it"
             ),
         };
         findings.push(finding(&format!("the chain `{chain}`"), remedy));
     }
     let has_firewalld = nft::foreign::firewalls().is_ok_and(|found| found.has_firewalld);
-    if has_firewalld && nft::foreign::firewalld_knows(PREFIX).is_ok_and(|knows| !knows) {
+    if has_firewalld && nft::foreign::firewalld_knows(LINK_PREFIX).is_ok_and(|knows| !knows) {
         let command = format!(
-            "firewall-cmd --permanent --zone=trusted --add-interface={PREFIX}+ && firewall-cmd --reload"
+            "firewall-cmd --permanent --zone=trusted --add-interface={LINK_PREFIX}+ \
+             && firewall-cmd --reload"
         );
         findings.push(finding("firewalld", remedy_with(command)));
     }
     findings
 }
 
-/// Whether a number or a range such as `8000:8100` or `8000-8100` contains a port.
+/// Whether a number or a range in a firewall's rule, `8000:8100` or `8000-8100`, contains a port.
 fn contains_port(range: &str, port: u16) -> bool {
     let (first, last) = range.split_once([':', '-']).unwrap_or((range, range));
     first.parse().is_ok_and(|first: u16| first <= port)
@@ -238,7 +246,7 @@ mod tests {
     #[test]
     fn names_of_bridges_never_become_patterns_or_options() {
         let named = ["br-own", "e+", "-j", "a\"b", "!"].map(str::to_owned);
-        let admitted = Vec::from_iter(interfaces(&named.into()));
+        let admitted = Vec::from_iter(interface_patterns(&named.into()));
         assert_eq!(admitted, ["br-own", "sw-+"]);
     }
 }

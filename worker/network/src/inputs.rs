@@ -34,11 +34,11 @@ impl NetworkInputs {
     #[must_use]
     pub fn new(node: NodeId, data_path: Vec<IpAddr>, endpoints: Arc<EndpointTable>) -> Self {
         let bridge = default_bridge();
-        let networks = endpoints.networks.values();
-        let configured = networks
-            .filter(|network| network.spec.config_from.is_some())
-            .map(|network| (network.id, with_config(network, endpoints.networks.values())));
-        let mut derived: BTreeMap<_, _> = configured.collect();
+        let mut derived = BTreeMap::new();
+        let networks = &endpoints.networks;
+        for network in networks.values().filter(|network| network.spec.config_from.is_some()) {
+            derived.insert(network.id, with_config(network, networks.values()));
+        }
         derived.insert(bridge.id, Some(Arc::new(bridge)));
         Self {
             node,
@@ -74,8 +74,8 @@ impl NetworkInputs {
             let network = self.endpoints.networks.get(id);
             *derived = network.and_then(|network| with_config(network, networks.values()));
         }
-        let networks = networks.iter().map(|(id, network)| (*id, Some(Arc::clone(network))));
-        inputs.derived.extend(networks);
+        let entries = networks.iter().map(|(id, network)| (*id, Some(Arc::clone(network))));
+        inputs.derived.extend(entries);
         Arc::new(inputs)
     }
 
@@ -97,8 +97,7 @@ impl NetworkInputs {
         let mut network = Network::clone(ingress);
         network.subnets.retain(|subnet| !used_vnis.contains(&subnet.vni));
         let is_kept = |address: &IpNet| {
-            let mut subnets = network.subnets.iter();
-            subnets.any(|subnet| subnet.subnet.contains(&address.addr()))
+            network.subnets.iter().any(|subnet| subnet.subnet.contains(&address.addr()))
         };
         let mut endpoints = EndpointTable::clone(&self.endpoints);
         for task in endpoints.tasks.values_mut() {
@@ -145,10 +144,9 @@ fn with_config<'n>(
     network: &Network,
     mut networks: impl Iterator<Item = &'n Arc<Network>>,
 ) -> Option<Arc<Network>> {
-    let source = network.spec.config_from.as_deref()?;
-    let source = networks.find(|network| {
-        network.spec.config_only && network.spec.name.eq_ignore_ascii_case(source)
-    })?;
+    let name = network.spec.config_from.as_deref()?;
+    let source = networks
+        .find(|other| other.spec.config_only && other.spec.name.eq_ignore_ascii_case(name))?;
     let spec = NetworkSpec {
         options: source.spec.options.clone(),
         pools: source.spec.pools.clone(),
@@ -203,16 +201,13 @@ mod tests {
             ..NetworkSpec::default()
         };
         let (id, lan) = network(1, lan);
-        let with_networks = |networks: Vec<(NetworkId, Arc<Network>)>| {
-            let endpoints = EndpointTable {
-                networks: networks.into_iter().collect(),
-                ..EndpointTable::default()
-            };
+        let with_networks = |networks: BTreeMap<NetworkId, Arc<Network>>| {
+            let endpoints = EndpointTable { networks, ..EndpointTable::default() };
             NetworkInputs::new(NodeId::from_number(9), Vec::new(), Arc::new(endpoints))
         };
-        let without_config = with_networks(vec![(id, Arc::clone(&lan))]);
+        let without_config = with_networks([(id, Arc::clone(&lan))].into());
         assert_eq!(without_config.network(id), None, "its options are not known yet");
-        let complete = with_networks(vec![(id, lan), network(2, config.clone())]);
+        let complete = with_networks([(id, lan), network(2, config.clone())].into());
         let found = complete.network(id).unwrap();
         assert_eq!(found.spec.options, config.options);
         assert!(found.spec.ipv6 && found.spec.internal);

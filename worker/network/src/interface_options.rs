@@ -23,7 +23,7 @@ pub struct InterfaceOptions {
 }
 
 impl InterfaceOptions {
-    /// Reads the driver options of an endpoint. As in Docker, unknown ones have no effect.
+    /// Reads the driver options of an attachment. As in Docker, unknown ones have no effect.
     ///
     /// # Errors
     /// Describes an invalid value.
@@ -37,17 +37,14 @@ impl InterfaceOptions {
                  letters, digits, '_', '.' and '-'"
             ));
         }
-        let sysctls = options
-            .get(SYSCTLS_OPTION)
-            .into_iter()
-            .flat_map(|list| list.split(','))
-            .map(sysctl)
-            .collect::<Result<_, _>>()?;
+        let entries = options.get(SYSCTLS_OPTION).into_iter().flat_map(|list| list.split(','));
+        let sysctls = entries.map(parse_sysctl).collect::<Result<_, _>>()?;
         Ok(Self { name, sysctls })
     }
 }
 
-/// Whether a new interface can have this name, which is also a directory of kernel parameters.
+/// Whether a new interface can have this name. `lo` always exists, and the name is also that of a
+/// directory of kernel parameters, beside `all` and `default`.
 #[must_use]
 pub fn is_interface_name(name: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
@@ -59,11 +56,12 @@ pub fn is_interface_name(name: &str) -> bool {
 
 /// Parses `net.ipv4.conf.IFNAME.log_martians=1` into a path below `/proc/sys/net` and a value. Only
 /// parameters of the interface itself are accepted.
-fn sysctl(text: &str) -> Result<(String, String), String> {
+fn parse_sysctl(text: &str) -> Result<(String, String), String> {
     let is_word = |word: &str| {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
         !word.is_empty() && word.bytes().all(is_allowed)
     };
+    // Without `=`, the name is empty, and so invalid.
     let (name, value) = text.trim().split_once('=').unwrap_or_default();
     let parts: Vec<&str> = name.split('.').collect();
     match parts[..] {
@@ -87,14 +85,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn options_only_concern_the_interface() {
+    fn only_valid_names_and_own_parameters_are_accepted() {
         for (key, value, is_valid) in [
             ("unknown", "x", true),
             (NAME_OPTION, "wan0", true),
             (NAME_OPTION, "", false),
             (NAME_OPTION, "all", false),
             (NAME_OPTION, "../x", false),
-            (NAME_OPTION, "a-name-of-16-bytes", false),
+            (NAME_OPTION, "name-of-16-bytes", false),
             (SYSCTLS_OPTION, "net.ipv4.conf.IFNAME.a=1,net.ipv6.neigh.ifname.b=2", true),
             (SYSCTLS_OPTION, "net.ipv4.conf.IFNAME.a", false),
             (SYSCTLS_OPTION, "net.ipv4.conf.all.forwarding=1", false),

@@ -5,16 +5,15 @@
 //! state, and `machine` applies the changes. All objects are in the node's network namespace with
 //! names that start with `sw-`, or in a container's namespace. Therefore nothing is lost when the
 //! daemon crashes, and unknown objects with this prefix can be removed. A bridge that a user has
-//! named is recognized by its link group instead.
+//! named is recognized by its link group instead, a number with which the kernel can mark a link.
 //!
 //! An overlay network is a bridge without addresses and with one VXLAN device per subnet and
-//! address family. There is no learning and no flooding to other nodes: FDB and neighbor entries
-//! come from the endpoint table. An encrypted network uses the kernel's [`wireguard`] device, or a
-//! TAP device instead, which the datapath process creates ([`NetworkHandle::encryption`]). The
-//! packet filter blocks plaintext first.
+//! address family. It neither learns MAC addresses nor floods frames to other nodes: the entries of
+//! its forwarding database (FDB) and of the neighbor table come from the endpoint table.
 //!
-//! Virtual IPs, published ports and outbound NAT are implemented by the packet filter ([`nft`]);
-//! `filter` derives its inputs.
+//! The packet filter ([`nft`]) implements virtual IPs, published ports and outbound NAT; `filter`
+//! derives its inputs. It also blocks the plaintext of an encrypted network before that gets a
+//! device: the kernel's [`wireguard`] device, or without one a TAP device of the datapath process.
 //!
 //! One thread owns all state ([`NetworkHandle`] is its handle), because the kernel serializes these
 //! operations anyway.

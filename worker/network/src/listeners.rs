@@ -1,4 +1,5 @@
-//! Finds the programs on the node that listen on a port. Publishing it would take their clients.
+//! Finds the programs on the node that listen on a port. Publishing such a port would divert the
+//! connections of their clients.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -36,6 +37,7 @@ impl Listeners {
         listeners
     }
 
+    /// Adds the sockets in this state from a list in `/proc/net`, whose first line is a heading.
     fn add(&mut self, protocol: Protocol, state: &str, text: &str) {
         for line in text.lines().skip(1) {
             let words: Vec<&str> = line.split_ascii_whitespace().collect();
@@ -51,13 +53,13 @@ impl Listeners {
         }
     }
 
-    /// Returns the inode of a socket that conflicts with a port. `None` stands for all addresses.
-    pub(crate) fn at(&self, protocol: Protocol, port: u16, address: Option<IpAddr>) -> Option<u64> {
+    /// Returns the inode of a socket that uses a port on `ip`, or on any address if that is `None`.
+    pub(crate) fn inode(&self, protocol: Protocol, port: u16, ip: Option<IpAddr>) -> Option<u64> {
         let sockets = self.sockets.get(&(protocol, port))?;
-        // A socket on `::` can also receive IPv4, which the kernel's lists do not show.
-        let conflicts = |ip: &IpAddr| *ip == Ipv6Addr::UNSPECIFIED || overlap(Some(*ip), address);
-        let found = sockets.iter().find(|(ip, _)| conflicts(ip));
-        found.map(|(_, inode)| *inode)
+        // A socket on `::` may also receive IPv4. The kernel's lists do not show whether it does.
+        let conflicts =
+            |bound: IpAddr| bound == Ipv6Addr::UNSPECIFIED || addresses_overlap(Some(bound), ip);
+        sockets.iter().find(|(bound, _)| conflicts(*bound)).map(|(_, inode)| *inode)
     }
 }
 
@@ -81,37 +83,37 @@ pub(crate) fn tcp_listeners_of(pid: u32) -> Vec<SocketAddr> {
     sockets
 }
 
-/// Whether two ports have an address in common. `None` stands for all addresses, and an unspecified
-/// address for those of its family.
-pub(crate) fn overlap(first: Option<IpAddr>, second: Option<IpAddr>) -> bool {
+/// Whether two sockets on these addresses would receive the same packets. `None` stands for all
+/// addresses, and an unspecified address for those of its family.
+pub(crate) fn addresses_overlap(first: Option<IpAddr>, second: Option<IpAddr>) -> bool {
     let (Some(first), Some(second)) = (first, second) else { return true };
     first.is_ipv4() == second.is_ipv4()
         && (first == second || first.is_unspecified() || second.is_unspecified())
 }
 
-/// Returns the port, such as `7946/udp`, and the program for each port between nodes that another
-/// program than the daemon or its datapath process occupies.
+/// Checks the ports on which nodes call each other. Returns each one that a foreign program
+/// occupies, such as `7946/udp`, with that program. Blocks.
 #[must_use]
 pub fn programs_on_node_ports() -> Vec<(String, String)> {
     let listeners = Listeners::read();
     let ports = [(Protocol::Tcp, IMAGE_PORT), (Protocol::Udp, GOSSIP_PORT)];
-    let program = |(protocol, port)| {
-        let program = program_of(listeners.at(protocol, port, None)?);
+    let foreign_user = |(protocol, port)| {
+        let inode = listeners.inode(protocol, port, None)?;
         // The daemon's own processes are always visible, so an invisible owner is another program.
-        let program = program.unwrap_or_else(|| "another program".to_owned());
+        let program = program_of(inode).unwrap_or_else(|| "another program".to_owned());
         let is_own = program.starts_with("swarmd ") || program.starts_with("swarm-datapath ");
         (!is_own).then(|| (format!("{port}/{protocol}"), program))
     };
-    ports.into_iter().filter_map(program).collect()
+    ports.into_iter().filter_map(foreign_user).collect()
 }
 
 /// Returns the program that listens on a port as `name (pid 12)`, if it is visible. Blocks.
 #[must_use]
 pub fn program_on_tcp_port(port: u16) -> Option<String> {
-    program_of(Listeners::read().at(Protocol::Tcp, port, None)?)
+    program_of(Listeners::read().inode(Protocol::Tcp, port, None)?)
 }
 
-/// Parses `0100007F:1F90`: the address in hexadecimal words of native byte order, and the port.
+/// Parses `0100007F:1F90`: the address in words of 8 hex digits in native byte order, and the port.
 fn socket_address(text: &str) -> Option<(IpAddr, u16)> {
     let (address, port) = text.split_once(':')?;
     let port = u16::from_str_radix(port, 16).ok()?;
@@ -133,24 +135,22 @@ fn socket_address(text: &str) -> Option<(IpAddr, u16)> {
 /// Returns the owner of a socket as `name (pid 12)`, if it is visible.
 pub(crate) fn program_of(inode: u64) -> Option<String> {
     let link = format!("socket:[{inode}]");
-    let processes = std::fs::read_dir("/proc").ok()?.flatten();
-    let mut found = processes.filter_map(|process| {
+    std::fs::read_dir("/proc").ok()?.flatten().find_map(|process| {
         let pid: u32 = process.file_name().to_str()?.parse().ok()?;
         if !has_descriptor(&process.path(), &link) {
             return None;
         }
         let name = std::fs::read_to_string(process.path().join("comm")).ok()?;
         Some(format!("{} (pid {pid})", name.trim_end()))
-    });
-    found.next()
+    })
 }
 
 /// Whether a file descriptor of the process has the target `link`.
 fn has_descriptor(process: &Path, link: &str) -> bool {
-    let is_socket = |file: std::fs::DirEntry| {
+    let has_target = |file: std::fs::DirEntry| {
         std::fs::read_link(file.path()).is_ok_and(|target| target.as_os_str() == link)
     };
-    std::fs::read_dir(process.join("fd")).is_ok_and(|files| files.flatten().any(is_socket))
+    std::fs::read_dir(process.join("fd")).is_ok_and(|files| files.flatten().any(has_target))
 }
 
 #[cfg(test)]
@@ -178,20 +178,16 @@ mod tests {
         let tcp_port = tcp.local_addr().unwrap().port();
         let udp_port = udp.local_addr().unwrap().port();
         let listeners = Listeners::read();
-        let at = |address: &str| {
-            let address = address.parse().ok();
-            listeners.at(Protocol::Tcp, tcp_port, address)
-        };
-        let inode =
-            listeners.at(Protocol::Tcp, tcp_port, None).expect("it conflicts with every address");
-        assert_eq!(at("127.0.0.1"), Some(inode));
-        assert_eq!(at("192.0.2.1"), None, "it conflicts with one address only");
-        let everywhere = listeners.at(Protocol::Udp, udp_port, "192.0.2.1".parse().ok());
-        assert!(everywhere.is_some());
+        let at =
+            |protocol, port, ip: &str| listeners.inode(protocol, port, Some(ip.parse().unwrap()));
+        let inode = listeners.inode(Protocol::Tcp, tcp_port, None).expect("any address matches");
+        assert_eq!(at(Protocol::Tcp, tcp_port, "127.0.0.1"), Some(inode));
+        assert_eq!(at(Protocol::Tcp, tcp_port, "192.0.2.1"), None, "it has one address only");
+        assert!(at(Protocol::Udp, udp_port, "192.0.2.1").is_some(), "it has all addresses");
         let program = program_of(inode).unwrap();
         let own = format!("(pid {})", std::process::id());
         assert!(program.ends_with(&own), "{program}");
         drop(tcp);
-        assert_eq!(Listeners::read().at(Protocol::Tcp, tcp_port, None), None);
+        assert_eq!(Listeners::read().inode(Protocol::Tcp, tcp_port, None), None);
     }
 }

@@ -29,13 +29,13 @@ pub(crate) struct LocalSubnet {
 pub(crate) struct LocalSubnets {
     outbound: Vec<LocalSubnet>,
     networks: BTreeMap<NetworkId, Vec<LocalSubnet>>,
-    /// The MAC address with which each address was last used. Neighbor tables keep the pair for up
-    /// to a minute, and a new container with the address but another MAC address is unreachable.
+    /// The MAC address with which each address was last used. Neighbors cache the pair for up to a
+    /// minute, so allocation prefers an address that keeps its MAC address.
     #[serde(skip)]
     macs: BTreeMap<IpAddr, Mac>,
 }
 
-/// The user of a set of subnets.
+/// The purpose for which the node has chosen a set of subnets.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum SubnetPurpose<'a> {
     Outbound,
@@ -47,14 +47,18 @@ impl LocalSubnets {
         &self.outbound
     }
 
-    pub(crate) fn of(&self, network: NetworkId) -> &[LocalSubnet] {
+    pub(crate) fn of_network(&self, network: NetworkId) -> &[LocalSubnet] {
         self.networks.get(&network).map_or(&[], Vec::as_slice)
+    }
+
+    /// The subnets for an interface, whose network is `None` on the outbound bridge.
+    pub(crate) fn of_interface(&self, network: Option<NetworkId>) -> &[LocalSubnet] {
+        network.map_or(self.outbound(), |id| self.of_network(id))
     }
 
     /// Subnets in use.
     pub(crate) fn all(&self) -> impl Iterator<Item = IpNet> {
-        let own = self.networks.values().flatten().chain(&self.outbound);
-        own.map(|subnet| subnet.subnet)
+        self.networks.values().flatten().chain(&self.outbound).map(|local| local.subnet)
     }
 
     /// Chooses subnets for `purpose`: the requested ones, or free ones that do not overlap with
@@ -65,31 +69,34 @@ impl LocalSubnets {
         node: NodeId,
         taken: &[IpNet],
     ) -> Result<bool, Error> {
-        let (has_subnets, requested): (_, &[AddressPool]) = match purpose {
-            SubnetPurpose::Outbound => (!self.outbound.is_empty(), &[]),
-            SubnetPurpose::Network(network) => {
-                (self.networks.contains_key(&network.id), network.spec.pools.as_slice())
-            }
+        let has_subnets = match purpose {
+            SubnetPurpose::Outbound => !self.outbound.is_empty(),
+            SubnetPurpose::Network(network) => self.networks.contains_key(&network.id),
         };
         if has_subnets {
             return Ok(false);
         }
+        let requested: &[AddressPool] = match purpose {
+            SubnetPurpose::Outbound => &[],
+            SubnetPurpose::Network(network) => network.spec.pools.as_slice(),
+        };
         let mut unavailable: Vec<IpNet> = taken.to_vec();
         unavailable.extend(self.all());
         let mut chosen: Vec<LocalSubnet> = requested.iter().map(requested_subnet).collect();
         if chosen.is_empty() {
-            chosen.push(subnet_of(free_ipv4(&unavailable)?));
+            chosen.push(with_default_gateway(free_ipv4(&unavailable)?));
         }
         let needs_ipv6 = match purpose {
             SubnetPurpose::Outbound => true,
-            // Each bridge needs an IPv6 subnet, because containers with published ports get IPv6.
+            // Each bridge needs IPv6, because containers with published ports get it. Other
+            // networks only get it if it is enabled and the user has requested no subnets.
             SubnetPurpose::Network(network) => {
                 let has_bridge = network.spec.driver == NetworkDriver::Bridge;
                 has_bridge || (network.spec.ipv6 && requested.is_empty())
             }
         };
         if needs_ipv6 && !chosen.iter().any(|subnet| subnet.gateway.is_ipv6()) {
-            chosen.push(subnet_of(free_ipv6(node, &unavailable)?));
+            chosen.push(with_default_gateway(free_ipv6(node, &unavailable)?));
         }
         match purpose {
             SubnetPurpose::Outbound => self.outbound = chosen,
@@ -120,8 +127,8 @@ impl LocalSubnets {
         before != count(self)
     }
 
-    /// Allocates an address of each family: the user's choice, or the lowest that is not in
-    /// `taken`. Without `with_ipv6`, an IPv6 address is only allocated if the user has chosen one.
+    /// Allocates an address of each family, and returns each with its subnet: the user's choice, or
+    /// the lowest that is not `taken`. Without `with_ipv6`, IPv6 is only allocated on request.
     pub(crate) fn allocate(
         &mut self,
         subnets: &[LocalSubnet],
@@ -132,23 +139,20 @@ impl LocalSubnets {
         let mut allocated = Vec::new();
         let mut mac = chosen.mac;
         for is_ipv4 in [true, false] {
-            let of_family: Vec<LocalSubnet> = subnets
-                .iter()
-                .filter(|subnet| subnet.gateway.is_ipv4() == is_ipv4)
-                .copied()
-                .collect();
-            let (subnet, address) =
-                match chosen.ips.iter().find(|address| address.is_ipv4() == is_ipv4) {
-                    Some(address) => (check_chosen(&of_family, *address, taken)?, *address),
-                    None if of_family.is_empty() || !(is_ipv4 || with_ipv6) => continue,
-                    None => {
-                        let found = self.lowest_free(&of_family, mac, taken);
-                        found.ok_or(Error::Exhausted(subnets[0].subnet))?
-                    }
-                };
-            self.macs.insert(address, *mac.get_or_insert(endpoint_mac(address)));
+            let has_family = |subnet: &LocalSubnet| subnet.gateway.is_ipv4() == is_ipv4;
+            let of_family: Vec<LocalSubnet> = subnets.iter().copied().filter(has_family).collect();
+            let is_needed = (is_ipv4 || with_ipv6) && !of_family.is_empty();
+            let (subnet, ip) = match chosen.ips.iter().find(|ip| ip.is_ipv4() == is_ipv4) {
+                Some(ip) => (check_chosen(&of_family, *ip, taken)?, *ip),
+                None if is_needed => self
+                    .lowest_free(&of_family, mac, taken)
+                    .ok_or(Error::Exhausted(subnets[0].subnet))?,
+                None => continue,
+            };
+            // Unless the user has chosen the MAC address, the first address determines it for both.
+            self.macs.insert(ip, *mac.get_or_insert(endpoint_mac(ip)));
             let length = subnet.subnet.prefix_len();
-            let address = IpNet::new(address, length).expect("the length is that of its subnet");
+            let address = IpNet::new(ip, length).expect("the length is that of its subnet");
             allocated.push((subnet, address));
         }
         Ok(allocated)
@@ -163,8 +167,8 @@ impl LocalSubnets {
         taken: &BTreeSet<IpAddr>,
     ) -> Option<(LocalSubnet, IpAddr)> {
         let mut free = subnets.iter().flat_map(|subnet| {
-            let free = hosts(subnet).filter(move |address| is_free(subnet, address, taken));
-            free.map(move |address| (*subnet, address))
+            let addresses = hosts(subnet).filter(move |address| is_free(subnet, address, taken));
+            addresses.map(move |address| (*subnet, address))
         });
         let keeps_mac = |(_, address): &(LocalSubnet, IpAddr)| {
             let mac = mac.unwrap_or_else(|| endpoint_mac(*address));
@@ -181,10 +185,8 @@ fn check_chosen(
     address: IpAddr,
     taken: &BTreeSet<IpAddr>,
 ) -> Result<LocalSubnet, Error> {
-    let subnet = subnets
-        .iter()
-        .find(|local| is_host(&local.subnet, &address))
-        .ok_or(Error::NotInSubnet(address))?;
+    let containing = subnets.iter().find(|local| is_host(&local.subnet, &address));
+    let subnet = containing.ok_or(Error::NotInSubnet(address))?;
     if is_free(subnet, &address, taken) { Ok(*subnet) } else { Err(Error::AddressTaken(address)) }
 }
 
@@ -194,8 +196,7 @@ fn is_free(subnet: &LocalSubnet, address: &IpAddr, taken: &BTreeSet<IpAddr>) -> 
 
 /// The first free IPv4 subnet of the default pools.
 pub(crate) fn free_ipv4(taken: &[IpNet]) -> Result<IpNet, Error> {
-    let free = ipv4_pools().find(|pool| !taken.iter().any(|used| overlap(used, pool)));
-    free.ok_or(Error::NoSubnet)
+    first_free(ipv4_pools(), taken)
 }
 
 /// The subnet that the next network without a requested one gets.
@@ -211,8 +212,11 @@ pub fn next_pool(taken: &[IpNet]) -> Option<AddressPool> {
 
 /// The first free IPv6 subnet of a node.
 pub(crate) fn free_ipv6(node: NodeId, taken: &[IpNet]) -> Result<IpNet, Error> {
-    let free = ipv6_pools(node).find(|pool| !taken.iter().any(|used| overlap(used, pool)));
-    free.ok_or(Error::NoSubnet)
+    first_free(ipv6_pools(node), taken)
+}
+
+fn first_free(mut pools: impl Iterator<Item = IpNet>, taken: &[IpNet]) -> Result<IpNet, Error> {
+    pools.find(|pool| !taken.iter().any(|used| overlap(used, pool))).ok_or(Error::NoSubnet)
 }
 
 /// Docker's default pools for node-local networks: 172.17.0.0/16 to 172.31.0.0/16, then /20
@@ -223,18 +227,18 @@ fn ipv4_pools() -> impl Iterator<Item = IpNet> {
     large.chain(small)
 }
 
-/// Unique local subnets (RFC 4193) derived from the node ID, so that nodes do not share them.
+/// Unique local subnets (RFC 4193): the byte `fd`, 40 bits of a hash of the node ID, so that nodes
+/// do not share them, and a counter of 16 bits.
 fn ipv6_pools(node: NodeId) -> impl Iterator<Item = IpNet> {
-    let text = node.to_string();
-    // FNV-1a: any distribution over 40 bits suffices.
-    let hash = text.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+    // The offset basis and the prime of FNV-1a, whose distribution suffices here.
+    let hash = node.to_string().bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
     });
     let global_id = u128::from(hash & 0xff_ffff_ffff) << 80;
     (0..=u16::MAX).map(move |subnet| {
         let bits = (0xfd_u128 << 120) | global_id | (u128::from(subnet) << 64);
         let net = Ipv6Net::new(Ipv6Addr::from_bits(bits), 64);
-        IpNet::V6(net.expect("64 is a length"))
+        IpNet::V6(net.expect("64 is a valid prefix length"))
     })
 }
 
@@ -242,7 +246,7 @@ fn net4(address: Ipv4Addr, length: u8) -> IpNet {
     IpNet::V4(Ipv4Net::new(address, length).expect("the lengths are constants below 33"))
 }
 
-fn subnet_of(subnet: IpNet) -> LocalSubnet {
+fn with_default_gateway(subnet: IpNet) -> LocalSubnet {
     LocalSubnet { subnet, range: subnet, gateway: first_host(subnet) }
 }
 

@@ -1,4 +1,4 @@
-//! Applies changes to the kernel.
+//! Applies planned changes of links, addresses and their entries to the kernel of this machine.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -31,7 +31,12 @@ pub(crate) struct FailedChange {
     pub(crate) errno: Errno,
 }
 
-type Rejections = Vec<FailedChange>;
+type FailedChanges = Vec<FailedChange>;
+
+/// The failure of a change for which a link is missing.
+fn missing_link(change: &Change) -> FailedChange {
+    FailedChange { change: change.clone(), errno: Errno::NODEV }
+}
 
 /// Netlink access to the kernel.
 #[derive(Debug)]
@@ -67,20 +72,20 @@ impl KernelNetwork {
         Ok(observed)
     }
 
-    /// Applies changes, and returns the rejected ones. `container_end` returns the container side
+    /// Applies changes, and returns the failed ones. `container_end` returns the container side
     /// for the host side of a new veth pair.
     pub(crate) fn apply<'a>(
         &mut self,
         changes: &[Change],
         container_end: &dyn Fn(&LinkName) -> Option<ContainerEnd<'a>>,
-    ) -> io::Result<Vec<FailedChange>> {
-        let mut rejected = Vec::new();
-        self.delete_links(changes, &mut rejected)?;
-        self.add_links(changes, &mut rejected)?;
-        self.add_veth_pairs(changes, container_end, &mut rejected)?;
-        self.set_links(changes, &mut rejected)?;
-        self.set_entries(changes, &mut rejected)?;
-        Ok(rejected)
+    ) -> io::Result<FailedChanges> {
+        let mut failed = Vec::new();
+        self.delete_links(changes, &mut failed)?;
+        self.add_links(changes, &mut failed)?;
+        self.add_veth_pairs(changes, container_end, &mut failed)?;
+        self.set_links(changes, &mut failed)?;
+        self.set_entries(changes, &mut failed)?;
+        Ok(failed)
     }
 
     /// Sends a single request that is not part of a plan.
@@ -99,8 +104,7 @@ impl KernelNetwork {
 
     /// The name of a link, as last observed.
     pub(crate) fn name(&self, index: u32) -> Option<&LinkName> {
-        let mut all = self.indices.iter();
-        all.find_map(|(name, known)| (*known == index).then_some(name))
+        self.indices.iter().find_map(|(name, known)| (*known == index).then_some(name))
     }
 
     /// Makes the kernel complete a pending change of the carrier of a link. Since Linux 6.8, any
@@ -117,7 +121,7 @@ impl KernelNetwork {
         if !tunnel::is_tunnel_address(address) {
             return Ok(None);
         }
-        self.index(&LinkName::existing(crate::wireguard::DEVICE)).map(Some)
+        self.index(&LinkName::existing(crate::state::WIREGUARD_DEVICE)).map(Some)
     }
 
     /// Returns the MTU of the route to an address, if it has one.
@@ -133,39 +137,34 @@ impl KernelNetwork {
         })
     }
 
-    fn run(&mut self, steps: Vec<Step<'_>>, rejected: &mut Rejections) -> io::Result<()> {
+    fn run(&mut self, steps: Vec<Step<'_>>, failed: &mut FailedChanges) -> io::Result<()> {
         let requests: Vec<Request> = steps.iter().map(|step| step.request.clone()).collect();
         for (position, errno) in self.socket.execute(&requests)? {
             let step = &steps[position];
             if !step.tolerated.contains(&errno) {
-                rejected.push(FailedChange { change: step.change.clone(), errno });
+                failed.push(FailedChange { change: step.change.clone(), errno });
             }
         }
         Ok(())
     }
 
-    fn delete_links(&mut self, changes: &[Change], rejected: &mut Rejections) -> io::Result<()> {
-        let deleted: Vec<&LinkName> = changes
-            .iter()
-            .filter_map(|change| match change {
-                Change::DeleteLink(name) => Some(name),
-                _ => None,
-            })
-            .collect();
-        // This call is fast, but reports no rejections. The requests below delete remaining links.
-        self.deletions.delete(&mut self.socket, &deleted)?;
+    fn delete_links(&mut self, changes: &[Change], failed: &mut FailedChanges) -> io::Result<()> {
+        let mut names = Vec::new();
         let mut steps = Vec::new();
         for change in changes {
-            if let Change::DeleteLink(name) = change {
-                let request = message::delete_link(name);
-                steps.push(Step { request, change, tolerated: &[Errno::NODEV] });
-                self.indices.remove(name);
-            }
+            let Change::DeleteLink(name) = change else { continue };
+            names.push(name);
+            let request = message::delete_link(name);
+            steps.push(Step { request, change, tolerated: &[Errno::NODEV] });
+            self.indices.remove(name);
         }
-        self.run(steps, rejected)
+        // This deletes the links in other threads, which is fast but hides errors. The steps repeat
+        // each deletion, to remove the links that remain or to learn why that fails.
+        self.deletions.delete(&mut self.socket, &names)?;
+        self.run(steps, failed)
     }
 
-    fn add_links(&mut self, changes: &[Change], rejected: &mut Rejections) -> io::Result<()> {
+    fn add_links(&mut self, changes: &[Change], failed: &mut FailedChanges) -> io::Result<()> {
         let mut steps = Vec::new();
         for change in changes {
             let Change::AddLink(name, link) = change else { continue };
@@ -174,7 +173,7 @@ impl KernelNetwork {
                 _ => Ok(None),
             };
             let Ok(device) = device else {
-                rejected.push(FailedChange { change: change.clone(), errno: Errno::NODEV });
+                failed.push(missing_link(change));
                 continue;
             };
             if let Some(request) = message::add_link(name, &link.kind, device) {
@@ -184,58 +183,49 @@ impl KernelNetwork {
                 self.indices.remove(name);
             }
         }
-        self.run(steps, rejected)
+        self.run(steps, failed)
     }
 
     fn add_veth_pairs<'a>(
         &mut self,
         changes: &[Change],
         container_end: &dyn Fn(&LinkName) -> Option<ContainerEnd<'a>>,
-        rejected: &mut Rejections,
+        failed: &mut FailedChanges,
     ) -> io::Result<()> {
         let mut steps = Vec::new();
         for change in changes {
             let Change::AddLink(name, Link { kind: LinkKind::Veth, mtu, port, .. }) = change else {
                 continue;
             };
-            let bridge = port.as_ref().map(|port| self.index(&port.bridge));
-            match (container_end(name), bridge) {
-                (Some(end), Some(Ok(bridge))) => {
-                    let inner = ContainerInterface {
-                        name: end.name,
-                        mac: end.mac,
-                        mtu: *mtu,
-                        namespace: end.namespace.as_fd(),
-                    };
-                    let request = message::add_veth(name, bridge, &inner);
-                    steps.push(Step { request, change, tolerated: &[Errno::EXIST] });
-                }
-                (None, _) | (Some(_), None | Some(Err(_))) => {
-                    let change = change.clone();
-                    rejected.push(FailedChange { change, errno: Errno::NODEV });
-                }
-            }
+            let bridge = port.as_ref().and_then(|port| self.index(&port.bridge).ok());
             self.indices.remove(name);
+            let (Some(end), Some(bridge)) = (container_end(name), bridge) else {
+                failed.push(missing_link(change));
+                continue;
+            };
+            let namespace = end.namespace.as_fd();
+            let peer = ContainerInterface { name: end.name, mac: end.mac, mtu: *mtu, namespace };
+            let request = message::add_veth(name, bridge, &peer);
+            steps.push(Step { request, change, tolerated: &[Errno::EXIST] });
         }
-        self.run(steps, rejected)
+        self.run(steps, failed)
     }
 
-    fn set_links(&mut self, changes: &[Change], rejected: &mut Rejections) -> io::Result<()> {
+    fn set_links(&mut self, changes: &[Change], failed: &mut FailedChanges) -> io::Result<()> {
         let mut steps = Vec::new();
         for change in changes {
-            let (name, link, is_new) = match change {
-                Change::AddLink(name, link) => (name, link, true),
-                // A TAP device counts as new: another process creates it with kernel defaults.
-                Change::SetLink(name, link) => (name, link, link.kind == LinkKind::Tap),
-                _ => continue,
+            let (Change::AddLink(name, link) | Change::SetLink(name, link)) = change else {
+                continue;
             };
+            // A TAP device counts as new: another process creates it with kernel defaults.
+            let is_new = matches!(change, Change::AddLink(..)) || link.kind == LinkKind::Tap;
             let step = |request| Step { request, change, tolerated: &[] };
             let Ok(index) = self.index(name) else {
-                rejected.push(FailedChange { change: change.clone(), errno: Errno::NODEV });
+                failed.push(missing_link(change));
                 continue;
             };
             if is_new {
-                self.parameters.protect(name, link.kind == LinkKind::Bridge)?;
+                self.parameters.protect(name, &link.kind)?;
                 let request = message::disable_automatic_addresses(index);
                 // Kernels without IPv6 reject the request.
                 let tolerated = &[Errno::AFNOSUPPORT, Errno::OPNOTSUPP, Errno::INVAL];
@@ -243,12 +233,9 @@ impl KernelNetwork {
             }
             let mut attributes = vec![LinkAttribute::Mtu(link.mtu)];
             attributes.extend(link.mac.map(|mac| LinkAttribute::Address(mac.to_vec())));
-            let controller = match &link.port {
-                Some(port) => self.index(&port.bridge).unwrap_or_default(),
-                // The index 0 detaches a link from its bridge.
-                None => 0,
-            };
-            attributes.push(LinkAttribute::Controller(controller));
+            // The index 0 detaches a link from its bridge, also if the desired bridge is missing.
+            let bridge = link.port.as_ref().and_then(|port| self.index(&port.bridge).ok());
+            attributes.push(LinkAttribute::Controller(bridge.unwrap_or(0)));
             steps.push(step(message::set_link(index, attributes, LinkState::Unchanged)));
             if let Some(port) = &link.port {
                 steps.push(step(message::set_port(index, port)));
@@ -257,11 +244,11 @@ impl KernelNetwork {
             let state = if link.is_up { LinkState::Up } else { LinkState::Down };
             steps.push(step(message::set_link(index, Vec::new(), state)));
         }
-        self.run(steps, rejected)
+        self.run(steps, failed)
     }
 
     /// Applies the changes of addresses, forwarding database entries and neighbor entries.
-    fn set_entries(&mut self, changes: &[Change], rejected: &mut Rejections) -> io::Result<()> {
+    fn set_entries(&mut self, changes: &[Change], failed: &mut FailedChanges) -> io::Result<()> {
         /// Errors that mean that the entry to delete, or its link, no longer exists.
         const GONE: &[Errno] = &[Errno::NOENT, Errno::NODEV, Errno::ADDRNOTAVAIL, Errno::SRCH];
         let mut steps = Vec::new();
@@ -285,8 +272,9 @@ impl KernelNetwork {
             };
             let (Ok(index), Ok(device)) = (self.index(name), device) else {
                 // Only an addition fails without its link, because entries disappear with it.
-                if tolerated.is_empty() {
-                    rejected.push(FailedChange { change: change.clone(), errno: Errno::NODEV });
+                let is_addition = tolerated.is_empty();
+                if is_addition {
+                    failed.push(missing_link(change));
                 }
                 continue;
             };
@@ -296,13 +284,11 @@ impl KernelNetwork {
                 Change::AddAddress(_, address) => message::add_address(index, *address),
                 Change::DeletePortMac(_, mac) => message::delete_port_mac(index, *mac),
                 Change::AddPortMac(_, mac) => message::add_port_mac(index, *mac),
-                Change::DeleteTunnelMac(_, mac, address) => {
-                    let address = *address;
-                    message::delete_tunnel_mac(index, *mac, RemoteNode { address, device })
+                Change::DeleteTunnelMac(_, mac, node) => {
+                    message::delete_tunnel_mac(index, *mac, RemoteNode { address: *node, device })
                 }
-                Change::AddTunnelMac(_, mac, address) => {
-                    let address = *address;
-                    message::add_tunnel_mac(index, *mac, RemoteNode { address, device })
+                Change::AddTunnelMac(_, mac, node) => {
+                    message::add_tunnel_mac(index, *mac, RemoteNode { address: *node, device })
                 }
                 Change::DeleteNeighbor(_, address) => message::delete_neighbor(index, *address),
                 Change::AddNeighbor(_, address, mac) => {
@@ -311,6 +297,6 @@ impl KernelNetwork {
             };
             steps.push(Step { request, change, tolerated });
         }
-        self.run(steps, rejected)
+        self.run(steps, failed)
     }
 }

@@ -1,4 +1,4 @@
-//! Subnets that the machine uses apart from the networks of the cluster.
+//! Finds the subnets that the machine already uses, so that the networks of the cluster avoid them.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -14,7 +14,7 @@ use crate::network_files::NodeOnlyNetworks;
 use crate::socket::Socket;
 
 /// Files with DNS servers. The second one contains those behind the stub resolver of systemd.
-const RESOLVERS: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
+const RESOLV_CONF_PATHS: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
 
 /// Subnets and addresses that the machine uses apart from the networks of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,15 +27,15 @@ pub(crate) struct MachineSubnets {
     pub(crate) public_addresses: BTreeSet<IpAddr>,
 }
 
-/// Reads what the machine uses. `addresses` are those on links that the daemon has not created, and
+/// Reads what the machine uses. `link_addresses` are on links that the daemon has not created, and
 /// `our_links` are the indices of the daemon's links, whose routes are ignored.
 pub(crate) fn read(
     socket: &mut Socket,
-    addresses: impl Iterator<Item = IpNet>,
+    link_addresses: impl Iterator<Item = IpNet>,
     our_links: &BTreeSet<u32>,
 ) -> io::Result<MachineSubnets> {
     let mut machine = MachineSubnets::default();
-    for address in addresses.filter(|address| !is_special(address)) {
+    for address in link_addresses.filter(|address| !is_special(address)) {
         machine.subnets.push(address.trunc());
         machine.addresses.insert(address.addr());
         if types::node::is_public(address.addr()) {
@@ -47,8 +47,10 @@ pub(crate) fn read(
             add_route(&route, our_links, &mut machine);
         }
     }
-    let files = RESOLVERS.map(|path| std::fs::read_to_string(path).unwrap_or_default());
-    machine.subnets.extend(files.iter().flat_map(|file| servers(file)));
+    // Either file may be absent.
+    for text in RESOLV_CONF_PATHS.iter().filter_map(|path| std::fs::read_to_string(path).ok()) {
+        machine.subnets.extend(dns_servers(&text));
+    }
     machine.aggregate_and_truncate();
     Ok(machine)
 }
@@ -56,9 +58,9 @@ pub(crate) fn read(
 impl MachineSubnets {
     /// Adds the bridge networks that belong to this node only: the networks of the cluster avoid
     /// them like other subnets of the machine.
-    pub(crate) fn with_networks(mut self, networks: &NodeOnlyNetworks) -> Self {
-        let networks = networks.values();
-        let bridges = networks.filter(|network| network.spec.driver == NetworkDriver::Bridge);
+    pub(crate) fn with_node_only_bridges(mut self, networks: &NodeOnlyNetworks) -> Self {
+        let bridges =
+            networks.values().filter(|network| network.spec.driver == NetworkDriver::Bridge);
         for pool in bridges.flat_map(|network| &network.spec.pools) {
             self.subnets.push(pool.subnet);
             self.addresses.extend(pool.gateway);
@@ -75,7 +77,12 @@ impl MachineSubnets {
     }
 }
 
+/// Adds the destination and gateway of a route, unless it leads through one of `our_links` or, like
+/// local and broadcast routes, to no other machine.
 fn add_route(route: &RouteMessage, our_links: &BTreeSet<u32>, machine: &mut MachineSubnets) {
+    if route.header.kind != RouteType::Unicast {
+        return;
+    }
     let mut destination = None;
     let mut gateway = None;
     for attribute in &route.attributes {
@@ -86,22 +93,20 @@ fn add_route(route: &RouteMessage, our_links: &BTreeSet<u32>, machine: &mut Mach
             _ => {}
         }
     }
-    if route.header.kind != RouteType::Unicast {
-        return;
-    }
     machine.addresses.extend(gateway);
-    let prefix = route.header.destination_prefix_length;
-    let destination = destination.and_then(|address| IpNet::new(address, prefix).ok());
-    machine.subnets.extend(destination.filter(|subnet| !is_default(subnet) && !is_special(subnet)));
+    let length = route.header.destination_prefix_length;
+    let subnet = destination.and_then(|address| IpNet::new(address, length).ok());
+    machine.subnets.extend(subnet.filter(|subnet| !is_default(subnet) && !is_special(subnet)));
 }
 
 /// Whether a route is the default route, or one of the large parts, such as 0.0.0.0/1, with which
 /// VPN clients override it.
 fn is_default(destination: &IpNet) -> bool {
-    destination.prefix_len() < if destination.addr().is_ipv4() { 8 } else { 16 }
+    let shortest_real_prefix = if destination.addr().is_ipv4() { 8 } else { 16 };
+    destination.prefix_len() < shortest_real_prefix
 }
 
-/// Whether an address is loopback, multicast or link-local, so that no network conflicts with it.
+/// Whether a subnet is loopback, multicast or link-local, so that no network conflicts with it.
 fn is_special(subnet: &IpNet) -> bool {
     let address = subnet.addr();
     address.is_loopback()
@@ -112,9 +117,8 @@ fn is_special(subnet: &IpNet) -> bool {
         }
 }
 
-/// The DNS servers in a `resolv.conf`.
-fn servers(text: &str) -> impl Iterator<Item = IpNet> {
-    let servers = text.lines().filter_map(|line| {
+fn dns_servers(resolv_conf: &str) -> impl Iterator<Item = IpNet> {
+    let servers = resolv_conf.lines().filter_map(|line| {
         let server = line.trim().strip_prefix("nameserver")?;
         server.trim().parse::<IpAddr>().ok()
     });

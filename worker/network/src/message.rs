@@ -1,5 +1,5 @@
-//! Netlink messages for changes. Numbers such as `index`, `bridge` and `tunnel` are interface
-//! indices. An FDB is the forwarding database of a bridge or a VXLAN device.
+//! Netlink messages for links, addresses, neighbors and routes. Numbers such as `index` and `port`
+//! are interface indices. An FDB is the forwarding database of a bridge or a VXLAN device.
 
 use std::net::IpAddr;
 use std::os::fd::{AsRawFd, BorrowedFd};
@@ -23,7 +23,7 @@ use netlink_packet_route::route::{
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use types::network::Mac;
 
-use crate::socket::Request;
+use crate::socket::{NO_FLAGS, Request};
 use crate::state::{BridgePort, LinkKind, LinkName};
 
 mod return_path;
@@ -36,10 +36,17 @@ pub(crate) use reverse_path::{add_reverse_path, add_reverse_path_rule, delete_re
 const CREATE: u16 = NLM_F_CREATE | NLM_F_EXCL;
 const CREATE_OR_REPLACE: u16 = NLM_F_CREATE | NLM_F_REPLACE;
 
+/// Link group of the links to delete. To avoid groups of others, the number is ASCII for "swrm".
+const DELETION_GROUP: LinkAttribute = LinkAttribute::Group(0x7377_726d);
+
+/// Link group of the bridges that users have named, set at their creation: ASCII for "swbr".
+pub const NAMED_BRIDGE_GROUP: u32 = 0x7377_6272;
+const NAMED_GROUP: LinkAttribute = LinkAttribute::Group(NAMED_BRIDGE_GROUP);
+
 /// Creates a bridge or a VXLAN device; `None` for other kinds. A VXLAN device sends only through
-/// the link with the index `device`, if there is one.
-pub(crate) fn add_link(name: &LinkName, kind: &LinkKind, device: Option<u32>) -> Option<Request> {
-    let (kind, data) = match kind {
+/// the link with the index `parent`, if there is one.
+pub(crate) fn add_link(name: &LinkName, kind: &LinkKind, parent: Option<u32>) -> Option<Request> {
+    let (info_kind, data) = match kind {
         LinkKind::Bridge => (
             InfoKind::Bridge,
             InfoData::Bridge(vec![
@@ -62,9 +69,9 @@ pub(crate) fn add_link(name: &LinkName, kind: &LinkKind, device: Option<u32>) ->
                     IpAddr::V4(local) => InfoVxlan::Local(*local),
                     IpAddr::V6(local) => InfoVxlan::Local6(*local),
                 },
-                InfoVxlan::Learning(false),
+                InfoVxlan::Learning(false), // All FDB entries come from the managers.
             ];
-            options.extend(device.map(InfoVxlan::Link));
+            options.extend(parent.map(InfoVxlan::Link));
             (InfoKind::Vxlan, InfoData::Vxlan(options))
         }
         LinkKind::Tap | LinkKind::Veth | LinkKind::Other(_) => return None,
@@ -72,13 +79,21 @@ pub(crate) fn add_link(name: &LinkName, kind: &LinkKind, device: Option<u32>) ->
     let mut message = LinkMessage::default();
     message.attributes = vec![
         LinkAttribute::IfName(name.as_str().to_owned()),
-        LinkAttribute::LinkInfo(vec![LinkInfo::Kind(kind), LinkInfo::Data(data)]),
+        LinkAttribute::LinkInfo(vec![LinkInfo::Kind(info_kind), LinkInfo::Data(data)]),
     ];
     // A bridge that a user has named lacks our prefix, so its link group identifies it.
     if !name.has_our_prefix() {
-        message.attributes.push(NAMED);
+        message.attributes.push(NAMED_GROUP);
     }
     Some(Request { message: RouteNetlinkMessage::NewLink(message), flags: CREATE })
+}
+
+/// Creates a link of a kind that needs no options.
+pub(crate) fn add_plain_link(name: &LinkName, kind: InfoKind) -> Request {
+    let mut message = LinkMessage::default();
+    let info = LinkAttribute::LinkInfo(vec![LinkInfo::Kind(kind)]);
+    message.attributes = vec![LinkAttribute::IfName(name.as_str().to_owned()), info];
+    Request { message: RouteNetlinkMessage::NewLink(message), flags: CREATE }
 }
 
 /// An interface in a container's namespace.
@@ -100,20 +115,20 @@ impl ContainerInterface<'_> {
     }
 }
 
-/// Creates a veth pair: `name` on the bridge, and `inner` in a container. The latter must be
+/// Creates a veth pair: `name` on the bridge, and `peer_end` in a container. The latter must be
 /// activated from inside, because the kernel rejects a peer that is up.
-pub(crate) fn add_veth(name: &LinkName, bridge: u32, inner: &ContainerInterface<'_>) -> Request {
+pub(crate) fn add_veth(name: &LinkName, bridge: u32, peer_end: &ContainerInterface<'_>) -> Request {
     // A veth device uses one queue. Unless that is specified, the kernel allocates one per
     // processor, and waits for an RCU grace period to disable the others.
     let queues = [LinkAttribute::NumTxQueues(1), LinkAttribute::NumRxQueues(1)];
     let mut peer = LinkMessage::default();
-    peer.attributes = inner.attributes();
+    peer.attributes = peer_end.attributes();
     peer.attributes.extend(queues.clone());
     let mut message = LinkMessage::default();
     message.attributes = queues.into();
     message.attributes.extend([
         LinkAttribute::IfName(name.as_str().to_owned()),
-        LinkAttribute::Mtu(inner.mtu),
+        LinkAttribute::Mtu(peer_end.mtu),
         LinkAttribute::Controller(bridge),
         LinkAttribute::LinkInfo(vec![
             LinkInfo::Kind(InfoKind::Veth),
@@ -124,30 +139,27 @@ pub(crate) fn add_veth(name: &LinkName, bridge: u32, inner: &ContainerInterface<
 }
 
 /// Creates a macvlan or ipvlan interface of a container on the link with the index `parent`.
-pub(crate) fn add_on_device(
+pub(crate) fn add_macvlan_or_ipvlan(
     parent: u32,
     kind: InfoKind,
     data: InfoData,
-    inner: &ContainerInterface<'_>,
+    interface: &ContainerInterface<'_>,
 ) -> Request {
     let mut message = LinkMessage::default();
-    message.attributes = inner.attributes();
+    message.attributes = interface.attributes();
     if kind == InfoKind::IpVlan {
         // An ipvlan interface uses the MAC address of its parent.
         message.attributes.retain(|attribute| !matches!(attribute, LinkAttribute::Address(_)));
     }
-    message.attributes.push(LinkAttribute::Link(parent));
-    message
-        .attributes
-        .push(LinkAttribute::LinkInfo(vec![LinkInfo::Kind(kind), LinkInfo::Data(data)]));
+    let info = vec![LinkInfo::Kind(kind), LinkInfo::Data(data)];
+    message.attributes.extend([LinkAttribute::Link(parent), LinkAttribute::LinkInfo(info)]);
     Request { message: RouteNetlinkMessage::NewLink(message), flags: CREATE }
 }
 
 /// Disables automatic IPv6 addresses. Fails without IPv6.
 pub(crate) fn disable_automatic_addresses(index: u32) -> Request {
-    let none = AfSpecInet6::AddrGenMode(In6AddrGenMode::None);
-    let spec = LinkAttribute::AfSpecUnspec(vec![AfSpecUnspec::Inet6(vec![none])]);
-    set_link(index, vec![spec], LinkState::Unchanged)
+    let ipv6 = AfSpecUnspec::Inet6(vec![AfSpecInet6::AddrGenMode(In6AddrGenMode::None)]);
+    set_link(index, vec![LinkAttribute::AfSpecUnspec(vec![ipv6])], LinkState::Unchanged)
 }
 
 /// Whether a request brings a link up or down.
@@ -167,12 +179,12 @@ pub(crate) fn set_link(index: u32, attributes: Vec<LinkAttribute>, state: LinkSt
             if state == LinkState::Up { LinkFlags::Up } else { LinkFlags::empty() };
     }
     message.attributes = attributes;
-    Request { message: RouteNetlinkMessage::SetLink(message), flags: 0 }
+    Request { message: RouteNetlinkMessage::SetLink(message), flags: NO_FLAGS }
 }
 
-/// Configures a link as port of its bridge.
+/// Configures a link as port of its bridge. Only `NewLink` passes such settings on to the bridge.
 pub(crate) fn set_port(index: u32, port: &BridgePort) -> Request {
-    let flags = vec![
+    let settings = vec![
         InfoBridgePort::Learning(port.learns),
         InfoBridgePort::UnicastFlood(port.floods),
         InfoBridgePort::MulticastFlood(port.floods),
@@ -185,42 +197,35 @@ pub(crate) fn set_port(index: u32, port: &BridgePort) -> Request {
     message.header.index = index;
     message.attributes = vec![LinkAttribute::LinkInfo(vec![
         LinkInfo::PortKind(InfoPortKind::Bridge),
-        LinkInfo::PortData(InfoPortData::BridgePort(flags)),
+        LinkInfo::PortData(InfoPortData::BridgePort(settings)),
     ])];
-    Request { message: RouteNetlinkMessage::NewLink(message), flags: 0 }
+    Request { message: RouteNetlinkMessage::NewLink(message), flags: NO_FLAGS }
 }
-
-/// Link group of the links to delete. To avoid groups of others, the number is ASCII for "swrm".
-const MARKED: LinkAttribute = LinkAttribute::Group(0x7377_726d);
-
-/// Link group of the bridges that users have named, set at their creation: ASCII for "swbr".
-pub const NAMED_BRIDGE_GROUP: u32 = 0x7377_6272;
-const NAMED: LinkAttribute = LinkAttribute::Group(NAMED_BRIDGE_GROUP);
 
 /// Whether the group of a link shows that it is ours, whatever its name is.
 pub(crate) fn has_our_group(link: &LinkMessage) -> bool {
-    link.attributes.contains(&NAMED) || link.attributes.contains(&MARKED)
+    link.attributes.contains(&NAMED_GROUP) || link.attributes.contains(&DELETION_GROUP)
 }
 
 /// Marks a link for [`delete_marked_links`].
 pub(crate) fn mark_link(name: &LinkName) -> Request {
     let name = LinkAttribute::IfName(name.as_str().to_owned());
     // With the index 0, the kernel finds the link by its name.
-    set_link(0, vec![name, MARKED], LinkState::Unchanged)
+    set_link(0, vec![name, DELETION_GROUP], LinkState::Unchanged)
 }
 
-/// Deletes all marked links in one request, because the kernel waits for the users of deleted links
-/// once per request.
+/// Deletes all marked links in one request, because the kernel waits for an RCU grace period once
+/// per request.
 pub(crate) fn delete_marked_links() -> Request {
     let mut message = LinkMessage::default();
-    message.attributes = vec![MARKED];
-    Request { message: RouteNetlinkMessage::DelLink(message), flags: 0 }
+    message.attributes = vec![DELETION_GROUP];
+    Request { message: RouteNetlinkMessage::DelLink(message), flags: NO_FLAGS }
 }
 
 pub(crate) fn delete_link(name: &LinkName) -> Request {
     let mut message = LinkMessage::default();
     message.attributes = vec![LinkAttribute::IfName(name.as_str().to_owned())];
-    Request { message: RouteNetlinkMessage::DelLink(message), flags: 0 }
+    Request { message: RouteNetlinkMessage::DelLink(message), flags: NO_FLAGS }
 }
 
 pub(crate) fn add_address(index: u32, address: IpNet) -> Request {
@@ -229,7 +234,8 @@ pub(crate) fn add_address(index: u32, address: IpNet) -> Request {
 }
 
 pub(crate) fn delete_address(index: u32, address: IpNet) -> Request {
-    Request { message: RouteNetlinkMessage::DelAddress(address_message(index, address)), flags: 0 }
+    let message = RouteNetlinkMessage::DelAddress(address_message(index, address));
+    Request { message, flags: NO_FLAGS }
 }
 
 fn address_message(index: u32, address: IpNet) -> AddressMessage {
@@ -254,15 +260,17 @@ fn address_message(index: u32, address: IpNet) -> AddressMessage {
     message
 }
 
-/// Adds an FDB entry: a MAC address on a bridge port.
 pub(crate) fn add_port_mac(port: u32, mac: Mac) -> Request {
-    let state = NeighbourState::Noarp;
-    add_entry(fdb_entry(port, mac, None, NeighbourFlags::Controller, state))
+    add_entry(port_entry(port, mac))
 }
 
 pub(crate) fn delete_port_mac(port: u32, mac: Mac) -> Request {
-    let state = NeighbourState::Noarp;
-    delete_entry(fdb_entry(port, mac, None, NeighbourFlags::Controller, state))
+    delete_entry(port_entry(port, mac))
+}
+
+/// A static entry (`Noarp`) in the FDB of the port's bridge (`Controller`).
+fn port_entry(port: u32, mac: Mac) -> NeighbourMessage {
+    fdb_base(port, mac, NeighbourFlags::Controller, NeighbourState::Noarp)
 }
 
 /// The location of a MAC address: a node, and the device through which packets to it must leave.
@@ -272,36 +280,29 @@ pub(crate) struct RemoteNode {
     pub(crate) device: Option<u32>,
 }
 
-/// Adds an FDB entry: a MAC address on another node.
 pub(crate) fn add_tunnel_mac(tunnel: u32, mac: Mac, node: RemoteNode) -> Request {
-    let state = NeighbourState::Permanent;
-    add_entry(fdb_entry(tunnel, mac, Some(node), NeighbourFlags::Own, state))
+    add_entry(tunnel_entry(tunnel, mac, node))
 }
 
 pub(crate) fn delete_tunnel_mac(tunnel: u32, mac: Mac, node: RemoteNode) -> Request {
-    let state = NeighbourState::Permanent;
-    delete_entry(fdb_entry(tunnel, mac, Some(node), NeighbourFlags::Own, state))
+    delete_entry(tunnel_entry(tunnel, mac, node))
 }
 
-fn fdb_entry(
-    index: u32,
-    mac: Mac,
-    node: Option<RemoteNode>,
-    flags: NeighbourFlags,
-    state: NeighbourState,
-) -> NeighbourMessage {
+/// An entry in the VXLAN device's own FDB, which leads to another node and never expires.
+fn tunnel_entry(tunnel: u32, mac: Mac, node: RemoteNode) -> NeighbourMessage {
+    let mut message = fdb_base(tunnel, mac, NeighbourFlags::Own, NeighbourState::Permanent);
+    message.attributes.push(NeighbourAttribute::Destination(node.address.into()));
+    message.attributes.extend(node.device.map(NeighbourAttribute::IfIndex));
+    message
+}
+
+fn fdb_base(link: u32, mac: Mac, flags: NeighbourFlags, state: NeighbourState) -> NeighbourMessage {
     let mut message = NeighbourMessage::default();
     message.header.family = AddressFamily::Bridge;
-    message.header.ifindex = index;
+    message.header.ifindex = link;
     message.header.state = state;
     message.header.flags = flags;
     message.attributes = vec![NeighbourAttribute::LinkLayerAddress(mac.to_vec())];
-    if let Some(RemoteNode { address, device }) = node {
-        let address = NeighbourAttribute::Destination(address.into());
-        message.attributes.push(address);
-        let device = device.map(NeighbourAttribute::IfIndex);
-        message.attributes.extend(device);
-    }
     message
 }
 
@@ -329,39 +330,46 @@ fn add_entry(message: NeighbourMessage) -> Request {
 }
 
 fn delete_entry(message: NeighbourMessage) -> Request {
-    Request { message: RouteNetlinkMessage::DelNeighbour(message), flags: 0 }
+    Request { message: RouteNetlinkMessage::DelNeighbour(message), flags: NO_FLAGS }
 }
 
 /// Adds a route with a gateway, or an on-link route.
 pub(crate) fn add_route(index: u32, destination: IpNet, gateway: Option<IpAddr>) -> Request {
+    replace_route(route_message(index, destination, gateway))
+}
+
+fn replace_route(route: RouteMessage) -> Request {
+    Request { message: RouteNetlinkMessage::NewRoute(route), flags: CREATE_OR_REPLACE }
+}
+
+fn route_message(index: u32, destination: IpNet, gateway: Option<IpAddr>) -> RouteMessage {
     let mut message = RouteMessage::default();
     message.header.address_family = family(destination.addr());
     message.header.destination_prefix_length = destination.prefix_len();
     message.header.table = RouteHeader::RT_TABLE_MAIN;
     message.header.protocol = RouteProtocol::Static;
     message.header.kind = RouteType::Unicast;
+    // Only IPv4 distinguishes on-link routes by their scope.
     message.header.scope = match (gateway, destination) {
         (None, IpNet::V4(_)) => RouteScope::Link,
         (Some(_), _) | (None, IpNet::V6(_)) => RouteScope::Universe,
     };
     message.attributes.push(RouteAttribute::Oif(index));
-    if destination.prefix_len() > 0 {
+    let is_default_route = destination.prefix_len() == 0;
+    if !is_default_route {
         message.attributes.push(RouteAttribute::Destination(destination.network().into()));
     }
     message.attributes.extend(gateway.map(|gateway| RouteAttribute::Gateway(gateway.into())));
-    Request { message: RouteNetlinkMessage::NewRoute(message), flags: CREATE_OR_REPLACE }
+    message
 }
 
-/// Replaces the route that the kernel has created for an address, with one that has this MTU.
+/// Replaces the kernel's route for an address with one that has this MTU, or else that of the link.
 pub(crate) fn set_subnet_mtu(index: u32, address: IpNet, mtu: Option<u32>) -> Request {
-    let mut request = add_route(index, address, None);
-    if let RouteNetlinkMessage::NewRoute(route) = &mut request.message {
-        route.header.protocol = RouteProtocol::Kernel;
-        let source = RouteAttribute::PrefSource(address.addr().into());
-        let metrics = mtu.map(|mtu| RouteAttribute::Metrics(vec![RouteMetric::Mtu(mtu)]));
-        route.attributes.extend([source].into_iter().chain(metrics));
-    }
-    request
+    let mut route = route_message(index, address, None);
+    route.header.protocol = RouteProtocol::Kernel;
+    route.attributes.push(RouteAttribute::PrefSource(address.addr().into()));
+    route.attributes.extend(mtu.map(|mtu| RouteAttribute::Metrics(vec![RouteMetric::Mtu(mtu)])));
+    replace_route(route)
 }
 
 /// Requests the route to an address.

@@ -1,4 +1,4 @@
-//! MTU of each network.
+//! The MTU of each network, and the choice of the addresses between two nodes on which it depends.
 
 use std::net::IpAddr;
 
@@ -42,13 +42,14 @@ impl Underlay {
     /// MTU of an overlay network, at most the `requested` one. It is raised to the minimum of IPv6
     /// if the path allows that, although full packets are then fragmented.
     pub(crate) fn overlay_mtu(self, is_encrypted: bool, requested: Option<u32>) -> u32 {
-        let largest = self.payload(is_encrypted).max(MTU_MIN.min(self.mtu));
+        let floor = MTU_MIN.min(self.mtu);
+        let largest = self.payload_bytes_max(is_encrypted).max(floor);
         requested.map_or(largest, |requested| requested.min(largest))
     }
 
     /// Size of the largest packet of a container that reaches other nodes in one piece. Inside of
     /// WireGuard, VXLAN always uses IPv4.
-    pub(crate) fn payload(self, is_encrypted: bool) -> u32 {
+    pub(crate) fn payload_bytes_max(self, is_encrypted: bool) -> u32 {
         let header_bytes = match (is_encrypted, self.has_ipv6) {
             (false, false) => VXLAN_IPV4_BYTES,
             (false, true) => VXLAN_IPV6_BYTES,
@@ -59,7 +60,7 @@ impl Underlay {
     }
 }
 
-/// The smallest of these MTUs of devices and routes, or the default if there are none.
+/// The smallest of these MTUs of devices and routes, at most [`MTU_MAX`]; without any, the default.
 pub(crate) fn smallest_mtu(mtus: impl Iterator<Item = u32>) -> u32 {
     mtus.min().map_or(MTU_DEFAULT, |mtu| mtu.min(MTU_MAX))
 }
@@ -68,11 +69,11 @@ pub(crate) fn smallest_mtu(mtus: impl Iterator<Item = u32>) -> u32 {
 /// the smaller header.
 #[must_use]
 pub fn path(own_addresses: &[IpAddr], peer_addresses: &[IpAddr]) -> Option<(IpAddr, IpAddr)> {
-    [true, false].into_iter().find_map(|is_ipv4| {
-        let pick =
-            |all: &[IpAddr]| all.iter().find(|address| address.is_ipv4() == is_ipv4).copied();
-        Some((pick(own_addresses)?, pick(peer_addresses)?))
-    })
+    let pair = |has_family: fn(&IpAddr) -> bool| {
+        let pick = |addresses: &[IpAddr]| addresses.iter().copied().find(has_family);
+        pick(own_addresses).zip(pick(peer_addresses))
+    };
+    pair(IpAddr::is_ipv4).or_else(|| pair(IpAddr::is_ipv6))
 }
 
 #[cfg(test)]
@@ -102,7 +103,7 @@ mod tests {
     #[test]
     fn paths_use_one_address_family() {
         let list = |text: &str| -> Vec<IpAddr> {
-            text.split_ascii_whitespace().map(|text| text.parse().unwrap()).collect()
+            text.split_ascii_whitespace().map(|word| word.parse().unwrap()).collect()
         };
         for (own, peer, expected) in [
             ("10.0.0.1", "10.0.0.2", Some("10.0.0.1 10.0.0.2")),
@@ -112,7 +113,7 @@ mod tests {
             ("", "10.0.0.2", None),
         ] {
             let found = path(&list(own), &list(peer));
-            let expected = expected.map(|text| (list(text)[0], list(text)[1]));
+            let expected = expected.map(list).map(|pair| (pair[0], pair[1]));
             assert_eq!(found, expected, "{own} to {peer}");
         }
     }

@@ -1,5 +1,6 @@
-//! Handle to the thread that owns the node's networking. Its inputs, which the public methods call
-//! the view, are the node's addresses and the information from the managers.
+//! Handle to the thread that owns the node's networking. The thread receives commands and inputs,
+//! which are the node's addresses and its view of the cluster as the managers have sent it. A
+//! [`Sandbox`] is the network configuration of one container.
 
 use std::collections::BTreeSet;
 use std::os::fd::OwnedFd;
@@ -18,14 +19,14 @@ use crate::counters::{Counters, Counts};
 use crate::inputs::NetworkInputs;
 use crate::machine_subnets::MachineSubnets;
 use crate::network_files::NodeOnlyNetworks;
-use crate::published::{Published, Receivers, RunningSandboxes};
+use crate::published::{RunningSandboxes, StateReceivers, StateSenders};
 use crate::reconciler::Reconciler;
 use crate::request::NetworkRequest;
 use crate::sandbox::Sandbox;
 use crate::verify_result::VerifyResult;
 use crate::{Error, Options};
 
-/// Maximum number of queued requests.
+/// Maximum number of queued commands.
 const COMMANDS_MAX: usize = 1024;
 
 /// How long a request waits for its networks, which the managers send separately from the task.
@@ -44,10 +45,11 @@ struct Shared {
     /// An eventfd that interrupts the `poll` of the thread.
     wake: Arc<OwnedFd>,
     counters: Arc<Counters>,
-    published: Receivers,
+    /// The state that the thread shares with the handles.
+    published: StateReceivers,
     thread: Mutex<Option<std::thread::JoinHandle<()>>>,
-    /// True after the thread has ended; closed without it if the thread panicked.
-    finished: watch::Receiver<bool>,
+    /// Becomes true when the thread ends. If it panics, the channel is closed instead.
+    has_ended: watch::Receiver<bool>,
 }
 
 /// Result of changing a task's networks.
@@ -64,31 +66,30 @@ impl NetworkHandle {
     /// Reads the saved state and starts the thread in the calling thread's namespace. Nothing is
     /// changed before the first inputs. Blocks for some milliseconds.
     pub fn open(options: Options) -> Result<Self, Error> {
-        let (commands, requests) = mpsc::channel(COMMANDS_MAX);
+        let (commands, command_receiver) = mpsc::channel(COMMANDS_MAX);
         let (inputs, input_updates) = watch::channel(None);
-        let wake = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK);
-        let wake =
-            Arc::new(wake.map_err(|errno| Error::kernel("create an eventfd")(errno.into()))?);
+        let event = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)
+            .map_err(std::io::Error::from);
+        let wake = Arc::new(event.map_err(Error::kernel("create an eventfd"))?);
         let counters = Arc::new(Counters::default());
-        let (senders, published) = Published::new();
+        let (state_senders, published) = StateSenders::new();
         let reconciler = Reconciler::open(
             &options,
-            requests,
+            command_receiver,
             input_updates,
             Arc::clone(&wake),
             Arc::clone(&counters),
-            senders,
+            state_senders,
         )?;
-        let thread = std::thread::Builder::new().name("network".to_owned());
-        let (finish, finished) = watch::channel(false);
-        let thread = thread
-            .spawn(move || {
-                reconciler.run();
-                finish.send_replace(true);
-            })
-            .map_err(Error::kernel("start the network's thread"))?;
-        let thread = Mutex::new(Some(thread));
-        let shared = Shared { commands, inputs, wake, counters, published, thread, finished };
+        let (report_end, has_ended) = watch::channel(false);
+        let run = move || {
+            reconciler.run();
+            report_end.send_replace(true);
+        };
+        let spawned = std::thread::Builder::new().name("network".to_owned()).spawn(run);
+        let thread =
+            Mutex::new(Some(spawned.map_err(Error::kernel("start the network's thread"))?));
+        let shared = Shared { commands, inputs, wake, counters, published, thread, has_ended };
         Ok(Self { shared: Arc::new(shared) })
     }
 
@@ -98,13 +99,14 @@ impl NetworkHandle {
     /// # Errors
     /// If the thread panicked. All requests fail then.
     pub fn ended(&self) -> impl Future<Output = Result<(), String>> + Send + use<> {
-        let mut finished = self.shared.finished.clone();
+        let mut has_ended = self.shared.has_ended.clone();
         async move {
-            let finished = finished.wait_for(|is_finished| *is_finished).await;
-            finished.map(drop).map_err(|_| "panicked".to_owned())
+            let waited = has_ended.wait_for(|ended| *ended).await;
+            waited.map(drop).map_err(|_| "panicked".to_owned())
         }
     }
 
+    /// Replaces the inputs, which the thread then applies.
     pub fn set_view(&self, inputs: Arc<NetworkInputs>) {
         self.shared.inputs.send_replace(Some(inputs));
         self.shared.wake();
@@ -121,12 +123,12 @@ impl NetworkHandle {
     /// If a resource is not available. [`Error::UnknownNetwork`] can be temporary.
     pub async fn reserve(&self, task: TaskId, request: NetworkRequest) -> Result<Sandbox, Error> {
         self.wait_for_networks(&request.attachments).await;
-        self.request(|reply| Command::Reserve { task, request, reply }).await
+        self.call(|reply| Command::Reserve { task, request, reply }).await
     }
 
     /// Attaches the container with the init process `pid` to its reserved networks. Idempotent.
     pub async fn attach(&self, task: TaskId, pid: u32) -> Result<(), Error> {
-        self.request(|reply| Command::Attach { task, pid, reply }).await
+        self.call(|reply| Command::Attach { task, pid, reply }).await
     }
 
     /// Attaches a running container to its new networks and detaches it from removed ones.
@@ -140,7 +142,7 @@ impl NetworkHandle {
         request: NetworkRequest,
     ) -> Result<AttachmentChange, Error> {
         self.wait_for_networks(&request.attachments).await;
-        self.request(|reply| Command::Adjust { task, request, reply }).await
+        self.call(|reply| Command::Adjust { task, request, reply }).await
     }
 
     /// Waits until all of these networks are known. After the timeout the request itself reports
@@ -149,8 +151,7 @@ impl NetworkHandle {
         let node_networks = self.networks();
         let mut input_updates = self.shared.inputs.subscribe();
         let is_complete = |inputs: &Option<Arc<NetworkInputs>>| {
-            let inputs = inputs.as_ref();
-            inputs.is_some_and(|inputs| {
+            inputs.as_ref().is_some_and(|inputs| {
                 attachments.iter().all(|attachment| {
                     node_networks.contains_key(&attachment.network)
                         || inputs.network(attachment.network).is_some()
@@ -162,13 +163,13 @@ impl NetworkHandle {
 
     /// Detaches a task and releases its addresses. Idempotent.
     pub async fn release(&self, task: TaskId) -> Result<(), Error> {
-        self.request(|reply| Command::Release { task, reply }).await
+        self.call(|reply| Command::Release { task, reply }).await
     }
 
     /// Releases all tasks except `known`. Returns the running containers with the PIDs of their
     /// init processes.
     pub async fn retain(&self, known: BTreeSet<TaskId>) -> Result<Vec<(Sandbox, u32)>, Error> {
-        self.request(|reply| Command::Retain { known, reply }).await
+        self.call(|reply| Command::Retain { known, reply }).await
     }
 
     /// Creates a network that belongs to this node only. Subnets and gateways that are not
@@ -177,7 +178,7 @@ impl NetworkHandle {
     /// # Errors
     /// If the name or a subnet is in use.
     pub async fn create_network(&self, network: Network) -> Result<(), Error> {
-        self.request(|reply| Command::CreateNetwork { network, reply }).await
+        self.call(|reply| Command::CreateNetwork { network, reply }).await
     }
 
     /// Removes a network that belongs to this node only. Idempotent.
@@ -185,7 +186,7 @@ impl NetworkHandle {
     /// # Errors
     /// If a container is attached to it.
     pub async fn remove_network(&self, id: NetworkId) -> Result<(), Error> {
-        self.request(|reply| Command::RemoveNetwork { id, reply }).await
+        self.call(|reply| Command::RemoveNetwork { id, reply }).await
     }
 
     /// Networks that belong to this node only.
@@ -205,16 +206,16 @@ impl NetworkHandle {
 
     /// Waits until the rules of the node and of its containers follow the latest inputs.
     pub async fn flush(&self) -> Result<(), Error> {
-        self.request(|reply| Command::Flush { reply }).await
+        self.call(|reply| Command::Flush { reply }).await
     }
 
-    /// Compares and repairs the complete state.
+    /// Compares and repairs the complete state, and waits for the result.
     pub async fn verify(&self) -> Result<VerifyResult, Error> {
-        self.request(|reply| Command::Verify { reply }).await
+        self.call(|reply| Command::Verify { reply }).await
     }
 
-    /// Desired WireGuard tunnels without this node's keys; `None` before the first inputs. Call
-    /// [`Self::reconcile_now`] after their devices were created.
+    /// Watches the desired WireGuard tunnels, to which the caller adds this node's keys; `None`
+    /// before the first inputs. Call [`Self::reconcile_now`] after their devices were created.
     pub fn encryption(&self) -> watch::Receiver<Option<Arc<tunnel::DesiredTunnels>>> {
         self.shared.published.tunnels.clone()
     }
@@ -224,7 +225,7 @@ impl NetworkHandle {
         self.shared.published.machine.borrow().subnets.clone()
     }
 
-    /// The addresses of the machine that are routed on the internet, IPv4 first.
+    /// A limited number of the machine's addresses that are routed on the internet, IPv4 first.
     pub fn public_addresses(&self) -> Vec<std::net::IpAddr> {
         let machine = self.shared.published.machine.borrow();
         let addresses = machine.public_addresses.iter().copied();
@@ -242,16 +243,16 @@ impl NetworkHandle {
         }
     }
 
-    /// Schedules an immediate comparison and repair, for example because a device was created.
+    /// Schedules an immediate repair, for example for a new device, and does not wait for it.
     pub async fn reconcile_now(&self) -> Result<(), Error> {
-        self.request(|reply| Command::ReconcileNow { reply }).await
+        self.call(|reply| Command::ReconcileNow { reply }).await
     }
 
     pub fn counts(&self) -> Counts {
         self.shared.counters.snapshot()
     }
 
-    async fn request<T>(&self, command: impl FnOnce(Reply<T>) -> Command) -> Result<T, Error> {
+    async fn call<T>(&self, command: impl FnOnce(Reply<T>) -> Command) -> Result<T, Error> {
         let (reply, response) = oneshot::channel();
         let sent = self.shared.commands.send(command(reply)).await;
         sent.map_err(|_| Error::Stopped)?;
@@ -262,7 +263,7 @@ impl NetworkHandle {
 
 impl Shared {
     fn wake(&self) {
-        // A full counter has already woken the thread.
+        // The write only fails if the eventfd's counter is full, and then the thread wakes anyway.
         let _ = rustix::io::write(&self.wake, &1_u64.to_ne_bytes());
     }
 }

@@ -17,43 +17,42 @@ pub type NodeOnlyNetworks = BTreeMap<NetworkId, Arc<Network>>;
 #[derive(Debug)]
 pub(crate) struct NetworkFiles {
     dir: PathBuf,
-    all: NodeOnlyNetworks,
+    networks: NodeOnlyNetworks,
 }
 
 impl NetworkFiles {
-    /// Reads the networks in `dir`, which is created if missing. Invalid files are only skipped.
+    /// Reads the networks in `dir`, which is created if missing. Invalid files are logged and kept.
     pub(crate) fn open(dir: &Path) -> Result<Self, Error> {
         files::create_private_dir(dir).map_err(failed_to("create", dir))?;
-        let mut all = BTreeMap::new();
+        let mut networks = BTreeMap::new();
         for entry in std::fs::read_dir(dir).map_err(failed_to("read", dir))? {
             let path = entry.map_err(failed_to("read", dir))?.path();
             // A crash can leave temporary files.
             if path.extension().is_some_and(|extension| extension == "json")
                 && let Some(network) = saved_file::read::<Network>(&path)
             {
-                all.insert(network.id, Arc::new(network));
+                networks.insert(network.id, Arc::new(network));
             }
         }
-        Ok(Self { dir: dir.to_owned(), all })
+        Ok(Self { dir: dir.to_owned(), networks })
     }
 
     pub(crate) fn all(&self) -> &NodeOnlyNetworks {
-        &self.all
+        &self.networks
     }
 
-    /// The subnets of all networks, whether or not they are in use.
+    /// The subnets that the networks occupy, even if unused. `config_only` ones are just templates.
     pub(crate) fn subnets(&self) -> impl Iterator<Item = IpNet> {
-        let networks = self.all.values().filter(|network| !network.spec.config_only);
-        let pools = networks.flat_map(|network| &network.spec.pools);
-        pools.map(|pool| pool.subnet)
+        let networks = self.networks.values().filter(|network| !network.spec.config_only);
+        networks.flat_map(|network| &network.spec.pools).map(|pool| pool.subnet)
     }
 
     pub(crate) fn put(&mut self, network: Network) -> Result<Arc<Network>, Error> {
         let path = self.path(network.id);
-        let text = serde_json::to_vec(&network).map_err(std::io::Error::other);
-        text.and_then(|text| files::replace(&path, &text)).map_err(failed_to("write", &path))?;
+        let encoded = serde_json::to_vec(&network).map_err(std::io::Error::other);
+        encoded.and_then(|json| files::replace(&path, &json)).map_err(failed_to("write", &path))?;
         let network = Arc::new(network);
-        self.all.insert(network.id, Arc::clone(&network));
+        self.networks.insert(network.id, Arc::clone(&network));
         Ok(network)
     }
 
@@ -62,7 +61,7 @@ impl NetworkFiles {
         files::remove(&path)
             .and_then(|()| files::sync_dir(&self.dir))
             .map_err(failed_to("remove", &path))?;
-        self.all.remove(&id);
+        self.networks.remove(&id);
         Ok(())
     }
 

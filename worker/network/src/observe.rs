@@ -20,8 +20,7 @@ use types::network::Mac;
 use crate::machine_subnets::{self, MachineSubnets};
 use crate::message::has_our_group;
 use crate::socket::Socket;
-use crate::state::{BridgePort, KernelState, Link, LinkKind, LinkName};
-use crate::wireguard;
+use crate::state::{BridgePort, KernelState, Link, LinkKind, LinkName, WIREGUARD_DEVICE};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Observed {
@@ -29,14 +28,28 @@ pub(crate) struct Observed {
     pub(crate) state: KernelState,
     /// Indices of all links, by name.
     pub(crate) indices: BTreeMap<LinkName, u32>,
-    /// All addresses of the machine, with their link and its MTU.
-    pub(crate) addresses: Vec<(IpNet, LinkName, u32)>,
+    pub(crate) addresses: Vec<LinkAddress>,
     /// Loopback and dummy devices. Packets for their addresses arrive on other links.
     pub(crate) loopbacks: BTreeSet<LinkName>,
     /// Bridges of other programs.
     pub(crate) other_bridges: BTreeSet<LinkName>,
     /// Subnets and addresses that the machine uses apart from our objects.
     pub(crate) machine: MachineSubnets,
+}
+
+/// An address of the machine, with its link and the MTU of that link.
+#[derive(Clone, Debug)]
+pub(crate) struct LinkAddress {
+    pub(crate) address: IpNet,
+    pub(crate) link: LinkName,
+    pub(crate) mtu: u32,
+}
+
+/// A link as the kernel lists it.
+pub(crate) struct ListedLink {
+    pub(crate) index: u32,
+    pub(crate) name: LinkName,
+    pub(crate) message: LinkMessage,
 }
 
 /// Reads the subnets that this machine uses apart from the networks of the cluster: those of its
@@ -47,18 +60,17 @@ pub fn machine_subnets() -> io::Result<Vec<IpNet>> {
 
 /// Reads the complete state.
 pub(crate) fn observe(socket: &mut Socket) -> io::Result<Observed> {
-    let links = links(socket)?;
-    let names: BTreeMap<u32, LinkName> =
-        links.iter().map(|(index, name, _)| (*index, name.clone())).collect();
+    let links = read_links(socket)?;
+    let names: BTreeMap<_, _> = links.iter().map(|link| (link.index, link.name.clone())).collect();
     let mut observed = Observed {
-        indices: links.iter().map(|(index, name, _)| (name.clone(), *index)).collect(),
+        indices: links.iter().map(|link| (link.name.clone(), link.index)).collect(),
         ..Observed::default()
     };
-    let mut mtus = BTreeMap::new();
+    let mut names_and_mtus = BTreeMap::new();
     let mut our_names = BTreeMap::new();
-    for (index, name, message) in &links {
-        let link = link(message, &names);
-        mtus.insert(*index, link.mtu);
+    for ListedLink { index, name, message } in &links {
+        let link = parse_link(message, &names);
+        names_and_mtus.insert(*index, (name, link.mtu));
         let is_kind = |kind: &str| matches!(&link.kind, LinkKind::Other(found) if found == kind);
         if name.has_our_prefix() || has_our_group(message) {
             our_names.insert(*index, name.clone());
@@ -69,29 +81,28 @@ pub(crate) fn observe(socket: &mut Socket) -> io::Result<Observed> {
             observed.loopbacks.insert(name.clone());
         }
     }
-    for (index, address) in addresses(socket)? {
-        let Some(name) = names.get(&index) else { continue };
-        let mtu = mtus.get(&index).copied().unwrap_or_default();
-        observed.addresses.push((address, name.clone(), mtu));
+    for (index, address) in read_addresses(socket)? {
+        let Some(&(name, mtu)) = names_and_mtus.get(&index) else { continue };
+        observed.addresses.push(LinkAddress { address, link: name.clone(), mtu });
         if our_names.contains_key(&index) && !is_link_local(address.addr()) {
             observed.state.addresses.insert((name.clone(), address));
         }
     }
-    let our_links = &observed.state.links;
-    let is_foreign =
-        |name: &LinkName| !our_links.contains_key(name) && name.as_str() != wireguard::DEVICE;
-    let ignored: BTreeSet<u32> =
-        names.iter().filter(|(_, name)| !is_foreign(name)).map(|(index, _)| *index).collect();
-    let foreign = observed.addresses.iter().filter(|(_, link, _)| is_foreign(link));
+    // The WireGuard device is ours too, but is not part of the planned state.
+    let is_ours = |name: &LinkName| {
+        observed.state.links.contains_key(name) || name.as_str() == WIREGUARD_DEVICE
+    };
+    let our_indices: BTreeSet<u32> =
+        links.iter().filter(|link| is_ours(&link.name)).map(|link| link.index).collect();
+    let foreign = observed.addresses.iter().filter(|assigned| !is_ours(&assigned.link));
     observed.machine =
-        machine_subnets::read(socket, foreign.map(|(address, ..)| *address), &ignored)?;
+        machine_subnets::read(socket, foreign.map(|assigned| assigned.address), &our_indices)?;
     observe_fdb(socket, &our_names, &mut observed.state)?;
     observe_neighbors(socket, &our_names, &mut observed.state)?;
     Ok(observed)
 }
 
-/// Index, name and attributes of every link.
-pub(crate) fn links(socket: &mut Socket) -> io::Result<Vec<(u32, LinkName, LinkMessage)>> {
+pub(crate) fn read_links(socket: &mut Socket) -> io::Result<Vec<ListedLink>> {
     let mut request = LinkMessage::default();
     request.attributes.push(LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats]));
     let mut links = Vec::new();
@@ -102,7 +113,7 @@ pub(crate) fn links(socket: &mut Socket) -> io::Result<Vec<(u32, LinkName, LinkM
             _ => None,
         });
         if let Some(name) = name {
-            links.push((message.header.index, name, message));
+            links.push(ListedLink { index: message.header.index, name, message });
         }
     }
     Ok(links)
@@ -119,7 +130,7 @@ pub(crate) fn index_of(socket: &mut Socket, name: &LinkName) -> io::Result<u32> 
 }
 
 /// Converts the message about a link. `names` are the links by index, to name its bridge.
-pub(crate) fn link(message: &LinkMessage, names: &BTreeMap<u32, LinkName>) -> Link {
+pub(crate) fn parse_link(message: &LinkMessage, names: &BTreeMap<u32, LinkName>) -> Link {
     let mut link = Link {
         kind: LinkKind::Other(String::new()),
         mac: None,
@@ -134,7 +145,7 @@ pub(crate) fn link(message: &LinkMessage, names: &BTreeMap<u32, LinkName>) -> Li
             LinkAttribute::Mtu(mtu) => link.mtu = *mtu,
             LinkAttribute::Address(mac) => link.mac = mac.as_slice().try_into().ok(),
             LinkAttribute::Controller(index) => bridge = names.get(index),
-            LinkAttribute::LinkInfo(found) => infos = found,
+            LinkAttribute::LinkInfo(list) => infos = list,
             _ => {}
         }
     }
@@ -142,10 +153,10 @@ pub(crate) fn link(message: &LinkMessage, names: &BTreeMap<u32, LinkName>) -> Li
     let mut data = None;
     for info in infos {
         match info {
-            LinkInfo::Kind(found) => kind = Some(found),
-            LinkInfo::Data(found) => data = Some(found),
+            LinkInfo::Kind(info_kind) => kind = Some(info_kind),
+            LinkInfo::Data(info_data) => data = Some(info_data),
             LinkInfo::PortData(InfoPortData::BridgePort(flags)) => {
-                link.port = bridge.map(|bridge| port(bridge, flags));
+                link.port = bridge.map(|bridge| parse_port(bridge, flags));
             }
             _ => {}
         }
@@ -154,22 +165,22 @@ pub(crate) fn link(message: &LinkMessage, names: &BTreeMap<u32, LinkName>) -> Li
     link
 }
 
-/// A bridge or VXLAN device with settings that we never use is `Other`, so that a plan replaces it.
+/// A bridge or VXLAN device with settings that we never use is `Other`, so that it is replaced.
 fn link_kind(kind: Option<&InfoKind>, data: Option<&InfoData>) -> LinkKind {
     let other = || LinkKind::Other(kind.map_or_else(String::new, |kind| format!("{kind:?}")));
     match (kind, data) {
         (Some(InfoKind::Veth), _) => LinkKind::Veth,
         (Some(InfoKind::Tun), _) => LinkKind::Tap,
         (Some(InfoKind::Bridge), Some(InfoData::Bridge(options))) => {
-            let is_plain = options.iter().all(|option| {
-                !matches!(
+            let has_unwanted_option = options.iter().any(|option| {
+                matches!(
                     option,
                     InfoBridge::NfCallIpTables(true)
                         | InfoBridge::NfCallIp6Tables(true)
                         | InfoBridge::MulticastSnooping(true)
                 )
             });
-            if is_plain { LinkKind::Bridge } else { other() }
+            if has_unwanted_option { other() } else { LinkKind::Bridge }
         }
         (Some(InfoKind::Vxlan), Some(InfoData::Vxlan(options))) => {
             let mut vni = None;
@@ -197,34 +208,35 @@ fn link_kind(kind: Option<&InfoKind>, data: Option<&InfoData>) -> LinkKind {
     }
 }
 
-fn port(bridge: &LinkName, flags: &[InfoBridgePort]) -> BridgePort {
+/// Settings that the kernel does not report keep the values of a container's port.
+fn parse_port(bridge: &LinkName, flags: &[InfoBridgePort]) -> BridgePort {
     let mut port = BridgePort::container(bridge.clone());
-    let mut unicast = true;
-    let mut multicast = true;
-    let mut broadcast = true;
+    let mut floods_unicast = true;
+    let mut floods_multicast = true;
+    let mut floods_broadcast = true;
     for flag in flags {
         match flag {
             InfoBridgePort::Learning(on) => port.learns = *on,
-            InfoBridgePort::UnicastFlood(on) => unicast = *on,
-            InfoBridgePort::MulticastFlood(on) => multicast = *on,
-            InfoBridgePort::BroadcastFlood(on) => broadcast = *on,
+            InfoBridgePort::UnicastFlood(on) => floods_unicast = *on,
+            InfoBridgePort::MulticastFlood(on) => floods_multicast = *on,
+            InfoBridgePort::BroadcastFlood(on) => floods_broadcast = *on,
             InfoBridgePort::NeighSupress(on) => port.suppresses_discovery = *on,
             InfoBridgePort::Isolated(on) => port.is_isolated = *on,
             InfoBridgePort::HairpinMode(on) => port.is_hairpin = *on,
             _ => {}
         }
     }
-    // Tunnel ports (`suppresses_discovery`) flood nothing, and container ports everything. A
-    // mixture is reported as the opposite of the desired value, so that it is repaired.
-    port.floods = if port.suppresses_discovery {
-        unicast || multicast || broadcast
+    // Tunnel ports flood nothing, and container ports everything. A mixture is reported as the
+    // opposite of the desired value, so that it is repaired.
+    port.floods = if port.is_tunnel() {
+        floods_unicast || floods_multicast || floods_broadcast
     } else {
-        unicast && multicast && broadcast
+        floods_unicast && floods_multicast && floods_broadcast
     };
     port
 }
 
-pub(crate) fn addresses(socket: &mut Socket) -> io::Result<Vec<(u32, IpNet)>> {
+pub(crate) fn read_addresses(socket: &mut Socket) -> io::Result<Vec<(u32, IpNet)>> {
     let mut addresses = Vec::new();
     for response in socket.dump(RouteNetlinkMessage::GetAddress(AddressMessage::default()))? {
         let RouteNetlinkMessage::NewAddress(message) = response else { continue };
@@ -232,8 +244,8 @@ pub(crate) fn addresses(socket: &mut Socket) -> io::Result<Vec<(u32, IpNet)>> {
         let mut address = None;
         for attribute in &message.attributes {
             match attribute {
-                AddressAttribute::Local(found) => local = Some(*found),
-                AddressAttribute::Address(found) => address = Some(*found),
+                AddressAttribute::Local(ip) => local = Some(*ip),
+                AddressAttribute::Address(ip) => address = Some(*ip),
                 _ => {}
             }
         }
@@ -257,16 +269,16 @@ fn observe_fdb(
     for response in socket.dump(RouteNetlinkMessage::GetNeighbour(request))? {
         let RouteNetlinkMessage::NewNeighbour(message) = response else { continue };
         let Some(name) = our_names.get(&message.header.ifindex) else { continue };
-        let Entry { mac: Some(mac), destination, has_bridge } = Entry::of(&message) else {
+        let Entry { mac: Some(mac), destination, is_in_bridge_fdb } = Entry::of(&message) else {
             continue;
         };
-        if has_bridge {
+        if is_in_bridge_fdb {
             // We add static (`Noarp`) entries. The others are addresses of ports, or were learned.
             if message.header.state == NeighbourState::Noarp {
                 state.port_macs.insert((name.clone(), mac));
             }
-        } else if let Some(node) = destination {
-            state.tunnel_macs.insert((name.clone(), mac), node);
+        } else if let Some(node_address) = destination {
+            state.tunnel_macs.insert((name.clone(), mac), node_address);
         }
     }
     Ok(())
@@ -298,13 +310,12 @@ fn observe_neighbors(
 struct Entry {
     mac: Option<Mac>,
     destination: Option<IpAddr>,
-    /// Whether the entry is in the FDB of a bridge, and not in that of a VXLAN device.
-    has_bridge: bool,
+    is_in_bridge_fdb: bool,
 }
 
 impl Entry {
     fn of(message: &NeighbourMessage) -> Self {
-        let mut entry = Self { mac: None, destination: None, has_bridge: false };
+        let mut entry = Self { mac: None, destination: None, is_in_bridge_fdb: false };
         for attribute in &message.attributes {
             match attribute {
                 NeighbourAttribute::LinkLayerAddress(mac) => {
@@ -320,7 +331,7 @@ impl Entry {
                 NeighbourAttribute::Destination(NeighbourAddress::Other(bytes)) => {
                     entry.destination = address_of(bytes);
                 }
-                NeighbourAttribute::Controller(_) => entry.has_bridge = true,
+                NeighbourAttribute::Controller(_) => entry.is_in_bridge_fdb = true,
                 _ => {}
             }
         }

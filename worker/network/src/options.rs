@@ -11,14 +11,16 @@ use crate::wireguard::Wireguard;
 pub struct Options {
     /// Directory for saved state, created with mode 0700.
     pub state_dir: PathBuf,
-    /// The implementation that encrypts networks.
+    /// Whether the kernel or a process in user space runs WireGuard for encrypted networks.
     pub wireguard: Wireguard,
+    /// Whether the daemon may change the firewall of the host, such as ufw.
     pub firewall: FirewallIntegration,
-    /// Whether replies of published ports use the netfilter egress hook if the kernel has it.
+    /// Whether replies of published ports use the netfilter egress hook if the kernel has it. Tests
+    /// switch it off to get the detour through the loopback interface that older kernels need.
     pub uses_egress_hook: bool,
     /// Interval of passes, which compare the kernel state with the desired state and repair it.
     pub pass_period: Duration,
-    /// Delay of a pass after a sign that the kernel state has changed, such as a notification.
+    /// Delay of a pass after the kernel has reported a change, so that one pass covers a burst.
     pub pass_delay: Duration,
 }
 

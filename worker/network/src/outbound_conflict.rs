@@ -10,18 +10,18 @@ use crate::observe::{Observed, observe};
 use crate::socket::Socket;
 use crate::state::LinkName;
 
-/// Returns a subnet of the outbound bridge, and one that the machine began to use later and that
-/// overlaps with it.
+/// Returns a subnet of the outbound bridge, and an overlapping one of the machine. The former was
+/// free when it was chosen, but the machine can get new addresses and routes at any time.
 pub fn outbound_conflict() -> io::Result<Option<(IpNet, IpNet)>> {
-    Ok(find(&observe(&mut Socket::open()?)?))
+    let observed = observe(&mut Socket::open()?)?;
+    Ok(find(&observed))
 }
 
 fn find(observed: &Observed) -> Option<(IpNet, IpNet)> {
-    let addresses = observed.state.addresses.iter();
-    let mut outbound = addresses.filter(|(link, _)| *link == LinkName::outbound());
+    let mut outbound =
+        observed.state.addresses.iter().filter(|(link, _)| *link == LinkName::outbound());
     outbound.find_map(|(_, address)| {
-        let mut subnets = observed.machine.subnets.iter();
-        let used = subnets.find(|used| overlap(address, used))?;
+        let used = observed.machine.subnets.iter().find(|subnet| overlap(address, subnet))?;
         Some((address.trunc(), *used))
     })
 }
@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn later_networks_of_the_machine_are_found() {
+    fn only_overlaps_with_the_outbound_bridge_are_found() {
         let net = |text: &str| text.parse::<IpNet>().unwrap();
         let mut observed = Observed::default();
         for (link, address) in

@@ -126,122 +126,112 @@ impl fmt::Display for Change {
 }
 
 fn mac_text(mac: &Mac) -> String {
-    let [a, b, c, d, e, f] = mac;
-    format!("{a:02x}:{b:02x}:{c:02x}:{d:02x}:{e:02x}:{f:02x}")
+    mac.map(|byte| format!("{byte:02x}")).join(":")
 }
 
 /// Returns the changes that turn `observed` into `desired`, in a valid order.
 pub(crate) fn plan(desired: &KernelState, observed: &KernelState) -> Vec<Change> {
     let mut changes = Vec::new();
-    // Links that lose bridge FDB entries and neighbor entries: created, removed, moved or down.
-    let mut flushed: BTreeSet<&LinkName> = BTreeSet::new();
+    // Links that lose their bridge FDB and neighbor entries: created, removed, moved or down.
+    let mut lost_bridge_entries: BTreeSet<&LinkName> = BTreeSet::new();
     // Links that are removed or created, so that nothing observed on them remains.
-    let mut replaced: BTreeSet<&LinkName> = BTreeSet::new();
+    let mut lost_everything: BTreeSet<&LinkName> = BTreeSet::new();
     for (name, link) in &observed.links {
         let kind_fits = desired.links.get(name).is_some_and(|wanted| wanted.kind == link.kind);
         if !kind_fits && link.kind == LinkKind::Tap {
             // A TAP device is removed by the process that has created it.
-            replaced.insert(name);
+            lost_everything.insert(name);
         } else if !kind_fits {
             changes.push(Change::DeleteLink(name.clone()));
-            replaced.insert(name);
-            flushed.insert(name);
+            lost_everything.insert(name);
+            lost_bridge_entries.insert(name);
         }
     }
-    // Bridges first, then their ports.
-    for has_port in [false, true] {
-        let wanted = desired.links.iter().filter(|(_, link)| link.port.is_some() == has_port);
-        for (name, link) in wanted {
-            let existing = if replaced.contains(name) { None } else { observed.links.get(name) };
-            match existing {
-                None => {
-                    changes.push(match link.kind {
-                        LinkKind::Tap => Change::SetLink(name.clone(), link.clone()),
-                        LinkKind::Bridge
-                        | LinkKind::Vxlan { .. }
-                        | LinkKind::Veth
-                        | LinkKind::Other(_) => Change::AddLink(name.clone(), link.clone()),
-                    });
-                    flushed.insert(name);
-                    replaced.insert(name);
+    let (ports, bridges): (Vec<_>, Vec<_>) =
+        desired.links.iter().partition(|(_, link)| link.port.is_some());
+    for (name, link) in bridges.into_iter().chain(ports) {
+        let Some(found) = observed.links.get(name).filter(|_| !lost_everything.contains(name))
+        else {
+            changes.push(match link.kind {
+                // The datapath process creates a TAP device, so it is only configured here.
+                LinkKind::Tap => Change::SetLink(name.clone(), link.clone()),
+                LinkKind::Bridge | LinkKind::Vxlan { .. } | LinkKind::Veth | LinkKind::Other(_) => {
+                    Change::AddLink(name.clone(), link.clone())
                 }
-                Some(found) => {
-                    let bridge = |link: &Link| link.port.as_ref().map(|port| port.bridge.clone());
-                    let moves = bridge(found) != bridge(link)
-                        || bridge(link).is_some_and(|bridge| replaced.contains(&bridge));
-                    if moves {
-                        flushed.insert(name);
-                    }
-                    if moves || !is_set_up(found, link) {
-                        changes.push(Change::SetLink(name.clone(), link.clone()));
-                    }
-                    if !found.is_up && link.is_up {
-                        // A link that was down has lost its neighbor entries.
-                        flushed.insert(name);
-                    }
-                }
-            }
+            });
+            lost_bridge_entries.insert(name);
+            lost_everything.insert(name);
+            continue;
+        };
+        let bridge_of = |link: &Link| link.port.as_ref().map(|port| port.bridge.clone());
+        let must_attach = bridge_of(found) != bridge_of(link)
+            || bridge_of(link).is_some_and(|bridge| lost_everything.contains(&bridge));
+        if must_attach || !has_attributes(found, link) {
+            changes.push(Change::SetLink(name.clone(), link.clone()));
+        }
+        let comes_up = !found.is_up && link.is_up;
+        if must_attach || comes_up {
+            lost_bridge_entries.insert(name);
         }
     }
-    plan_entries(desired, observed, &replaced, &flushed, &mut changes);
+    plan_entries(desired, observed, &lost_everything, &lost_bridge_entries, &mut changes);
     changes
 }
 
-fn is_set_up(found: &Link, wanted: &Link) -> bool {
-    wanted.mac.is_none_or(|mac| found.mac == Some(mac))
-        && found.mtu == wanted.mtu
-        && found.is_up == wanted.is_up
-        && found.port == wanted.port
+fn has_attributes(observed: &Link, desired: &Link) -> bool {
+    desired.mac.is_none_or(|mac| observed.mac == Some(mac))
+        && observed.mtu == desired.mtu
+        && observed.is_up == desired.is_up
+        && observed.port == desired.port
 }
 
 /// Plans addresses, FDB entries and neighbor entries. Deletions come first, so that a moved address
-/// is not removed from its new location. `replaced` links have lost all entries, and `flushed` ones
-/// their bridge FDB and neighbor entries.
+/// is not removed from its new location. Bridge entries are those of its FDB and its neighbors.
 fn plan_entries(
     desired: &KernelState,
     observed: &KernelState,
-    replaced: &BTreeSet<&LinkName>,
-    flushed: &BTreeSet<&LinkName>,
+    lost_everything: &BTreeSet<&LinkName>,
+    lost_bridge_entries: &BTreeSet<&LinkName>,
     changes: &mut Vec<Change>,
 ) {
     for (link, address) in observed.addresses.difference(&desired.addresses) {
-        if !replaced.contains(link) {
+        if !lost_everything.contains(link) {
             changes.push(Change::DeleteAddress(link.clone(), *address));
         }
     }
     for (link, mac) in observed.port_macs.difference(&desired.port_macs) {
-        if !replaced.contains(link) {
+        if !lost_everything.contains(link) {
             changes.push(Change::DeletePortMac(link.clone(), *mac));
         }
     }
     for (key @ (link, mac), node) in &observed.tunnel_macs {
-        if !replaced.contains(link) && !desired.tunnel_macs.contains_key(key) {
+        if !lost_everything.contains(link) && !desired.tunnel_macs.contains_key(key) {
             changes.push(Change::DeleteTunnelMac(link.clone(), *mac, *node));
         }
     }
     for key @ (link, address) in observed.neighbors.keys() {
-        if !replaced.contains(link) && !desired.neighbors.contains_key(key) {
+        if !lost_everything.contains(link) && !desired.neighbors.contains_key(key) {
             changes.push(Change::DeleteNeighbor(link.clone(), *address));
         }
     }
 
     for key @ (link, address) in &desired.addresses {
-        if replaced.contains(link) || !observed.addresses.contains(key) {
+        if lost_everything.contains(link) || !observed.addresses.contains(key) {
             changes.push(Change::AddAddress(link.clone(), *address));
         }
     }
     for key @ (link, mac) in &desired.port_macs {
-        if flushed.contains(link) || !observed.port_macs.contains(key) {
+        if lost_bridge_entries.contains(link) || !observed.port_macs.contains(key) {
             changes.push(Change::AddPortMac(link.clone(), *mac));
         }
     }
     for (key @ (link, mac), node) in &desired.tunnel_macs {
-        if replaced.contains(link) || observed.tunnel_macs.get(key) != Some(node) {
+        if lost_everything.contains(link) || observed.tunnel_macs.get(key) != Some(node) {
             changes.push(Change::AddTunnelMac(link.clone(), *mac, *node));
         }
     }
     for (key @ (link, address), mac) in &desired.neighbors {
-        if flushed.contains(link) || observed.neighbors.get(key) != Some(mac) {
+        if lost_bridge_entries.contains(link) || observed.neighbors.get(key) != Some(mac) {
             changes.push(Change::AddNeighbor(link.clone(), *address, *mac));
         }
     }

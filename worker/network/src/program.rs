@@ -11,7 +11,7 @@ use rustix::io::Errno;
 pub(crate) const NO_INPUT: &str = "";
 
 /// Appended to the daemon's `PATH`, which may lack the programs for administrators.
-const ADMINISTRATOR_PATH: &str = "/usr/local/sbin:/usr/sbin:/usr/bin:/sbin:/bin";
+const SYSTEM_DIRECTORIES: &str = "/usr/local/sbin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// A program that has exited.
 pub(crate) struct Finished {
@@ -35,8 +35,8 @@ impl Finished {
 
 fn search_path() -> String {
     match std::env::var("PATH") {
-        Ok(path) if !path.is_empty() => format!("{path}:{ADMINISTRATOR_PATH}"),
-        _ => ADMINISTRATOR_PATH.to_owned(),
+        Ok(path) if !path.is_empty() => format!("{path}:{SYSTEM_DIRECTORIES}"),
+        _ => SYSTEM_DIRECTORIES.to_owned(),
     }
 }
 
@@ -56,7 +56,7 @@ pub(crate) fn run(
     let mut child = Command::new(name)
         .args(arguments)
         .env("PATH", search_path())
-        .env("LC_ALL", "C")
+        .env("LC_ALL", "C") // Callers parse the output, so it must not be translated.
         // Otherwise the program could notify systemd in the name of the daemon.
         .env_remove("NOTIFY_SOCKET")
         .stdin(Stdio::piped())
@@ -68,28 +68,32 @@ pub(crate) fn run(
         // If the program has ended already, its status tells why.
         let _ = stdin.write_all(input.as_bytes());
     }
-    let output = read_until(reader, Instant::now() + limit);
+    let output = read_to_end_before(reader, Instant::now() + limit);
     if output.is_err() {
         child.kill()?;
     }
+    // A killed child must be reaped too, so this precedes the return of the error.
+    let status = child.wait()?;
+    let bytes = output.map_err(add_name)?;
     Ok(Finished {
         name: name.to_owned(),
-        status: child.wait()?,
-        output: String::from_utf8_lossy(&output.map_err(add_name)?).into_owned(),
+        status,
+        output: String::from_utf8_lossy(&bytes).into_owned(),
     })
 }
 
-fn read_until(mut reader: io::PipeReader, deadline: Instant) -> io::Result<Vec<u8>> {
+fn read_to_end_before(mut reader: io::PipeReader, deadline: Instant) -> io::Result<Vec<u8>> {
     let mut output = Vec::new();
     let mut buffer = [0; 8192];
     loop {
-        let left = deadline.saturating_duration_since(Instant::now());
-        let left = Timespec::try_from(left).map_err(io::Error::other)?;
-        match poll(&mut [PollFd::new(&reader, PollFlags::IN)], Some(&left)) {
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        let timeout = Timespec::try_from(remaining).map_err(io::Error::other)?;
+        match poll(&mut [PollFd::new(&reader, PollFlags::IN)], Some(&timeout)) {
             Ok(0) => return Err(io::ErrorKind::TimedOut.into()),
+            Ok(_) => {}
             Err(Errno::INTR) => continue,
-            result => result?,
-        };
+            Err(errno) => return Err(errno.into()),
+        }
         match reader.read(&mut buffer)? {
             0 => return Ok(output),
             length => output.extend_from_slice(&buffer[..length]),

@@ -1,4 +1,4 @@
-//! State that the networking thread publishes, and its receivers.
+//! State that the thread of the reconciler shares with the handles, through watch channels.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,48 +10,50 @@ use crate::machine_subnets::MachineSubnets;
 use crate::network_files::NodeOnlyNetworks;
 use crate::sandbox::Sandbox;
 
-/// The network configurations of the running containers.
+/// The sandbox, which is the network configuration, of each running container.
 pub type RunningSandboxes = BTreeMap<TaskId, Sandbox>;
 
-/// The senders, which the networking thread owns.
-pub(crate) struct Published {
+/// The senders, which the reconciler owns.
+pub(crate) struct StateSenders {
     /// Desired WireGuard tunnels; `None` until the managers have sent the networks.
     pub(crate) tunnels: watch::Sender<Option<Arc<tunnel::DesiredTunnels>>>,
-    /// Subnets and addresses that the machine uses, including those of this node's local networks.
+    /// Subnets and addresses that the machine uses, including those of the bridges in `networks`.
     pub(crate) machine: watch::Sender<MachineSubnets>,
+    /// Networks that belong to this node only, and not to the swarm.
     pub(crate) networks: watch::Sender<Arc<NodeOnlyNetworks>>,
     pub(crate) sandboxes: watch::Sender<Arc<RunningSandboxes>>,
 }
 
 /// The receivers, which [`crate::NetworkHandle`] owns.
 #[derive(Debug)]
-pub(crate) struct Receivers {
+pub(crate) struct StateReceivers {
     pub(crate) tunnels: watch::Receiver<Option<Arc<tunnel::DesiredTunnels>>>,
     pub(crate) machine: watch::Receiver<MachineSubnets>,
     pub(crate) networks: watch::Receiver<Arc<NodeOnlyNetworks>>,
     pub(crate) sandboxes: watch::Receiver<Arc<RunningSandboxes>>,
 }
 
-impl Published {
-    pub(crate) fn new() -> (Self, Receivers) {
-        let published = Self {
+impl StateSenders {
+    pub(crate) fn new() -> (Self, StateReceivers) {
+        let senders = Self {
             tunnels: watch::Sender::default(),
             machine: watch::Sender::default(),
             networks: watch::Sender::default(),
             sandboxes: watch::Sender::default(),
         };
-        let receivers = Receivers {
-            tunnels: published.tunnels.subscribe(),
-            machine: published.machine.subscribe(),
-            networks: published.networks.subscribe(),
-            sandboxes: published.sandboxes.subscribe(),
+        let receivers = StateReceivers {
+            tunnels: senders.tunnels.subscribe(),
+            machine: senders.machine.subscribe(),
+            networks: senders.networks.subscribe(),
+            sandboxes: senders.sandboxes.subscribe(),
         };
-        (published, receivers)
+        (senders, receivers)
     }
 
+    /// Publishes new containers, without comparing all others as [`Self::set_sandboxes`] does.
     pub(crate) fn add_sandboxes(&self, added: &[&Sandbox]) {
-        let added = added.iter().map(|sandbox| (sandbox.task, (*sandbox).clone()));
-        self.sandboxes.send_modify(|known| Arc::make_mut(known).extend(added));
+        let entries = added.iter().map(|sandbox| (sandbox.task, (*sandbox).clone()));
+        self.sandboxes.send_modify(|known| Arc::make_mut(known).extend(entries));
     }
 
     /// Publishes the running containers if they have changed.
@@ -59,16 +61,17 @@ impl Published {
         self.sandboxes.send_if_modified(|known| {
             let is_same = known.len() == running.len()
                 && running.iter().all(|sandbox| known.get(&sandbox.task) == Some(*sandbox));
-            if !is_same {
-                let mut previous = std::mem::take(Arc::make_mut(known));
-                // Unchanged entries are moved instead of cloned.
-                let entry = |sandbox: &&Sandbox| {
-                    let unchanged = previous.remove(&sandbox.task).filter(|old| old == *sandbox);
-                    (sandbox.task, unchanged.unwrap_or_else(|| (*sandbox).clone()))
-                };
-                *known = Arc::new(running.iter().map(entry).collect());
+            if is_same {
+                return false;
             }
-            !is_same
+            // Unless a receiver still holds the map, unchanged entries are moved, not cloned.
+            let mut previous = std::mem::take(Arc::make_mut(known));
+            let entry = |sandbox: &&Sandbox| {
+                let unchanged = previous.remove(&sandbox.task).filter(|old| old == *sandbox);
+                (sandbox.task, unchanged.unwrap_or_else(|| (*sandbox).clone()))
+            };
+            *known = Arc::new(running.iter().map(entry).collect());
+            true
         });
     }
 }

@@ -1,12 +1,13 @@
 //! Reconciles the kernel state: one thread that owns all networking state.
 //!
-//! It wakes up for requests, new inputs from the managers, kernel notifications and periodically.
-//! Requests and new inputs are applied as the difference to the last applied state; a pass reads
-//! the kernel state and repairs differences.
+//! It wakes up for requests of the handles ([`crate::NetworkHandle`]), kernel notifications,
+//! periodically, and for new inputs: the networks, nodes and endpoints that the managers send.
+//! Requests and inputs are applied as the difference to the last applied state; a pass reads the
+//! kernel state and repairs differences. A sandbox is the network configuration of one container.
 //!
 //! Both kinds of work take the same steps, in which a rule precedes the links that it protects:
 //!
-//! 1. `block_plaintext` and `protect` update the packet filter, and derive the desired state.
+//! 1. `block_plaintext` and `derive_and_protect` update the packet filter and the desired state.
 //! 2. `plan` compares it with the `assumed` state in `advance`, or with the observed one in `pass`.
 //! 3. `apply` changes links, addresses and their entries.
 //! 4. `publish` updates tunnels and published ports. The rules in containers follow later.
@@ -17,7 +18,8 @@
 //! the kernel rejects a change     the assumed state is wrong, so a pass follows soon
 //! ```
 //!
-//! The modules `more_ports` and `idle_bridge` are shortcuts for frequent cases of `advance`.
+//! Two shortcuts avoid `advance`: `more_ports` for a further container on existing bridges, and
+//! `idle_bridge` for the end of the last container.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -36,7 +38,7 @@ use crate::host_policy::host_policy;
 use crate::inputs::NetworkInputs;
 use crate::machine::FailedChange;
 use crate::plan::{Change, plan};
-use crate::published::Published;
+use crate::published::StateSenders;
 use crate::records::Record;
 use crate::request::NetworkRequest;
 use crate::sandbox::Sandbox;
@@ -61,6 +63,7 @@ mod schedule;
 mod sources;
 mod verify;
 
+use connect::AttachRequest;
 use filter::LoadBalancing;
 use journal::{Journal, log_error};
 use links::Links;
@@ -78,22 +81,23 @@ pub(crate) struct Reconciler {
     /// An eventfd, to which the handle writes after each request and input.
     wake: Arc<OwnedFd>,
     /// Notifications about removed nftables tables of ours, and about changes of the host firewall.
-    table_changes: nft::Removals,
+    nft_notifications: nft::Removals,
     /// Adds our interfaces to the firewall of the host, such as ufw.
-    admission: Admission,
-    /// The latest inputs as the daemon has sent them.
-    received: Option<Arc<NetworkInputs>>,
+    firewall_admission: Admission,
+    received_inputs: Option<Arc<NetworkInputs>>,
     /// The received inputs without what conflicts with the machine's addresses, and with the node's
     /// own networks.
     inputs: Option<Arc<NetworkInputs>>,
     /// The state that the handle reads.
-    published: Published,
+    published: StateSenders,
     /// Last applied kernel state; `None` before the first pass.
     assumed: Option<KernelState>,
+    /// The interfaces, addresses and ports of containers, and the node's own networks.
     reservations: Reservations,
     links: Links,
     filter: PacketFilter,
     schedule: Schedule,
+    /// Logs and counts repairs and failures.
     journal: Journal,
 }
 
@@ -104,30 +108,31 @@ impl Reconciler {
         input_updates: watch::Receiver<Option<Arc<NetworkInputs>>>,
         wake: Arc<OwnedFd>,
         counters: Arc<Counters>,
-        published: Published,
+        published: StateSenders,
     ) -> Result<Self, Error> {
         let mut links = Links::open().map_err(Error::kernel("open a routing socket"))?;
         let reservations = Reservations::open(&options.state_dir)?;
         let networks = reservations.networks.all();
         let observed = links.observe()?;
-        let machine = observed.machine.with_networks(networks);
+        let machine = observed.machine.with_node_only_bridges(networks);
         published.machine.send_replace(machine);
         published.networks.send_replace(networks.clone().into());
         let balancing = LoadBalancing::new(&reservations.records, options.uses_egress_hook);
         let tunnels = published.tunnels.clone();
         // Subscribes before the admission starts, so that no change of the firewall is missed.
-        let table_changes = nft::Removals::open_here().map_err(Error::filter)?;
-        let admission =
-            Admission::start(options.firewall, observed.state.named_bridges().collect());
+        let nft_notifications = nft::Removals::open_here().map_err(Error::filter)?;
+        let firewall_admission =
+            Admission::start(options.firewall, observed.state.named_bridges().collect())
+                .map_err(Error::kernel("start the firewall's thread"))?;
         Ok(Self {
             reservations,
             links,
-            table_changes,
-            admission: admission.map_err(Error::kernel("start the firewall's thread"))?,
+            nft_notifications,
+            firewall_admission,
             commands,
             input_updates,
             wake,
-            received: None,
+            received_inputs: None,
             inputs: None,
             published,
             assumed: None,
@@ -141,8 +146,10 @@ impl Reconciler {
     pub(crate) fn run(mut self) {
         loop {
             self.wait();
-            let mut attached = Vec::new();
-            let mut released = Vec::new();
+            // Waiting commands form a batch, which one change of the kernel serves. Their replies
+            // are only sent after that change.
+            let mut attaching = Vec::new();
+            let mut releasing = Vec::new();
             let mut retaining = Vec::new();
             let mut verifying = Vec::new();
             let mut flushing = Vec::new();
@@ -160,10 +167,12 @@ impl Reconciler {
                     Ok(Command::RemoveNetwork { id, reply }) => {
                         respond(reply, self.remove_network(id));
                     }
-                    Ok(Command::Attach { task, pid, reply }) => attached.push((task, pid, reply)),
+                    Ok(Command::Attach { task, pid, reply }) => {
+                        attaching.push(AttachRequest { task, pid, reply });
+                    }
                     Ok(Command::Release { task, reply }) => {
                         let removed = self.reservations.records.remove(task);
-                        released.push((reply, removed.map(drop)));
+                        releasing.push((reply, removed.map(drop)));
                     }
                     Ok(Command::Retain { known, reply }) => {
                         let retained = self.reservations.retain(&known);
@@ -180,24 +189,25 @@ impl Reconciler {
                 }
             }
             self.apply_new_inputs();
-            self.attach(attached);
-            // After a release, `advance` is skipped if removing the released ports was enough.
-            if !retaining.is_empty() || (!released.is_empty() && !self.remove_idle_ports()) {
+            self.attach(attaching);
+            // `advance` is skipped if removing the bridge ports of released tasks is enough.
+            let needs_advance =
+                !retaining.is_empty() || (!releasing.is_empty() && !self.try_remove_idle_ports());
+            if needs_advance {
                 self.advance();
             }
             for (reply, result) in retaining {
                 respond(reply, result.map(|()| self.reservations.processes()));
             }
-            for (reply, result) in released {
+            for (reply, result) in releasing {
                 respond(reply, result);
             }
             self.flush(flushing);
             let is_pass_due = self.inputs.is_some() && self.schedule.is_pass_due();
             if !verifying.is_empty() || is_pass_due {
-                self.verify(verifying);
+                self.verify(verifying); // Runs a pass, even if no caller waits for its result.
             }
-            let update_at = self.filter.balancing.update_at();
-            if update_at.is_some_and(|at| at <= Instant::now()) {
+            if self.filter.balancing.update_at().is_some_and(|due| due <= Instant::now()) {
                 self.repeat_publishing();
                 self.update_containers();
             }
@@ -206,65 +216,61 @@ impl Reconciler {
 
     fn reserve(&mut self, task: TaskId, request: NetworkRequest) -> Result<Sandbox, Error> {
         self.apply_new_inputs();
-        self.check_bridge_names(&request)?;
+        self.check_all_bridges(&request)?;
         let reserved_ports = &self.filter.balancing.reserved;
         self.reservations.reserve(task, request, self.inputs.as_deref(), reserved_ports)
     }
 
-    /// Waits for an event.
     fn wait(&mut self) {
         // Without inputs, there is nothing to compare with the kernel state.
         let pass_at = self.inputs.as_ref().map(|_| self.schedule.pass_at());
-        let update_at = self.filter.balancing.update_at();
-        let timeout = pass_at.into_iter().chain(update_at).min().map(|next| {
-            let left = next.saturating_duration_since(Instant::now());
-            Timespec {
-                tv_sec: i64::try_from(left.as_secs()).unwrap_or(i64::MAX),
-                tv_nsec: i64::from(left.subsec_nanos()),
-            }
-        });
-        let mut ready = vec![
+        let balancing_at = self.filter.balancing.update_at();
+        let due = pass_at.into_iter().chain(balancing_at).min();
+        let remaining = due.map(|due| due.saturating_duration_since(Instant::now()));
+        let timeout = remaining.and_then(|duration| Timespec::try_from(duration).ok());
+        let mut polled = vec![
             PollFd::new(&self.wake, PollFlags::IN),
             PollFd::new(&self.links.notifications, PollFlags::IN),
-            PollFd::new(&self.table_changes, PollFlags::IN),
+            PollFd::new(&self.nft_notifications, PollFlags::IN),
         ];
-        let icmp_sockets = self.links.path_mtu.answers.iter();
-        ready.extend(icmp_sockets.map(|socket| PollFd::new(socket, PollFlags::IN)));
+        let first_icmp_socket = polled.len();
+        let icmp_sockets = self.links.path_mtu.icmp_sockets.iter();
+        polled.extend(icmp_sockets.map(|socket| PollFd::new(socket, PollFlags::IN)));
         // An interrupted wait counts as an event.
-        let _ = poll(&mut ready, timeout.as_ref());
-        // The sockets for ICMP answers follow the first three descriptors.
-        let has_answers = ready[3..].iter().any(|fd| !fd.revents().is_empty());
+        let _ = poll(&mut polled, timeout.as_ref());
+        // An ICMP answer of a router means that the MTU of a path has changed.
+        let has_answers = polled[first_icmp_socket..].iter().any(|fd| !fd.revents().is_empty());
         if has_answers && self.links.path_mtu.drain() {
             self.schedule.pass_soon();
         }
-        // Resets the eventfd.
-        let mut count = [0; 8];
-        let _ = rustix::io::read(&self.wake, &mut count);
+        // Resets the eventfd. That fails with `EAGAIN` if another event has ended the wait.
+        let _ = rustix::io::read(&self.wake, &mut [0; size_of::<u64>()]);
         if self.links.drain_notifications(self.assumed.as_ref()) {
             self.schedule.pass_soon();
         }
-        let notified = self.table_changes.drain();
+        let notified = self.nft_notifications.drain();
         if notified.is_firewall_changed {
-            self.admission.check();
-            if self.filter.firewalld.refresh() {
+            self.firewall_admission.check();
+            let has_started_or_stopped = self.filter.firewalld.refresh();
+            if has_started_or_stopped {
                 self.schedule.pass_soon();
             }
         }
         if notified.is_table_removed {
-            // The node is unprotected until its rules are restored.
+            // The node is unprotected until a full pass, which covers its rules, restores them.
             self.schedule.pass_now();
             self.schedule.make_next_pass_full();
         }
     }
 
-    /// Applies new inputs, if there are any.
+    /// Applies new inputs, if there are any. A closed channel has none: the thread is about to end.
     fn apply_new_inputs(&mut self) {
         if !self.input_updates.has_changed().unwrap_or(false) {
             return;
         }
         let inputs = self.input_updates.borrow_and_update().clone();
         if inputs.is_some() {
-            self.received = inputs;
+            self.received_inputs = inputs;
             self.derive_inputs();
             self.advance();
         }
@@ -273,16 +279,13 @@ impl Reconciler {
     /// Uses the received inputs as far as they do not conflict with the machine's addresses, and
     /// adds the node's own networks.
     fn derive_inputs(&mut self) {
-        let Some(received) = &self.received else { return };
+        let Some(received) = &self.received_inputs else { return };
         let inputs = received.without_conflict(&self.published.machine.borrow().addresses);
-        if !Arc::ptr_eq(&inputs, received) {
-            let subnets = received
-                .ingress()
-                .into_iter()
-                .flat_map(|ingress| &ingress.subnets)
-                .map(|subnet| subnet.subnet.to_string());
+        let has_conflict = !Arc::ptr_eq(&inputs, received);
+        if has_conflict {
+            let subnets = received.ingress().into_iter().flat_map(|ingress| &ingress.subnets);
             self.journal.log_once(
-                subnets.collect::<Vec<_>>().join(", "),
+                subnets.map(|subnet| subnet.subnet.to_string()).collect::<Vec<_>>().join(", "),
                 "the ingress network has addresses of this machine, so published ports are not \
                  available here until one of them has changed: see `swarmctl doctor`",
             );
@@ -313,10 +316,10 @@ impl Reconciler {
         encryption.block_plaintext(networks, &mut self.journal);
     }
 
-    /// Derives and returns the desired kernel state, which the caller applies. Updates the host
-    /// firewall and the rules against forged source addresses for it first. `existing` has the
-    /// links that may still exist.
-    fn protect(
+    /// Rereads the kernel's settings, and returns the desired kernel state, which the caller
+    /// applies. Updates the host firewall and the rules against forged source addresses for it
+    /// first. `existing` has the links that may still exist.
+    fn derive_and_protect(
         &mut self,
         inputs: &NetworkInputs,
         running: &[Arc<Record>],
@@ -333,19 +336,19 @@ impl Reconciler {
             let error = failure::chain(&error);
             self.journal.filter_failed(format!("host firewall: {error}"));
         }
-        let mut desired = desired(self.context(inputs, &sandboxes));
-        desired.keep_bridge_macs(existing);
-        self.links.settings = crate::host::settings();
-        desired.adapt_to_kernel(self.links.settings);
-        self.filter.arp.hide_addresses(&desired);
-        let named_bridges = desired.named_bridges().collect();
-        self.admission.set_named_bridges(named_bridges);
-        if let Err(error) = self.filter.sources.limit(&desired.policy) {
+        let mut state = desired(self.context(inputs, &sandboxes));
+        state.keep_bridge_macs(existing);
+        self.links.settings = crate::host::kernel_settings();
+        state.adapt_to_kernel(self.links.settings);
+        self.filter.arp.hide_addresses(&state);
+        let named_bridges = state.named_bridges().collect();
+        self.firewall_admission.set_named_bridges(named_bridges);
+        if let Err(error) = self.filter.sources.set_policy(&state.policy) {
             self.schedule.pass_soon();
             let error = failure::chain(&error);
             self.journal.filter_failed(format!("source addresses of containers: {error}"));
         }
-        desired
+        state
     }
 
     /// Publishes tunnels, services and ports after the links have changed.
@@ -396,22 +399,14 @@ impl Reconciler {
         let Some(inputs) = self.inputs.clone() else { return Vec::new() };
         let Some(assumed) = self.assumed.take() else {
             // The first pass must read the kernel state.
-            return match self.pass() {
-                Ok(outcome) => outcome.rejected,
-                Err(error) => {
-                    log_error(&error);
-                    Vec::new()
-                }
-            };
+            return self.pass().inspect_err(log_error).unwrap_or_default().rejections;
         };
         let running = self.reservations.records.running();
         self.block_plaintext(&inputs, &running);
-        let desired = self.protect(&inputs, &running, &assumed);
+        let desired = self.derive_and_protect(&inputs, &running, &assumed);
         let changes = plan(&desired, &assumed);
-        let rejections = self.apply(&changes, &running).unwrap_or_else(|error| {
-            log_error(&error);
-            Vec::new()
-        });
+        // After an error, the next regular pass corrects the assumed state.
+        let rejections = self.apply(&changes, &running).inspect_err(log_error).unwrap_or_default();
         if !rejections.is_empty() {
             // The kernel state differs from the assumption: a pass repairs it.
             self.schedule.pass_soon();
@@ -439,7 +434,7 @@ impl Reconciler {
     }
 
     /// Discards the notifications about our own changes. Changes of other programs can be among
-    /// them, so a pass is scheduled.
+    /// them, so a later pass confirms the state.
     fn ignore_notifications(&mut self) {
         if self.links.drain_notifications(None) {
             if self.filter.encryption.missing_devices().is_empty() {

@@ -1,4 +1,5 @@
-//! Saved network reservations of containers.
+//! Saves a record for each container: its [`Sandbox`], the reserved interfaces and ports, and its
+//! process. The next daemon needs them to take the containers over.
 
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
@@ -18,9 +19,9 @@ use crate::saved_file::read;
 
 /// Version of the file format of the reservations, subnets and networks in the directory.
 const FORMAT: u32 = 1;
-const SUFFIX: &str = ".json";
+const RECORDS_DIR: &str = "sandboxes";
+const SUBNETS_FILE: &str = "subnets.json";
 
-/// Reservation and container of a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub(crate) sandbox: Sandbox,
@@ -79,22 +80,23 @@ impl Records {
     /// Reads the records in `dir`, which is created if missing.
     pub(crate) fn open(dir: &Path) -> Result<Self, Error> {
         let dir = dir.to_owned();
-        let sandboxes = dir.join("sandboxes");
+        let sandboxes = dir.join(RECORDS_DIR);
         files::create_private_dir(&sandboxes).map_err(failed_to("create", &sandboxes))?;
         files::require_format(&dir, FORMAT)?;
-        let failed = || failed_to("read", &sandboxes);
+        let read_error = || failed_to("read", &sandboxes);
         let mut all = BTreeMap::new();
-        for entry in std::fs::read_dir(&sandboxes).map_err(failed())? {
-            let path = entry.map_err(failed())?.path();
+        for entry in std::fs::read_dir(&sandboxes).map_err(read_error())? {
+            let path = entry.map_err(read_error())?.path();
             match read::<Record>(&path) {
                 Some(record) => {
                     all.insert(record.sandbox.task, Arc::new(record));
                 }
-                // Incomplete, or of another release: the executor removes its container.
+                // The file is incomplete or of another release. Its container cannot be taken over.
                 None => std::fs::remove_file(&path).map_err(failed_to("remove", &path))?,
             }
         }
-        let subnets = read(&dir.join("subnets.json")).unwrap_or_default();
+        // The file is missing until the first subnet is chosen. Subnets can be chosen again.
+        let subnets = read(&dir.join(SUBNETS_FILE)).unwrap_or_default();
         let processes = all.values().filter_map(|record| open_process(record)).collect();
         Ok(Self { dir, all, processes, subnets })
     }
@@ -117,12 +119,13 @@ impl Records {
 
     /// The records of running containers.
     pub(crate) fn running(&self) -> Vec<Arc<Record>> {
-        let mut processes: Vec<PollFd<'_>> =
+        let mut polled: Vec<PollFd<'_>> =
             self.processes.values().map(|process| PollFd::new(process, PollFlags::IN)).collect();
         // A pidfd is readable once its process has ended. If `poll` fails, all count as running.
-        let _ = poll(&mut processes, Some(&Timespec::default()));
-        let running = self.processes.keys().zip(&processes);
-        running
+        let _ = poll(&mut polled, Some(&Timespec::default()));
+        self.processes
+            .keys()
+            .zip(&polled)
             .filter(|(_, process)| process.revents().is_empty())
             .filter_map(|(task, _)| self.all.get(task).cloned())
             .collect()
@@ -137,11 +140,11 @@ impl Records {
     }
 
     pub(crate) fn save_subnets(&self) -> Result<(), FileError> {
-        write(&self.dir.join("subnets.json"), &self.subnets)
+        write(&self.dir.join(SUBNETS_FILE), &self.subnets)
     }
 
     fn path(&self, task: TaskId) -> PathBuf {
-        self.dir.join("sandboxes").join(format!("{task}{SUFFIX}"))
+        self.dir.join(RECORDS_DIR).join(format!("{task}.json"))
     }
 }
 
@@ -164,10 +167,10 @@ mod tests {
 
     #[test]
     fn reservations_and_networks_of_earlier_versions_are_read() {
-        // The state of each earlier release whose archive has both paths is copied to `dir`.
+        // Each copy has the state of an earlier release whose archive contains both paths.
         let paths = ["worker/state/worker/network", "expected/bridges.json"];
-        for (version, dir) in stored::copies(&paths) {
-            let dir = dir.path().join("network");
+        for (version, copy) in stored::copies(&paths) {
+            let dir = copy.path().join("network");
             let count = |name| std::fs::read_dir(dir.join(name)).unwrap().count();
             let expected = (count("sandboxes"), count("networks"));
             let records = Records::open(&dir).unwrap();
@@ -192,7 +195,6 @@ mod tests {
         let reopened = Records::open(dir.path()).unwrap();
         assert_eq!(reopened.running(), [Arc::new(record)]);
         child.kill().unwrap();
-        // Returns only after the process has ended.
         child.wait().unwrap();
         for records in [&records, &reopened, &Records::open(dir.path()).unwrap()] {
             assert_eq!(records.running(), []);

@@ -1,4 +1,4 @@
-//! Forwards TCP connections in user space, where the kernel cannot translate them.
+//! A relay forwards TCP connections in user space where NAT cannot, such as from IPv6 to IPv4.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -12,10 +12,10 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinHandle, JoinSet};
 
-/// Maximum number of connections from other machines, summed over all relays, so that clients
-/// cannot use up the daemon's descriptors. Clients on this machine have as many again.
+/// Maximum number of connections from other addresses than loopback, over all relays, so that
+/// clients cannot use up the daemon's descriptors. Loopback clients have their own such limit.
 const CONNECTIONS_MAX: usize = 1024;
-/// The part of these connections that one relay may use, so that a busy port cannot take all.
+/// The part of [`CONNECTIONS_MAX`] that one relay may use, so that a busy port cannot take all.
 const RELAY_CONNECTIONS_MAX: usize = 512;
 const BACKLOG: i32 = 1024;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,7 +29,7 @@ pub(crate) struct RelayThread {
     permits: Permits,
 }
 
-/// Permits for further connections, separately for clients on this machine and on others.
+/// Permits for further connections, separately for loopback clients (`local`) and for others.
 #[derive(Clone, Debug)]
 struct Permits {
     local: Arc<Semaphore>,
@@ -50,6 +50,7 @@ impl Permits {
 /// A listening socket and its connections, which end when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Relay {
+    /// The address to which connections are forwarded.
     pub(crate) server: SocketAddr,
     socket: OwnedFd,
     task: JoinHandle<()>,
@@ -68,8 +69,8 @@ impl RelayThread {
     }
 
     /// Listens on a bound socket, and forwards its connections to `server`.
-    pub(crate) fn relay(&self, bound: BorrowedFd<'_>, server: SocketAddr) -> io::Result<Relay> {
-        let socket = bound.try_clone_to_owned()?;
+    pub(crate) fn listen(&self, bound: BorrowedFd<'_>, server: SocketAddr) -> io::Result<Relay> {
+        let socket = bound.try_clone_to_owned()?; // For the shutdown in `drop`.
         let listener = std::net::TcpListener::from(bound.try_clone_to_owned()?);
         listener.set_nonblocking(true)?;
         // Connections inherit both options. Without `SO_REUSEADDR`, closed connections would block
@@ -93,8 +94,8 @@ impl Drop for Relay {
     }
 }
 
-async fn accept(listener: TcpListener, server: SocketAddr, shared: Permits) {
-    let own = Permits::new(RELAY_CONNECTIONS_MAX);
+async fn accept(listener: TcpListener, server: SocketAddr, all_relays: Permits) {
+    let this_relay = Permits::new(RELAY_CONNECTIONS_MAX);
     let mut connections = JoinSet::new();
     loop {
         let Ok((client, peer)) = listener.accept().await else {
@@ -104,7 +105,10 @@ async fn accept(listener: TcpListener, server: SocketAddr, shared: Permits) {
         // Frees the finished connections.
         while connections.try_join_next().is_some() {}
         // At the limit of this relay or of all relays, the connection is closed at once.
-        let Some(permits) = own.take(peer.ip()).zip(shared.take(peer.ip())) else { continue };
+        let ip = peer.ip();
+        let Some(permits) = this_relay.take(ip).zip(all_relays.take(ip)) else {
+            continue;
+        };
         connections.spawn(async move {
             if let Err(error) = forward(client, server).await {
                 tracing::debug!(%server, %error, "relayed connection failed");
@@ -115,8 +119,8 @@ async fn accept(listener: TcpListener, server: SocketAddr, shared: Permits) {
     }
 }
 
-async fn forward(mut client: TcpStream, server: SocketAddr) -> io::Result<()> {
-    let mut server = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(server)).await??;
+async fn forward(mut client: TcpStream, address: SocketAddr) -> io::Result<()> {
+    let mut server = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
     // Client and server have already decided when to send, so the relay adds no delay.
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
@@ -131,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn other_machines_cannot_use_the_connections_of_this_one() {
+    fn remote_clients_do_not_use_the_permits_of_local_ones() {
         let permits = Permits::new(1);
         let remote = "2001:db8::1".parse().unwrap();
         let _held = permits.take(remote).unwrap();

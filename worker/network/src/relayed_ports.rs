@@ -2,8 +2,8 @@
 //! listen on IPv4, and those at `::1`.
 //!
 //! A relay forwards connections in user space. It hides the client's address and ends with the
-//! daemon. Therefore it only replaces NAT while the container is known to listen on IPv4 alone. The
-//! kernel does not announce listeners, so they are polled.
+//! daemon. Therefore it only replaces NAT while the container is known to listen on IPv4 alone;
+//! otherwise it runs beside NAT, for `::1`. The kernel announces no listeners, so they are polled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -11,7 +11,7 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use nft::{Frontend, Port};
+use nft::Frontend;
 use types::TaskId;
 use types::network::{Protocol, PublishedPort};
 
@@ -20,7 +20,7 @@ use crate::records::Record;
 use crate::relay::{Relay, RelayThread};
 use crate::reserved_ports::ReservedPorts;
 
-/// The pause between two polls is the container's age divided by this, within the following limits.
+/// Young containers are polled more often: the pause is their age divided by this, within limits.
 const PAUSE_DIVISOR: u32 = 4;
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
@@ -66,7 +66,7 @@ impl RelayedPorts {
         self.containers.retain(|task, _| is_running(task));
         let mut wanted: BTreeMap<Frontend, Target> = BTreeMap::new();
         for record in running {
-            wanted.extend(self.targets(record, Instant::now()));
+            wanted.extend(self.poll_targets(record, Instant::now()));
         }
         self.relays.retain(|port, relay| {
             wanted.get(port).is_some_and(|target| target.server == relay.server)
@@ -79,8 +79,10 @@ impl RelayedPorts {
         if self.relays.is_empty() {
             self.thread = None;
         }
-        wanted.retain(|port, target| target.is_ipv4_only && self.relays.contains_key(port));
-        wanted.into_keys().collect()
+        let replaces_nat = |(port, target): &(Frontend, Target)| {
+            target.is_ipv4_only && self.relays.contains_key(port)
+        };
+        wanted.into_iter().filter(replaces_nat).map(|(port, _)| port).collect()
     }
 
     /// Time at which [`Self::update`] must look for the servers of starting containers.
@@ -91,13 +93,11 @@ impl RelayedPorts {
         starting.map(|servers| servers.poll_at).min()
     }
 
-    fn targets(&mut self, record: &Record, now: Instant) -> Vec<(Frontend, Target)> {
-        let ports: Vec<_> = record
-            .sandbox
-            .host_ports
-            .iter()
-            .filter_map(|port| Some((frontend(port)?, port.target_port)))
-            .collect();
+    /// Returns the ports of a container that have a server. Reads its sockets again if that is due.
+    fn poll_targets(&mut self, record: &Record, now: Instant) -> Vec<(Frontend, Target)> {
+        let host_ports = record.sandbox.host_ports.iter();
+        let ports: Vec<_> =
+            host_ports.filter_map(|port| Some((ipv6_frontend(port)?, port.target_port))).collect();
         if ports.is_empty() {
             return Vec::new();
         }
@@ -115,18 +115,16 @@ impl RelayedPorts {
             let is_replaced = |old: &SocketAddr| found.iter().any(|new| new.port() == old.port());
             servers.sockets.retain(|old| !is_replaced(old));
             let is_published =
-                |new: &&SocketAddr| ports.iter().any(|(_, number)| *number == new.port());
+                |new: &&SocketAddr| ports.iter().any(|(_, target_port)| *target_port == new.port());
             servers.sockets.extend(found.iter().filter(is_published));
             let pause = (now - servers.known_since) / PAUSE_DIVISOR;
             servers.poll_at = now + pause.clamp(PAUSE_MIN, PAUSE_MAX);
         }
         let addresses = record.sandbox.outer_addresses();
-        let targets: Vec<_> = ports
-            .iter()
-            .filter_map(|(port, number)| {
-                Some((*port, target(&servers.sockets, &addresses, *number)?))
-            })
-            .collect();
+        let with_target = |&(frontend, target_port): &(Frontend, u16)| {
+            Some((frontend, target(&servers.sockets, &addresses, target_port)?))
+        };
+        let targets: Vec<_> = ports.iter().filter_map(with_target).collect();
         servers.is_incomplete = targets.len() < ports.len();
         targets
     }
@@ -137,6 +135,7 @@ impl RelayedPorts {
         server: SocketAddr,
         reserved: &ReservedPorts,
     ) -> io::Result<()> {
+        // A port that could not be reserved belongs to another program, or its address is missing.
         let Some(socket) = reserved.socket(&port) else { return Ok(()) };
         if self.relays.contains_key(&port) {
             return Ok(());
@@ -145,19 +144,18 @@ impl RelayedPorts {
             Some(thread) => thread,
             None => self.thread.insert(RelayThread::start()?),
         };
-        self.relays.insert(port, thread.relay(socket, server)?);
+        self.relays.insert(port, thread.listen(socket, server)?);
         Ok(())
     }
 }
 
-/// The IPv6 side of a port, if it can have a relay. Only the packet filter limits ports to an
-/// interface.
-fn frontend(port: &PublishedPort) -> Option<Frontend> {
+/// The IPv6 side of a port, if it can have a relay. A port that is limited to an interface gets
+/// none, because only the packet filter can enforce that.
+fn ipv6_frontend(port: &PublishedPort) -> Option<Frontend> {
     let address = port.host_ip.unwrap_or(Ipv6Addr::UNSPECIFIED.into());
     let is_relayed =
         port.protocol == Protocol::Tcp && address.is_ipv6() && port.interface.is_empty();
-    let port = Some(Port { protocol: nft::Protocol::Tcp, number: port.published_port });
-    is_relayed.then_some(Frontend { address, port })
+    is_relayed.then(|| Frontend::port(address, nft::Protocol::Tcp, port.published_port))
 }
 
 /// Selects among the `addresses` of a container one at which a socket listens on the port,
@@ -182,6 +180,7 @@ mod tests {
     #[test]
     fn relay_replaces_nat_only_without_an_ipv6_server() {
         let addresses: [IpAddr; 2] = ["172.17.0.2", "fd00::2"].map(|text| text.parse().unwrap());
+        // The expected result is the server, and whether the container listens on IPv4 only.
         for (sockets, expected) in [
             ("0.0.0.0:80", Some(("172.17.0.2:80", true))),
             ("172.17.0.2:80 [::1]:80", Some(("172.17.0.2:80", true))),
@@ -200,16 +199,17 @@ mod tests {
     }
 
     #[test]
-    fn closed_paths_have_no_relay() {
+    fn ports_on_ipv4_or_one_interface_have_no_relay() {
         // An empty address or interface stands for all of them.
         let frontend_on = |address: &str, interface: &str| {
-            frontend(&PublishedPort {
-                host_ip: address.parse().ok(),
+            ipv6_frontend(&PublishedPort {
+                host_ip: (!address.is_empty()).then(|| address.parse().unwrap()),
                 interface: interface.to_owned(),
                 ..PublishedPort::default()
             })
         };
-        assert!(frontend_on("", "").is_some() && frontend_on("::1", "").is_some());
+        assert!(frontend_on("", "").is_some());
+        assert!(frontend_on("::1", "").is_some());
         for (address, interface) in [("0.0.0.0", ""), ("127.0.0.1", ""), ("", "eth0")] {
             assert_eq!(frontend_on(address, interface), None, "{address} {interface}");
         }

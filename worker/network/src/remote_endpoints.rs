@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use types::NodeId;
-use types::network::{Mac, Network, endpoint_mac, node_mac};
+use types::network::{Mac, Network, NetworkAttachment, endpoint_mac, node_mac};
 
 use crate::desired::NodeContext;
 use crate::mtu::path;
@@ -24,54 +24,56 @@ pub(crate) struct RemoteEndpoint {
     pub(crate) node_index: u32,
 }
 
-/// Returns the endpoints of a network on other nodes. Serving tasks come last, because callers let
-/// the last entry win if an ending task has the same address.
+/// The addresses of one family with which this node reaches another one, and that node's index.
+struct PathToNode {
+    local: IpAddr,
+    remote: IpAddr,
+    index: u32,
+}
+
+impl PathToNode {
+    fn endpoint(&self, vni: u32, mac: Mac, addresses: Vec<IpAddr>) -> RemoteEndpoint {
+        let Self { local: local_address, remote: node_address, index: node_index } = *self;
+        RemoteEndpoint { vni, mac, addresses, local_address, node_address, node_index }
+    }
+}
+
+/// Returns the endpoints of a network on other nodes. Tasks that accept new connections come last,
+/// because callers let the last entry win if a stopping task has the same address.
 pub(crate) fn remote_endpoints(context: NodeContext<'_>, network: &Network) -> Vec<RemoteEndpoint> {
     let inputs = context.inputs;
-    let peers = inputs.endpoints.peers.iter();
-    let paths: BTreeMap<NodeId, (IpAddr, IpAddr, u32)> = peers
-        .filter(|(node, _)| **node != inputs.node)
-        .filter_map(|(node, peer)| {
-            let (local, remote) = path(&inputs.data_path, &peer.data_path)?;
-            Some((*node, (local, remote, peer.index)))
-        })
-        .collect();
+    let mut paths: BTreeMap<NodeId, PathToNode> = BTreeMap::new();
+    for (node, peer) in inputs.endpoints.peers.iter().filter(|(node, _)| **node != inputs.node) {
+        if let Some((local, remote)) = path(&inputs.data_path, &peer.data_path) {
+            paths.insert(*node, PathToNode { local, remote, index: peer.index });
+        }
+    }
     let mut endpoints = Vec::new();
     if network.spec.ingress
         && let Some(subnet) = network.subnets.first()
     {
-        // Each node is an endpoint too, for the replies to requests that it has forwarded.
-        endpoints.extend(paths.values().map(|(local, remote, index)| RemoteEndpoint {
-            vni: subnet.vni,
-            mac: node_mac(*index),
-            addresses: Vec::new(),
-            local_address: *local,
-            node_address: *remote,
-            node_index: *index,
-        }));
+        // In the routing mesh, replies return to the node that has forwarded the request.
+        let of_node = |path: &PathToNode| path.endpoint(subnet.vni, node_mac(path.index), vec![]);
+        endpoints.extend(paths.values().map(of_node));
     }
-    for is_serving in [false, true] {
-        let tasks = inputs.endpoints.tasks.values().filter(|task| task.serving == is_serving);
-        for task in tasks.filter(|task| task.node != inputs.node) {
-            let Some((local, remote, index)) = paths.get(&task.node) else { continue };
-            let attachments = task.attachments.iter();
-            for attachment in attachments.filter(|attachment| attachment.network == network.id) {
-                let Some(first_ip) = attachment.addresses.first() else { continue };
-                let mut subnets = network.subnets.iter();
-                let Some(subnet) = subnets.find(|subnet| subnet.subnet.contains(&first_ip.addr()))
-                else {
-                    continue;
-                };
-                endpoints.push(RemoteEndpoint {
-                    vni: subnet.vni,
-                    mac: endpoint_mac(first_ip.addr()),
-                    addresses: attachment.addresses.iter().map(|address| address.addr()).collect(),
-                    local_address: *local,
-                    node_address: *remote,
-                    node_index: *index,
-                });
-            }
-        }
+    let (serving, stopping): (Vec<_>, Vec<_>) =
+        inputs.endpoints.tasks.values().partition(|task| task.serving);
+    for task in stopping.into_iter().chain(serving) {
+        let Some(path) = paths.get(&task.node) else { continue };
+        let on_network = task.attachments.iter().filter(|attached| attached.network == network.id);
+        endpoints.extend(on_network.filter_map(|attached| endpoint_of(attached, network, path)));
     }
     endpoints
+}
+
+/// `None` if the attachment has no address in a subnet of the network.
+fn endpoint_of(
+    attachment: &NetworkAttachment,
+    network: &Network,
+    path: &PathToNode,
+) -> Option<RemoteEndpoint> {
+    let first = attachment.addresses.first()?.addr();
+    let subnet = network.subnets.iter().find(|subnet| subnet.subnet.contains(&first))?;
+    let addresses = attachment.addresses.iter().map(ipnet::IpNet::addr).collect();
+    Some(path.endpoint(subnet.vni, endpoint_mac(first), addresses))
 }

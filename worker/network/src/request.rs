@@ -11,27 +11,28 @@ use types::network::{Mac, NetworkAttachment, PublishedPort};
 
 use crate::interface_options::InterfaceOptions;
 
+/// The networking that a task or local container requests from its node.
 #[derive(Clone, Debug, Default)]
 pub struct NetworkRequest {
     /// Name of the task or container, for messages about its ports.
     pub name: String,
-    /// Its networks, in the order of its interfaces.
+    /// The container's networks, in the order of its interfaces.
     pub attachments: Vec<NetworkAttachment>,
-    /// Addresses that the user has chosen, on networks whose addresses the node allocates.
+    /// Addresses and interface settings that the user has chosen, by network.
     pub chosen: BTreeMap<NetworkId, ChosenAddresses>,
     /// Ports that the node publishes for this container only.
     pub host_ports: Vec<PublishedPort>,
     /// Further published ports, each with the first free number of its range.
     pub port_ranges: Vec<PortRange>,
-    /// Whether the container resolves names that no other one knows, such as `--link` aliases.
+    /// Whether the container has a private DNS zone, such as for its `--link` aliases.
     pub has_own_names: bool,
-    /// Whether a change of its networks keeps the default bridge, although `attachments` lacks it.
+    /// Whether a change of networks keeps the default bridge, which `attachments` does not list.
     pub keeps_default_bridge: bool,
     pub bandwidth: Bandwidth,
 }
 
 impl NetworkRequest {
-    /// The request of a task.
+    /// The request of a task. Its default bridge is implicit, so a change of networks keeps it.
     #[must_use]
     pub fn new(
         name: String,

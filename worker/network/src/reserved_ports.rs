@@ -14,8 +14,8 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, sockopt};
 
 use crate::listeners::{Listeners, program_of};
 
-/// Receive buffer of a reserved UDP port, which is never read.
-const BUFFER_BYTES: usize = 1;
+/// Receive buffer of a reserved UDP port, which is never read. The kernel raises it to its minimum.
+const UDP_BUFFER_BYTES: usize = 1;
 
 #[derive(Debug, Default)]
 pub(crate) struct ReservedPorts {
@@ -44,7 +44,7 @@ impl ReservedPorts {
                     self.conflicting.remove(&port);
                     self.sockets.insert(port, socket);
                 }
-                // The address does not exist here, so no program can use it.
+                // The port stays unreserved, which NAT does not mind. The next call tries again.
                 Ok(None) => {}
                 Err(PortInUse) => {
                     if self.conflicting.insert(port) {
@@ -63,35 +63,36 @@ impl ReservedPorts {
 
     /// Whether the daemon has bound a port with this number, on any address.
     pub(crate) fn has(&self, protocol: types::network::Protocol, number: u16) -> bool {
-        let mut reserved = self.sockets.keys().filter_map(|port| port.port);
+        let mut reserved = self.sockets.keys().filter_map(|frontend| frontend.port);
         reserved.any(|port| port.number == number && domain_protocol(port.protocol) == protocol)
     }
 }
 
 struct PortInUse;
 
-/// Binds a port; `None` if the address or protocol does not exist.
-fn bind(port: &Frontend) -> Result<Option<OwnedFd>, PortInUse> {
-    let Some(transport) = port.port else { return Ok(None) };
-    let family = if port.address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+/// Binds a port. `None` after any error except a conflict, usually because this machine lacks the
+/// address or protocol, and for a frontend without a port.
+fn bind(frontend: &Frontend) -> Result<Option<OwnedFd>, PortInUse> {
+    let Some(transport) = frontend.port else { return Ok(None) };
+    let address = SocketAddr::new(frontend.address, transport.number);
+    let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let (kind, protocol) = match transport.protocol {
         Protocol::Tcp => (SocketType::STREAM, ipproto::TCP),
         Protocol::Udp => (SocketType::DGRAM, ipproto::UDP),
         Protocol::Sctp => (SocketType::STREAM, ipproto::SCTP),
     };
-    let bound = || -> Result<OwnedFd, Errno> {
+    let try_bind = || -> Result<OwnedFd, Errno> {
         let flags = SocketFlags::CLOEXEC;
         let socket = rustix::net::socket_with(family, kind, flags, Some(protocol))?;
         if family == AddressFamily::INET6 {
             sockopt::set_ipv6_v6only(&socket, true)?;
         }
         if kind == SocketType::DGRAM {
-            sockopt::set_socket_recv_buffer_size(&socket, BUFFER_BYTES)?;
+            sockopt::set_socket_recv_buffer_size(&socket, UDP_BUFFER_BYTES)?;
         }
-        let address = SocketAddr::new(port.address, transport.number);
         match rustix::net::bind(&socket, &address) {
-            // Closed connections of a relay block the port in TIME_WAIT. `SO_REUSEADDR` ignores
-            // them, but a listening program remains a conflict.
+            // A relay in user space may have served this IPv6 port, and its closed connections are
+            // in TIME_WAIT. `SO_REUSEADDR` ignores them, but would let others bind the port too.
             Err(Errno::ADDRINUSE) if address.is_ipv6() && transport.protocol == Protocol::Tcp => {
                 sockopt::set_socket_reuseaddr(&socket, true)?;
                 rustix::net::bind(&socket, &address)?;
@@ -100,7 +101,7 @@ fn bind(port: &Frontend) -> Result<Option<OwnedFd>, PortInUse> {
         }
         Ok(socket)
     };
-    match bound() {
+    match try_bind() {
         Ok(socket) => Ok(Some(socket)),
         Err(Errno::ADDRINUSE) => Err(PortInUse),
         Err(_) => Ok(None),
@@ -108,10 +109,10 @@ fn bind(port: &Frontend) -> Result<Option<OwnedFd>, PortInUse> {
 }
 
 /// The program that uses a port.
-fn program_at(port: &Frontend) -> String {
-    let address = Some(port.address);
-    let socket = port.port.and_then(|port| {
-        Listeners::read().at(domain_protocol(port.protocol), port.number, address)
+fn program_at(frontend: &Frontend) -> String {
+    let socket = frontend.port.and_then(|port| {
+        let protocol = domain_protocol(port.protocol);
+        Listeners::read().inode(protocol, port.number, Some(frontend.address))
     });
     let program = socket.and_then(program_of);
     program.unwrap_or_else(|| "a program that this daemon cannot see".to_owned())
@@ -142,8 +143,9 @@ mod tests {
         let mut reserved = ReservedPorts::default();
         let conflicts = reserved.hold([port].iter());
         let own = format!("(pid {})", std::process::id());
-        assert!(conflicts.len() == 1 && conflicts[0].1.ends_with(&own), "{conflicts:?}");
-        assert!(reserved.hold([port].iter()).is_empty(), "it conflicts once");
+        let [(_, program)] = &conflicts[..] else { panic!("{conflicts:?}") };
+        assert!(program.ends_with(&own), "{program}");
+        assert!(reserved.hold([port].iter()).is_empty(), "a conflict is reported once");
         assert!(!is_reserved(&reserved));
         drop(listener);
         // A process that another test starts has copies of all sockets until it executes its

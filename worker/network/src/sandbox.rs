@@ -37,7 +37,7 @@ pub struct Sandbox {
     /// with a key must have no names in plaintext on its disks.
     #[serde(skip)]
     pub name: String,
-    /// DNS zone of the names that only this container resolves, if there are any.
+    /// The private DNS zone with the names that only this container resolves, if there are any.
     #[serde(default)]
     pub own_names: Option<NetworkId>,
     #[serde(default)]
@@ -51,6 +51,7 @@ pub struct Interface {
     /// Its network; `None` for the outbound bridge.
     pub network: Option<NetworkId>,
     pub is_ingress: bool,
+    /// The link of the node on which the interface is based.
     pub base: InterfaceKind,
     pub mac: Mac,
     /// Its addresses with prefix length.
@@ -129,12 +130,6 @@ impl Interface {
         addresses.filter(|address| has_ipv6 || address.is_ipv4()).collect()
     }
 
-    /// Its address of a family.
-    pub fn address(&self, is_ipv4: bool) -> Option<IpAddr> {
-        let mut addresses = self.addresses.iter().map(IpNet::addr);
-        addresses.find(|address| address.is_ipv4() == is_ipv4)
-    }
-
     pub fn ipv4(&self) -> Option<IpAddr> {
         self.addresses.iter().map(IpNet::addr).find(IpAddr::is_ipv4)
     }
@@ -158,13 +153,9 @@ impl Sandbox {
         }
     }
 
-    /// Name for messages.
     pub fn display_name(&self) -> String {
-        match self.name.as_str() {
-            // An earlier daemon has reserved the sandbox, and names are not stored.
-            "" => self.task.to_string(),
-            name => name.to_owned(),
-        }
+        // Names are not stored, so a sandbox of an earlier daemon has an empty one.
+        if self.name.is_empty() { self.task.to_string() } else { self.name.clone() }
     }
 
     /// The main interface: the first on a network other than ingress, or else the first of all.
@@ -185,9 +176,7 @@ impl Sandbox {
     pub fn outer_addresses(&self) -> Vec<IpAddr> {
         let has_gateway = |interface: &&Interface| !interface.gateways.is_empty();
         let outer = self.interfaces.iter().find(has_gateway);
-        outer.map_or_else(Vec::new, |interface| {
-            interface.addresses.iter().map(IpNet::addr).collect()
-        })
+        outer.into_iter().flat_map(|interface| &interface.addresses).map(IpNet::addr).collect()
     }
 
     /// The address at which the container reaches its node, preferably IPv4: that of a bridge that
@@ -215,8 +204,8 @@ impl Sandbox {
         task.as_str().parse().ok()
     }
 
-    /// Whether the embedded DNS server serves the container. Without user-defined networks it only
-    /// forwards queries, for nodes whose own servers are on loopback addresses.
+    /// Whether the container uses the embedded DNS server, as it does unless it is only on ingress.
+    /// Without user-defined networks, that only forwards, for nodes with servers on loopback.
     pub fn has_dns(&self) -> bool {
         self.interfaces.iter().any(|interface| !interface.is_ingress)
     }
@@ -246,10 +235,9 @@ pub(crate) fn plan(
     outbound: Outbound<'_>,
 ) -> Result<Sandbox, Error> {
     let mut interfaces = Vec::new();
-    let in_order = [false, true].into_iter().flat_map(|is_ingress| {
-        attachments.iter().filter(move |planned| planned.network.spec.ingress == is_ingress)
-    });
-    for planned in in_order {
+    let (ingress, others): (Vec<_>, Vec<_>) =
+        attachments.iter().partition(|planned| planned.network.spec.ingress);
+    for planned in others.into_iter().chain(ingress) {
         interfaces.push(plan_interface(task, &interfaces, planned)?);
     }
     interfaces.extend(outbound_interface(task, &interfaces, outbound));
@@ -282,17 +270,18 @@ fn free_name(prefix: &str, others: &[Interface]) -> String {
 fn free_port(task: TaskId, others: &[Interface]) -> LinkName {
     let mut ports = (0..=others.len()).map(|number| LinkName::port(task, number));
     let is_free = |port: &LinkName| others.iter().all(|other| other.port() != Some(port));
-    // The names of ports repeat after 36 interfaces, so none may be free.
+    // `LinkName::port` has only 36 names per task. Beyond them, a name in use is returned.
     ports.find(is_free).unwrap_or_else(|| LinkName::port(task, others.len()))
 }
 
-/// The outbound interface, if the container needs one.
+/// The outbound interface; `None` if the container has no addresses on the outbound bridge.
 fn outbound_interface(
     task: TaskId,
     others: &[Interface],
     outbound: Outbound<'_>,
 ) -> Option<Interface> {
     let addresses: Vec<IpNet> = outbound.iter().map(|(_, address)| *address).collect();
+    let mac = endpoint_mac(addresses.first()?.addr());
     Some(Interface {
         name: free_name(NAME_PREFIX, others),
         network: None,
@@ -302,7 +291,7 @@ fn outbound_interface(
             port: free_port(task, others),
             is_isolated: true,
         },
-        mac: endpoint_mac(addresses.first()?.addr()),
+        mac,
         addresses,
         link_local: Vec::new(),
         on_link: Vec::new(),
@@ -410,16 +399,15 @@ fn interface_kind(network: &Network, port: LinkName) -> Result<InterfaceKind, Er
         NetworkDriver::Macvlan => device(DeviceKind::Macvlan, "macvlan_mode"),
         NetworkDriver::Ipvlan => device(DeviceKind::Ipvlan, "ipvlan_mode"),
         NetworkDriver::Host | NetworkDriver::None => {
-            Err(Error::NotAttachable(spec.name.clone(), spec.driver))
+            Err(Error::NoInterfaces(spec.name.clone(), spec.driver))
         }
     }
 }
 
 /// Further subnets of an overlay network on the same bridge, for the interface's address families.
 fn other_subnets(network: &Network, addresses: &[IpNet]) -> Vec<IpNet> {
-    let is_same_family = |subnet: &IpNet, address: &IpNet| {
-        matches!((subnet, address), (IpNet::V4(_), IpNet::V4(_)) | (IpNet::V6(_), IpNet::V6(_)))
-    };
+    let is_same_family =
+        |subnet: &IpNet, own: &IpNet| subnet.addr().is_ipv4() == own.addr().is_ipv4();
     let subnets = network.subnets.iter().map(|subnet| subnet.subnet.trunc());
     subnets
         .filter(|subnet| addresses.iter().any(|address| is_same_family(subnet, address)))

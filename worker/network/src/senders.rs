@@ -7,15 +7,13 @@ use nft::mesh::NODE_MAC_PREFIX;
 use nft::source_guard::{PortPolicy, Sender};
 use types::network::Mac;
 
-use crate::state::{KernelState, LinkName};
+use crate::state::{KernelState, Link, LinkName};
 
-/// Derives the policy from the links and their entries.
+/// Derives the policy of the source guard from the bridge ports and their FDB and neighbor entries.
 pub(crate) fn port_policy(state: &KernelState) -> PortPolicy {
     let ingress = LinkName::ingress();
-    let on_ingress = state.links.iter().filter(|(_, link)| {
-        let port = link.port.as_ref();
-        port.is_some_and(|port| port.bridge == ingress)
-    });
+    let is_on_ingress = |link: &Link| link.port.as_ref().is_some_and(|port| port.bridge == ingress);
+    let on_ingress = state.links.iter().filter(|(_, link)| is_on_ingress(link));
     PortPolicy {
         senders: senders(state),
         ingress_ports: on_ingress.map(|(name, _)| name.to_string()).collect(),
@@ -24,35 +22,37 @@ pub(crate) fn port_policy(state: &KernelState) -> PortPolicy {
 
 /// The senders behind all ports: local containers, and remote endpoints behind tunnels.
 fn senders(state: &KernelState) -> BTreeSet<Sender> {
-    let mut addresses: BTreeMap<(&LinkName, Mac), Vec<IpAddr>> = BTreeMap::new();
+    let mut addresses_by_mac: BTreeMap<(&LinkName, Mac), Vec<IpAddr>> = BTreeMap::new();
     for ((bridge, address), mac) in &state.neighbors {
-        addresses.entry((bridge, *mac)).or_default().push(*address);
+        addresses_by_mac.entry((bridge, *mac)).or_default().push(*address);
     }
-    let tunnels = tunnels(state);
+    let tunnels = tunnels_by_bridge(state);
     let mut senders = BTreeSet::new();
     for (name, mac) in &state.port_macs {
         let link = state.links.get(name);
-        let Some(port) = link.and_then(|link| link.port.as_ref()) else { continue };
+        let Some(port) = link.and_then(|link| link.port.as_ref()) else {
+            continue;
+        };
         let mut sources: Vec<Option<IpAddr>> = Vec::new();
         if mac.starts_with(&NODE_MAC_PREFIX) {
             // `None` permits any address: nodes forward packets of clients of published ports.
             sources.push(None);
         }
-        let known = addresses.get(&(&port.bridge, *mac));
+        let known = addresses_by_mac.get(&(&port.bridge, *mac));
         sources.extend(known.into_iter().flatten().map(|address| Some(*address)));
         if sources.iter().flatten().any(IpAddr::is_ipv6) {
+            // Neighbor discovery uses the link-local address.
             sources.push(Some(link_local(*mac).into()));
         }
         // Nodes send through the tunnel of the destination's subnet, so an endpoint behind one
-        // tunnel port (`suppresses_discovery`) may send through all tunnels of the bridge.
-        let own_port = [name];
-        let ports = match tunnels.get(&port.bridge) {
-            Some(tunnels) if port.suppresses_discovery => tunnels.as_slice(),
-            Some(_) | None => &own_port[..],
+        // tunnel may send through all tunnels of the bridge.
+        let permitted_ports = match tunnels.get(&port.bridge) {
+            Some(all) if port.is_tunnel() => all.as_slice(),
+            Some(_) | None => std::slice::from_ref(&name),
         };
-        for port in ports {
+        for port_name in permitted_ports {
             senders.extend(sources.iter().map(|address| Sender {
-                port: port.to_string(),
+                port: port_name.to_string(),
                 mac: *mac,
                 address: *address,
             }));
@@ -62,10 +62,10 @@ fn senders(state: &KernelState) -> BTreeSet<Sender> {
 }
 
 /// The ports of each bridge that are connected to other nodes.
-fn tunnels(state: &KernelState) -> BTreeMap<&LinkName, Vec<&LinkName>> {
+fn tunnels_by_bridge(state: &KernelState) -> BTreeMap<&LinkName, Vec<&LinkName>> {
     let mut tunnels: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (name, link) in &state.links {
-        if let Some(port) = link.port.as_ref().filter(|port| port.suppresses_discovery) {
+        if let Some(port) = link.port.as_ref().filter(|port| port.is_tunnel()) {
             tunnels.entry(&port.bridge).or_default().push(name);
         }
     }
@@ -74,14 +74,17 @@ fn tunnels(state: &KernelState) -> BTreeMap<&LinkName, Vec<&LinkName>> {
 
 /// The link-local address that Linux derives from a MAC address (modified EUI-64, RFC 4291).
 fn link_local([a, b, c, d, e, f]: Mac) -> Ipv6Addr {
-    let interface = u64::from_be_bytes([a ^ 2, b, c, 0xff, 0xfe, d, e, f]);
+    let universal_local_bit = 0b10;
+    let interface = u64::from_be_bytes([a ^ universal_local_bit, b, c, 0xff, 0xfe, d, e, f]);
     Ipv6Addr::from_bits((0xfe80 << 112) | u128::from(interface))
 }
 
 #[cfg(test)]
 mod tests {
+    use types::network::{endpoint_mac, node_mac};
+
     use super::*;
-    use crate::state::{BridgePort, Link, LinkKind};
+    use crate::state::{BridgePort, LinkKind};
 
     fn ip(text: &str) -> IpAddr {
         text.parse().expect("an address")
@@ -92,17 +95,16 @@ mod tests {
         let bridge = LinkName::existing("sw-o1");
         let container = LinkName::existing("sw-0a");
         // One tunnel per subnet.
-        let is_ipv6 = false;
-        let tunnels = [1, 2].map(|vni| LinkName::tunnel(vni, is_ipv6));
-        // MAC addresses of containers start with 02:42, and those of nodes with 02:4e.
-        let local = [2, 0x42, 10, 0, 0, 5];
-        let remote = [2, 0x42, 10, 0, 0, 6];
-        let node = [2, 0x4e, 0, 0, 0, 2];
+        let tunnels = [1, 2].map(LinkName::vxlan_v4);
+        let local = endpoint_mac(ip("10.0.0.5"));
+        let remote = endpoint_mac(ip("10.0.0.6"));
+        let node = node_mac(2);
         let mut state = KernelState::default();
-        let port = BridgePort::container(bridge.clone());
+        let own_port = BridgePort::container(bridge.clone());
         let tunnel = || BridgePort::tunnel(bridge.clone());
         let [first, second] = &tunnels;
-        for (name, port) in [(&container, port), (first, tunnel()), (second, tunnel())] {
+        for (name, port) in [(&container, own_port), (first, tunnel()), (second, tunnel())] {
+            // Only the settings of the port matter, and not the kind of the link.
             let link =
                 Link { kind: LinkKind::Veth, mac: None, mtu: 1450, is_up: true, port: Some(port) };
             state.links.insert(name.clone(), link);

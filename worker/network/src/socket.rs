@@ -33,7 +33,13 @@ const DUMP_ATTEMPTS_MAX: usize = 5;
 
 /// `NETLINK_ROUTE` is the default protocol, which rustix writes as `None`.
 const ROUTE: Option<Protocol> = None;
-const NO_GROUPS: u32 = 0;
+const NO_GROUPS: u32 = 0; // No multicast groups, and so no notifications.
+pub(crate) const NO_FLAGS: u16 = 0;
+
+/// Messages start at multiples of this number of bytes.
+const ALIGNMENT: usize = 4;
+/// A guess of the size of a request, for the capacity of a buffer.
+const REQUEST_BYTES_TYPICAL: usize = 160;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Request<M = RouteNetlinkMessage> {
@@ -108,29 +114,27 @@ impl<M: NetlinkSerializable + NetlinkDeserializable + Clone> Socket<M> {
     pub(crate) fn execute(&mut self, requests: &[Request<M>]) -> io::Result<Vec<(usize, Errno)>> {
         let mut failed = Vec::new();
         for (batch_number, batch) in requests.chunks(BATCH_MAX).enumerate() {
-            let first = self.sequence.wrapping_add(1);
-            let typical_size = 160;
-            let mut bytes = Vec::with_capacity(batch.len() * typical_size);
+            let first_sequence = self.sequence.wrapping_add(1);
+            let mut bytes = Vec::with_capacity(batch.len() * REQUEST_BYTES_TYPICAL);
             for (position, request) in batch.iter().enumerate() {
-                // Errors are always reported; the last request's acknowledgment confirms the
-                // others.
-                let ack = if position + 1 == batch.len() { NLM_F_ACK } else { 0 };
-                self.write(&mut bytes, request, ack);
+                // Errors are always reported, so the last acknowledgment confirms all others.
+                let ack = if position + 1 == batch.len() { NLM_F_ACK } else { NO_FLAGS };
+                self.append_request(&mut bytes, request, ack);
             }
-            let last = self.sequence;
+            let last_sequence = self.sequence;
             self.send(&bytes)?;
             let mut is_done = false;
             while !is_done {
                 let (responses, _was_interrupted) = self.receive()?;
                 for response in responses {
-                    let position = response.sequence.wrapping_sub(first) as usize;
+                    let position = response.sequence.wrapping_sub(first_sequence) as usize;
                     if position >= batch.len() {
-                        continue;
+                        continue; // It belongs to an earlier request that has ended early.
                     }
                     if let ResponseKind::Failed(errno) = response.kind {
                         failed.push((batch_number * BATCH_MAX + position, errno));
                     }
-                    is_done |= response.sequence == last;
+                    is_done |= response.sequence == last_sequence;
                 }
             }
         }
@@ -156,25 +160,26 @@ impl<M: NetlinkSerializable + NetlinkDeserializable + Clone> Socket<M> {
         Err(Errno::AGAIN.into())
     }
 
+    /// Reads a single object.
     pub(crate) fn get(&mut self, message: M) -> io::Result<M> {
         let request = Request { message, flags: NLM_F_ACK };
-        let (mut messages, _) = self.request(&request)?;
+        let (mut messages, _was_interrupted) = self.request(&request)?;
         messages.pop().ok_or_else(|| Errno::NODATA.into())
     }
 
     /// Returns the responses to one request, and whether a change interrupted the dump.
     fn request(&mut self, request: &Request<M>) -> io::Result<(Vec<M>, bool)> {
         let mut bytes = Vec::new();
-        self.write(&mut bytes, request, 0);
+        self.append_request(&mut bytes, request, NO_FLAGS);
         self.send(&bytes)?;
         let mut messages = Vec::new();
         let mut was_interrupted = false;
         loop {
-            let (responses, interrupted) = self.receive()?;
-            was_interrupted |= interrupted;
+            let (responses, is_part_interrupted) = self.receive()?;
+            was_interrupted |= is_part_interrupted;
             for response in responses {
                 if response.sequence != self.sequence {
-                    continue;
+                    continue; // It belongs to an earlier request that has ended early.
                 }
                 match response.kind {
                     ResponseKind::End => return Ok((messages, was_interrupted)),
@@ -185,22 +190,22 @@ impl<M: NetlinkSerializable + NetlinkDeserializable + Clone> Socket<M> {
         }
     }
 
-    fn write(&mut self, bytes: &mut Vec<u8>, request: &Request<M>, flags: u16) {
+    fn append_request(&mut self, bytes: &mut Vec<u8>, request: &Request<M>, extra_flags: u16) {
         self.sequence = self.sequence.wrapping_add(1);
         let mut header = NetlinkHeader::default();
-        header.flags = NLM_F_REQUEST | request.flags | flags;
+        header.flags = NLM_F_REQUEST | request.flags | extra_flags;
         header.sequence_number = self.sequence;
         let payload = NetlinkPayload::InnerMessage(request.message.clone());
         let mut message = NetlinkMessage::new(header, payload);
         message.finalize();
         let start = bytes.len();
-        // Messages are aligned to four bytes.
-        bytes.resize(start + message.buffer_len().next_multiple_of(4), 0);
+        bytes.resize(start + message.buffer_len().next_multiple_of(ALIGNMENT), 0);
         message.serialize(&mut bytes[start..]);
     }
 
     fn send(&self, bytes: &[u8]) -> io::Result<()> {
-        let kernel = SocketAddrNetlink::new(0, 0);
+        let kernel_port_id = 0;
+        let kernel = SocketAddrNetlink::new(kernel_port_id, NO_GROUPS);
         let sent = rustix::net::sendto(&self.fd, bytes, SendFlags::empty(), &kernel)?;
         if sent == bytes.len() { Ok(()) } else { Err(Errno::MSGSIZE.into()) }
     }
@@ -219,15 +224,16 @@ impl<M: NetlinkSerializable + NetlinkDeserializable + Clone> Socket<M> {
         let mut responses = Vec::new();
         let mut was_interrupted = false;
         let mut rest = self.received.as_slice();
-        while rest.len() >= size_of::<u32>() {
-            let length = u32::from_ne_bytes([rest[0], rest[1], rest[2], rest[3]]) as usize;
+        // Each message starts with its length. A length of 0 is broken, and would loop forever.
+        while let Some(length_bytes) = rest.first_chunk() {
+            let length = u32::from_ne_bytes(*length_bytes) as usize;
             let broken = || io::Error::new(io::ErrorKind::InvalidData, "a broken netlink message");
             let bytes = rest.get(..length).filter(|bytes| !bytes.is_empty()).ok_or_else(broken)?;
             let message = NetlinkMessage::<M>::deserialize(bytes)
                 .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))?;
             was_interrupted |= message.header.flags & NLM_F_DUMP_INTR != 0;
             responses.extend(Response::of(message));
-            rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
+            rest = rest.get(length.next_multiple_of(ALIGNMENT)..).unwrap_or_default();
         }
         Ok((responses, was_interrupted))
     }
@@ -260,28 +266,29 @@ impl Notifications {
     pub(crate) fn open() -> io::Result<Self> {
         // RTMGRP_LINK, _NEIGH, _IPV4_IFADDR, _IPV4_ROUTE, _IPV6_IFADDR and _IPV6_ROUTE
         // (linux/rtnetlink.h).
-        const STATE: u32 = 0x1 | 0x4 | 0x10 | 0x40 | 0x100 | 0x400;
+        const STATE_GROUPS: u32 = 0x1 | 0x4 | 0x10 | 0x40 | 0x100 | 0x400;
         // RTNLGRP_IPV4_NETCONF and RTNLGRP_IPV6_NETCONF are 24 and 25; group N has bit N - 1.
-        const PARAMETERS: u32 = 1 << 23 | 1 << 24;
-        const GROUPS: u32 = STATE | PARAMETERS;
-        let fd = open(ROUTE, GROUPS, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK)?;
+        const PARAMETER_GROUPS: u32 = 1 << 23 | 1 << 24;
+        let groups = STATE_GROUPS | PARAMETER_GROUPS;
+        let fd = open(ROUTE, groups, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK)?;
         Ok(Self { fd })
     }
 
     /// Discards pending notifications. Returns whether there were any, except those about neighbors
     /// on links for whose index `is_ignored` is true.
     pub(crate) fn drain(&self, is_ignored: impl Fn(u32) -> bool) -> bool {
-        let mut bytes = [0; 16 << 10];
+        let mut bytes = [0; 16 << 10]; // Only the start of each notification matters.
         let mut found = false;
         loop {
             match rustix::net::recv(&self.fd, &mut bytes[..], RecvFlags::empty()) {
                 Ok((length, _)) => {
-                    found = found || !neighbor_link(&bytes[..length]).is_some_and(&is_ignored);
+                    let is_irrelevant = neighbor_link(&bytes[..length]).is_some_and(&is_ignored);
+                    found |= !is_irrelevant;
                 }
                 // The kernel has dropped notifications, which may have been relevant.
                 Err(Errno::NOBUFS) => found = true,
                 Err(Errno::INTR) => {}
-                Err(_) => return found,
+                Err(_) => return found, // `EAGAIN`: the queue is empty.
             }
         }
     }
@@ -295,7 +302,7 @@ impl AsFd for Notifications {
 
 /// The index of the link, if a notification is about a neighbor.
 fn neighbor_link(bytes: &[u8]) -> Option<u32> {
-    // The message types 28 to 30 are RTM_NEWNEIGH, RTM_DELNEIGH and RTM_GETNEIGH.
+    // The type follows the length. 28 to 30 are RTM_NEWNEIGH, RTM_DELNEIGH and RTM_GETNEIGH.
     let kind = u16::from_ne_bytes(*bytes.get(4..)?.first_chunk()?);
     // The header has 16 bytes, and the index is the second word of `struct ndmsg`.
     let index = u32::from_ne_bytes(*bytes.get(20..)?.first_chunk()?);

@@ -12,12 +12,12 @@ use serde::{Deserialize, Serialize};
 use types::network::Mac;
 use types::{NetworkId, TaskId};
 
-/// The name of the device for encrypted networks. It lacks the prefix of our other links, because
-/// the packet filter treats those as interfaces of containers.
-pub(crate) const WIREGUARD_DEVICE: &str = "swarm-wg";
+/// Prefix of our links. Unknown links with this prefix are removed.
+pub(crate) const LINK_PREFIX: &str = "sw-";
 
-/// Prefix of all our links. Unknown links with this prefix are removed.
-pub(crate) const PREFIX: &str = "sw-";
+/// The name of the device for encrypted networks. It lacks [`LINK_PREFIX`], because the packet
+/// filter treats links with that prefix as interfaces of containers.
+pub(crate) const WIREGUARD_DEVICE: &str = "swarm-wg";
 
 /// Prefix of the bridges of overlay networks other than the ingress network.
 pub(crate) const OVERLAY_PREFIX: &str = "sw-o";
@@ -26,16 +26,16 @@ pub(crate) const OVERLAY_PREFIX: &str = "sw-o";
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub struct LinkName {
-    /// The first 16 bytes of the text as a number, which is fast to compare. That matters because
-    /// each start of a container copies and compares the names of all other links.
-    order: u128,
+    /// The first 16 bytes of the text as a number, which the derived comparisons use first. They
+    /// must be fast, because each start of a container compares the names of all other links.
+    sort_key: u128,
     text: Arc<str>,
 }
 
 impl From<String> for LinkName {
     fn from(text: String) -> Self {
         let bytes = std::array::from_fn(|index| text.as_bytes().get(index).copied().unwrap_or(0));
-        Self { order: u128::from_be_bytes(bytes), text: text.into() }
+        Self { sort_key: u128::from_be_bytes(bytes), text: text.into() }
     }
 }
 
@@ -49,13 +49,13 @@ impl LinkName {
     /// The bridge through which overlay networks reach the outside, Docker's `docker_gwbridge`.
     #[must_use]
     pub fn outbound() -> Self {
-        Self::from(format!("{PREFIX}out"))
+        Self::from(format!("{LINK_PREFIX}out"))
     }
 
     /// The bridge of the ingress network.
     #[must_use]
     pub fn ingress() -> Self {
-        Self::from(format!("{PREFIX}in"))
+        Self::from(format!("{LINK_PREFIX}in"))
     }
 
     /// The bridge of another overlay network. The machine has no address on it.
@@ -67,30 +67,37 @@ impl LinkName {
     /// The bridge of a node-local network.
     #[must_use]
     pub fn bridge(network: NetworkId) -> Self {
-        Self::from(format!("{PREFIX}b{}", tail(network.as_str())))
+        Self::from(format!("{LINK_PREFIX}b{}", tail(network.as_str())))
     }
 
-    /// VXLAN device of a subnet, over IPv4 or IPv6.
-    #[must_use]
-    pub fn tunnel(vni: u32, is_ipv6: bool) -> Self {
-        Self::from(format!("{PREFIX}{}{vni}", if is_ipv6 { 'y' } else { 'x' }))
+    /// VXLAN device of a subnet, over the address family of `underlay`.
+    pub(crate) fn vxlan(vni: u32, underlay: IpAddr) -> Self {
+        if underlay.is_ipv6() { Self::vxlan_v6(vni) } else { Self::vxlan_v4(vni) }
+    }
+
+    pub(crate) fn vxlan_v4(vni: u32) -> Self {
+        Self::from(format!("{LINK_PREFIX}x{vni}"))
+    }
+
+    pub(crate) fn vxlan_v6(vni: u32) -> Self {
+        Self::from(format!("{LINK_PREFIX}y{vni}"))
     }
 
     /// TAP device of a subnet of an encrypted network.
     #[must_use]
     pub fn encrypted(vni: u32) -> Self {
-        Self::from(format!("{PREFIX}t{vni}"))
+        Self::from(format!("{LINK_PREFIX}t{vni}"))
     }
 
-    /// Host side of a task's interface with this number.
+    /// The bridge port that is the host side of a task's interface with this number.
     #[must_use]
     pub fn port(task: TaskId, number: usize) -> Self {
         // The name has room for one base-36 digit, so names repeat after 36 interfaces.
         let digit = char::from_digit(number as u32 % 36, 36).unwrap_or('z');
-        Self::from(format!("{PREFIX}{digit}{}", tail(task.as_str())))
+        Self::from(format!("{LINK_PREFIX}{digit}{}", tail(task.as_str())))
     }
 
-    /// The name of an existing link.
+    /// Any given name, such as that of a link that the kernel has reported.
     #[must_use]
     pub fn existing(name: &str) -> Self {
         Self::from(name.to_owned())
@@ -100,26 +107,28 @@ impl LinkName {
         &self.text
     }
 
-    /// The network identifier in the name of a TAP device.
+    /// The VNI in the name of a TAP device; the reverse of [`Self::encrypted`].
     pub(crate) fn encrypted_vni(&self) -> Option<u32> {
-        let number = self.text.strip_prefix(PREFIX)?.strip_prefix('t')?;
+        let number = self.text.strip_prefix(LINK_PREFIX)?.strip_prefix('t')?;
         number.parse().ok()
     }
 
-    /// Whether it is a bridge of this node, not of an overlay network.
+    /// Whether a bridge of ours is the outbound one or that of a node-local network.
     fn is_local_bridge(&self) -> bool {
         *self == Self::outbound() || self.text.starts_with("sw-b") || !self.has_our_prefix()
     }
 
-    /// Whether it has our prefix. Of our links, only bridges that users have named lack it.
+    /// Whether the name has [`LINK_PREFIX`]. A bridge lacks it if a user has chosen its name.
     pub(crate) fn has_our_prefix(&self) -> bool {
-        self.text.starts_with(PREFIX)
+        self.text.starts_with(LINK_PREFIX)
     }
 }
 
-/// The end of an ID, which varies more than its start. With 10 characters, names fit into 15 bytes.
+/// The end of an ID, which varies more than its start.
 fn tail(id: &str) -> &str {
-    &id[id.len() - 10..]
+    /// With this many characters, the names of links fit into 15 bytes.
+    const LENGTH: usize = 10;
+    &id[id.len() - LENGTH..]
 }
 
 impl fmt::Display for LinkName {
@@ -146,8 +155,8 @@ pub(crate) struct KernelState {
     pub(crate) tunnel_macs: BTreeMap<(LinkName, Mac), IpAddr>,
     /// Neighbor entries, with which bridges answer ARP and ND requests.
     pub(crate) neighbors: BTreeMap<(LinkName, IpAddr), Mac>,
-    /// The frames that bridge ports may send. Empty in an observed state, because the packet filter
-    /// compares its rules by itself.
+    /// The frames that bridge ports may send. Empty in an observed state, because the rules are
+    /// read and repaired separately from the links.
     pub(crate) policy: PortPolicy,
 }
 
@@ -158,7 +167,7 @@ impl KernelState {
         named.map(ToString::to_string)
     }
 
-    /// Removes IPv6 if the kernel lacks it, and port isolation if it filters bridged packets.
+    /// Removes IPv6 if the kernel lacks it. Removes port isolation if it filters bridged packets.
     pub(crate) fn adapt_to_kernel(&mut self, kernel: KernelSettings) {
         if !kernel.has_ipv6 {
             self.addresses.retain(|(_, address)| address.addr().is_ipv4());
@@ -173,7 +182,7 @@ impl KernelState {
         }
     }
 
-    /// Adds the links of containers, with their entries.
+    /// Adds the links of containers, with their FDB and neighbor entries. Ignores the other fields.
     pub(crate) fn add_ports(&mut self, added: Self) {
         self.links.extend(added.links);
         self.port_macs.extend(added.port_macs);
@@ -181,12 +190,10 @@ impl KernelState {
     }
 
     /// Keeps the MAC addresses of existing local bridges, which containers have cached for their
-    /// gateway. The desired ones depend on the node's index, which changes when it joins or leaves
-    /// a cluster.
+    /// gateway. The desired ones depend on a number that the node gets when it joins a cluster.
     pub(crate) fn keep_bridge_macs(&mut self, existing: &Self) {
         for (name, link) in &mut self.links {
-            let existing = existing.links.get(name).and_then(|link| link.mac);
-            if let Some(mac) = existing
+            if let Some(mac) = existing.links.get(name).and_then(|old| old.mac)
                 && name.is_local_bridge()
             {
                 link.mac = Some(mac);
@@ -195,7 +202,7 @@ impl KernelState {
     }
 }
 
-/// Settings of the administrator on which the desired state depends.
+/// Features and settings of the kernel on which the desired state depends.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct KernelSettings {
     /// Whether interfaces can have IPv6: the kernel may lack it, or it may be disabled.
@@ -220,13 +227,13 @@ pub(crate) struct Link {
 pub(crate) enum LinkKind {
     /// A bridge without multicast snooping and netfilter hooks for bridged packets.
     Bridge,
-    /// A VXLAN device without learning.
+    /// A VXLAN device without learning, which sends from the address `local` to the UDP `port`.
     Vxlan { vni: u32, port: u16, local: IpAddr },
     /// TAP device of an encrypted network. The datapath process creates and removes it.
     Tap,
     /// Host side of a container's interface.
     Veth,
-    /// Another kind, or different attributes.
+    /// Another kind, or one with different attributes. The text is the name of that kind.
     Other(String),
 }
 
@@ -238,7 +245,7 @@ pub(crate) struct BridgePort {
     pub(crate) floods: bool,
     /// Whether the bridge answers ARP and ND requests for endpoints behind it (`neigh_suppress`).
     pub(crate) suppresses_discovery: bool,
-    /// Whether it only reaches ports that are not isolated, which is the machine itself.
+    /// Whether it cannot reach other isolated ports, so that its container only reaches the node.
     pub(crate) is_isolated: bool,
     /// Hairpin mode: a container can reach its own published port if `br_netfilter` is active.
     pub(crate) is_hairpin: bool,
@@ -258,7 +265,12 @@ impl BridgePort {
         }
     }
 
+    /// The port of a tunnel. It floods nothing, because the entries of all endpoints are known.
     pub(crate) fn tunnel(bridge: LinkName) -> Self {
         Self { floods: false, suppresses_discovery: true, ..Self::container(bridge) }
+    }
+
+    pub(crate) fn is_tunnel(&self) -> bool {
+        self.suppresses_discovery
     }
 }

@@ -6,14 +6,15 @@ use crate::plan::ChangeKind;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VerifyResult {
-    /// Unexpected differences. All are repaired except those in `unrepaired`.
+    /// The differences that were found, except those due to new inputs from the managers.
     pub differences: Vec<Difference>,
-    /// Remaining differences with their reasons.
+    /// Descriptions of the problems that remain after the repair. They may be among `differences`.
     pub unrepaired: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
+    /// The kind of object that differs.
     pub kind: ChangeKind,
     /// Its network, if it belongs to a single one.
     pub network: Option<NetworkId>,
@@ -22,7 +23,7 @@ pub struct Difference {
 }
 
 impl VerifyResult {
-    /// Whether there were no differences.
+    /// Whether nothing differed and no problem remains.
     pub fn is_empty(&self) -> bool {
         self.differences.is_empty() && self.unrepaired.is_empty()
     }

@@ -4,8 +4,9 @@
 //! ([`tunnel`]), so nodes of both kinds reach each other. The kernel accepts a packet only from the
 //! node to which its source address belongs.
 //!
-//! A node can have several keys, the preferred one first. The device only holds that one, and the
-//! other nodes use it as soon as they have received the new order of the keys.
+//! During a key rotation, a node has several keys, the preferred one first. The device holds only
+//! that private key, but has a peer for each key of the other nodes. They switch to a node's new
+//! key as soon as they have received the new order of its keys.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,12 +14,10 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use ipnet::{IpNet, Ipv4Net};
-use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_generic::GenlMessage;
 use netlink_packet_generic::ctrl::nlas::GenlCtrlAttrs;
 use netlink_packet_generic::ctrl::{GenlCtrl, GenlCtrlCmd};
-use netlink_packet_route::RouteNetlinkMessage;
-use netlink_packet_route::link::{InfoKind, LinkAttribute, LinkInfo, LinkMessage};
+use netlink_packet_route::link::{InfoKind, LinkAttribute};
 use netlink_packet_wireguard::{
     WireguardAddressFamily, WireguardAllowedIp, WireguardAllowedIpAttr, WireguardAttribute,
     WireguardCmd, WireguardDeviceFlags, WireguardMessage, WireguardPeer, WireguardPeerAttribute,
@@ -29,13 +28,12 @@ use tunnel::{DesiredTunnels, PrivateKey, PublicKey, tunnel_address};
 
 use crate::message::{self, LinkState};
 use crate::mtu::VXLAN_IPV4_BYTES;
-use crate::socket::{Request, Socket};
-use crate::state::LinkName;
-pub(crate) use crate::state::WIREGUARD_DEVICE as DEVICE;
+use crate::socket::{NO_FLAGS, Request, Socket};
+use crate::state::{LinkName, WIREGUARD_DEVICE};
 use crate::{Error, observe};
 
-/// The subnet of all tunnel addresses, as its first address and prefix length.
-const TUNNEL_ADDRESSES: (Ipv4Addr, u8) = (Ipv4Addr::new(240, 0, 0, 0), 4);
+/// The subnet of all tunnel addresses.
+const TUNNEL_ADDRESSES: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(240, 0, 0, 0), 4);
 
 /// Maximum number of peers in a message. A list of peers is limited to 64 KiB.
 const PEERS_MAX: usize = 256;
@@ -86,7 +84,7 @@ pub fn apply(desired: &DesiredTunnels) -> Result<bool, Error> {
 }
 
 fn remove() -> io::Result<()> {
-    let request = message::delete_link(&LinkName::existing(DEVICE));
+    let request = message::delete_link(&LinkName::existing(WIREGUARD_DEVICE));
     match Socket::open()?.execute_one(request) {
         Err(error) if has_errno(&error, Errno::NODEV) => Ok(()),
         result => result,
@@ -95,25 +93,27 @@ fn remove() -> io::Result<()> {
 
 /// Returns whether the device was created.
 fn configure(desired: &DesiredTunnels) -> io::Result<bool> {
-    let mut links = Socket::open()?;
-    let name = LinkName::existing(DEVICE);
-    let (index, is_new) = match observe::index_of(&mut links, &name) {
+    let mut route_socket = Socket::open()?;
+    let name = LinkName::existing(WIREGUARD_DEVICE);
+    let (device_index, is_new) = match observe::index_of(&mut route_socket, &name) {
+        Ok(index) => (index, false),
         Err(error) if has_errno(&error, Errno::NODEV) => {
-            links.execute_one(add_device(&name))?;
-            (observe::index_of(&mut links, &name)?, true)
+            route_socket.execute_one(message::add_plain_link(&name, InfoKind::Wireguard))?;
+            (observe::index_of(&mut route_socket, &name)?, true)
         }
-        index => (index?, false),
+        Err(error) => return Err(error),
     };
-    let mut device = DeviceSocket::open(index)?;
+    let mut device = DeviceSocket::open(device_index)?;
     for change in plan(desired, &device.read()?) {
         device.write(change)?;
     }
+    // The device carries the packets of each network with their VXLAN headers.
     let largest_mtu = desired.networks.iter().map(|network| network.mtu).max();
     let mtu = LinkAttribute::Mtu(largest_mtu.unwrap_or_default() + VXLAN_IPV4_BYTES);
-    links.execute_one(message::set_link(index, vec![mtu], LinkState::Unchanged))?;
-    // Activated last, when the device has its key.
-    let activate = message::set_link(index, Vec::new(), LinkState::Up);
-    links.execute_one(activate).map_err(|error| {
+    route_socket.execute_one(message::set_link(device_index, vec![mtu], LinkState::Unchanged))?;
+    // The device comes up when it has its key, and before its route, which needs a link that is up.
+    let activate = message::set_link(device_index, Vec::new(), LinkState::Up);
+    route_socket.execute_one(activate).map_err(|error| {
         if has_errno(&error, Errno::ADDRINUSE) {
             let port = tunnel::PORT;
             return io::Error::other(format!("UDP port {port} is in use by another program"));
@@ -121,24 +121,14 @@ fn configure(desired: &DesiredTunnels) -> io::Result<bool> {
         error
     })?;
     let own_address = IpNet::from(IpAddr::from(tunnel_address(desired.index)));
-    links.execute_one(message::add_address(index, own_address))?;
-    let (first, length) = TUNNEL_ADDRESSES;
-    let subnet = Ipv4Net::new(first, length).expect("the length is below 32");
-    links.execute_one(message::add_route(index, subnet.into(), None))?;
+    route_socket.execute_one(message::add_address(device_index, own_address))?;
+    let gateway = None;
+    route_socket.execute_one(message::add_route(device_index, TUNNEL_ADDRESSES.into(), gateway))?;
     Ok(is_new)
 }
 
-fn add_device(name: &LinkName) -> Request {
-    let mut message = LinkMessage::default();
-    message.attributes = vec![
-        LinkAttribute::IfName(name.as_str().to_owned()),
-        LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Wireguard)]),
-    ];
-    Request { message: RouteNetlinkMessage::NewLink(message), flags: NLM_F_CREATE | NLM_F_EXCL }
-}
-
 fn has_errno(error: &io::Error, errno: Errno) -> bool {
-    error.raw_os_error() == Some(errno.raw_os_error())
+    Errno::from_io_error(error) == Some(errno)
 }
 
 /// The number of the netlink family, which the kernel assigns when it loads the module.
@@ -148,24 +138,23 @@ fn family_id() -> io::Result<u16> {
         nlas: vec![GenlCtrlAttrs::FamilyName("wireguard".to_owned())],
     });
     let response = Socket::open_generic()?.get(request)?;
-    let mut attributes = response.payload.nlas.into_iter();
-    let number = attributes.find_map(|attribute| match attribute {
-        GenlCtrlAttrs::FamilyId(number) => Some(number),
+    let id = response.payload.nlas.into_iter().find_map(|attribute| match attribute {
+        GenlCtrlAttrs::FamilyId(id) => Some(id),
         _ => None,
     });
-    number.ok_or_else(|| io::Error::other("the netlink family has no number"))
+    id.ok_or_else(|| io::Error::other("the netlink family has no number"))
 }
 
 /// Access to the settings of a WireGuard device.
 struct DeviceSocket {
     socket: Socket<GenlMessage<WireguardMessage>>,
-    family: u16,
+    family_id: u16,
     index: u32,
 }
 
 impl DeviceSocket {
     fn open(index: u32) -> io::Result<Self> {
-        Ok(Self { socket: Socket::open_generic()?, family: family_id()?, index })
+        Ok(Self { socket: Socket::open_generic()?, family_id: family_id()?, index })
     }
 
     fn message(
@@ -175,7 +164,7 @@ impl DeviceSocket {
     ) -> GenlMessage<WireguardMessage> {
         attributes.push(WireguardAttribute::IfIndex(self.index));
         let mut message = GenlMessage::from_payload(WireguardMessage { cmd, attributes });
-        message.set_resolved_family_id(self.family);
+        message.set_resolved_family_id(self.family_id);
         message
     }
 
@@ -187,7 +176,7 @@ impl DeviceSocket {
 
     fn write(&mut self, attributes: Vec<WireguardAttribute>) -> io::Result<()> {
         let message = self.message(WireguardCmd::SetDevice, attributes);
-        self.socket.execute_one(Request { message, flags: 0 })
+        self.socket.execute_one(Request { message, flags: NO_FLAGS })
     }
 }
 
@@ -218,14 +207,16 @@ impl Device {
                     device.key = Some(PrivateKey::from_bytes(&key).public());
                 }
                 WireguardAttribute::ListenPort(port) => device.port = port,
-                WireguardAttribute::Peers(peers) => peers.iter().for_each(|peer| device.add(peer)),
+                WireguardAttribute::Peers(peers) => {
+                    peers.iter().for_each(|peer| device.add_peer(peer));
+                }
                 _ => {}
             }
         }
         device
     }
 
-    fn add(&mut self, attributes: &WireguardPeer) {
+    fn add_peer(&mut self, attributes: &WireguardPeer) {
         let key = attributes.iter().find_map(|attribute| match attribute {
             WireguardPeerAttribute::PublicKey(key) => Some(PublicKey(*key)),
             _ => None,
@@ -236,12 +227,12 @@ impl Device {
             match attribute {
                 WireguardPeerAttribute::Endpoint(endpoint) => peer.endpoint = Some(*endpoint),
                 WireguardPeerAttribute::AllowedIps(allowed) => {
-                    let address = |attribute: &WireguardAllowedIpAttr| match attribute {
+                    let address_in = |attribute: &WireguardAllowedIpAttr| match attribute {
                         WireguardAllowedIpAttr::IpAddr(address) => Some(*address),
                         _ => None,
                     };
-                    let mut addresses = allowed.iter().flat_map(|entry| entry.iter());
-                    peer.address = peer.address.or_else(|| addresses.find_map(address));
+                    let mut parts = allowed.iter().flat_map(|entry| entry.iter());
+                    peer.address = peer.address.or_else(|| parts.find_map(address_in));
                 }
                 _ => {}
             }
@@ -253,9 +244,10 @@ fn desired_peers(desired: &DesiredTunnels) -> BTreeMap<PublicKey, Peer> {
     let mut peers = BTreeMap::new();
     for node in &desired.peers {
         for (position, key) in node.keys.iter().enumerate() {
+            let is_preferred = position == 0;
             let peer = Peer {
                 endpoint: Some(SocketAddr::new(node.address, node.port)),
-                address: (position == 0).then(|| tunnel_address(node.index).into()),
+                address: is_preferred.then(|| tunnel_address(node.index).into()),
             };
             peers.insert(*key, peer);
         }
@@ -282,14 +274,15 @@ fn plan(desired: &DesiredTunnels, found: &Device) -> Vec<Vec<WireguardAttribute>
     }
     let wanted = desired_peers(desired);
     let removed = known.keys().filter(|key| !wanted.contains_key(key));
-    let mut peers: Vec<_> = removed.map(remove_peer).collect();
+    let mut peer_changes: Vec<_> = removed.map(remove_peer).collect();
     let changed = wanted.iter().filter(|(key, peer)| known.get(key) != Some(peer));
-    peers.extend(changed.map(|(key, peer)| set_peer(key, peer)));
+    peer_changes.extend(changed.map(|(key, peer)| set_peer(key, peer)));
 
-    let mut messages: Vec<Vec<WireguardAttribute>> = peers
+    let mut messages: Vec<Vec<WireguardAttribute>> = peer_changes
         .chunks(PEERS_MAX)
         .map(|part| vec![WireguardAttribute::Peers(part.to_vec())])
         .collect();
+    // `ReplacePeers` must be in the first message, or it would remove the peers of earlier ones.
     match messages.first_mut() {
         Some(first) => first.extend(device_changes),
         None if device_changes.is_empty() => {}
@@ -310,7 +303,7 @@ fn set_peer(key: &PublicKey, peer: &Peer) -> WireguardPeer {
         WireguardAllowedIp(vec![
             WireguardAllowedIpAttr::Family(WireguardAddressFamily::Ipv4),
             WireguardAllowedIpAttr::IpAddr(*address),
-            WireguardAllowedIpAttr::Cidr(32),
+            WireguardAllowedIpAttr::Cidr(32), // A single address.
         ])
     });
     let mut attributes = vec![

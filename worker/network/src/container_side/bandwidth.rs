@@ -8,7 +8,7 @@ use std::io;
 
 use netlink_packet_core::{DefaultNla, NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_route::RouteNetlinkMessage;
-use netlink_packet_route::link::{InfoKind, LinkAttribute, LinkInfo, LinkMessage};
+use netlink_packet_route::link::InfoKind;
 use netlink_packet_route::tc::{
     TcAction, TcActionAttribute, TcActionMirror, TcActionMirrorOption, TcActionOption,
     TcActionType, TcAttribute, TcFilterU32, TcFilterU32Option, TcHandle, TcMessage, TcMirror,
@@ -17,19 +17,19 @@ use netlink_packet_route::tc::{
 use types::bandwidth::{Bandwidth, RECEIVE_QUEUE, SEND_QUEUE};
 
 use super::execute_additions;
-use crate::socket::{Request, Socket};
+use crate::socket::{NO_FLAGS, Request, Socket};
 use crate::state::LinkName;
 use crate::{message, observe};
 
-/// The bucket holds 1/50 of the bytes of a second (20 ms), and the queue another 1/20 (50 ms).
+/// The bucket holds 1/50 of the bytes of a second: those of 20 ms.
 const BURST_DIVISOR: u64 = 50;
+/// The queue holds another 1/20: the bytes of 50 ms.
 const QUEUE_DIVISOR: u64 = 20;
 /// The bucket must hold the largest packet, and TCP needs room for some more.
 const BURST_PACKETS_MIN: u64 = 8;
 /// The rate of a direction without a limit.
 const UNLIMITED: u64 = 0;
-/// Limits the memory of a queue.
-const BYTES_MAX: u64 = 16 << 20;
+const QUEUE_BYTES_MAX: u64 = 16 << 20;
 
 /// Options of the token bucket filter, from `linux/pkt_sched.h`.
 const TCA_TBF_PARMS: u16 = 1;
@@ -37,8 +37,10 @@ const TCA_TBF_RATE64: u16 = 4;
 const TCA_TBF_BURST: u16 = 6;
 const TC_LINKLAYER_ETHERNET: u8 = 1;
 
-/// Priority 1 for all protocols (`ETH_P_ALL`, in network byte order).
-const FILTER_INFO: u32 = 1 << 16 | 3_u16.to_be() as u32;
+/// The protocol number that matches all packets, from `linux/if_ether.h`.
+const ETH_P_ALL: u16 = 3;
+/// The priority 1 in the upper half, and the protocol in network byte order in the lower half.
+const FILTER_INFO: u32 = (1 << 16) | ETH_P_ALL.to_be() as u32;
 
 /// Limits the interfaces with these indices, in the namespace of the socket. Idempotent.
 pub(super) fn limit(
@@ -47,6 +49,7 @@ pub(super) fn limit(
     interfaces: &[u32],
     mtu: u32,
 ) -> io::Result<()> {
+    // Each direction has the name of its device, its rate, and the minor number of its hook.
     for (name, rate, hook) in [
         (RECEIVE_QUEUE, bandwidth.receive, TcHandle::MIN_INGRESS),
         (SEND_QUEUE, bandwidth.send, TcHandle::MIN_EGRESS),
@@ -55,8 +58,7 @@ pub(super) fn limit(
             continue;
         }
         let limited = add_queue(socket, name, rate, mtu).and_then(|queue| {
-            let mut interfaces = interfaces.iter();
-            interfaces.try_for_each(|interface| redirect(socket, *interface, hook, queue))
+            interfaces.iter().try_for_each(|interface| redirect(socket, *interface, hook, queue))
         });
         limited.map_err(|error| {
             let modules = "ifb, sch_tbf, sch_ingress, cls_u32 and act_mirred";
@@ -69,33 +71,29 @@ pub(super) fn limit(
 
 /// Adds an `ifb` device that passes `rate` bytes per second, and returns its index.
 fn add_queue(socket: &mut Socket, name: &str, rate: u64, mtu: u32) -> io::Result<u32> {
-    let mut link = LinkMessage::default();
-    link.attributes = vec![
-        LinkAttribute::IfName(name.to_owned()),
-        LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Ifb)]),
-    ];
-    execute_additions(socket, &[create_request(RouteNetlinkMessage::NewLink(link))])?;
-    let index = observe::index_of(socket, &LinkName::existing(name))?;
-    // With IPv6, programs would see a link-local address on it. Kernels without IPv6 lack the file.
+    let device = LinkName::existing(name);
+    execute_additions(socket, &[message::add_plain_link(&device, InfoKind::Ifb)])?;
+    let index = observe::index_of(socket, &device)?;
+    // Only avoids a link-local address, so errors, as on kernels without IPv6, are ignored.
     let _ = std::fs::write(format!("/proc/sys/net/ipv6/conf/{name}/disable_ipv6"), "1");
     let mut bucket = tc_message(index, TcHandle::ROOT, "tbf");
-    let options = token_bucket(rate, mtu);
-    bucket.attributes.push(TcAttribute::Options(options));
-    let bucket = create_request(RouteNetlinkMessage::NewQueueDiscipline(bucket));
-    execute_additions(socket, &[bucket, message::set_link(index, vec![], message::LinkState::Up)])?;
+    bucket.attributes.push(TcAttribute::Options(token_bucket(rate, mtu)));
+    let add_bucket = create_request(RouteNetlinkMessage::NewQueueDiscipline(bucket));
+    let set_up = message::set_link(index, Vec::new(), message::LinkState::Up);
+    execute_additions(socket, &[add_bucket, set_up])?;
     Ok(index)
 }
 
 fn token_bucket(rate: u64, mtu: u32) -> Vec<TcOption> {
     let u32_bytes = |number: u64| u32::try_from(number).unwrap_or(u32::MAX).to_ne_bytes();
-    let burst = (rate / BURST_DIVISOR).max(BURST_PACKETS_MIN * u64::from(mtu)).min(BYTES_MAX);
-    let limit = (burst + rate / QUEUE_DIVISOR).min(BYTES_MAX);
-    // `struct tc_tbf_qopt`: the rate (bytes 0..12), no peak rate (12..24), the limit (24..28), and
-    // two sizes that `TCA_TBF_BURST` replaces.
+    let burst = (rate / BURST_DIVISOR).max(BURST_PACKETS_MIN * u64::from(mtu)).min(QUEUE_BYTES_MAX);
+    let queue_bytes = (burst + rate / QUEUE_DIVISOR).min(QUEUE_BYTES_MAX);
+    // The 36 bytes of `struct tc_tbf_qopt`: the link layer (byte 1), the rate (8..12), no peak rate
+    // (12..24), the size of the queue (24..28), and two sizes that `TCA_TBF_BURST` replaces.
     let mut parameters = vec![0; 36];
     parameters[1] = TC_LINKLAYER_ETHERNET;
     parameters[8..12].copy_from_slice(&u32_bytes(rate));
-    parameters[24..28].copy_from_slice(&u32_bytes(limit));
+    parameters[24..28].copy_from_slice(&u32_bytes(queue_bytes));
     let options = [
         (TCA_TBF_PARMS, parameters),
         (TCA_TBF_RATE64, rate.to_ne_bytes().into()),
@@ -107,6 +105,7 @@ fn token_bucket(rate: u64, mtu: u32) -> Vec<TcOption> {
 
 /// Sends all packets that pass the ingress or egress `hook` of an interface through a queue.
 fn redirect(socket: &mut Socket, interface: u32, hook: u16, queue: u32) -> io::Result<()> {
+    // The queueing discipline `clsact` provides both hooks. Its handle is fixed.
     let mut hooks = tc_message(interface, TcHandle::CLSACT, "clsact");
     hooks.header.handle.major = TcHandle::CLSACT.major;
     execute_additions(socket, &[create_request(RouteNetlinkMessage::NewQueueDiscipline(hooks))])?;
@@ -114,16 +113,16 @@ fn redirect(socket: &mut Socket, interface: u32, hook: u16, queue: u32) -> io::R
     let parent = TcHandle { minor: hook, ..TcHandle::CLSACT };
     let mut filter = tc_message(interface, parent, TcFilterU32::KIND);
     filter.header.info = FILTER_INFO;
-    // The kernel numbers filters itself and would add a duplicate, so an earlier one is deleted.
+    // The kernel would add a duplicate, so an earlier filter is deleted. A missing one is no error.
     let message = RouteNetlinkMessage::DelTrafficFilter(filter.clone());
-    socket.execute(&[Request { message, flags: 0 }])?;
+    socket.execute(&[Request { message, flags: NO_FLAGS }])?;
 
     let mut match_all = TcU32Selector::default();
     match_all.flags = TcU32SelectorFlags::Terminal;
     match_all.nkeys = 1;
     match_all.keys = vec![TcU32Key::default()];
     let mut mirror = TcMirror::default();
-    mirror.generic.action = TcActionType::Stolen;
+    mirror.generic.action = TcActionType::Stolen; // The packet leaves its original path.
     mirror.eaction = TcMirrorActionType::EgressRedir;
     mirror.ifindex = queue;
     let mut action = TcAction::default();

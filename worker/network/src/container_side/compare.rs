@@ -16,79 +16,85 @@ use crate::sandbox::{Interface, Sandbox};
 use crate::socket::Socket;
 use crate::state::LinkName;
 
-/// Destination (`None` for a default route), gateway and interface index in the main table.
-type Route = (Option<IpNet>, Option<IpAddr>, u32);
+/// A route in the main table.
+#[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Route {
+    /// `None` for a default route.
+    destination: Option<IpNet>,
+    gateway: Option<IpAddr>,
+    interface_index: Option<u32>,
+}
 
-/// Describes each interface, address and route of `sandbox` that the namespace lacks. `mtus` has
-/// one entry for each interface. Objects that programs of the container have added are ignored.
+/// Describes the repairs that the namespace needs to match `sandbox`, such as "add interface eth0".
+/// `mtus` has one entry for each interface. Objects that its programs have added are ignored.
 pub(crate) fn missing_parts(
-    namespace: &OwnedFd,
+    namespace_fd: &OwnedFd,
     sandbox: &Sandbox,
     mtus: &[u32],
 ) -> io::Result<Vec<String>> {
-    namespace::inside(namespace, || {
+    namespace::inside(namespace_fd, || {
         let mut socket = Socket::open()?;
-        let links = observe::links(&mut socket)?;
-        let addresses = observe::addresses(&mut socket)?;
-        let routes = routes(&mut socket)?;
+        let links = observe::read_links(&mut socket)?;
+        let addresses = observe::read_addresses(&mut socket)?;
+        let routes = main_table_routes(&mut socket)?;
         let mut missing = Vec::new();
         for (interface, mtu) in sandbox.interfaces.iter().zip(mtus) {
             let name = LinkName::existing(&interface.name);
-            let Some((index, _, message)) = links.iter().find(|(_, link, _)| *link == name) else {
+            let Some(listed) = links.iter().find(|link| link.name == name) else {
                 missing.push(format!("add interface {name}"));
                 continue;
             };
-            let no_bridge_names = BTreeMap::new();
-            let link = observe::link(message, &no_bridge_names);
+            // The bridge of a link is irrelevant here, so no names of bridges are passed.
+            let link = observe::parse_link(&listed.message, &BTreeMap::new());
             if !link.is_up || link.mtu != *mtu {
                 missing.push(format!("set up interface {name}"));
             }
-            let is_missing = |address: &&IpNet| !addresses.contains(&(*index, **address));
-            let absent = interface.all_addresses().filter(is_missing);
-            missing.extend(absent.map(|address| format!("add {address} to {name}")));
-            let wanted = wanted_routes(interface, *index);
-            let absent = wanted.into_iter().filter(|route| !routes.contains(route));
-            missing.extend(absent.map(|(destination, gateway, _)| {
-                let destination =
-                    destination.map_or_else(|| "everywhere".to_owned(), |net| net.to_string());
-                match gateway {
-                    Some(gateway) => format!("route {destination} by {gateway} through {name}"),
-                    None => format!("route {destination} through {name}"),
+            for address in interface.all_addresses() {
+                if !addresses.contains(&(listed.index, *address)) {
+                    missing.push(format!("add {address} to {name}"));
                 }
-            }));
+            }
+            let wanted = wanted_routes(interface, listed.index);
+            let missing_routes = wanted.iter().filter(|route| !routes.contains(route));
+            missing.extend(missing_routes.map(|route| describe_route(route, &name)));
         }
         Ok(missing)
     })
 }
 
-fn wanted_routes(interface: &Interface, index: u32) -> Vec<Route> {
-    let on_link = interface.on_link.iter().map(|subnet| (Some(subnet.trunc()), None, index));
-    let gateways = interface.gateways.iter();
-    let default_routes = gateways.map(|gateway| (None, Some(*gateway), index));
-    on_link.chain(default_routes).collect()
+fn describe_route(route: &Route, interface: &LinkName) -> String {
+    let target = route.destination.map_or_else(|| "everywhere".to_owned(), |net| net.to_string());
+    match route.gateway {
+        Some(gateway) => format!("route {target} by {gateway} through {interface}"),
+        None => format!("route {target} through {interface}"),
+    }
 }
 
-fn routes(socket: &mut Socket) -> io::Result<BTreeSet<Route>> {
+fn wanted_routes(interface: &Interface, index: u32) -> Vec<Route> {
+    let route = |destination, gateway| Route { destination, gateway, interface_index: Some(index) };
+    let on_link = interface.on_link.iter().map(|subnet| route(Some(subnet.trunc()), None));
+    on_link.chain(interface.gateways.iter().map(|gateway| route(None, Some(*gateway)))).collect()
+}
+
+fn main_table_routes(socket: &mut Socket) -> io::Result<BTreeSet<Route>> {
     let mut routes = BTreeSet::new();
     for response in socket.dump(RouteNetlinkMessage::GetRoute(RouteMessage::default()))? {
         let RouteNetlinkMessage::NewRoute(route) = response else { continue };
         if route.header.table != RouteHeader::RT_TABLE_MAIN {
             continue;
         }
-        let mut destination = None;
-        let mut gateway = None;
-        let mut index = 0;
+        let length = route.header.destination_prefix_length;
+        let subnet_of = |address| IpNet::new(route_ip(address)?, length).ok();
+        let mut parsed = Route::default();
         for attribute in &route.attributes {
             match attribute {
-                RouteAttribute::Destination(address) => destination = route_ip(address),
-                RouteAttribute::Gateway(address) => gateway = route_ip(address),
-                RouteAttribute::Oif(oif) => index = *oif,
+                RouteAttribute::Destination(address) => parsed.destination = subnet_of(address),
+                RouteAttribute::Gateway(address) => parsed.gateway = route_ip(address),
+                RouteAttribute::Oif(index) => parsed.interface_index = Some(*index),
                 _ => {}
             }
         }
-        let prefix = route.header.destination_prefix_length;
-        let destination = destination.and_then(|address| IpNet::new(address, prefix).ok());
-        routes.insert((destination, gateway, index));
+        routes.insert(parsed);
     }
     Ok(routes)
 }

@@ -7,9 +7,11 @@ use nft::SLOTS_MAX;
 use types::endpoint_table::{EndpointTable, TaskEndpoint};
 use types::{NetworkId, ServiceId};
 
-/// The largest deviation from the share, in millionths, that is accepted to keep weights small. A
-/// task takes one slot per unit of weight in the load balancer table of every container.
-const ERROR_TOLERATED: u64 = 500;
+/// The largest deviation from the share that is accepted to keep weights small. Each unit of weight
+/// takes an entry in the load balancer table of every container, which has [`SLOTS_MAX`] entries.
+const ERROR_TOLERATED_PPM: u64 = 500;
+/// Shares are compared in parts per million (ppm).
+const PPM_PER_PERCENT: u64 = 10_000;
 
 /// A number of tasks, or the weight of one task, for each of the two versions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -19,9 +21,9 @@ struct Sides {
 }
 
 /// The weights of a stable task and of a candidate, for services whose candidates have a share.
-pub(super) struct Shares(BTreeMap<(ServiceId, NetworkId), Sides>);
+pub(super) struct Weights(BTreeMap<(ServiceId, NetworkId), Sides>);
 
-impl Shares {
+impl Weights {
     /// `is_omitted` returns whether the load balancer leaves out a task on a network.
     pub(super) fn new(
         endpoints: &EndpointTable,
@@ -38,12 +40,14 @@ impl Shares {
                 *count += 1;
             }
         }
-        let weigh = |((service, network), sides)| {
-            ((service, network), weights(sides, share(endpoints, service)))
-        };
-        Self(counts.into_iter().map(weigh).collect())
+        let mut by_service = BTreeMap::new();
+        for ((service, network), tasks) in counts {
+            by_service.insert((service, network), weights(tasks, share(endpoints, service)));
+        }
+        Self(by_service)
     }
 
+    /// The weight of a task's side, or its own weight if no candidate of its service has a share.
     pub(super) fn weight(&self, task: &TaskEndpoint, network: NetworkId) -> u32 {
         let Some(weights) = self.0.get(&(task.service, network)) else { return task.weight.into() };
         let weight = if task.is_candidate { weights.candidate } else { weights.stable };
@@ -62,26 +66,29 @@ fn share(endpoints: &EndpointTable, service: ServiceId) -> u64 {
 }
 
 /// Returns the weights of a stable task and of a candidate, given the numbers of both: the smallest
-/// ones that give `share` percent, or else the closest ones that fit into [`SLOTS_MAX`] slots.
+/// ones that give `share` percent, or else the closest ones that fit into [`SLOTS_MAX`] entries.
 fn weights(tasks: Sides, share: u64) -> Sides {
     if tasks.stable == 0 || tasks.candidate == 0 {
-        return Sides { stable: 1, candidate: 1 };
+        return Sides { stable: 1, candidate: 1 }; // Any weight gives the only side everything.
     }
     if share >= 100 {
         return Sides { stable: 0, candidate: 1 };
     }
-    let slots = |pair: Sides| pair.stable * tasks.stable + pair.candidate * tasks.candidate;
-    let error = |pair: Sides| {
-        (pair.candidate * tasks.candidate * 1_000_000 / slots(pair)).abs_diff(share * 10_000)
+    let entries = |weight: Sides| weight.stable * tasks.stable + weight.candidate * tasks.candidate;
+    let error_ppm = |weight: Sides| {
+        let actual = weight.candidate * tasks.candidate * 100 * PPM_PER_PERCENT / entries(weight);
+        actual.abs_diff(share * PPM_PER_PERCENT)
     };
-    // For a weight of a stable task, the rounded weight of a candidate that gives the share.
+    // Solves `candidate entries / stable entries = share / (100 - share)`; `divisor / 2` rounds.
     let divisor = (100 - share) * tasks.candidate;
-    let pair = |stable: u64| Sides {
+    let for_stable = |stable: u64| Sides {
         stable,
         candidate: ((stable * tasks.stable * share + divisor / 2) / divisor).max(1),
     };
-    let fitting = (1..).map(pair).take_while(|pair| slots(*pair) <= SLOTS_MAX as u64);
-    fitting.min_by_key(|pair| error(*pair).max(ERROR_TOLERATED)).unwrap_or(pair(1))
+    let smallest = for_stable(1);
+    // All tolerated errors tie, so the first such weights win. If none fit, `smallest` is used.
+    let fitting = (1..).map(for_stable).take_while(|weight| entries(*weight) <= SLOTS_MAX as u64);
+    fitting.min_by_key(|weight| error_ppm(*weight).max(ERROR_TOLERATED_PPM)).unwrap_or(smallest)
 }
 
 #[cfg(test)]
@@ -89,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn side_without_tasks_leaves_everything_to_the_other() {
+    fn weights_follow_the_share_unless_a_side_has_no_tasks() {
         // The argument has the numbers of tasks, and the result their weights.
         let sides = |stable, candidate| Sides { stable, candidate };
         assert_eq!(weights(sides(3, 1), 5), sides(19, 3));
@@ -100,14 +107,14 @@ mod tests {
 
     #[test]
     fn shares_are_within_one_point_up_to_a_hundred_replicas() {
-        for (stable, share) in
-            (1..=100_u64).flat_map(|count| (1..100).map(move |percent| (count, percent)))
-        {
-            let candidates = (stable * share).div_ceil(100);
-            let weights = weights(Sides { stable, candidate: candidates }, share);
-            let slots = weights.candidate * candidates;
-            let thousandths = slots * 1000 / (weights.stable * stable + slots);
-            assert!(thousandths.abs_diff(share * 10) <= 10, "{share}% of {stable}: {thousandths}");
+        for stable in 1..=100_u64 {
+            for share in 1..100_u64 {
+                let candidates = (stable * share).div_ceil(100);
+                let weight = weights(Sides { stable, candidate: candidates }, share);
+                let of_candidates = weight.candidate * candidates;
+                let permille = of_candidates * 1000 / (weight.stable * stable + of_candidates);
+                assert!(permille.abs_diff(share * 10) <= 10, "{share}% of {stable}: {permille}");
+            }
         }
     }
 }

@@ -1,43 +1,30 @@
-//! Load balancing targets.
+//! Tests which tasks receive the connections to a virtual IP, and the redirection of DNS queries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use types::endpoint_table::{EndpointTable, ServiceEndpoint, TaskEndpoint};
-use types::network::{EndpointMode, NetworkAttachment, VirtualIp};
+use types::network::{EndpointMode, VirtualIp};
 use types::{NodeId, TaskId};
 
 use super::*;
+use crate::desired::tests::{container, task};
 
-const VIP: &str = "10.0.1.2/24";
-/// Whether a task gets new connections.
+const VIP: &str = "10.0.1.2";
+/// The task of node N has the address 10.0.1.(`HOST_OFFSET` + N).
+const HOST_OFFSET: u8 = 10;
+/// Values of `serving`: a draining task gets no new connections.
 const SERVING: bool = true;
 const DRAINING: bool = false;
 
-/// A service as seen by node 1. Each pair is the number of a node and whether its task serves. The
-/// task of node N has the address 10.0.1.(10 + N).
-fn service_on(nodes: &[(u128, bool)]) -> NetworkInputs {
+/// A service as seen by node 1. Each task is the number of its node and whether it serves.
+fn service_on(tasks: &[(u128, bool)]) -> NetworkInputs {
     let network = NetworkId::from_number(1);
     let service = ServiceId::from_number(1);
-    let task = |(number, serving): &(u128, bool)| {
-        let task = TaskEndpoint {
-            task: TaskId::from_number(*number),
-            service,
-            slot: 1,
-            node: NodeId::from_number(*number),
-            name: "web.1".to_owned(),
-            hostname: String::new(),
-            attachments: vec![NetworkAttachment {
-                network,
-                addresses: vec![format!("10.0.1.{}/24", number + 10).parse().unwrap()],
-                aliases: vec![],
-            }],
-            serving: *serving,
-            weight: 1,
-            other_routes: vec![],
-            is_candidate: false,
-        };
-        (task.task, Arc::new(task))
+    let task_entry = |&(number, serving): &(u128, bool)| {
+        let address = format!("10.0.1.{}/24", number + u128::from(HOST_OFFSET));
+        let endpoint = TaskEndpoint { serving, ..task(number, number, &address) };
+        (endpoint.task, Arc::new(endpoint))
     };
     let web = ServiceEndpoint {
         service,
@@ -47,28 +34,28 @@ fn service_on(nodes: &[(u128, bool)]) -> NetworkInputs {
         candidate_share: 0,
         routing: types::endpoint_table::Routing::default(),
         ports: vec![],
-        virtual_ips: vec![VirtualIp { network, address: VIP.parse().unwrap() }],
+        virtual_ips: vec![VirtualIp { network, address: format!("{VIP}/24").parse().unwrap() }],
         aliases: vec![],
     };
     let endpoints = EndpointTable {
-        tasks: nodes.iter().map(task).collect(),
+        tasks: tasks.iter().map(task_entry).collect(),
         services: BTreeMap::from([(service, Arc::new(web))]),
         ..EndpointTable::default()
     };
     NetworkInputs::new(NodeId::from_number(1), vec![], Arc::new(endpoints))
 }
 
-/// The numbers of the nodes that receive new connections while the `dead` nodes are dead.
+/// The numbers of the nodes that receive new connections while gossip considers some `dead`.
 fn receiving_nodes(inputs: NetworkInputs, dead: &[u128]) -> Vec<u8> {
     let dead = dead.iter().map(|number| NodeId::from_number(*number));
     let inputs = inputs.with_dead_nodes(Arc::new(dead.collect()));
     let balancer = BalancerInputs::of(&inputs);
     let services = &balancer.by_network[&NetworkId::from_number(1)];
-    let frontend = Frontend::address("10.0.1.2".parse().unwrap());
+    let frontend = Frontend::address(VIP.parse().unwrap());
     let serving = services[&frontend].backends.iter().filter(|backend| backend.weight > 0);
     let mut nodes: Vec<u8> = serving
         .filter_map(|backend| match backend.address {
-            IpAddr::V4(address) => Some(address.octets()[3] - 10),
+            IpAddr::V4(address) => Some(address.octets()[3] - HOST_OFFSET),
             IpAddr::V6(_) => None,
         })
         .collect();
@@ -92,6 +79,7 @@ fn dead_nodes_are_skipped_if_others_exist() {
     }
 }
 
+/// A task keeps its existing connections as long as it is listed as a backend.
 #[test]
 fn draining_tasks_keep_flows_and_dead_nodes_lose_them() {
     let inputs = service_on(&[(1, SERVING), (2, DRAINING), (3, SERVING)]);
@@ -120,50 +108,35 @@ fn no_node_is_skipped_if_all_are_dead() {
 }
 
 #[test]
-fn dns_queries_are_redirected_to_the_server_port() {
-    let sandbox = |network, is_ingress| {
-        let interface = crate::sandbox::Interface {
-            name: "eth0".to_owned(),
-            network,
-            is_ingress,
-            base: InterfaceKind::Device {
-                parent: LinkName::existing("eth0"),
-                kind: crate::sandbox::DeviceKind::Macvlan,
-                mode: "bridge".to_owned(),
-            },
-            mac: [2; 6],
-            sysctls: std::collections::BTreeMap::new(),
-            addresses: vec![],
-            on_link: vec![],
-            gateways: vec![],
-            mesh_gateways: vec![],
-            proxy_address: None,
-            requested_mtu: None,
-            link_local: vec![],
-        };
-        Sandbox::new(TaskId::from_number(1), vec![interface])
+fn dns_queries_are_redirected_unless_only_on_the_ingress_network() {
+    let sandbox_on = |network, is_ingress| {
+        let mut sandbox = container(1, "10.0.1.5/24");
+        sandbox.interfaces[0].network = network;
+        sandbox.interfaces[0].is_ingress = is_ingress;
+        sandbox
     };
     let balancer = BalancerInputs::default();
     let user_network = Some(NetworkId::from_number(1));
     let is_ingress = false;
+    // `None` is the outbound bridge.
     for network in [user_network, None, Some(crate::DEFAULT_BRIDGE)] {
-        let services = balancer.for_container(&sandbox(network, is_ingress));
+        let services = balancer.for_container(&sandbox_on(network, is_ingress));
         assert_eq!(services.len(), 2, "by UDP and TCP");
-        for (requested, target) in services {
-            assert_eq!(requested.address, NAMES_ADDRESS);
-            assert_eq!(requested.port.unwrap().number, 53);
+        for (frontend, target) in services {
+            assert_eq!(frontend.address, DNS_ADDRESS);
+            assert_eq!(frontend.port.unwrap().number, DNS_PORT);
             assert_eq!(target.backends[0].port, Some(NAMES_PORT));
         }
     }
     // A container whose only interface is on the ingress network has no DNS server.
     let is_ingress = true;
-    assert_eq!(balancer.for_container(&sandbox(user_network, is_ingress)).len(), 0);
+    assert_eq!(balancer.for_container(&sandbox_on(user_network, is_ingress)).len(), 0);
 }
 
 #[test]
 fn other_side_of_a_trial_takes_over_unless_it_has_no_share() {
-    // A canary deployment: the old version runs on node 2, and the new one, the candidate, on node
-    // 3. `share` is the percentage of connections for the candidate.
+    // The old version runs on node 2, and the candidate, with `share` percent of the connections,
+    // on node 3. A dead node still gets the connections if no other task may serve.
     for (share, stable_serves, dead, expected) in [
         (0, SERVING, &[][..], &[2][..]),
         (0, SERVING, &[2], &[2]),
@@ -173,9 +146,10 @@ fn other_side_of_a_trial_takes_over_unless_it_has_no_share() {
         (100, SERVING, &[], &[3]),
         (100, SERVING, &[3], &[2]),
     ] {
-        let mut endpoints =
-            EndpointTable::clone(&service_on(&[(2, stable_serves), (3, SERVING)]).endpoints);
-        Arc::make_mut(endpoints.tasks.values_mut().next_back().unwrap()).is_candidate = true;
+        let before = service_on(&[(2, stable_serves), (3, SERVING)]);
+        let mut endpoints = EndpointTable::clone(&before.endpoints);
+        let on_node_3 = endpoints.tasks.get_mut(&TaskId::from_number(3)).unwrap();
+        Arc::make_mut(on_node_3).is_candidate = true;
         Arc::make_mut(endpoints.services.values_mut().next().unwrap()).candidate_share = share;
         let inputs = NetworkInputs::new(NodeId::from_number(1), vec![], Arc::new(endpoints));
         assert_eq!(receiving_nodes(inputs, dead), expected, "{share}% without {dead:?}");

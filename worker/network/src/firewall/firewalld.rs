@@ -10,15 +10,15 @@ use super::{Callers, contains_port};
 use crate::program::{NO_INPUT, run};
 
 const PROGRAM: &str = "firewall-cmd";
-/// The pattern that matches the interfaces of containers.
+/// The pattern that matches the interfaces of containers, with firewalld's wildcard `+`.
 const OUR_INTERFACES: &str = "sw-+";
 
 /// Time limit of a change. It is long, because the program waits while firewalld starts or reloads.
-const CHANGE_LIMIT: Duration = Duration::from_secs(120);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time limit of a query, for whose answer a user waits.
-const QUERY_LIMIT: Duration = Duration::from_secs(5);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The exit status if an administrator has put the interface into another zone.
+/// The exit status if an administrator has put the interface into another zone. That choice wins.
 const ZONE_CONFLICT: i32 = 18;
 
 /// The services of firewalld that contain ports of nodes, or of the HTTP proxy.
@@ -29,7 +29,8 @@ const SERVICES: [(&str, &str); 4] = [
     ("wireguard", "51820/udp"),
 ];
 
-/// Makes the zone contain `interfaces` instead of those in `added`, and updates `added`.
+/// Makes the zone `trusted` contain `interfaces` instead of those in `added`, and updates `added`.
+/// All of them are added again, because firewalld forgets them at each reload.
 pub(super) fn admit(interfaces: &BTreeSet<String>, added: &mut BTreeSet<String>) -> io::Result<()> {
     let removed = added.difference(interfaces);
     let removals = removed.map(|name| format!("--remove-interface={name}"));
@@ -39,7 +40,7 @@ pub(super) fn admit(interfaces: &BTreeSet<String>, added: &mut BTreeSet<String>)
             continue;
         }
         let arguments = [vec!["--zone=trusted".to_owned()], changes].concat();
-        let finished = run(PROGRAM, &arguments, NO_INPUT, CHANGE_LIMIT)?;
+        let finished = run(PROGRAM, &arguments, NO_INPUT, CHANGE_TIMEOUT)?;
         if finished.status.code() != Some(ZONE_CONFLICT) {
             finished.require_success()?;
         }
@@ -48,27 +49,28 @@ pub(super) fn admit(interfaces: &BTreeSet<String>, added: &mut BTreeSet<String>)
     Ok(())
 }
 
-/// The descriptions of the default zone, and of the active ones in which the callers can be.
+/// The descriptions of the default zone, and of the active ones in which the callers can be. Nodes
+/// can be in any zone, but visitors only in one that is neither trusted nor limited to sources.
 pub(super) fn zones_in_use(callers: Callers) -> io::Result<Vec<String>> {
-    let list = |option| run(PROGRAM, &[option], NO_INPUT, QUERY_LIMIT)?.require_success();
+    let list = |option| run(PROGRAM, &[option], NO_INPUT, QUERY_TIMEOUT)?.require_success();
     let all = list("--list-all-zones")?;
     // The first line of an active zone ends with "(active)" or "(default, active)".
     let active = all.split("\n\n").filter(|zone| zone.contains("active)"));
     let is_public = |zone: &str| {
-        let has_no_sources = zone.lines().any(|line| line.trim() == "sources:");
-        has_no_sources && !zone.trim_start().starts_with("trusted ")
+        let has_empty_sources = zone.lines().any(|line| line.trim() == "sources:");
+        has_empty_sources && !zone.trim_start().starts_with("trusted ")
     };
     let usable = active.filter(|zone| callers == Callers::Nodes || is_public(zone));
     let mut zones: Vec<String> = usable.map(str::to_owned).collect();
-    zones.push(list("--list-all")?);
+    zones.push(list("--list-all")?); // This describes the default zone.
     Ok(zones)
 }
 
-/// Whether one of the zones opens a port for other machines.
+/// Whether one of the zones opens a port for other machines. Any rich rule for the port counts.
 pub(super) fn is_open(zones: &[String], protocol: &str, port: u16) -> bool {
     let has_port = |word: &str| {
-        let (range, port_protocol) = word.split_once('/').unwrap_or_default();
-        port_protocol == protocol && contains_port(range, port)
+        word.split_once('/')
+            .is_some_and(|(range, name)| name == protocol && contains_port(range, port))
     };
     let has_service = |word: &str| {
         let service = SERVICES.iter().find(|(name, _)| *name == word);
@@ -81,9 +83,8 @@ pub(super) fn is_open(zones: &[String], protocol: &str, port: u16) -> bool {
             line.unwrap_or_default().split_whitespace()
         };
         // The zone of the containers accepts everything, but not from other machines.
-        let mut members = values("interfaces:").chain(values("sources:"));
-        let has_only_containers =
-            members.next() == Some(OUR_INTERFACES) && members.next().is_none();
+        let members = values("interfaces:").chain(values("sources:"));
+        let has_only_containers = members.eq([OUR_INTERFACES]);
         values("target:").any(|target| target == "ACCEPT" && !has_only_containers)
             || values("ports:").any(has_port)
             || values("services:").any(has_service)

@@ -1,8 +1,8 @@
 //! Firewalls that consist of iptables rules, such as ufw and that of Docker.
 //!
-//! Our rules are in the chain FORWARD, directly before the rule or policy that drops all remaining
-//! packets. So they only replace the default: `ufw route deny`, the chain DOCKER-USER and the
-//! isolation of Docker's own containers still apply.
+//! Our rules accept forwarded packets of containers. They are in the chain FORWARD, directly before
+//! the rule or policy that drops all remaining packets. So they only replace the default:
+//! `ufw route deny`, the chain DOCKER-USER and the isolation of Docker's containers still apply.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -20,10 +20,10 @@ const OUR_SUFFIX: &str = "-m comment --comment swarmd -j ACCEPT";
 const TIME_LIMIT: Duration = Duration::from_secs(10);
 
 /// Number of nested chains that are followed.
-const DEPTH_MAX: usize = 4;
+const CHAIN_DEPTH_MAX: usize = 4;
 
-/// The programs whose filter table exists in this network namespace. A host can use both variants
-/// of iptables at once, and the plain name stands for only one of them.
+/// The programs whose filter table exists in this network namespace. A host can use the variants
+/// nft and legacy at once, so the plain name is only for hosts without a program for the variant.
 pub(super) fn programs(firewalls: Firewalls) -> Vec<String> {
     let tables = [
         ("iptables", "nft", firewalls.has_iptables),
@@ -31,24 +31,27 @@ pub(super) fn programs(firewalls: Firewalls) -> Vec<String> {
         ("ip6tables", "nft", firewalls.has_ip6tables),
         ("ip6tables", "legacy", has_legacy_table_of("ip6")),
     ];
-    let existing = tables.into_iter().filter(|(.., exists)| *exists);
-    let program = |(plain, variant, _): (&str, &str, bool)| {
-        let specific = format!("{plain}-{variant}");
-        if is_installed(&specific) { specific } else { plain.to_owned() }
-    };
-    existing.map(program).collect()
+    let mut programs = Vec::new();
+    for (plain, variant, has_table) in tables {
+        if has_table {
+            let specific = format!("{plain}-{variant}");
+            programs.push(if is_installed(&specific) { specific } else { plain.to_owned() });
+        }
+    }
+    programs
 }
 
 pub(super) fn has_legacy_table() -> bool {
     has_legacy_table_of("ip") || has_legacy_table_of("ip6")
 }
 
+/// The file that lists the legacy tables is absent while their kernel module is not loaded.
 fn has_legacy_table_of(family: &str) -> bool {
     let names = std::fs::read_to_string(format!("/proc/thread-self/net/{family}_tables_names"));
     names.is_ok_and(|names| names.lines().any(|name| name == "filter"))
 }
 
-/// The rules of the filter table, as `iptables -S` prints them.
+/// The rules of the filter table, as `iptables -S` prints them. `-w` waits for other writers.
 pub(super) fn list(program: &str) -> io::Result<String> {
     run(program, &["-w", "-S"], NO_INPUT, TIME_LIMIT)?.require_success()
 }
@@ -56,9 +59,10 @@ pub(super) fn list(program: &str) -> io::Result<String> {
 /// Makes these the only interfaces that our rules admit.
 pub(super) fn admit(program: &str, interfaces: &BTreeSet<String>) -> io::Result<()> {
     let changes = match list(program) {
-        // Without the program, the table was written with `nft`, and its owner decides.
+        // Without the program, an administrator has written the table with `nft`: it stays as is.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        rules => plan(&rules?, interfaces),
+        Err(error) => return Err(error),
+        Ok(rules) => plan(&rules, interfaces),
     };
     if !changes.is_empty() {
         let input = format!("*filter\n{}\nCOMMIT\n", changes.join("\n"));
@@ -72,27 +76,29 @@ pub(super) fn admit(program: &str, interfaces: &BTreeSet<String>) -> io::Result<
 /// The commands that put our rules in their place.
 fn plan(rules: &str, interfaces: &BTreeSet<String>) -> Vec<String> {
     let forward: Vec<&str> = rules_of(rules, "FORWARD").collect();
-    let (existing, mut desired): (Vec<&str>, Vec<&str>) =
+    let (existing, mut foreign): (Vec<&str>, Vec<&str>) =
         forward.iter().partition(|rule| rule.ends_with(OUR_SUFFIX));
     // An open firewall needs no rules of ours. Existing ones stay, as it may only be reloading.
     if existing.is_empty() && !is_closed(rules, "FORWARD") {
         return vec![];
     }
-    let first_drop = desired.iter().position(|rule| {
-        // ufw logs all packets that get this far as blocked.
-        drops_all(rules, rule, DEPTH_MAX) || rule.ends_with("-after-logging-forward")
+    let first_drop = foreign.iter().position(|rule| {
+        // ufw logs all packets that get this far as blocked, so our rules must come earlier.
+        drops_all(rules, rule, CHAIN_DEPTH_MAX) || rule.ends_with("-after-logging-forward")
     });
-    let position = first_drop.unwrap_or(desired.len());
+    let position = first_drop.unwrap_or(foreign.len());
     let our_rules: Vec<String> = interfaces
         .iter()
         .flat_map(|name| ["-i", "-o"].map(|direction| format!("{direction} {name} {OUR_SUFFIX}")))
         .collect();
-    desired.splice(position..position, our_rules.iter().map(String::as_str));
+    let later = foreign.split_off(position);
+    let ours = our_rules.iter().map(String::as_str);
+    let desired: Vec<&str> = foreign.into_iter().chain(ours).chain(later).collect();
     if desired == forward {
         return vec![];
     }
     let deletions = existing.iter().map(|rule| format!("-D FORWARD {rule}"));
-    let numbered = our_rules.iter().zip(position + 1..);
+    let numbered = our_rules.iter().zip(position + 1..); // iptables counts from 1.
     let insertions = numbered.map(|(rule, number)| format!("-I FORWARD {number} {rule}"));
     deletions.chain(insertions).collect()
 }
@@ -107,10 +113,11 @@ fn rules_of<'a>(rules: &'a str, chain: &'a str) -> impl Iterator<Item = &'a str>
 fn is_closed(rules: &str, chain: &str) -> bool {
     let policy = format!("-P {chain} DROP");
     rules.lines().any(|line| line == policy)
-        || rules_of(rules, chain).any(|rule| drops_all(rules, rule, DEPTH_MAX))
+        || rules_of(rules, chain).any(|rule| drops_all(rules, rule, CHAIN_DEPTH_MAX))
 }
 
-/// Whether no packet gets past a rule. Follows jumps through at most `depth` chains.
+/// Whether no packet gets past a rule, which then has no condition before `-j`. Follows jumps
+/// through at most `depth` chains, each up to a `RETURN`, with which packets escape.
 fn drops_all(rules: &str, rule: &str, depth: usize) -> bool {
     match rule.strip_prefix("-j ").and_then(|rest| rest.split(' ').next()) {
         Some("DROP" | "REJECT") => true,
@@ -122,26 +129,28 @@ fn drops_all(rules: &str, rule: &str, depth: usize) -> bool {
 }
 
 /// The firewall, if these rules close ports by default.
-pub(super) fn firewall(rules: &str) -> Option<Firewall> {
+pub(super) fn closing_firewall(rules: &str) -> Option<Firewall> {
     let is_ufw = rules_of(rules, "INPUT").any(|rule| rule.starts_with("-j ufw"));
     let firewall = if is_ufw { Firewall::Ufw } else { Firewall::Iptables };
     is_closed(rules, "INPUT").then_some(firewall)
 }
 
-/// Whether a rule opens a port by its number. For [`Callers::Nodes`], a rule that accepts all ports
-/// of a source or an interface counts too.
+/// Whether a rule opens a port by its number. Other nodes may be trusted as a whole, so for them a
+/// rule that accepts all ports of a source or an interface counts too.
 pub(super) fn is_open(rules: &str, protocol: &str, port: u16, callers: Callers) -> bool {
     rules.lines().any(|line| {
         let words: Vec<&str> = line.split(' ').collect();
-        let value = |option| words.windows(2).find(|pair| pair[0] == option).map(|pair| pair[1]);
-        let is_input = value("-A").is_some_and(|chain| chain.to_lowercase().contains("input"));
-        let accepts = value("-j").is_some_and(|target| target.to_lowercase().ends_with("accept"));
-        let matches = match value("--dport").or_else(|| value("--dports")) {
+        let value_of = |option| words.windows(2).find(|pair| pair[0] == option).map(|pair| pair[1]);
+        // The loose comparisons cover ufw's `ufw-user-input` and `ufw-user-limit-accept`.
+        let is_input = value_of("-A").is_some_and(|chain| chain.to_lowercase().contains("input"));
+        let accepts =
+            value_of("-j").is_some_and(|target| target.to_lowercase().ends_with("accept"));
+        let has_port = match value_of("--dport").or_else(|| value_of("--dports")) {
             Some(ports) => ports.split(',').any(|range| contains_port(range, port)),
             None if callers == Callers::Visitors => false,
-            None => value("-s").is_some() || value("-i").is_some_and(|name| name != "lo"),
+            None => value_of("-s").is_some() || value_of("-i").is_some_and(|name| name != "lo"),
         };
-        is_input && accepts && matches && value("-p").is_none_or(|name| name == protocol)
+        is_input && accepts && has_port && value_of("-p").is_none_or(|name| name == protocol)
     })
 }
 
@@ -173,7 +182,7 @@ mod tests {
             let changes = plan(rules, &["sw-+".to_owned()].into());
             let short = changes.iter().map(|change| {
                 let words: Vec<&str> = change.split(' ').collect();
-                format!("{} {}", words[0], words[2])
+                format!("{} {}", words[0], words[2]) // Omits the name of the chain.
             });
             assert_eq!(short.collect::<Vec<_>>().join(", "), expected, "{rules}");
         }

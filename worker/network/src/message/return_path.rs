@@ -8,13 +8,13 @@ use netlink_packet_route::route::{
     RouteAttribute, RouteMessage, RouteMetric, RouteProtocol, RouteScope, RouteType,
 };
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
+use types::network::node_mac;
 
-use super::{CREATE, CREATE_OR_REPLACE, add_neighbor, family};
+use super::{CREATE, add_neighbor, family, replace_route};
 use crate::return_path::ReplyRoute;
 use crate::socket::Request;
 
-/// Routing table of the return path.
-const MESH_TABLE: u8 = 100;
+const RETURN_PATH_TABLE: u8 = 100;
 
 /// Index of `lo` in every namespace.
 const LOOPBACK_INDEX: u32 = 1;
@@ -23,32 +23,33 @@ const LOOPBACK_INDEX: u32 = 1;
 const LOCAL_TABLE: u8 = 255;
 
 /// Routes replies that the packet filter has marked with [`nft::mesh::MARK`] to `gateway` or
-/// through `lo`, and makes the stand-in addresses of nodes local. The first request adds a routing
-/// rule, and fails if that exists.
+/// through `lo`. Also makes [`nft::mesh::NODE_ADDRESSES`] local, which identify the forwarding node
+/// of a connection. The first request adds a routing rule, and fails if that exists.
 pub(crate) fn route_replies(
-    index: u32,
+    interface_index: u32,
     gateway: IpAddr,
-    replies: ReplyRoute,
+    reply_route: ReplyRoute,
     mtu: u32,
 ) -> Vec<Request> {
     let mut rule = RuleMessage::default();
     rule.header.family = family(gateway);
-    rule.header.table = MESH_TABLE;
+    rule.header.table = RETURN_PATH_TABLE;
     rule.header.action = RuleAction::ToTable;
     rule.attributes =
         vec![RuleAttribute::FwMark(nft::mesh::MARK), RuleAttribute::FwMask(nft::mesh::MARK)];
-    let rule = Request { message: RouteNetlinkMessage::NewRule(rule), flags: CREATE };
+    let add_rule = Request { message: RouteNetlinkMessage::NewRule(rule), flags: CREATE };
     let mut route = RouteMessage::default();
     route.header.address_family = family(gateway);
-    route.header.table = MESH_TABLE;
+    route.header.table = RETURN_PATH_TABLE;
     route.header.protocol = RouteProtocol::Static;
-    match replies {
+    match reply_route {
         ReplyRoute::Direct => {
             route.header.kind = RouteType::Unicast;
             route.attributes =
-                vec![RouteAttribute::Oif(index), RouteAttribute::Gateway(gateway.into())];
+                vec![RouteAttribute::Oif(interface_index), RouteAttribute::Gateway(gateway.into())];
         }
-        // The route must be local, because IPv6 rejects packets on other routes through `lo`.
+        // IPv6 rejects other routes through `lo` than local ones. The packets then leave through
+        // the interface, so they need its MTU.
         ReplyRoute::ThroughLoopback | ReplyRoute::ThroughNeighbors => {
             route.header.kind = RouteType::Local;
             route.header.scope = RouteScope::Host;
@@ -58,24 +59,24 @@ pub(crate) fn route_replies(
             ];
         }
     }
-    let route = Request { message: RouteNetlinkMessage::NewRoute(route), flags: CREATE_OR_REPLACE };
-    // A placeholder: the packet filter replaces it with the MAC address of the node.
-    let placeholder = types::network::node_mac(0);
-    let mut requests = vec![rule, route, add_neighbor(index, gateway, placeholder)];
+    // No node has the index 0: the packet filter writes the MAC address of the forwarding node.
+    let placeholder = add_neighbor(interface_index, gateway, node_mac(0));
+    let mut requests = vec![add_rule, replace_route(route), placeholder];
     let node_subnets = nft::mesh::NODE_ADDRESSES
         .into_iter()
         .filter(|subnet| subnet.address.is_ipv4() == gateway.is_ipv4());
-    requests.extend(node_subnets.map(|subnet| add_local_route(index, subnet)));
-    if replies == ReplyRoute::ThroughNeighbors {
-        for (address, node) in nft::mesh::ReplyHook::neighbors(gateway) {
-            requests.push(add_neighbor(index, address, types::network::node_mac(node)));
+    requests.extend(node_subnets.map(|subnet| add_local_route(interface_index, subnet)));
+    if reply_route == ReplyRoute::ThroughNeighbors {
+        // The MAC address cannot be rewritten, so each node has a neighbor entry that sets it.
+        for (address, node_index) in nft::mesh::ReplyHook::neighbors(gateway) {
+            requests.push(add_neighbor(interface_index, address, node_mac(node_index)));
         }
     }
     requests
 }
 
 /// Makes all addresses of a subnet local.
-fn add_local_route(index: u32, subnet: nft::mesh::Subnet) -> Request {
+fn add_local_route(link_index: u32, subnet: nft::mesh::Subnet) -> Request {
     let mut route = RouteMessage::default();
     route.header.address_family = family(subnet.address);
     route.header.destination_prefix_length = subnet.prefix_bits;
@@ -84,6 +85,6 @@ fn add_local_route(index: u32, subnet: nft::mesh::Subnet) -> Request {
     route.header.kind = RouteType::Local;
     route.header.scope = RouteScope::Host;
     route.attributes =
-        vec![RouteAttribute::Oif(index), RouteAttribute::Destination(subnet.address.into())];
-    Request { message: RouteNetlinkMessage::NewRoute(route), flags: CREATE_OR_REPLACE }
+        vec![RouteAttribute::Oif(link_index), RouteAttribute::Destination(subnet.address.into())];
+    replace_route(route)
 }

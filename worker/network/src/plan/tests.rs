@@ -1,26 +1,31 @@
 //! Tests of `plan`. `sw-o1` is a bridge, `sw-x1` its VXLAN device, and `sw-01` a container's veth.
 
+use types::network::{DATA_PATH_PORT_DEFAULT, node_mac};
+
 use super::*;
 use crate::state::{BridgePort, LinkKind};
+
+const MTU: u32 = 1450;
+const VNI: u32 = 4096;
 
 fn name(text: &str) -> LinkName {
     LinkName::existing(text)
 }
 
 fn bridge(mtu: u32) -> Link {
-    Link { kind: LinkKind::Bridge, mac: Some([2, 0x4e, 0, 0, 0, 1]), mtu, is_up: true, port: None }
+    Link { kind: LinkKind::Bridge, mac: Some(node_mac(1)), mtu, is_up: true, port: None }
 }
 
 fn veth(bridge_name: &str) -> Link {
     let port = Some(BridgePort::container(name(bridge_name)));
-    Link { kind: LinkKind::Veth, mac: None, mtu: 1450, is_up: true, port }
+    Link { kind: LinkKind::Veth, mac: None, mtu: MTU, is_up: true, port }
 }
 
 fn tunnel(vni: u32, bridge_name: &str) -> Link {
     let local = "10.0.0.1".parse().unwrap();
-    let kind = LinkKind::Vxlan { vni, port: 4789, local };
+    let kind = LinkKind::Vxlan { vni, port: DATA_PATH_PORT_DEFAULT, local };
     let port = Some(BridgePort::tunnel(name(bridge_name)));
-    Link { kind, mac: None, mtu: 1450, is_up: true, port }
+    Link { kind, mac: None, mtu: MTU, is_up: true, port }
 }
 
 const LOCAL_MAC: Mac = [2, 0x42, 10, 0, 1, 5];
@@ -29,8 +34,8 @@ const REMOTE_MAC: Mac = [2, 0x42, 10, 0, 1, 6];
 /// A network with a local and a remote container.
 fn full_state() -> KernelState {
     let mut state = KernelState::default();
-    state.links.insert(name("sw-o1"), bridge(1450));
-    state.links.insert(name("sw-x1"), tunnel(4096, "sw-o1"));
+    state.links.insert(name("sw-o1"), bridge(MTU));
+    state.links.insert(name("sw-x1"), tunnel(VNI, "sw-o1"));
     state.links.insert(name("sw-01"), veth("sw-o1"));
     state.addresses.insert((name("sw-o1"), "10.0.1.1/24".parse().unwrap()));
     state.port_macs.insert((name("sw-01"), LOCAL_MAC));
@@ -76,7 +81,7 @@ fn removed_links_remove_their_entries() {
 }
 
 #[test]
-fn each_difference_is_one_change() {
+fn each_difference_causes_only_the_necessary_changes() {
     type Damage = fn(&mut KernelState);
     let cases: [(Damage, &[&str]); 9] = [
         (
@@ -143,7 +148,7 @@ fn neighbor_entries_are_added_again_after_link_was_down() {
 #[test]
 fn tunnel_with_other_settings_is_replaced() {
     let mut observed = full_state();
-    observed.links.insert(name("sw-x1"), tunnel(4097, "sw-o1"));
+    observed.links.insert(name("sw-x1"), tunnel(VNI + 1, "sw-o1"));
     assert_eq!(
         planned(&full_state(), &observed),
         [
@@ -153,7 +158,10 @@ fn tunnel_with_other_settings_is_replaced() {
             "add FDB entry 02:42:0a:00:01:06 dst 10.0.0.2 dev sw-x1",
         ]
     );
-    // Without its bridge every port must be added to the new one.
+}
+
+#[test]
+fn all_ports_are_added_to_a_recreated_bridge() {
     let mut observed = full_state();
     observed.links.remove(&name("sw-o1"));
     for port in ["sw-x1", "sw-01"] {
@@ -167,16 +175,16 @@ fn tunnel_with_other_settings_is_replaced() {
 
 /// The datapath process creates and removes the TAP device, and can recreate it under its name.
 #[test]
-fn device_of_encrypted_network_is_not_created() {
+fn device_of_encrypted_network_is_neither_created_nor_removed() {
     let mut with_tap = full_state();
     let device = name("sw-t1");
-    let link = Link { kind: LinkKind::Tap, ..tunnel(4096, "sw-o1") };
+    let link = Link { kind: LinkKind::Tap, ..tunnel(VNI, "sw-o1") };
     with_tap.links.insert(device.clone(), link);
     with_tap.port_macs.insert((device.clone(), REMOTE_MAC));
-    let attachment = ["set up link sw-t1", "add FDB entry 02:42:0a:00:01:06 dev sw-t1"];
-    assert_eq!(planned(&with_tap, &full_state()), attachment);
+    let expected = ["set up link sw-t1", "add FDB entry 02:42:0a:00:01:06 dev sw-t1"];
+    assert_eq!(planned(&with_tap, &full_state()), expected);
     let mut recreated = with_tap.clone();
     recreated.links.get_mut(&device).unwrap().port = None;
-    assert_eq!(planned(&with_tap, &recreated), attachment);
-    assert_eq!(planned(&full_state(), &with_tap), [""; 0]);
+    assert_eq!(planned(&with_tap, &recreated), expected);
+    assert_eq!(planned(&full_state(), &with_tap), Vec::<String>::new());
 }

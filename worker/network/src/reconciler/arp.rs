@@ -1,12 +1,14 @@
-//! ARP guard: other machines do not learn the addresses of the node's bridges.
+//! ARP guard. Linux answers ARP requests for any of its addresses on each interface, so without
+//! these rules, other machines would learn the addresses of the node's bridges.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 
+use ipnet::IpNet;
 use nft::Difference;
 use nft::arp_guard::ArpGuard;
 
-use crate::state::{KernelState, PREFIX};
+use crate::state::{KernelState, LINK_PREFIX, LinkName};
 
 /// The addresses of the node's bridges, and the rules that hide them.
 #[derive(Debug, Default)]
@@ -14,29 +16,30 @@ pub(super) struct ArpRules {
     /// `None` while the rules are not known to be in force.
     guard: Option<ArpGuard>,
     addresses: BTreeSet<Ipv4Addr>,
+    /// Bridges that users have named, which [`LINK_PREFIX`] does not match.
     named_bridges: BTreeSet<String>,
-    /// Whether the kernel cannot filter ARP packets.
+    /// Whether an installation has failed. The usual cause, a kernel that cannot filter ARP, is
+    /// permanent, so it is not tried again.
     is_unsupported: bool,
 }
 
 impl ArpRules {
     /// Makes the node answer ARP requests for the addresses of its bridges only on these bridges.
     pub(super) fn hide_addresses(&mut self, desired: &KernelState) {
-        let addresses: BTreeSet<Ipv4Addr> = desired
-            .addresses
-            .iter()
-            .map(|(_, address)| address.addr())
-            .filter_map(|address| match address {
-                IpAddr::V4(address) => Some(address),
-                // Neighbor discovery only answers for the addresses of its interface.
-                IpAddr::V6(_) => None,
-            })
-            .collect();
+        if self.is_unsupported {
+            return;
+        }
+        let ipv4_of = |(_bridge, address): &(LinkName, IpNet)| match address {
+            IpNet::V4(address) => Some(address.addr()),
+            // IPv6 needs no guard: neighbor discovery only answers for addresses of its interface.
+            IpNet::V6(_) => None,
+        };
+        let addresses: BTreeSet<Ipv4Addr> = desired.addresses.iter().filter_map(ipv4_of).collect();
         let named_bridges: BTreeSet<String> = desired.named_bridges().collect();
         let is_up_to_date = self.guard.is_some()
             && self.addresses == addresses
             && self.named_bridges == named_bridges;
-        if self.is_unsupported || is_up_to_date {
+        if is_up_to_date {
             return;
         }
         self.addresses = addresses;
@@ -44,15 +47,15 @@ impl ArpRules {
         self.install();
     }
 
-    /// Restores the rules. Returns the differences, or `None` if no rules are installed.
+    /// Restores the rules. Returns how they differed, or `None` if no rules are installed.
     pub(super) fn repair(&mut self) -> Option<Result<Difference, nft::Error>> {
         self.guard.as_mut().map(ArpGuard::repair)
     }
 
     fn install(&mut self) {
-        let guard = self.guard.take().map_or_else(ArpGuard::open_here, Ok);
-        let installed = guard.and_then(|mut guard| {
-            guard.replace(PREFIX, &self.named_bridges, &self.addresses)?;
+        let opened = self.guard.take().map_or_else(ArpGuard::open_here, Ok);
+        let installed = opened.and_then(|mut guard| {
+            guard.replace(LINK_PREFIX, &self.named_bridges, &self.addresses)?;
             Ok(guard)
         });
         match installed {

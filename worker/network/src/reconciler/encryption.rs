@@ -1,4 +1,5 @@
-//! Encrypted networks: the packet filter blocks plaintext first, then the tunnels are created.
+//! Encrypted networks: the packet filter blocks their plaintext first, then tunnels are created. A
+//! VNI is the VXLAN network identifier of a subnet.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,16 +12,17 @@ use tunnel::DesiredTunnels;
 use super::journal::Journal;
 use crate::desired::EncryptionState;
 use crate::observe::Observed;
-use crate::state::{Link, LinkKind, LinkName};
-use crate::wireguard::{DEVICE, Wireguard};
+use crate::state::{Link, LinkKind, LinkName, WIREGUARD_DEVICE};
+use crate::wireguard::Wireguard;
 
-/// Plaintext rules and desired tunnels of encrypted networks.
+/// The rules against plaintext, and the desired tunnels of encrypted networks.
 pub(super) struct Encryption {
     /// Writes the rules; `None` before their first update.
     guard: Option<PlaintextGuard>,
-    /// The networks whose rules are in force.
-    rules: EncryptedNetworks,
+    /// The last rules that were written. After a failure, `state.blocked_vnis` can have fewer VNIs.
+    applied: EncryptedNetworks,
     pub(super) state: EncryptionState,
+    /// For the process that creates the tunnels; `None` until the first inputs are applied.
     tunnels: watch::Sender<Option<Arc<DesiredTunnels>>>,
 }
 
@@ -31,26 +33,26 @@ impl Encryption {
     ) -> Self {
         Self {
             guard: None,
-            rules: EncryptedNetworks::default(),
+            applied: EncryptedNetworks::default(),
             state: EncryptionState { wireguard, ..EncryptionState::default() },
             tunnels,
         }
     }
 
-    /// Blocks plaintext of encrypted networks before any object is created for them. A network
+    /// Blocks plaintext of encrypted networks before any device is created for them. A network
     /// whose rules failed is not used.
     pub(super) fn block_plaintext(&mut self, wanted: EncryptedNetworks, journal: &mut Journal) {
-        let is_up_to_date = self.rules == wanted && self.state.blocked_vnis == wanted.networks;
+        let is_up_to_date = self.applied == wanted && self.state.blocked_vnis == wanted.networks;
         if self.guard.is_some() && is_up_to_date {
             return;
         }
         match self.replace_rules(&wanted) {
             Ok(()) => {
                 self.state.blocked_vnis.clone_from(&wanted.networks);
-                self.rules = wanted;
+                self.applied = wanted;
             }
             Err(error) => {
-                // Existing rules stay in force for the networks that still exist.
+                // The old rules stay in force, but only count for the networks that still exist.
                 self.state.blocked_vnis.retain(|vni| wanted.networks.contains(vni));
                 let error = failure::chain(&error);
                 journal.filter_failed(format!("packet filter of encrypted networks: {error}"));
@@ -69,7 +71,7 @@ impl Encryption {
         guard.replace(wanted).map(drop)
     }
 
-    /// Restores the plaintext rules. Returns the differences, or `None` if there are no rules.
+    /// Restores rules that another program has changed. Returns how; `None` if there are no rules.
     pub(super) fn repair(&mut self) -> Option<Result<Difference, nft::Error>> {
         if self.state.blocked_vnis.is_empty() {
             return None;
@@ -77,18 +79,18 @@ impl Encryption {
         self.guard.as_mut().map(PlaintextGuard::repair)
     }
 
-    /// Records which tunnel devices exist. A VNI is the VXLAN network identifier of a subnet.
+    /// Records which tunnel devices exist: TAP devices, or VXLAN devices inside of WireGuard.
     pub(super) fn note_devices(&mut self, observed: &Observed) {
         let wireguard = self.state.wireguard;
-        let vni = |(name, link): (&LinkName, &Link)| match (wireguard, &link.kind) {
+        let tunnel_vni = |(name, link): (&LinkName, &Link)| match (wireguard, &link.kind) {
             (Wireguard::UserSpace, LinkKind::Tap) => name.encrypted_vni(),
             (Wireguard::Kernel, LinkKind::Vxlan { vni, local, .. }) => {
                 tunnel::is_tunnel_address(*local).then_some(*vni)
             }
             _ => None,
         };
-        self.state.vnis_with_device = observed.state.links.iter().filter_map(vni).collect();
-        let device = LinkName::existing(DEVICE);
+        self.state.vnis_with_device = observed.state.links.iter().filter_map(tunnel_vni).collect();
+        let device = LinkName::existing(WIREGUARD_DEVICE);
         self.state.has_wireguard_device = observed.indices.contains_key(&device);
     }
 
@@ -98,14 +100,14 @@ impl Encryption {
         let networks = tunnels.iter().flat_map(|tunnels| &tunnels.networks);
         let devices: BTreeSet<&str> = match self.state.wireguard {
             Wireguard::Kernel if self.state.has_wireguard_device => BTreeSet::new(),
-            Wireguard::Kernel => networks.map(|_| DEVICE).collect(),
+            Wireguard::Kernel => networks.map(|_| WIREGUARD_DEVICE).collect(), // All share it.
             Wireguard::UserSpace => networks
                 .filter(|network| !self.state.vnis_with_device.contains(&network.vni))
                 .map(|network| network.device.as_str())
                 .collect(),
         };
-        let missing = devices.into_iter();
-        missing.map(|device| format!("encrypted network has no tunnel device: {device}")).collect()
+        let describe = |device| format!("encrypted network has no tunnel device: {device}");
+        devices.into_iter().map(describe).collect()
     }
 
     /// Publishes the desired tunnels if they have changed.

@@ -48,16 +48,17 @@ const REPEAT_DELAY: Duration = Duration::from_secs(1);
 /// Load balancing rules of this node and its containers.
 #[derive(Debug, Default)]
 pub(super) struct LoadBalancing {
-    /// Load balancing inputs, with the network inputs they were derived from.
+    /// The latest network inputs, and the load balancing inputs derived from them.
     balance: Option<(Arc<NetworkInputs>, Arc<BalancerInputs>)>,
+    /// The addresses of existing tasks, and of those that have ended recently.
     endpoints: EndedEndpoints,
     /// Addresses of containers with host-mode ports.
     publishers: BTreeMap<TaskId, Vec<IpAddr>>,
     /// Addresses of ended tasks to which the node may still forward connections.
     to_reset: BTreeSet<IpAddr>,
-    /// `None` before the first update. Kept even without rules, because closing its socket waits
-    /// until the kernel has freed them.
-    node: Option<NodeNat>,
+    /// The NAT rules of the node; `None` before the first update. The handle is kept even without
+    /// rules, because closing its socket waits until the kernel has freed them.
+    node_nat: Option<NodeNat>,
     /// Whether the node is known to have no rules.
     has_no_rules: bool,
     containers: BTreeMap<TaskId, ContainerRules>,
@@ -79,8 +80,8 @@ pub(super) struct LoadBalancing {
 #[derive(Debug)]
 struct ContainerRules {
     balancer: Balancer,
-    applied: Arc<BalancerInputs>,
-    /// Whether `applied` is in force, and no connection remains to be reset.
+    attempted: Arc<BalancerInputs>,
+    /// Whether `attempted` is in force, and no connection remains to be reset.
     is_finished: bool,
     return_path: Option<ReturnPath>,
     networks: BTreeSet<NetworkId>,
@@ -89,22 +90,23 @@ struct ContainerRules {
 }
 
 impl LoadBalancing {
-    /// Creates the filters of a node with these containers, some of which may have ended since the
-    /// previous daemon.
+    /// Starts with the saved containers. If one of them has ended while no daemon ran, the first
+    /// update resets the connections to its host-mode ports.
     pub(super) fn new(records: &Records, uses_egress_hook: bool) -> Self {
         let sandboxes = records.all().values().map(|record| &record.sandbox);
-        Self { publishers: publishers(sandboxes).collect(), uses_egress_hook, ..Self::default() }
+        let publishers = host_port_addresses(sandboxes).collect();
+        Self { publishers, uses_egress_hook, ..Self::default() }
     }
 
-    /// Returns the load balancing inputs for `inputs`. New inputs also reveal the ended tasks.
-    fn balance(&mut self, inputs: &Arc<NetworkInputs>) -> Arc<BalancerInputs> {
+    /// Returns the load balancing inputs. For new `inputs`, also adds ended tasks to `to_reset`.
+    fn balancer_inputs(&mut self, inputs: &Arc<NetworkInputs>) -> Arc<BalancerInputs> {
         match &self.balance {
             Some((source, balance)) if Arc::ptr_eq(source, inputs) => Arc::clone(balance),
             Some(_) | None => {
                 let ended = self.endpoints.update(inputs);
                 self.note_ended(&ended);
                 let mut balance = BalancerInputs::of(inputs);
-                balance.refuse(self.endpoints.refused());
+                balance.refuse_ended_tasks(self.endpoints.refused());
                 let balance = Arc::new(balance);
                 self.balance = Some((Arc::clone(inputs), Arc::clone(&balance)));
                 balance
@@ -128,11 +130,11 @@ impl LoadBalancing {
     /// Time of the next update; `None` if all rules are up to date.
     pub(super) fn update_at(&self) -> Option<Instant> {
         let (_, balance) = self.balance.as_ref()?;
-        let mut containers = self.containers.values();
-        let is_outdated = containers.any(|container| !Arc::ptr_eq(&container.applied, balance));
-        let next = is_outdated.then(|| self.paused_until.unwrap_or_else(Instant::now));
+        let is_outdated =
+            self.containers.values().any(|rules| !Arc::ptr_eq(&rules.attempted, balance));
+        let outdated_at = is_outdated.then(|| self.paused_until.unwrap_or_else(Instant::now));
         let times =
-            [next, self.repeat_containers_at, self.repeat_node_at, self.relayed.update_at()];
+            [outdated_at, self.repeat_containers_at, self.repeat_node_at, self.relayed.update_at()];
         times.into_iter().flatten().min()
     }
 
@@ -154,11 +156,10 @@ impl LoadBalancing {
         let running_tasks: BTreeSet<_> = sandboxes.iter().map(|sandbox| sandbox.task).collect();
         let is_running = |task: &TaskId| running_tasks.contains(task);
         self.containers.retain(|task, _| is_running(task));
-        let balance = self.balance(inputs);
+        let balance = self.balancer_inputs(inputs);
         let ended = self.publishers.extract_if(.., |task, _| !is_running(task));
         self.to_reset.extend(ended.flat_map(|(_, addresses)| addresses));
-        let publishing = publishers(sandboxes.iter().copied());
-        self.publishers.extend(publishing);
+        self.publishers.extend(host_port_addresses(sandboxes.iter().copied()));
         if let Err(error) = enable_forwarding_if_needed(inputs, &sandboxes, facts) {
             journal.filter_failed(format!("IP forwarding: {error}"));
         }
@@ -192,17 +193,18 @@ impl LoadBalancing {
         let start = Instant::now();
         let endpoints = &self.endpoints;
         for (task, container) in &mut self.containers {
-            if Arc::ptr_eq(&container.applied, &balance) && container.is_finished {
+            if Arc::ptr_eq(&container.attempted, &balance) && container.is_finished {
                 continue;
             }
-            container.applied = Arc::clone(&balance);
+            container.attempted = Arc::clone(&balance);
+            // A container without a record was released, and its rules are about to be dropped.
             let Some(record) = records.all().get(task) else { continue };
             let ended = container.to_reset.iter().map(|(_, address)| *address);
             let services = balance.for_container(&record.sandbox);
             let replaced = container.balancer.replace_and_reset(services, ended.collect());
             container.is_finished = match replaced {
-                Ok(applied) => {
-                    let has_found = applied.flows_forgotten > 0;
+                Ok(outcome) => {
+                    let has_found = outcome.flows_forgotten > 0;
                     // If a connection was found, the search repeats, unless a new task has the
                     // address: its connections must stay.
                     let may_remain = |endpoint: &Endpoint| has_found && !endpoints.exists(endpoint);
@@ -226,23 +228,22 @@ impl LoadBalancing {
     /// Resets the node's connections to ended tasks after all rules to them were removed. Returns
     /// whether none can remain.
     fn reset_connections(&mut self, journal: &mut Journal) -> bool {
-        let found = match &mut self.node {
-            Some(node) if !self.to_reset.is_empty() => node.forget_backends(&self.to_reset),
+        let deleted = match &mut self.node_nat {
+            Some(nat) if !self.to_reset.is_empty() => nat.forget_backends(&self.to_reset),
             Some(_) | None => Ok(0),
         };
-        let has_found = match found {
-            Ok(found) => found > 0,
+        let has_found = match deleted {
+            Ok(count) => count > 0,
             Err(error) => {
                 let error = failure::chain(&error);
                 journal.filter_failed(format!("connections to tasks that have ended: {error}"));
                 return false;
             }
         };
-        let endpoints = &self.endpoints;
-        let publishers = &self.publishers;
+        // The search repeats, unless a new task has the address: its connections must stay.
         let is_used = |address: &IpAddr| {
-            let mut publishers = publishers.values();
-            endpoints.has_address(*address) || publishers.any(|ips| ips.contains(address))
+            self.endpoints.has_address(*address)
+                || self.publishers.values().any(|addresses| addresses.contains(address))
         };
         self.to_reset.retain(|address| has_found && !is_used(address));
         self.to_reset.is_empty()
@@ -257,21 +258,23 @@ impl LoadBalancing {
         running: &[Arc<Record>],
         journal: &mut Journal,
     ) -> Result<(), nft::Error> {
-        // Repeated in each update, because a recreated bridge has lost `route_localnet`.
+        // Published ports at 127.0.0.1 need `route_localnet`, which a recreated bridge has lost.
         for bridge in bridges.translated_bridges() {
             if let Err(error) = host::admit_loopback(bridge) {
                 let problem = format!("published ports at 127.0.0.1: {bridge}: {error}");
                 journal.filter_failed(problem);
             }
         }
-        for (port, program) in self.reserved.hold(ports.keys()) {
+        let conflicts = self.reserved.hold(ports.keys());
+        for (port, program) in conflicts {
             journal.log_once(
                 format!("{program} uses {port}"),
                 "a published port hides a program of this node from clients",
             );
         }
         let report = |problem: String| journal.filter_failed(problem);
-        for port in self.relayed.update(running, &self.reserved, report) {
+        let relayed_ports = self.relayed.update(running, &self.reserved, report);
+        for port in relayed_ports {
             ports.remove(&port);
         }
         let seed = seed(inputs.node.as_str());
@@ -279,18 +282,20 @@ impl LoadBalancing {
             return self.clear_node(seed);
         }
         self.has_no_rules = false;
-        let node = match &mut self.node {
-            Some(node)
-                if *node.bridges() == bridges
-                    && *node.ports() == ports
-                    && !node.is_unfinished() =>
-            {
-                return Ok(());
-            }
-            Some(node) => node,
-            None => self.node.insert(NodeNat::open_here(seed)?),
+        let is_current = |nat: &NodeNat| {
+            *nat.bridges() == bridges && *nat.ports() == ports && !nat.is_unfinished()
         };
-        node.replace(bridges, ports).map(drop)
+        if self.node_nat.as_ref().is_some_and(is_current) {
+            return Ok(());
+        }
+        self.open_node_nat(seed)?.replace(bridges, ports).map(drop)
+    }
+
+    fn open_node_nat(&mut self, seed: u64) -> Result<&mut NodeNat, nft::Error> {
+        Ok(match &mut self.node_nat {
+            Some(nat) => nat,
+            missing => missing.insert(NodeNat::open_here(seed)?),
+        })
     }
 
     /// Removes all rules of the node, including those of an earlier daemon.
@@ -298,11 +303,7 @@ impl LoadBalancing {
         if self.has_no_rules {
             return Ok(());
         }
-        let node = match &mut self.node {
-            Some(node) => node,
-            None => self.node.insert(NodeNat::open_here(seed)?),
-        };
-        node.clear()?;
+        self.open_node_nat(seed)?.clear()?;
         self.has_no_rules = true;
         Ok(())
     }
@@ -315,12 +316,11 @@ impl LoadBalancing {
         record: &Record,
         namespace: &OwnedFd,
     ) -> Result<ReplyRoute, Error> {
-        let balance = self.balance(inputs);
+        let balance = self.balancer_inputs(inputs);
         let sandbox = &record.sandbox;
         let mut balancer = Balancer::open(namespace.as_fd(), seed(sandbox.task.as_str()))
             .map_err(Error::filter)?;
-        let replaced = balancer.replace(balance.for_container(sandbox));
-        replaced.map_err(Error::filter)?;
+        balancer.replace(balance.for_container(sandbox)).map_err(Error::filter)?;
         let (return_path, route) = return_path::install(namespace, sandbox, self.uses_egress_hook)?;
         let previous = self.containers.remove(&sandbox.task);
         let to_reset = previous.map_or_else(BTreeSet::new, |previous| previous.to_reset);
@@ -331,7 +331,7 @@ impl LoadBalancing {
         let networks = sandbox.interfaces.iter().filter_map(|interface| interface.network);
         let rules = ContainerRules {
             balancer,
-            applied: balance,
+            attempted: balance,
             is_finished,
             return_path,
             networks: networks.collect(),
@@ -341,10 +341,10 @@ impl LoadBalancing {
         Ok(route)
     }
 
-    /// Restores the rules. Passes the differences of each rule set to `note`.
+    /// Restores rules that others have changed. `note` gets the name and differences of each set.
     pub(super) fn repair(&mut self, note: &mut dyn FnMut(String, Result<Difference, nft::Error>)) {
         if !self.has_no_rules
-            && let Some(node) = &mut self.node
+            && let Some(node) = &mut self.node_nat
         {
             note("packet filter of the node".to_owned(), node.repair());
         }
@@ -359,7 +359,7 @@ impl LoadBalancing {
 }
 
 /// Addresses of the containers with host-mode ports.
-fn publishers<'a>(
+fn host_port_addresses<'a>(
     sandboxes: impl Iterator<Item = &'a Sandbox>,
 ) -> impl Iterator<Item = (TaskId, Vec<IpAddr>)> {
     let publishing = sandboxes.filter(|sandbox| !sandbox.host_ports.is_empty());

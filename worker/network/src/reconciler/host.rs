@@ -1,4 +1,5 @@
-//! The host firewall, which is updated before any link that it protects is created.
+//! The host firewall: the daemon's own nftables table that protects the node, as opposed to ufw or
+//! firewalld. It is updated before any link that it protects is created.
 
 use std::collections::BTreeSet;
 
@@ -12,34 +13,33 @@ use crate::inputs::NetworkInputs;
 use crate::observe::Observed;
 use crate::state::{KernelState, LinkKind};
 
-/// The host firewall of this node.
 #[derive(Debug, Default)]
 pub(super) struct HostRules {
-    /// `None` before the first update. Kept even without rules, because closing its socket waits
-    /// until the kernel has freed them.
+    /// The handle of the table; `None` before the first update. It is kept even without rules,
+    /// because closing its socket waits until the kernel has freed the rules.
     firewall: Option<HostFirewall>,
     /// Whether the kernel is known to hold no rules of the firewall.
     has_no_rules: bool,
-    /// Facts about the machine that the policy depends on.
     pub(super) facts: MachineFacts,
-    /// VXLAN network identifiers for which the firewall drops packets of unknown senders.
+    /// VXLAN network identifiers whose senders the rules check. Only these may get a device.
     pub(super) guarded_vnis: BTreeSet<u32>,
 }
 
 impl HostRules {
+    /// Reads the interfaces of VXLAN, and the forwarding that an administrator has enabled.
     pub(super) fn update_facts(
         &mut self,
         inputs: &NetworkInputs,
         observed: &Observed,
         journal: &mut Journal,
     ) {
-        // While no interface has an address for VXLAN, the previous interfaces stay, because such a
-        // loss is usually short.
+        // If no interface has an address for VXLAN, the rules keep accepting it on the previous
+        // interfaces, because such a loss is usually short.
         if let Some(interfaces) = receiving_interfaces(&inputs.data_path, observed) {
             self.facts.vxlan_interfaces = interfaces;
         }
-        let bridges = observed.other_bridges.iter().map(ToString::to_string);
-        match host::forwarding_of_others(&bridges.collect()) {
+        let foreign_bridges = observed.other_bridges.iter().map(ToString::to_string).collect();
+        match host::forwarding_of_others(&foreign_bridges) {
             Ok((v4, v6)) => {
                 self.facts.forwarding_v4 = v4;
                 self.facts.forwarding_v6 = v6;
@@ -56,21 +56,22 @@ impl HostRules {
         mut policy: HostPolicy,
         existing: &KernelState,
     ) -> Result<(), nft::Error> {
-        let guarded_vnis: BTreeSet<u32> = policy.vxlan_peers.keys().copied().collect();
+        let new_vnis: BTreeSet<u32> = policy.vxlan_peers.keys().copied().collect();
         for link in existing.links.values() {
-            // Devices inside of WireGuard are skipped: the rules of encrypted networks check them.
+            // The rules of encrypted networks check VXLAN devices that send through WireGuard.
             if let LinkKind::Vxlan { vni, local, .. } = link.kind
                 && !tunnel::is_tunnel_address(local)
             {
                 policy.vxlan_peers.entry(vni).or_default();
             }
         }
+        // A bridge that a user has named stays protected until it is removed.
         policy.named_bridges.extend(existing.named_bridges());
-        // Until the new rules are in force, only networks in both policies are protected.
-        self.guarded_vnis.retain(|vni| guarded_vnis.contains(vni));
+        // Until the new rules are in force, only networks in both policies are guarded.
+        self.guarded_vnis.retain(|vni| new_vnis.contains(vni));
         self.has_no_rules = false;
         self.firewall()?.replace(&policy)?;
-        self.guarded_vnis = guarded_vnis;
+        self.guarded_vnis = new_vnis;
         Ok(())
     }
 
@@ -82,7 +83,7 @@ impl HostRules {
         // Forwarding stops before the rules go, or the node would be an open router for a moment.
         if let Err(error) = host::disable_forwarding() {
             journal.filter_failed(format!("disabling IP forwarding: {error}"));
-            return Ok(());
+            return Ok(()); // The rules stay, and the next update tries again.
         }
         self.firewall()?.clear()?;
         self.guarded_vnis.clear();

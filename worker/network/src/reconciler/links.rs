@@ -1,4 +1,5 @@
-//! Access to the links of this node.
+//! Reads and changes the links of this node, finds the MTU between the nodes, and creates macvlan
+//! and ipvlan interfaces. A "port" is the node's end of a container's veth pair.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -16,7 +17,7 @@ use crate::inputs::NetworkInputs;
 use crate::machine::{ContainerEnd, FailedChange, KernelNetwork};
 use crate::message::{self, ContainerInterface};
 use crate::mtu::{MTU_DEFAULT, Underlay, path, smallest_mtu};
-use crate::observe::Observed;
+use crate::observe::{LinkAddress, Observed};
 use crate::path_mtu::PathMtu;
 use crate::plan::Change;
 use crate::records::Record;
@@ -36,7 +37,7 @@ pub(super) struct Links {
     device_mtu: u32,
     /// The local and remote address for each other node.
     paths: Vec<(IpAddr, IpAddr)>,
-    /// The kernel's settings from which the last applied state was derived.
+    /// The kernel's settings, such as IPv6 support, from which the last applied state was derived.
     pub(super) settings: KernelSettings,
 }
 
@@ -57,17 +58,16 @@ impl Links {
     /// neighbors on the machine's own interfaces are not: a busy machine sends them all the time.
     /// Without `ours`, the state of our links, every notification counts.
     pub(super) fn drain_notifications(&self, ours: Option<&KernelState>) -> bool {
-        let is_of_machine = |index| {
-            let name = self.kernel.name(index).zip(ours);
-            name.is_some_and(|(name, ours)| {
-                !name.has_our_prefix() && !ours.links.contains_key(name)
-            })
-        };
-        self.notifications.drain(is_of_machine)
+        self.notifications.drain(|index| {
+            let (Some(name), Some(our_state)) = (self.kernel.name(index), ours) else {
+                return false;
+            };
+            !name.has_our_prefix() && !our_state.links.contains_key(name)
+        })
     }
 
-    /// Lets the kernel send its notifications about the carriers of a container's interfaces now.
-    /// They would follow within a second, and look like changes of another program.
+    /// Makes the kernel report now that the ports of a container are up. Those notifications would
+    /// otherwise follow within a second, and look like changes of another program.
     pub(super) fn await_carriers(&mut self, sandbox: &Sandbox) {
         for port in sandbox.interfaces.iter().filter_map(Interface::port) {
             self.kernel.await_carrier(port);
@@ -75,12 +75,11 @@ impl Links {
     }
 
     pub(super) fn observe(&mut self) -> Result<Observed, Error> {
-        let observed = self.kernel.observe();
-        observed.map_err(Error::kernel("read the node's links"))
+        self.kernel.observe().map_err(Error::kernel("read the node's links"))
     }
 
-    /// Applies changes on the host side and the resulting changes in containers. Returns rejected
-    /// changes.
+    /// Applies changes on the node, and returns the rejected ones. The other end of each new veth
+    /// pair is created in the namespace of its container.
     pub(super) fn apply(
         &mut self,
         changes: &[Change],
@@ -99,7 +98,7 @@ impl Links {
                 let Some(port) = interface.port().filter(|port| new_ports.contains(port)) else {
                     continue;
                 };
-                // A container that has ended is skipped, so the creation of its port is rejected.
+                // Without a namespace, as for a container that has ended, the port is rejected.
                 if let Some(process) = record.process
                     && let Ok(namespace) = namespace::of_process(process.pid)
                 {
@@ -111,17 +110,16 @@ impl Links {
             let (namespace, interface) = containers.get(port)?;
             Some(ContainerEnd { namespace, name: &interface.name, mac: interface.mac })
         };
-        let rejections = self.kernel.apply(changes, &container_end);
-        rejections.map_err(Error::kernel("change the node's links"))
+        self.kernel.apply(changes, &container_end).map_err(Error::kernel("change the node's links"))
     }
 
     /// Determines the smallest path MTU to other nodes. Returns whether it has changed.
-    pub(super) fn find_underlay(&mut self, inputs: &NetworkInputs, observed: &Observed) -> bool {
+    pub(super) fn update_underlay(&mut self, inputs: &NetworkInputs, observed: &Observed) -> bool {
         // Packets of containers never leave through a loopback interface.
-        let devices = observed.addresses.iter().filter(|(address, link, _)| {
+        let devices = observed.addresses.iter().filter(|LinkAddress { address, link, .. }| {
             inputs.data_path.contains(&address.addr()) && !observed.loopbacks.contains(link)
         });
-        let mut mtus: Vec<u32> = devices.map(|(.., mtu)| *mtu).collect();
+        let mut mtus: Vec<u32> = devices.map(|device| device.mtu).collect();
         self.device_mtu = smallest_mtu(mtus.iter().copied());
         let peers = inputs.endpoints.peers.values();
         let paths: Vec<_> = peers
@@ -132,15 +130,13 @@ impl Links {
             self.paths = paths;
             self.probe_paths();
         }
-        let mut has_ipv6 =
+        let has_only_ipv6 =
             inputs.data_path.iter().all(IpAddr::is_ipv6) && !inputs.data_path.is_empty();
-        for (_, remote) in &self.paths {
-            has_ipv6 |= remote.is_ipv6();
-            mtus.extend(self.kernel.route_mtu(*remote));
-        }
-        let mtu = smallest_mtu(mtus.into_iter());
-        let underlay = Underlay { mtu, has_ipv6 };
-        underlay != std::mem::replace(&mut self.underlay, underlay)
+        let has_ipv6 = has_only_ipv6 || self.paths.iter().any(|(_, remote)| remote.is_ipv6());
+        mtus.extend(self.paths.iter().filter_map(|(_, remote)| self.kernel.route_mtu(*remote)));
+        let previous = self.underlay;
+        self.underlay = Underlay { mtu: smallest_mtu(mtus.into_iter()), has_ipv6 };
+        self.underlay != previous
     }
 
     /// Limits the MTU of the routes to the ingress network. On a path with a small MTU, the ingress
@@ -150,10 +146,11 @@ impl Links {
     pub(super) fn limit_ingress_route(&mut self, inputs: &NetworkInputs) -> io::Result<()> {
         let Some(ingress) = inputs.ingress() else { return Ok(()) };
         let is_encrypted = ingress.spec.encrypted;
-        let payload = self.underlay.payload(is_encrypted);
+        let payload = self.underlay.payload_bytes_max(is_encrypted);
         let is_limited = payload < self.underlay.overlay_mtu(is_encrypted, requested_mtu(ingress));
         let mtu = if is_limited && !is_encrypted { Some(payload) } else { None };
         let index = self.kernel.index(&LinkName::ingress())?;
+        // IPv6 is skipped, because the limit is below its minimum MTU.
         for subnet in ingress.subnets.iter().filter(|subnet| subnet.gateway.is_ipv4()) {
             let address = IpNet::new(subnet.gateway, subnet.subnet.prefix_len());
             let request = message::set_subnet_mtu(index, address.map_err(io::Error::other)?, mtu);
@@ -168,7 +165,7 @@ impl Links {
     }
 
     /// Creates a macvlan or ipvlan interface of a container. `network` is the name of its network.
-    pub(super) fn add_on_device(
+    pub(super) fn add_macvlan_or_ipvlan(
         &mut self,
         interface: &Interface,
         namespace: &OwnedFd,
@@ -176,24 +173,24 @@ impl Links {
         network: &str,
         (parent, kind, mode): (&LinkName, DeviceKind, &str),
     ) -> Result<(), Error> {
-        let unknown_mode = |option, allowed| Error::Mode {
+        let unknown_mode = |option, allowed| Error::InvalidMode {
             network: network.to_owned(),
             option,
             mode: mode.to_owned(),
             allowed,
         };
-        let (info, data, driver) = match kind {
+        let (info_kind, data, driver) = match kind {
             DeviceKind::Macvlan => {
                 let allowed = "bridge, private, vepa, passthru";
-                let mode =
+                let parsed =
                     macvlan_mode(mode).ok_or_else(|| unknown_mode("macvlan_mode", allowed))?;
-                let data = InfoData::MacVlan(vec![InfoMacVlan::Mode(mode)]);
+                let data = InfoData::MacVlan(vec![InfoMacVlan::Mode(parsed)]);
                 (InfoKind::MacVlan, data, "macvlan")
             }
             DeviceKind::Ipvlan => {
-                let mode =
+                let parsed =
                     ipvlan_mode(mode).ok_or_else(|| unknown_mode("ipvlan_mode", "l2, l3, l3s"))?;
-                let data = InfoData::IpVlan(vec![InfoIpVlan::Mode(mode)]);
+                let data = InfoData::IpVlan(vec![InfoIpVlan::Mode(parsed)]);
                 (InfoKind::IpVlan, data, "ipvlan")
             }
         };
@@ -207,7 +204,8 @@ impl Links {
             mtu,
             namespace: namespace.as_fd(),
         };
-        match self.kernel.execute_one(message::add_on_device(device, info, data, &inner)) {
+        let request = message::add_macvlan_or_ipvlan(device, info_kind, data, &inner);
+        match self.kernel.execute_one(request) {
             // An earlier call has created the interface.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
             Err(error) if error.raw_os_error() == Some(Errno::OPNOTSUPP.raw_os_error()) => {

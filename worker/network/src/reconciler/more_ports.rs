@@ -1,4 +1,5 @@
-//! A shortcut beside `advance`: attaches containers to bridges that other containers already use.
+//! A shortcut beside [`Reconciler::advance`]: attaches containers to bridges that others already
+//! use. A "port" is a bridge port, the node's end of a veth pair, unless it is called host-mode.
 //!
 //! `advance` derives the desired state of all containers, so it becomes slower with each of them.
 //! But the rules of the node depend on the bridges, and not on the number of their ports. If each
@@ -33,23 +34,27 @@ impl Reconciler {
     /// containers need other changes too.
     pub(super) fn add_ports(&mut self, new: &[Arc<Record>]) -> Option<Vec<FailedChange>> {
         let inputs = self.inputs.as_ref()?;
-        let assumed = self.assumed.as_ref()?;
+        let last_applied = self.assumed.as_ref()?;
         let sandboxes: Vec<&Sandbox> = new.iter().map(|record| &record.sandbox).collect();
         let needs_only_ports = |sandbox: &&Sandbox| {
             let mut interfaces = sandbox.interfaces.iter();
             sandbox.host_ports.is_empty()
-                && interfaces.all(|interface| self.has_rules(interface, inputs, assumed))
+                && interfaces.all(|interface| self.is_prepared(interface, inputs, last_applied))
         };
         if !sandboxes.iter().all(needs_only_ports) {
             return None;
         }
-        let mut added = additions(self.context(inputs, &sandboxes), assumed)?;
+        let mut added = additions(self.context(inputs, &sandboxes), last_applied)?;
         added.adapt_to_kernel(self.links.settings);
-        if !self.filter.sources.add(std::mem::take(&mut added.policy)) {
+        let are_sources_permitted =
+            self.filter.sources.try_add_ports(std::mem::take(&mut added.policy));
+        if !are_sources_permitted {
             return None;
         }
+        // None of the added objects exists yet. After a failure, a pass repairs the state.
         let applied = self.apply(&plan(&added, &KernelState::default()), new);
-        if !applied.as_ref().is_ok_and(Vec::is_empty) {
+        let has_failed = !applied.as_ref().is_ok_and(Vec::is_empty);
+        if has_failed {
             self.schedule.pass_soon();
         }
         self.assumed.as_mut()?.add_ports(added);
@@ -57,29 +62,29 @@ impl Reconciler {
         Some(applied.inspect_err(log_error).unwrap_or_default())
     }
 
-    /// Whether the node has everything that an interface needs, because it already has an interface
-    /// that is alike.
-    fn has_rules(&self, new: &Interface, inputs: &NetworkInputs, assumed: &KernelState) -> bool {
+    /// Whether the node has the bridge and the rules for an interface, because one alike exists.
+    fn is_prepared(&self, new: &Interface, inputs: &NetworkInputs, state: &KernelState) -> bool {
         // Encrypted networks are excluded, because their tunnels list each endpoint.
         let network = new.network.and_then(|id| inputs.network(id));
+        let is_encrypted = network.is_some_and(|network| network.spec.encrypted);
         let records = self.reservations.records.all().values();
         let mut others = records.flat_map(|record| &record.sandbox.interfaces);
-        let exists = |interface: &Interface| {
-            interface.port().is_some_and(|port| assumed.links.contains_key(port))
-        };
-        !network.is_some_and(|network| network.spec.encrypted)
-            && others.any(|other| is_alike(new, other) && exists(other))
+        let exists =
+            |other: &Interface| other.port().is_some_and(|port| state.links.contains_key(port));
+        !is_encrypted && others.any(|other| is_alike(new, other) && exists(other))
     }
 }
 
 /// Whether two interfaces have the same effect on the bridges, the packet filter and IP forwarding.
 fn is_alike(first: &Interface, second: &Interface) -> bool {
-    let effect = |interface: &Interface| match &interface.base {
-        InterfaceKind::Bridge { bridge, is_isolated, .. } => Some((
-            (bridge.clone(), *is_isolated, interface.requested_mtu),
-            (interface.gateways.is_empty(), interface.ipv6().is_some()),
-        )),
+    let bridge_of = |interface: &Interface| match &interface.base {
+        InterfaceKind::Bridge { bridge, is_isolated, .. } => Some((bridge.clone(), *is_isolated)),
         InterfaceKind::Device { .. } => None,
     };
-    first.network == second.network && effect(first).is_some_and(|own| Some(own) == effect(second))
+    first.network == second.network
+        && bridge_of(first).is_some()
+        && bridge_of(first) == bridge_of(second)
+        && first.requested_mtu == second.requested_mtu
+        && first.gateways.is_empty() == second.gateways.is_empty()
+        && first.ipv6().is_some() == second.ipv6().is_some()
 }

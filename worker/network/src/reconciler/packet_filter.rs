@@ -1,5 +1,7 @@
 //! All packet filter rules of this node.
 
+use std::sync::Arc;
+
 use nft::Difference;
 use tokio::sync::watch;
 
@@ -16,19 +18,22 @@ use crate::wireguard::Wireguard;
 pub(super) struct PacketFilter {
     /// Protects the node from containers and from foreign VXLAN packets.
     pub(super) host: HostRules,
+    /// Blocks the plaintext of encrypted networks.
     pub(super) encryption: Encryption,
     /// Drops frames with forged source addresses.
     pub(super) sources: SourceRules,
+    /// Hides the addresses of the node's bridges from other machines.
     pub(super) arp: ArpRules,
     /// Lets IPv6 packets of overlay networks pass the reverse path check of firewalld.
     pub(super) firewalld: FirewalldRoutes,
+    /// Virtual IPs, published ports and outbound NAT.
     pub(super) balancing: LoadBalancing,
 }
 
 impl PacketFilter {
     pub(super) fn new(
         wireguard: Wireguard,
-        tunnels: watch::Sender<Option<std::sync::Arc<tunnel::DesiredTunnels>>>,
+        tunnels: watch::Sender<Option<Arc<tunnel::DesiredTunnels>>>,
         balancing: LoadBalancing,
     ) -> Self {
         Self {
@@ -41,22 +46,21 @@ impl PacketFilter {
         }
     }
 
-    /// Compares and repairs all rules. Returns the texts of the repairs, and those of the errors.
+    /// Compares and repairs the rules. Returns the texts of the repairs, and those of the errors,
+    /// which `journal` logs too. A part whose `repair` returns `None` has no rules.
     pub(super) fn repair(&mut self, journal: &mut Journal) -> (Vec<String>, Vec<String>) {
         let mut repairs = Vec::new();
         let mut errors = Vec::new();
         let mut note = |subject: String, result: Result<Difference, nft::Error>| match result {
             Ok(Difference(differences)) => {
-                let differences = differences.into_iter();
-                repairs.extend(differences.map(|text| format!("{subject}: {text}")));
+                repairs.extend(differences.iter().map(|text| format!("{subject}: {text}")));
             }
             Err(error) => errors.push(format!("{subject}: {}", failure::chain(&error))),
         };
         if let Some(repaired) = self.encryption.repair() {
             note("packet filter of encrypted networks".to_owned(), repaired);
         }
-        let sources = self.sources.repair();
-        note("source addresses of containers".to_owned(), sources);
+        note("source addresses of containers".to_owned(), self.sources.repair());
         if let Some(repaired) = self.arp.repair() {
             note("ARP filter".to_owned(), repaired);
         }

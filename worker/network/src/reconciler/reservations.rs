@@ -1,5 +1,6 @@
-//! Reservations of interfaces, addresses and ports for tasks. Overlay networks reach the outside
-//! through the outbound bridge of the node, on which an interface has the network `None`.
+//! Reserves interfaces, addresses and ports for tasks, as a [`Sandbox`]. `inputs` has the networks
+//! from the managers. Overlay networks reach the outside through the outbound bridge of the node,
+//! which belongs to no network: an interface on it has `None` as its network.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +26,7 @@ fn has_external_access(network: &Network) -> bool {
     network.spec.driver == NetworkDriver::Overlay && !network.spec.internal
 }
 
+/// Everything that the node has allocated, and has saved for the next daemon.
 pub(super) struct Reservations {
     pub(super) records: Records,
     /// Networks that belong to this node only.
@@ -42,7 +44,7 @@ impl Reservations {
         })
     }
 
-    /// Records the container of a task before any object is created for it.
+    /// Saves the process of a container before it gets links, so that a crash leaves none unknown.
     pub(super) fn note_process(&mut self, task: TaskId, pid: u32) -> Result<Record, Error> {
         let record = Record::clone(self.records.all().get(&task).ok_or(Error::NotReserved(task))?);
         let process = Process::of(pid).ok_or(Error::Gone(task))?;
@@ -54,7 +56,7 @@ impl Reservations {
         Ok(record)
     }
 
-    /// Running containers with their init processes.
+    /// Running containers with the PIDs of their init processes.
     pub(super) fn processes(&self) -> Vec<(Sandbox, u32)> {
         let running = self.records.running().into_iter();
         running.filter_map(|record| Some((record.sandbox.clone(), record.process?.pid))).collect()
@@ -93,10 +95,12 @@ impl Reservations {
             reserved_ports,
         )?;
         let needs_outbound = networks.iter().any(|(network, _)| has_external_access(network));
+        // Without any network, published ports still need an interface.
         let outbound = if needs_outbound || (networks.is_empty() && publishes_ports) {
             // Published ports need an IPv6 address too, because their clients use either family.
-            let has_ipv6 = publishes_ports || networks.iter().any(|(network, _)| network.spec.ipv6);
-            self.allocate_outbound(has_ipv6, inputs)?
+            let with_ipv6 =
+                publishes_ports || networks.iter().any(|(network, _)| network.spec.ipv6);
+            self.allocate_outbound(with_ipv6, inputs)?
         } else {
             Vec::new()
         };
@@ -122,19 +126,18 @@ impl Reservations {
         Ok(sandbox)
     }
 
-    /// Plans the interfaces of a task whose networks have changed. Existing ones stay the same,
+    /// Allocates the interfaces of a task whose networks have changed. Existing ones stay the same,
     /// unless the managers have changed their addresses.
-    pub(super) fn adjusted(
+    pub(super) fn reallocate(
         &mut self,
         previous: &Sandbox,
         request: &NetworkRequest,
         inputs: Option<&NetworkInputs>,
     ) -> Result<Sandbox, Error> {
         let is_requested = |interface: &Interface| {
-            let mut requested = request.attachments.iter();
             interface.network.is_none_or(|network| {
                 (network == DEFAULT_BRIDGE && request.keeps_default_bridge)
-                    || requested.any(|planned| planned.network == network)
+                    || request.attachments.iter().any(|attachment| attachment.network == network)
             })
         };
         let mut sandbox = previous.clone();
@@ -142,21 +145,24 @@ impl Reservations {
         if request.has_own_names {
             sandbox.own_names = Sandbox::zone_of(sandbox.task);
         }
+        // The loop below must know whether the remaining interfaces have a default route.
         if let Some(inputs) = inputs {
             self.assign_gateways(&mut sandbox, &request.chosen, inputs);
         }
         let mut replaced = Vec::new();
         for attachment in &request.attachments {
             let mut chosen = request.chosen.get(&attachment.network).cloned();
-            let mut existing = sandbox.interfaces.iter();
-            if let Some(known) = existing.find(|old| old.network == Some(attachment.network)) {
-                if attachment.addresses.is_empty() || attachment.addresses == known.addresses {
+            let is_on_network =
+                |interface: &&Interface| interface.network == Some(attachment.network);
+            if let Some(old) = sandbox.interfaces.iter().find(is_on_network) {
+                // An attachment has no addresses if the node allocates them.
+                if attachment.addresses.is_empty() || attachment.addresses == old.addresses {
                     continue;
                 }
                 // The new interface needs another name, because its MAC address differs.
-                replaced.push(known.name.clone());
+                replaced.push(old.name.clone());
                 if let Some(chosen) = &mut chosen
-                    && chosen.interface.name.as_ref() == Some(&known.name)
+                    && chosen.interface.name.as_ref() == Some(&old.name)
                 {
                     chosen.interface.name = None;
                 }
@@ -164,19 +170,17 @@ impl Reservations {
             let inputs = inputs.ok_or(Error::NoView)?;
             let id = attachment.network;
             let network = inputs.network(id).ok_or(Error::UnknownNetwork(id))?;
-            let chosen = chosen.as_ref();
             let publishes_ports = !sandbox.host_ports.is_empty();
-            let local = self.allocate_on(network, inputs, chosen, publishes_ports)?;
-            let has_outbound = sandbox
-                .interfaces
-                .iter()
-                .any(|interface| interface.network.is_none() || !interface.gateways.is_empty());
-            let outbound = if has_external_access(network) && !has_outbound {
+            let local = self.allocate_on(network, inputs, chosen.as_ref(), publishes_ports)?;
+            let leads_outside = |old: &Interface| old.network.is_none() || !old.gateways.is_empty();
+            let has_default_route = sandbox.interfaces.iter().any(leads_outside);
+            let outbound = if has_external_access(network) && !has_default_route {
                 self.allocate_outbound(network.spec.ipv6, inputs)?
             } else {
                 Vec::new()
             };
-            let planned = PlannedAttachment { network, attachment, local: &local, chosen };
+            let planned =
+                PlannedAttachment { network, attachment, local: &local, chosen: chosen.as_ref() };
             sandbox::extend(&mut sandbox, &planned, &outbound)?;
         }
         sandbox.interfaces.retain(|interface| !replaced.contains(&interface.name));
@@ -202,13 +206,11 @@ impl Reservations {
                     if network.is_none_or(|network| network.spec.internal) {
                         continue;
                     }
-                    self.records.subnets.of(id)
+                    self.records.subnets.of_network(id)
                 }
             };
-            let addresses = &interface.addresses;
-            let has_address_in = |subnet: &&LocalSubnet| {
-                let mut addresses = addresses.iter();
-                addresses.any(|address| subnet.subnet.contains(&address.addr()))
+            let has_address_in = |local: &&LocalSubnet| {
+                interface.addresses.iter().any(|address| local.subnet.contains(&address.addr()))
             };
             let gateways = subnets.iter().filter(has_address_in).map(|subnet| subnet.gateway);
             interface.gateways = gateways.collect();
@@ -221,8 +223,8 @@ impl Reservations {
         sandbox::keep_first_gateways(interfaces);
     }
 
-    /// Allocates addresses on a node-local network; none on others. With `publishes_ports`, an
-    /// external bridge also gives an IPv6 address, because clients use either address family.
+    /// Allocates addresses on a node-local network; none on others. With `publishes_ports`, a
+    /// bridge that is not internal also gives an IPv6 address, because clients use either family.
     fn allocate_on(
         &mut self,
         network: &Network,
@@ -237,26 +239,26 @@ impl Reservations {
             NetworkDriver::Bridge | NetworkDriver::Macvlan | NetworkDriver::Ipvlan => {}
         }
         self.choose(SubnetPurpose::Network(network), inputs)?;
-        let subnets = self.records.subnets.of(network.id).to_vec();
-        let pools = network.spec.pools.iter();
-        let aux = pools.flat_map(|pool| pool.aux.values().copied());
+        let subnets = self.records.subnets.of_network(network.id).to_vec();
+        let aux = network.spec.pools.iter().flat_map(|pool| pool.aux.values().copied());
         let mut taken = self.used_addresses(Some(network.id));
         taken.extend(aux);
-        let has_bridge = network.spec.driver == NetworkDriver::Bridge && !network.spec.internal;
-        let with_ipv6 = network.spec.ipv6 || (publishes_ports && has_bridge);
+        let is_external_bridge =
+            network.spec.driver == NetworkDriver::Bridge && !network.spec.internal;
+        let with_ipv6 = network.spec.ipv6 || (publishes_ports && is_external_bridge);
         let chosen = chosen.cloned().unwrap_or_default();
         self.records.subnets.allocate(&subnets, with_ipv6, &chosen, &taken)
     }
 
     fn allocate_outbound(
         &mut self,
-        has_ipv6: bool,
+        with_ipv6: bool,
         inputs: &NetworkInputs,
     ) -> Result<Vec<(LocalSubnet, IpNet)>, Error> {
         self.choose(SubnetPurpose::Outbound, inputs)?;
         let subnets = self.records.subnets.outbound().to_vec();
         let taken = self.used_addresses(None);
-        self.records.subnets.allocate(&subnets, has_ipv6, &ChosenAddresses::default(), &taken)
+        self.records.subnets.allocate(&subnets, with_ipv6, &ChosenAddresses::default(), &taken)
     }
 
     /// Chooses and saves the subnets for a purpose, unless it already has some.
@@ -265,10 +267,8 @@ impl Reservations {
         let overlays = inputs.endpoints.networks.values().flat_map(|network| &network.subnets);
         taken.extend(overlays.map(|subnet| subnet.subnet));
         taken.extend(self.networks.subnets());
-        let subnets = &mut self.records.subnets;
-        if subnets.choose(purpose, inputs.node, &taken)?
-            && let Err(error) = self.records.save_subnets()
-        {
+        let is_new = self.records.subnets.choose(purpose, inputs.node, &taken)?;
+        if is_new && let Err(error) = self.records.save_subnets() {
             // The next attempt must choose and save them again.
             self.records.subnets.forget(purpose);
             return Err(error.into());
@@ -300,9 +300,8 @@ impl Reservations {
         let interfaces = records.flat_map(|record| &record.sandbox.interfaces);
         let used: BTreeSet<Option<NetworkId>> =
             interfaces.map(|interface| interface.network).collect();
-        if self.records.subnets.retain(|network| used.contains(&network))
-            && let Err(error) = self.records.save_subnets()
-        {
+        let has_changed = self.records.subnets.retain(|network| used.contains(&network));
+        if has_changed && let Err(error) = self.records.save_subnets() {
             // The next daemon releases them again, and a full disk must not prevent its start.
             tracing::warn!(%error, "failed to save the release of unused subnets");
         }

@@ -13,7 +13,9 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Times of the next pass, and of the next full one.
 pub(super) struct Schedule {
+    /// Interval of regular passes.
     pass_period: Duration,
+    /// Delay of a pass after a sign that the kernel state has changed.
     pass_delay: Duration,
     pass_at: Instant,
     /// From this time on, the next pass is a full one.
@@ -23,12 +25,9 @@ pub(super) struct Schedule {
 impl Schedule {
     /// Creates a schedule in which a full pass is due immediately.
     pub(super) fn new(options: &Options) -> Self {
-        Self {
-            pass_period: options.pass_period,
-            pass_delay: options.pass_delay,
-            pass_at: Instant::now(),
-            full_pass_at: Instant::now(),
-        }
+        let now = Instant::now();
+        let Options { pass_period, pass_delay, .. } = *options;
+        Self { pass_period, pass_delay, pass_at: now, full_pass_at: now }
     }
 
     pub(super) fn pass_at(&self) -> Instant {
@@ -47,12 +46,11 @@ impl Schedule {
         self.pass_at = Instant::now();
     }
 
-    /// Makes the next pass a full one.
     pub(super) fn make_next_pass_full(&mut self) {
         self.full_pass_at = Instant::now();
     }
 
-    /// Starts a pass soon, because the kernel state may differ from the last applied one.
+    /// Schedules a pass soon, because the kernel state may differ from the last applied one.
     pub(super) fn pass_soon(&mut self) {
         self.pass_at = self.pass_at.min(Instant::now() + self.pass_delay);
     }

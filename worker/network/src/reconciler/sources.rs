@@ -1,22 +1,22 @@
-//! Source guard: the rules that drop frames with forged source addresses. They learn the addresses
-//! of a bridge port before the port exists.
+//! Source guard: the rules that drop frames with forged source addresses. The rules for a bridge
+//! port are installed before the port exists, so that a new container never sends unchecked.
 
 use nft::Difference;
 use nft::source_guard::{PortPolicy, SourceGuard};
 
-use crate::state::PREFIX;
+use crate::state::LINK_PREFIX;
 
-/// The permitted source addresses (`senders`) of each bridge port, and the rules that check them.
+/// The permitted source addresses of each bridge port, and the rules that check them.
 #[derive(Debug, Default)]
 pub(super) struct SourceRules {
-    /// `None` while the rules are not known to be in force.
+    /// The handle of the nftables table; `None` while the rules are not known to be in force.
     guard: Option<SourceGuard>,
     policy: PortPolicy,
 }
 
 impl SourceRules {
     /// Limits the source addresses of bridge ports to those of their endpoints.
-    pub(super) fn limit(&mut self, policy: &PortPolicy) -> Result<(), nft::Error> {
+    pub(super) fn set_policy(&mut self, policy: &PortPolicy) -> Result<(), nft::Error> {
         if self.guard.is_some() && self.policy == *policy {
             return Ok(());
         }
@@ -24,10 +24,11 @@ impl SourceRules {
         self.install()
     }
 
-    /// Adds the senders of new ports. Returns false if no rules are installed or the addition has
-    /// failed; the caller must then use [`Self::limit`].
-    pub(super) fn add(&mut self, additions: PortPolicy) -> bool {
-        if self.policy.senders.is_empty() {
+    /// Adds the policy of new ports. Returns false if no rules are installed or the addition has
+    /// failed. The caller must then use [`Self::set_policy`], which reports a lasting error.
+    pub(super) fn try_add_ports(&mut self, additions: PortPolicy) -> bool {
+        let has_no_rules = self.policy.senders.is_empty();
+        if has_no_rules {
             return false;
         }
         if let Some(guard) = &mut self.guard
@@ -35,12 +36,13 @@ impl SourceRules {
         {
             self.guard = None;
         }
+        // Even after a failure, the policy must be complete for the next installation.
         self.policy.senders.extend(additions.senders);
         self.policy.ingress_ports.extend(additions.ingress_ports);
         self.guard.is_some()
     }
 
-    /// Restores the rules. Returns the differences.
+    /// Restores the rules. Returns the differences; none if the rules had to be installed again.
     pub(super) fn repair(&mut self) -> Result<Difference, nft::Error> {
         match &mut self.guard {
             Some(guard) => guard.repair(),
@@ -48,8 +50,8 @@ impl SourceRules {
         }
     }
 
-    /// Installs the policy. A failure drops the guard, so that the next one reads the kernel's
-    /// rules first.
+    /// Installs the policy. A failure drops the handle, so that the next installation reads the
+    /// kernel's rules first.
     fn install(&mut self) -> Result<(), nft::Error> {
         let mut guard = match self.guard.take() {
             Some(guard) => guard,
@@ -58,7 +60,7 @@ impl SourceRules {
         if self.policy.senders.is_empty() {
             guard.clear()?;
         } else {
-            guard.replace(PREFIX, &self.policy)?;
+            guard.replace(LINK_PREFIX, &self.policy)?;
         }
         self.guard = Some(guard);
         Ok(())

@@ -1,5 +1,5 @@
-//! A pass reads the kernel state, repairs differences from the desired state, and reports them. A
-//! full pass also covers the packet filter and the containers.
+//! Passes, on schedule or for a request to verify. A pass reads the kernel state, repairs its
+//! differences, and reports them. A full pass also covers the packet filter and the containers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -22,15 +22,14 @@ use crate::state::LinkName;
 use crate::verify_result::{Difference, VerifyResult};
 use crate::{Error, container_side, namespace};
 
-/// Maximum number of rounds in a pass: a change can undo another one, as a new bridge does with its
-/// ports.
+/// Maximum number of rounds with changes in a pass; a further one only observes. A change can undo
+/// another one, as a new bridge does with its ports.
 const ROUNDS_MAX: usize = 3;
 
-/// Result of a pass.
 #[derive(Debug, Default)]
 pub(super) struct PassOutcome {
     differences: Vec<Difference>,
-    pub(super) rejected: Vec<FailedChange>,
+    pub(super) rejections: Vec<FailedChange>,
     /// Remaining differences besides rejected changes.
     unrepaired: Vec<String>,
 }
@@ -41,14 +40,16 @@ impl Reconciler {
         let start = Instant::now();
         let observed = self.links.observe()?;
         self.note_machine(&observed.machine);
+        // There is no desired state before the first inputs. The clone ends the borrow of `self`.
         let Some(inputs) = &self.inputs.clone() else { return Ok(PassOutcome::default()) };
         let running = self.reservations.records.running();
-        let mut outcome = self.pass_links(inputs, &running, observed)?;
+        let mut outcome = self.repair_links(inputs, &running, observed)?;
         if let Err(error) = self.links.limit_ingress_route(inputs) {
             let message = "failed to set the MTU of the route to the ingress network";
             self.journal.log_once(error.to_string(), message);
         }
         if self.schedule.is_full_pass_due() {
+            // `publish` needs to know whether firewalld runs, and the repair below follows it.
             self.filter.firewalld.refresh();
             self.links.probe_paths();
         }
@@ -57,13 +58,12 @@ impl Reconciler {
         // containers.
         if self.schedule.is_full_pass_due() {
             self.update_containers();
-            let (found, errors) = self.filter.repair(&mut self.journal);
-            let found = found.into_iter().map(|text| Difference {
+            let (repairs, errors) = self.filter.repair(&mut self.journal);
+            outcome.differences.extend(repairs.into_iter().map(|description| Difference {
                 kind: ChangeKind::Filter,
                 network: None,
-                description: text,
-            });
-            outcome.differences.extend(found);
+                description,
+            }));
             outcome.unrepaired.extend(errors);
             self.repair_containers(&running, &mut outcome);
             self.schedule.full_pass_succeeded();
@@ -76,14 +76,12 @@ impl Reconciler {
     /// Records the subnets and addresses of the machine, which networks must avoid and which can
     /// change at any time.
     fn note_machine(&mut self, machine: &MachineSubnets) {
-        let subnets = &mut self.reservations.machine_subnets;
-        subnets.clone_from(&machine.subnets);
-        let networks = self.reservations.networks.all();
-        let machine = machine.clone().with_networks(networks);
+        self.reservations.machine_subnets.clone_from(&machine.subnets);
+        let with_bridges = machine.clone().with_node_only_bridges(self.reservations.networks.all());
         let is_new = self.published.machine.send_if_modified(|known| {
-            let is_new = *known != machine;
-            *known = machine;
-            is_new
+            let has_changed = *known != with_bridges;
+            *known = with_bridges;
+            has_changed
         });
         if is_new {
             self.derive_inputs();
@@ -92,7 +90,7 @@ impl Reconciler {
 
     /// Repairs links and their entries, in rounds until nothing differs. Configures the containers
     /// again whose interfaces or MTU may have changed.
-    fn pass_links(
+    fn repair_links(
         &mut self,
         inputs: &Arc<NetworkInputs>,
         running: &[Arc<Record>],
@@ -106,15 +104,14 @@ impl Reconciler {
             if round > 0 {
                 observed = self.links.observe()?;
             }
-            let mtu_changed = self.links.find_underlay(inputs, &observed);
+            let mtu_changed = self.links.update_underlay(inputs, &observed);
             self.filter.encryption.note_devices(&observed);
-            let host = &mut self.filter.host;
-            host.update_facts(inputs, &observed, &mut self.journal);
-            let desired = self.protect(inputs, running, &observed.state);
+            self.filter.host.update_facts(inputs, &observed, &mut self.journal);
+            let desired = self.derive_and_protect(inputs, running, &observed.state);
             let changes = plan(&desired, &observed.state);
             if round == 0 {
-                // A change that the last applied state needs too is due to new inputs, and is not
-                // counted as a repair.
+                // Changes from the last applied state to the desired one are due to new inputs.
+                // Only the other changes count as repairs.
                 if let Some(last_applied) = &last_applied {
                     let planned = plan(&desired, last_applied);
                     let networks = networks_of_links(inputs, running);
@@ -133,10 +130,10 @@ impl Reconciler {
                 self.assumed = Some(if is_done { desired } else { observed.state });
                 break;
             }
-            to_reconnect.extend(recreated(&changes, running));
-            outcome.rejected = self.apply(&changes, running)?;
+            to_reconnect.extend(tasks_with_new_interfaces(&changes, running));
+            outcome.rejections = self.apply(&changes, running)?;
             self.assumed = Some(desired);
-            if !outcome.rejected.is_empty() {
+            if !outcome.rejections.is_empty() {
                 break;
             }
         }
@@ -152,6 +149,7 @@ impl Reconciler {
     fn repair_containers(&mut self, running: &[Arc<Record>], outcome: &mut PassOutcome) {
         for record in running {
             let task = record.sandbox.task;
+            let describe = |error: &Error| format!("in task {task}: {}", failure::chain(error));
             match self.missing_objects(record) {
                 Ok(missing) if missing.is_empty() => {}
                 Ok(missing) => {
@@ -161,16 +159,12 @@ impl Reconciler {
                         description: format!("in task {task}: {text}"),
                     }));
                     if let Err(error) = self.connect(record) {
-                        let error = failure::chain(&error);
-                        outcome.unrepaired.push(format!("in task {task}: {error}"));
+                        outcome.unrepaired.push(describe(&error));
                     }
                 }
                 // The container has ended.
                 Err(Error::Gone(_)) => {}
-                Err(error) => {
-                    let error = failure::chain(&error);
-                    outcome.unrepaired.push(format!("in task {task}: {error}"));
-                }
+                Err(error) => outcome.unrepaired.push(describe(&error)),
             }
         }
     }
@@ -182,6 +176,7 @@ impl Reconciler {
         let mtus = self.mtus(&record.sandbox);
         let missing = container_side::missing_parts(&namespace, &record.sandbox, &mtus)
             .map_err(Error::kernel("read a container's interfaces"))?;
+        // If the process has ended, its PID may have led to the namespace of another one.
         if process.is_alive() { Ok(missing) } else { Err(Error::Gone(task)) }
     }
 
@@ -217,11 +212,10 @@ impl Reconciler {
 
 impl PassOutcome {
     fn into_verify_result(self) -> VerifyResult {
-        let rejected =
-            self.rejected.iter().map(|FailedChange { change, errno }| format!("{change}: {errno}"));
+        let describe = |FailedChange { change, errno }: &FailedChange| format!("{change}: {errno}");
         VerifyResult {
             differences: self.differences,
-            unrepaired: rejected.chain(self.unrepaired).collect(),
+            unrepaired: self.rejections.iter().map(describe).chain(self.unrepaired).collect(),
         }
     }
 }
@@ -245,9 +239,8 @@ fn networks_of_links(
         }
         links.insert(bridge_of(network), network.id);
         for subnet in &network.subnets {
-            for is_ipv6 in [false, true] {
-                links.insert(LinkName::tunnel(subnet.vni, is_ipv6), network.id);
-            }
+            links.insert(LinkName::vxlan_v4(subnet.vni), network.id);
+            links.insert(LinkName::vxlan_v6(subnet.vni), network.id);
         }
     }
     for interface in running.iter().flat_map(|record| &record.sandbox.interfaces) {
@@ -258,14 +251,12 @@ fn networks_of_links(
     links
 }
 
-/// Tasks whose interfaces are recreated by these changes.
-fn recreated(changes: &[Change], running: &[Arc<Record>]) -> Vec<TaskId> {
+fn tasks_with_new_interfaces(changes: &[Change], running: &[Arc<Record>]) -> Vec<TaskId> {
     let is_created = |port: &LinkName| {
         changes.iter().any(|change| matches!(change, Change::AddLink(name, _) if name == port))
     };
-    let interfaces = running.iter().flat_map(|record| {
-        record.sandbox.interfaces.iter().map(|interface| (record.sandbox.task, interface))
-    });
-    let created = interfaces.filter(|(_, interface)| interface.port().is_some_and(is_created));
-    created.map(|(task, _)| task).collect()
+    let has_new_interface = |record: &&Arc<Record>| {
+        record.sandbox.interfaces.iter().any(|interface| interface.port().is_some_and(is_created))
+    };
+    running.iter().filter(has_new_interface).map(|record| record.sandbox.task).collect()
 }

@@ -13,13 +13,14 @@ fn generate_keys(count: usize) -> Vec<PrivateKey> {
 fn node(index: u32, keys: &[PrivateKey]) -> PeerNode {
     PeerNode {
         index,
-        address: Ipv4Addr::from(0xc000_0200 + index).into(),
+        address: Ipv4Addr::from(Ipv4Addr::new(192, 0, 2, 0).to_bits() + index).into(),
         port: tunnel::PORT,
         keys: keys.iter().map(PrivateKey::public).collect(),
     }
 }
 
-fn desired(own_keys: &[PrivateKey], peers: Vec<PeerNode>) -> DesiredTunnels {
+/// The tunnels of node 1. Only the existence of a network matters here, and not its settings.
+fn tunnels(own_keys: &[PrivateKey], peers: Vec<PeerNode>) -> DesiredTunnels {
     DesiredTunnels {
         index: 1,
         keys: own_keys.to_vec(),
@@ -33,58 +34,57 @@ fn desired(own_keys: &[PrivateKey], peers: Vec<PeerNode>) -> DesiredTunnels {
     }
 }
 
-/// Encodes a message and decodes it again. Fails if a length does not fit into an attribute.
+/// Encodes a message and decodes it again. Fails if an attribute exceeds its length of 16 bits.
 fn round_trip(attributes: &[WireguardAttribute]) -> Vec<WireguardAttribute> {
-    let mut message = GenlMessage::from_payload(WireguardMessage {
+    let mut generic = GenlMessage::from_payload(WireguardMessage {
         cmd: WireguardCmd::SetDevice,
         attributes: attributes.to_vec(),
     });
     let any_family_id = 0x20;
-    message.set_resolved_family_id(any_family_id);
-    let payload = NetlinkPayload::InnerMessage(message);
+    generic.set_resolved_family_id(any_family_id);
+    let payload = NetlinkPayload::InnerMessage(generic);
     let mut message = NetlinkMessage::new(NetlinkHeader::default(), payload);
     message.finalize();
     let mut bytes = vec![0; message.buffer_len()];
     message.serialize(&mut bytes);
     let received = NetlinkMessage::<GenlMessage<WireguardMessage>>::deserialize(&bytes).unwrap();
-    let NetlinkPayload::InnerMessage(message) = received.payload else {
+    let NetlinkPayload::InnerMessage(decoded) = received.payload else {
         panic!("{received:?}");
     };
-    message.payload.attributes
+    decoded.payload.attributes
 }
 
-/// The settings of an empty device after these changes.
-fn applied(changes: &[Vec<WireguardAttribute>]) -> Device {
-    Device::of(changes.iter().flat_map(|change| round_trip(change)))
+/// The settings of an empty device after these messages.
+fn applied(messages: &[Vec<WireguardAttribute>]) -> Device {
+    Device::of(messages.iter().flat_map(|attributes| round_trip(attributes)))
 }
 
 #[test]
-fn only_the_preferred_key_of_a_node_has_its_address() {
+fn only_the_preferred_key_of_a_node_has_its_tunnel_address() {
     let own_keys = generate_keys(2);
     let peer_keys = generate_keys(2);
-    let desired = desired(&own_keys, vec![node(2, &peer_keys)]);
+    let desired = tunnels(&own_keys, vec![node(2, &peer_keys)]);
     let device = applied(&plan(&desired, &Device::default()));
-    assert_eq!((device.key, device.port), (Some(own_keys[0].public()), 51820));
+    assert_eq!(device.key, Some(own_keys[0].public()));
+    assert_eq!(device.port, tunnel::PORT);
     let endpoint = Some("192.0.2.2:51820".parse().unwrap());
-    for (key, address) in [(0, Some("240.0.0.2")), (1, None)] {
-        let address = address.map(|address| address.parse().unwrap());
-        let peer = &device.peers[&peer_keys[key].public()];
-        assert_eq!(*peer, Peer { endpoint, address });
-    }
-    assert_eq!(plan(&desired, &device), [[]; 0], "there is nothing left to do");
+    let tunnel_address = Some("240.0.0.2".parse().unwrap());
+    assert_eq!(device.peers[&peer_keys[0].public()], Peer { endpoint, address: tunnel_address });
+    assert_eq!(device.peers[&peer_keys[1].public()], Peer { endpoint, address: None });
+    assert!(plan(&desired, &device).is_empty(), "there is nothing left to do");
 }
 
 #[test]
-fn changes_keep_the_sessions_of_other_peers() {
+fn only_removed_nodes_lose_their_peers() {
     let own_keys = generate_keys(1);
     let keys_of_2 = generate_keys(2);
     let keys_of_3 = generate_keys(1);
     let keys_of_4 = generate_keys(1);
-    let before = desired(&own_keys, vec![node(2, &keys_of_2), node(3, &keys_of_3)]);
+    let before = tunnels(&own_keys, vec![node(2, &keys_of_2), node(3, &keys_of_3)]);
     let device = applied(&plan(&before, &Device::default()));
     // Node 2 prefers its other key, node 3 is removed, node 4 is new.
     let swapped = [keys_of_2[1].clone(), keys_of_2[0].clone()];
-    let after = desired(&own_keys, vec![node(2, &swapped), node(4, &keys_of_4)]);
+    let after = tunnels(&own_keys, vec![node(2, &swapped), node(4, &keys_of_4)]);
     let changes = plan(&after, &device);
     let [change] = &changes[..] else {
         panic!("{} messages", changes.len());
@@ -103,9 +103,9 @@ fn changes_keep_the_sessions_of_other_peers() {
 #[test]
 fn new_private_key_replaces_all_peers() {
     let peer_keys = generate_keys(1);
-    let before = desired(&generate_keys(1), vec![node(2, &peer_keys)]);
+    let before = tunnels(&generate_keys(1), vec![node(2, &peer_keys)]);
     let device = applied(&plan(&before, &Device::default()));
-    let after = desired(&generate_keys(1), vec![node(2, &peer_keys)]);
+    let after = tunnels(&generate_keys(1), vec![node(2, &peer_keys)]);
     let changes = plan(&after, &device);
     let replace = WireguardAttribute::Flags(WireguardDeviceFlags::ReplacePeers);
     assert!(changes[0].contains(&replace));
@@ -117,16 +117,19 @@ fn large_clusters_need_several_messages() {
     let own_keys = generate_keys(1);
     let key = |index: u32, number: u32| {
         let mut bytes = [0; 32];
-        bytes[..8].copy_from_slice(&(u64::from(index) << 32 | u64::from(number)).to_be_bytes());
+        bytes[..4].copy_from_slice(&index.to_be_bytes());
+        bytes[4..8].copy_from_slice(&number.to_be_bytes());
         PublicKey(bytes)
     };
-    // A thousand other nodes with two distinct keys each.
-    let nodes = (2..1002)
+    // The other nodes have the indices from 2 on, and two distinct keys each.
+    let node_count = 1000;
+    let nodes = (2..)
+        .take(node_count)
         .map(|index| PeerNode { keys: vec![key(index, 1), key(index, 2)], ..node(index, &[]) });
-    let desired = desired(&own_keys, nodes.collect());
+    let desired = tunnels(&own_keys, nodes.collect());
     let changes = plan(&desired, &Device::default());
     assert!(changes.len() > 1);
     let device = applied(&changes);
-    assert_eq!(device.peers.len(), 2000);
+    assert_eq!(device.peers.len(), 2 * node_count);
     assert_eq!(device.peers, desired_peers(&desired));
 }

@@ -1,15 +1,18 @@
-//! Cleanup after a daemon that ended at any time, and idle daemons. The links of the daemon have
-//! names that start with `sw-`.
+//! Cleanup after containers and after a daemon that ended at an arbitrary moment, idle bridges and
+//! daemons, and subnets that cannot be saved.
+
+use std::collections::BTreeSet;
 
 use swarm_network::NetworkRequest;
 use test_machine::has_namespaces;
 
-use crate::lab::{ANY_ADDRESS, Lab, Namespace, Underlay, attachment, eventually, request};
+use crate::lab::{
+    ANY_ADDRESS, Lab, Namespace, Underlay, attachment, eventually, our_links, request,
+};
 
-fn our_links(node: &Namespace) -> Vec<String> {
-    let links = node.ip("-o link show");
-    let names = links.lines().filter_map(|line| line.split(": ").nth(1));
-    names.filter(|name| name.starts_with("sw-")).map(str::to_owned).collect()
+fn assert_nothing_repaired(lab: &Lab) {
+    let repairs = lab.daemon(0).counts().repairs;
+    assert!(repairs.values().all(|count| *count == 0), "cleanup is no repair: {repairs:?}");
 }
 
 #[tokio::test]
@@ -18,21 +21,20 @@ async fn released_tasks_leave_no_resources() {
         return;
     }
     let mut lab = Lab::with_nodes(1, Underlay::Ipv4);
-    let web = lab.add_overlay(&["10.0.1.0/24"], |_| {});
+    let web = lab.add_overlay(&["10.0.1.0/24"]);
     let (released, sandbox) = lab.run_task_with_sandbox(0, &[(web, "10.0.1.5/24")]).await;
     let ending = lab.run_task(0, &[(web, "10.0.1.6/24")]).await;
     assert_eq!(sandbox.interfaces.len(), 2, "on the overlay and on the outbound bridge");
-    let (task, _) = lab.containers[released];
-    lab.network(0).release(task).await.unwrap();
+    lab.daemon(0).release(sandbox.task).await.unwrap();
     let inside = lab.container(released).ip("-o link show");
     assert!(!inside.contains("eth0") && !inside.contains("eth1"), "{inside}");
-    assert_eq!(our_links(&lab.nodes[0].namespace).len(), 4, "two bridges and two ports");
+    assert_eq!(our_links(&lab.nodes[0].namespace).len(), 4, "two bridges and two veth ends");
     // The other container ends.
     lab.containers.remove(ending);
     eventually("removal of all links", || {
         our_links(&lab.nodes[0].namespace).is_empty().then_some(())
     });
-    assert!(lab.network(0).counts().repairs.values().all(|count| *count == 0));
+    assert_nothing_repaired(&lab);
 }
 
 #[tokio::test]
@@ -42,34 +44,34 @@ async fn default_bridge_waits_for_the_next_container() {
     }
     let mut lab = Lab::with_nodes(1, Underlay::Ipv4);
     lab.send_endpoint_table();
-    let network = lab.network(0);
+    let daemon = lab.daemon(0);
     let node = &lab.nodes[0].namespace;
-    // The same container starts again, so its port has the same name.
+    // The same container starts again, so its veth end has the same name.
     let task = types::TaskId::from_number(1);
     let run_and_release = async || {
         let attachment = attachment(swarm_network::DEFAULT_BRIDGE, ANY_ADDRESS);
         let container = Namespace::new();
-        let reserved = network.reserve(task, request(vec![attachment], vec![]));
+        let reserved = daemon.reserve(task, request(vec![attachment], vec![]));
         let address = reserved.await.unwrap().own_addresses()[0];
-        network.attach(task, container.pid()).await.unwrap();
+        daemon.attach(task, container.pid()).await.unwrap();
         node.reaches(&container, address).unwrap();
-        network.release(task).await.unwrap();
-        assert!(network.watch_sandboxes().borrow().is_empty());
+        daemon.release(task).await.unwrap();
+        assert!(daemon.watch_sandboxes().borrow().is_empty());
         our_links(node)
     };
-    let mut kept = 0;
-    // A periodic repair can remove the idle bridge (`sw-b`) at any time, so it must only stay once.
+    // A periodic repair can remove the idle bridge (`sw-b`), so it need only stay in one round.
+    let mut was_bridge_kept = false;
     for _ in 0..10 {
         let links = run_and_release().await;
         assert!(links.iter().all(|link| link.starts_with("sw-b")), "{links:?}");
-        kept += links.len();
+        was_bridge_kept |= !links.is_empty();
     }
-    assert!(kept > 0);
-    assert!(network.verify().await.unwrap().is_empty());
+    assert!(was_bridge_kept);
+    assert!(daemon.verify().await.unwrap().is_empty(), "an idle bridge is no difference");
     assert_eq!(our_links(node), Vec::<String>::new(), "`verify` removes the idle bridge");
     // The end of the daemon removes the idle bridge too.
     run_and_release().await;
-    assert!(network.counts().repairs.values().all(|count| *count == 0));
+    assert_nothing_repaired(&lab);
     lab.stop_daemon(0);
     assert_eq!(our_links(&lab.nodes[0].namespace), Vec::<String>::new());
 }
@@ -80,7 +82,7 @@ async fn containers_keep_their_network_without_daemon() {
         return;
     }
     let mut lab = Lab::with_nodes(2, Underlay::Ipv4);
-    let web = lab.add_overlay(&["10.0.1.0/24"], |_| {});
+    let web = lab.add_overlay(&["10.0.1.0/24"]);
     let (on_node_0, mut before) = lab.run_task_with_sandbox(0, &[(web, "10.0.1.5/24")]).await;
     let on_node_1 = lab.run_task(1, &[(web, "10.0.1.6/24")]).await;
     let exited = lab.run_task(0, &[(web, "10.0.1.7/24")]).await;
@@ -92,28 +94,28 @@ async fn containers_keep_their_network_without_daemon() {
         second.reaches(first, "10.0.1.5".parse().unwrap()).unwrap();
     };
     assert_connected(&lab);
-    // Meanwhile a container exits, and another program creates an unknown link.
-    let node = &lab.nodes[0].namespace;
-    node.ip("link add sw-o0000000000 type bridge");
+    // Meanwhile a container exits, and a link appears that looks like one of our overlay bridges.
+    let unknown_bridge = "sw-o0000000000";
+    lab.nodes[0].namespace.ip(&format!("link add {unknown_bridge} type bridge"));
     lab.containers.remove(exited);
-    lab.tasks.remove(exited);
+    lab.tasks.remove(exited); // The managers have noticed the exit.
     lab.start_daemon(0);
     lab.send_endpoint_table();
     lab.await_converged(0).await;
     assert_connected(&lab);
     let node = &lab.nodes[0].namespace;
-    assert!(!our_links(node).iter().any(|name| name == "sw-o0000000000"));
+    assert!(!our_links(node).iter().any(|name| name == unknown_bridge));
     assert!(!node.ip("neighbour show nud permanent").contains("10.0.1.7"));
-    // Repeating the request returns the same result.
-    let (task, _) = lab.containers[on_node_0];
-    let again = lab.network(0).reserve(task, NetworkRequest::default()).await.unwrap();
-    // Names are not stored.
+    // Any further request for the task returns its existing reservation.
+    let task = before.task;
+    let again = lab.daemon(0).reserve(task, NetworkRequest::default()).await.unwrap();
+    // The name of a task is not stored on disk, so the new daemon lacks it.
     before.name.clear();
     assert_eq!(again, before);
-    lab.network(0).attach(task, lab.container(on_node_0).pid()).await.unwrap();
+    lab.daemon(0).attach(task, lab.container(on_node_0).pid()).await.unwrap();
 }
 
-/// The moment in the start of a container at which the daemon ends.
+/// The moment in the life of a container at which the daemon ends.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Crash {
     AfterReservation,
@@ -127,66 +129,64 @@ async fn crashed_daemon_leaves_no_resources() {
         return;
     }
     let mut lab = Lab::with_nodes(1, Underlay::Ipv4);
-    let web = lab.add_overlay(&["10.0.1.0/24"], |_| {});
+    let web = lab.add_overlay(&["10.0.1.0/24"]);
     lab.send_endpoint_table();
     let web_request = || request(vec![attachment(web, "10.0.1.5/24")], vec![]);
     let crashes = [Crash::AfterReservation, Crash::DuringAttachment, Crash::BeforeContainerEnds];
     for (crash, task_number) in crashes.into_iter().zip(100..) {
         let task = types::TaskId::from_number(task_number);
         let container = Namespace::new();
-        let mut reserved = lab.network(0).reserve(task, web_request()).await.unwrap();
+        let mut reserved = lab.daemon(0).reserve(task, web_request()).await.unwrap();
         if crash == Crash::DuringAttachment {
             // The links exist, but the daemon ended before it configured the container side.
-            lab.network(0).attach(task, container.pid()).await.unwrap();
+            lab.daemon(0).attach(task, container.pid()).await.unwrap();
             container.ip("link set eth0 down");
             container.ip("address flush dev eth0");
         }
         lab.stop_daemon(0);
-        if crash == Crash::BeforeContainerEnds {
-            drop(container);
-            lab.start_daemon(0);
-            lab.send_endpoint_table();
-        } else {
-            lab.start_daemon(0);
-            lab.send_endpoint_table();
+        let surviving = (crash != Crash::BeforeContainerEnds).then_some(container);
+        lab.start_daemon(0);
+        lab.send_endpoint_table();
+        if let Some(container) = &surviving {
             // The new daemon finds the container and repeats its requests.
-            let again = lab.network(0).reserve(task, web_request()).await.unwrap();
-            // Names are not stored.
+            let again = lab.daemon(0).reserve(task, web_request()).await.unwrap();
+            // The name of a task is not stored on disk, so the new daemon lacks it.
             reserved.name.clear();
             assert_eq!(again, reserved);
-            lab.network(0).attach(task, container.pid()).await.unwrap();
+            lab.daemon(0).attach(task, container.pid()).await.unwrap();
             let inside = container.ip("-o -4 address show");
             assert!(inside.contains("10.0.1.5/24"), "{crash:?}: {inside}");
             assert!(container.ip("route").contains("default via"), "{crash:?}");
         }
-        lab.network(0).retain(std::collections::BTreeSet::new()).await.unwrap();
+        lab.daemon(0).retain(BTreeSet::new()).await.unwrap();
         assert_eq!(our_links(&lab.nodes[0].namespace), Vec::<String>::new(), "{crash:?}");
     }
 }
 
-/// A daemon that starts on a full disk must learn of its containers, but give out no subnet that it
-/// could forget.
+/// On a full disk, releasing tasks and their subnets must work, because a starting daemon does
+/// that. But no task may get a new subnet, which the next daemon would not know.
 #[tokio::test]
 async fn subnets_that_cannot_be_saved_are_released_but_not_used() {
     if !has_namespaces() {
         return;
     }
     let mut lab = Lab::with_nodes(1, Underlay::Ipv4);
-    let web = lab.add_overlay(&["10.0.1.0/24"], |_| {});
+    let web = lab.add_overlay(&["10.0.1.0/24"]);
     lab.send_endpoint_table();
     let reserve = async || {
         let attachment = attachment(web, "10.0.1.5/24");
         let task = types::TaskId::from_number(1);
         let request = request(vec![attachment], vec![]);
-        lab.network(0).reserve(task, request).await
+        lab.daemon(0).reserve(task, request).await
     };
     reserve().await.unwrap();
     let file = lab.nodes[0].dir.join("subnets.json");
     // A directory in its place makes each write fail, as a full disk does.
     std::fs::remove_file(&file).unwrap();
     std::fs::create_dir(&file).unwrap();
-    let known = std::collections::BTreeSet::new();
-    lab.network(0).retain(known).await.unwrap();
+    let no_tasks = BTreeSet::new();
+    lab.daemon(0).retain(no_tasks).await.unwrap();
+    // The second attempt must not find the unsaved subnet of the first one.
     for attempt in 0..2 {
         assert!(reserve().await.is_err(), "attempt {attempt}");
     }
@@ -202,13 +202,13 @@ fn node_without_inputs_is_idle() {
         return;
     }
     let lab = Lab::with_nodes(1, Underlay::Ipv4);
-    let namespace = |path: String| std::fs::read_link(path).ok();
-    let node = namespace(format!("/proc/{}/ns/net", lab.nodes[0].namespace.pid()));
+    let namespace_of = |path: String| std::fs::read_link(format!("{path}/ns/net")).ok();
+    let of_node = namespace_of(format!("/proc/{}", lab.nodes[0].namespace.pid())).unwrap();
     eventually("sleeping thread", || {
         let mut threads = std::fs::read_dir("/proc/self/task").unwrap();
         threads.find_map(|thread| {
             let path = thread.unwrap().path().display().to_string();
-            let is_node = namespace(format!("{path}/ns/net")) == node;
+            let is_node = namespace_of(path.clone()).as_ref() == Some(&of_node);
             let state = std::fs::read_to_string(format!("{path}/stat")).unwrap_or_default();
             // The thread "network" has the state S (sleeping), so it is not in a busy loop.
             (is_node && state.contains("(network) S ")).then_some(())

@@ -5,12 +5,10 @@ use swarm_network::ChangeKind;
 use test_machine::{TIMEOUT, has_namespaces};
 use tunnel::{DesiredTunnels, Tunnel};
 use types::NetworkId;
+use types::network::DATA_PATH_PORT_DEFAULT;
 
-use crate::lab::{Lab, Underlay, eventually, ip_shows};
-
-fn ip(text: &str) -> std::net::IpAddr {
-    text.parse().unwrap()
-}
+use crate::lab::{Lab, Underlay, eventually, ip, ip_shows, our_links};
+use crate::overlay::assert_reaches;
 
 /// The VXLAN network identifier that the lab gives to the first subnet of its first network.
 const VNI: u32 = 4106;
@@ -19,17 +17,25 @@ const VNI: u32 = 4106;
 pub(crate) struct TunnelProcesses(Vec<Option<Tunnel>>);
 
 impl TunnelProcesses {
+    fn stopped(lab: &Lab) -> Self {
+        Self(lab.nodes.iter().map(|_| None).collect())
+    }
+
     pub(crate) fn start(lab: &Lab) -> Self {
-        let mut processes = Self(lab.nodes.iter().map(|_| None).collect());
+        let mut processes = Self::stopped(lab);
         for node in 0..lab.nodes.len() {
             processes.restart(lab, node);
         }
         processes
     }
 
+    fn stop(&mut self, node: usize) {
+        self.0[node] = None;
+    }
+
     /// Starts the process of a node, or restarts it as after a kill.
     fn restart(&mut self, lab: &Lab, node: usize) {
-        self.0[node] = None;
+        self.stop(node);
         let tunnel = lab.nodes[node].namespace.inside(|| Tunnel::start(tunnel::PORT).unwrap());
         self.0[node] = Some(tunnel);
     }
@@ -37,17 +43,17 @@ impl TunnelProcesses {
     /// Applies the desired tunnels on all nodes.
     pub(crate) async fn connect_tunnels(&self, lab: &Lab) {
         for node in 0..lab.nodes.len() {
-            // Apply the last changes from the managers before comparing.
-            lab.network(node).verify().await.unwrap();
-            let wanted = lab.network(node).encryption().borrow().clone();
+            // `verify` makes the node apply the latest endpoint table.
+            lab.daemon(node).verify().await.unwrap();
+            let without_keys = lab.daemon(node).encryption().borrow().clone();
             let desired = DesiredTunnels {
                 keys: vec![lab.nodes[node].key.clone()],
-                ..DesiredTunnels::clone(&wanted.unwrap())
+                ..DesiredTunnels::clone(&without_keys.unwrap())
             };
             let Some(tunnel) = &self.0[node] else { continue };
-            let update = || assert!(tunnel.update(&desired).is_empty(), "no failures");
-            lab.nodes[node].namespace.inside(update);
-            lab.network(node).reconcile_now().await.unwrap();
+            let failures = lab.nodes[node].namespace.inside(|| tunnel.update(&desired).len());
+            assert_eq!(failures, 0);
+            lab.daemon(node).reconcile_now().await.unwrap();
             lab.await_converged(node).await;
         }
     }
@@ -57,8 +63,7 @@ impl TunnelProcesses {
 #[track_caller]
 fn assert_connected(lab: &Lab, first: usize, second: usize, addresses: [&str; 2]) {
     for (from, to, address) in [(first, second, addresses[1]), (second, first, addresses[0])] {
-        let seen = lab.container(from).reaches(lab.container(to), ip(address));
-        seen.unwrap_or_else(|error| panic!("{from} to {to} at {address}: {error}"));
+        assert_reaches(lab, from, to, address);
     }
 }
 
@@ -72,21 +77,21 @@ fn await_connected(lab: &Lab, first: usize, second: usize, addresses: [&str; 2])
     }
 }
 
-/// Whether plaintext packets of the network are dropped.
+/// Whether node 0 drops its plaintext VXLAN packets with this VNI.
 fn blocks_plaintext(lab: &Lab, vni: u32) -> bool {
-    let to = std::net::SocketAddr::new(lab.nodes[1].data_path[0], 4789);
+    let to = std::net::SocketAddr::new(lab.nodes[1].address(), DATA_PATH_PORT_DEFAULT);
     let send = move || {
         let socket = std::net::UdpSocket::bind("0.0.0.0:0").unwrap();
-        let [_, a, b, c] = vni.to_be_bytes();
+        let [_, high, middle, low] = vni.to_be_bytes();
         // A VXLAN header: the flag for a valid VNI, and the VNI.
-        socket.send_to(&[8, 0, 0, 0, a, b, c, 0], to)
+        socket.send_to(&[8, 0, 0, 0, high, middle, low, 0], to)
     };
     let sent = lab.nodes[0].namespace.inside(send);
     sent.is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
 }
 
 fn add_encrypted(lab: &mut Lab, subnets: &[&str]) -> NetworkId {
-    lab.add_overlay(subnets, |spec| spec.encrypted = true)
+    lab.add_overlay_with(subnets, |spec| spec.encrypted = true)
 }
 
 #[tokio::test]
@@ -94,6 +99,7 @@ async fn encrypted_networks_use_both_address_families() {
     if !has_namespaces() {
         return;
     }
+    // Of 1500 bytes, VXLAN takes 50, and WireGuard 60 over IPv4 or 80 over IPv6.
     for (underlay, mtu) in [(Underlay::Ipv4, "mtu 1390"), (Underlay::Ipv6, "mtu 1370")] {
         let mut lab = Lab::with_nodes(2, underlay);
         let web = add_encrypted(&mut lab, &["10.0.1.0/24 fd00:1::/64", "10.0.2.0/24"]);
@@ -113,7 +119,7 @@ async fn encrypted_networks_use_both_address_families() {
 }
 
 #[tokio::test]
-async fn encrypted_network_is_blocked_without_tunnel() {
+async fn encrypted_network_needs_its_tunnel_and_survives_restarts_and_damage() {
     if !has_namespaces() {
         return;
     }
@@ -123,7 +129,7 @@ async fn encrypted_network_is_blocked_without_tunnel() {
     let on_node_1 = lab.run_task(1, &[(web, "10.0.1.6/24")]).await;
     let also_on_node_0 = lab.run_task(0, &[(web, "10.0.1.7/24")]).await;
     let addresses = ["10.0.1.5", "10.0.1.6"];
-    let mut processes = TunnelProcesses(vec![None, None]);
+    let mut processes = TunnelProcesses::stopped(&lab);
     let is_cut_off = |lab: &Lab| {
         lab.container(on_node_0).reaches(lab.container(on_node_1), ip("10.0.1.6")).is_err()
     };
@@ -143,16 +149,16 @@ async fn encrypted_network_is_blocked_without_tunnel() {
     lab.await_converged(0).await;
     assert_connected(&lab, on_node_0, on_node_1, addresses);
     // The TAP device of `VNI` is still a port of the overlay bridge (`sw-o`).
-    let device = "sw-t4106";
+    let device = format!("sw-t{VNI}");
     let node = &lab.nodes[0].namespace;
     assert!(ip_shows(node, &format!("-o link show {device}"), "master sw-o"));
 
     // The tunnel process is replaced: its device is created again and attached to the bridge.
-    processes.0[0] = None;
+    processes.stop(0);
     // Waits until the missing device is the only problem that the daemon reports.
-    let mut differences = Vec::new();
-    while differences.is_empty() || differences.iter().any(|text: &String| !text.contains(device)) {
-        differences = lab.network(0).verify().await.unwrap().unrepaired;
+    let mut differences: Vec<String> = Vec::new();
+    while differences.is_empty() || !differences.iter().all(|text| text.contains(&device)) {
+        differences = lab.daemon(0).verify().await.unwrap().unrepaired;
     }
     assert_eq!(differences, [format!("encrypted network has no tunnel device: {device}")]);
     assert!(is_cut_off(&lab));
@@ -166,20 +172,20 @@ async fn encrypted_network_is_blocked_without_tunnel() {
     let clear = || nft::plaintext_guard::PlaintextGuard::open_here().unwrap().clear().unwrap();
     assert!(node.inside(clear).changes > 0);
     lab.await_converged(0).await;
-    assert!(blocks_plaintext(&lab, VNI) && !blocks_plaintext(&lab, VNI + 1));
+    assert!(blocks_plaintext(&lab, VNI));
+    assert!(!blocks_plaintext(&lab, VNI + 1), "no encrypted network has this VNI");
     await_connected(&lab, on_node_0, on_node_1, addresses);
-    let counts = lab.network(0).counts();
-    assert!(
-        counts.repairs[&ChangeKind::Filter] > 0 && counts.repairs[&ChangeKind::Link] > 0,
-        "{counts:?}"
-    );
-    assert_eq!(counts.refusals, 0);
+    let counts = lab.daemon(0).counts();
+    for kind in [ChangeKind::Filter, ChangeKind::Link] {
+        assert!(counts.repairs[&kind] > 0, "{counts:?}");
+    }
+    assert_eq!(counts.refusals, 0, "the kernel has accepted all changes");
 }
 
 /// Without tasks on the node there are no tunnels, but plaintext stays blocked as long as the
 /// network exists.
 #[tokio::test]
-async fn node_without_containers_has_no_encrypted_network() {
+async fn plaintext_stays_blocked_on_a_node_without_containers() {
     if !has_namespaces() {
         return;
     }
@@ -190,9 +196,10 @@ async fn node_without_containers_has_no_encrypted_network() {
     let processes = TunnelProcesses::start(&lab);
     processes.connect_tunnels(&lab).await;
     let node = &lab.nodes[0].namespace;
-    assert!(node.ip("-o link").contains("sw-t") && blocks_plaintext(&lab, VNI));
-    let (task, _) = lab.containers[on_node_0];
-    lab.network(0).release(task).await.unwrap();
+    assert!(our_links(node).contains(&format!("sw-t{VNI}")), "the TAP device");
+    assert!(blocks_plaintext(&lab, VNI));
+    let task = lab.tasks[on_node_0].task;
+    lab.daemon(0).release(task).await.unwrap();
     processes.connect_tunnels(&lab).await;
     assert!(!node.ip("-o link").contains("sw-"), "{}", node.ip("-o link"));
     assert!(blocks_plaintext(&lab, VNI));

@@ -1,16 +1,18 @@
-//! Nodes beside the firewalls of other programs. The tests on virtual machines use the real ones.
+//! Nodes beside rules that imitate Docker and firewalld, which only tests on virtual machines run.
 
 use swarm_network::{BRIDGE_NAME_OPTION, FirewallIntegration, forwarding_findings};
 use test_machine::{TIMEOUT, has_namespaces, has_package};
-use types::network::NetworkDriver;
 
 use crate::documented::has_nft;
 use crate::firewall::datagram_arrives;
 use crate::ingress::{
     BridgedPackets, REMOTE_CLIENT, SERVER, assert_port_is_published, lab_with_published_port,
-    set_bridged_packets, update_and_converge,
+    set_bridged_packets,
 };
 use crate::lab::{ANY_ADDRESS, Lab, Namespace, OUTSIDE_HOST, Underlay, WIRE, eventually};
+
+/// All interfaces of the daemon, with the wildcard of iptables.
+const OUR_INTERFACES: &str = "sw-+";
 
 /// Replaces the rules for forwarded packets with ones like Docker's.
 fn load_firewall(node: &Namespace) {
@@ -21,8 +23,8 @@ fn load_firewall(node: &Namespace) {
     }
 }
 
-/// Waits until the rules of both families accept the interface. `sw-+` is a wildcard pattern.
-fn await_admission(node: &Namespace, interface: &str) {
+/// Waits until the rules of both families accept the interface.
+fn wait_until_accepted(node: &Namespace, interface: &str) {
     for program in ["iptables", "ip6tables"] {
         eventually("our rules after those of the firewall", || {
             let rules = node.run(program, "-w -S FORWARD");
@@ -39,24 +41,24 @@ async fn containers_work_beside_a_firewall_and_after_its_reload() {
     }
     let (mut lab, _) = lab_with_published_port().await;
     let outside = Namespace::new();
-    let address = lab.connect_host(&outside, OUTSIDE_HOST);
+    let outside_address = lab.connect_host(&outside, OUTSIDE_HOST);
     set_bridged_packets(&lab, BridgedPackets::Filtered);
-    let named = lab.add_network(NetworkDriver::Bridge, vec![], |spec| {
+    let named_bridge = lab.add_bridge_with(|spec| {
         spec.options = [(BRIDGE_NAME_OPTION.to_owned(), "br-own".to_owned())].into();
     });
-    let local = lab.run_task(0, &[(named, ANY_ADDRESS)]).await;
-    update_and_converge(&lab).await;
+    let on_named_bridge = lab.run_task(0, &[(named_bridge, ANY_ADDRESS)]).await;
+    lab.send_table_and_converge().await;
     // The second round is a reload, which removes our rules.
     for _ in 0..2 {
         for node in &lab.nodes {
             load_firewall(&node.namespace);
-            await_admission(&node.namespace, "sw-+");
+            wait_until_accepted(&node.namespace, OUR_INTERFACES);
         }
-        await_admission(&lab.nodes[0].namespace, "br-own");
+        wait_until_accepted(&lab.nodes[0].namespace, "br-own");
         assert_port_is_published(&lab, &outside);
         assert_port_is_published(&lab, lab.container(REMOTE_CLIENT));
-        for container in [SERVER, local] {
-            lab.container(container).reaches(&outside, address).unwrap();
+        for container in [SERVER, on_named_bridge] {
+            lab.container(container).reaches(&outside, outside_address).unwrap();
         }
     }
     let node = &lab.nodes[0].namespace;
@@ -64,7 +66,7 @@ async fn containers_work_beside_a_firewall_and_after_its_reload() {
     assert_eq!(node.run("iptables", "-w -S INPUT").lines().count(), 1, "only the policy");
     // A rule of the administrator still applies.
     node.run("iptables", "-w -A USER -p udp --dport 9000 -j DROP");
-    assert!(!datagram_arrives(lab.container(SERVER), &outside, (address, 9000).into()));
+    assert!(!datagram_arrives(lab.container(SERVER), &outside, (outside_address, 9000).into()));
 }
 
 #[tokio::test]
@@ -76,23 +78,24 @@ async fn firewall_is_left_alone_without_integration() {
     lab.stop_daemon(0);
     load_firewall(&lab.nodes[0].namespace);
     lab.start_daemon(0);
-    await_admission(&lab.nodes[0].namespace, "sw-+");
+    wait_until_accepted(&lab.nodes[0].namespace, OUR_INTERFACES);
     lab.stop_daemon(0);
     lab.nodes[0].firewall = FirewallIntegration::Off;
     lab.start_daemon(0);
     let node = &lab.nodes[0].namespace;
     eventually("the removal of our rules", || {
-        (!node.run("iptables", "-w -S").contains("sw-+")).then_some(())
+        (!node.run("iptables", "-w -S").contains(OUR_INTERFACES)).then_some(())
     });
-    let closed_chain = "add table inet own ; \
-               add chain inet own out { type filter hook forward priority 0 ; policy drop ; }";
-    node.run("nft", closed_chain);
+    // A chain of another program that drops forwarded packets is only reported.
+    let dropping_chain = "add table inet other ; \
+        add chain inet other out { type filter hook forward priority 0 ; policy drop ; }";
+    node.run("nft", dropping_chain);
     let is_reported = || {
         let findings = node.inside(forwarding_findings);
-        findings.iter().any(|finding| finding.problem.contains("inet own out"))
+        findings.iter().any(|finding| finding.problem.contains("inet other out"))
     };
     assert!(is_reported());
-    node.run("nft", "add rule inet own out iifname \"sw-*\" accept");
+    node.run("nft", "add rule inet other out iifname \"sw-*\" accept");
     assert!(!is_reported());
 }
 
@@ -102,7 +105,7 @@ async fn ipv6_passes_the_reverse_path_filter_of_firewalld() {
         return;
     }
     let (mut lab, _) = lab_with_published_port().await;
-    let web = lab.add_overlay(&["10.0.1.0/24 fd00:1::/64"], |_| {});
+    let web = lab.add_overlay(&["10.0.1.0/24 fd00:1::/64"]);
     let on_node_0 = lab.run_task(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
     let on_node_1 = lab.run_task(1, &[(web, "10.0.1.6/24 fd00:1::6/64")]).await;
     let outside = Namespace::new();
@@ -117,18 +120,20 @@ async fn ipv6_passes_the_reverse_path_filter_of_firewalld() {
         lab.stop_daemon(node);
         // Otherwise the node would call the firewalld of the machine that runs this test.
         lab.nodes[node].firewall = FirewallIntegration::Off;
-        // No periodic repair runs during the test.
+        // With this interval, no periodic repair runs during the test.
         lab.start_with_pass_period(node, TIMEOUT * 10);
         lab.nodes[node].namespace.run("nft", rules);
     }
-    update_and_converge(&lab).await;
+    lab.send_table_and_converge().await;
     let address = "fd00:1::6".parse().unwrap();
     lab.container(on_node_0).reaches(lab.container(on_node_1), address).unwrap();
     let client = WIRE.address_v6(OUTSIDE_HOST).into();
-    assert!(assert_port_is_published(&lab, &outside).contains(&client));
+    let seen_clients = assert_port_is_published(&lab, &outside);
+    assert!(seen_clients.contains(&client));
 
+    // The node's workaround, a routing rule and a table that marks packets, ends with firewalld.
     lab.nodes[0].namespace.run("nft", "delete table inet firewalld");
-    update_and_converge(&lab).await;
+    lab.send_table_and_converge().await;
     let node = &lab.nodes[0].namespace;
     assert!(!node.ip("-6 rule").contains("fwmark"));
     assert!(!node.run("nft", "list tables").contains("reverse"));

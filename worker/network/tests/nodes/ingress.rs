@@ -10,25 +10,27 @@ use types::ServiceId;
 use types::network::{Mac, NetworkDriver, Protocol, PublishedPort, Subnet, node_mac};
 
 use crate::documented::has_nft;
+use crate::firewall::{any_source, listen};
 use crate::lab::{
     Lab, Namespace, OUTSIDE_HOST, PUBLISHED_PORT, TARGET_PORT, Underlay, WIRE, eventually,
 };
 
-/// Positions of two containers in [`lab_with_published_port`].
+/// Positions of the containers in [`lab_with_published_port`].
 pub(crate) const SERVER: usize = 0;
+const LOCAL_CLIENT: usize = 1;
 pub(crate) const REMOTE_CLIENT: usize = 2;
 
 /// Addresses of the server, the task whose port is published.
 const SERVER_ADDRESSES: [&str; 2] = ["10.0.9.5", "fd09::5"];
 
-/// A port of this task that is not published.
+/// A port of the server that is not published.
 const PRIVATE_PORT: u16 = 9000;
 
 /// Time after which a packet counts as dropped.
 const SILENCE: Duration = Duration::from_millis(300);
 
-/// Two nodes. Container 0 is the server on the first one. Containers 1 and 2 are tasks of another
-/// service, on the first and on the second node.
+/// Two nodes, and a port that is published over TCP and UDP, without a virtual IP. The server is on
+/// the first node. The clients are tasks of another service, one on each node.
 pub(crate) async fn lab_with_published_port() -> (Lab, Vec<Sandbox>) {
     let mut lab = Lab::with_nodes(2, Underlay::DualStack);
     let subnets =
@@ -41,24 +43,19 @@ pub(crate) async fn lab_with_published_port() -> (Lab, Vec<Sandbox>) {
         spec.ingress = true;
     });
     let mut sandboxes = Vec::new();
-    for (node, host) in [(0, 5), (0, 6), (1, 7)] {
-        let addresses = format!("10.0.9.{host}/24 fd09::{host}/64");
+    for (node, host_number) in [(0, 5), (0, 6), (1, 7)] {
+        let addresses = format!("10.0.9.{host_number}/24 fd09::{host_number}/64");
         let (_, sandbox) = lab.run_task_with_sandbox(node, &[(ingress, &addresses)]).await;
         sandboxes.push(sandbox);
     }
-    for task in &mut lab.tasks[1..] {
+    for task in &mut lab.tasks[LOCAL_CLIENT..] {
         task.service = ServiceId::from_number(2);
     }
     lab.publish_service(&[]);
     let ports = &mut lab.services[0].ports;
     ports.push(PublishedPort { protocol: Protocol::Udp, ..ports[0].clone() });
-    update_and_converge(&lab).await;
+    lab.send_table_and_converge().await;
     (lab, sandboxes)
-}
-
-pub(crate) async fn update_and_converge(lab: &Lab) {
-    lab.send_endpoint_table();
-    lab.await_all_converged().await;
 }
 
 /// Whether the packet filter of a node sees bridged packets, as it does beside Docker.
@@ -89,23 +86,24 @@ fn try_paths(lab: &Lab, sandboxes: &[Sandbox]) -> (BTreeSet<String>, BTreeSet<St
     let server = listen(lab.container(SERVER), PRIVATE_PORT);
     server.set_read_timeout(Some(SILENCE)).unwrap();
     let mut closed = BTreeSet::new();
-    for (client, node) in [(1, 0), (2, 1)] {
-        let port = sandboxes[client].interfaces[0].port().unwrap();
-        let link = lab.nodes[node].namespace.ip(&format!("-br link show {port}"));
+    for (position, node) in [(LOCAL_CLIENT, 0), (REMOTE_CLIENT, 1)] {
+        let bridge_port = sandboxes[position].interfaces[0].port().unwrap();
+        let link = lab.nodes[node].namespace.ip(&format!("-br link show {bridge_port}"));
+        // The line is like `sw-0a@if2 UP 02:00:00:00:00:01 <UP>`.
         let port_mac = link.split_ascii_whitespace().nth(2).unwrap().to_owned();
         let hops = [
             ("the task", mac_text(sandboxes[SERVER].interfaces[0].mac)),
-            ("the first node", mac_text(node_mac(1))),
-            ("the second node", mac_text(node_mac(2))),
+            ("the first node", mac_text(node_mac(lab.nodes[0].index))),
+            ("the second node", mac_text(node_mac(lab.nodes[1].index))),
             ("its bridge port", port_mac),
         ];
-        let client = lab.container(client);
+        let client = lab.container(position);
         for (hop, mac) in hops {
             for address in SERVER_ADDRESSES {
                 client.ip(&format!("neigh replace {address} lladdr {mac} dev eth0"));
                 let path = format!("from node {node} to {address} with the MAC address of {hop}");
                 let to = SocketAddr::new(address.parse().unwrap(), PRIVATE_PORT);
-                client.inside(|| any_port(to).send_to(path.as_bytes(), to).unwrap());
+                client.inside(|| socket_of_same_family(to).send_to(path.as_bytes(), to).unwrap());
                 closed.insert(path);
             }
         }
@@ -118,14 +116,8 @@ fn try_paths(lab: &Lab, sandboxes: &[Sandbox]) -> (BTreeSet<String>, BTreeSet<St
     (open, closed)
 }
 
-fn listen(namespace: &Namespace, port: u16) -> UdpSocket {
-    // Programs that other tests start may inherit a closed socket until exec.
-    let bind = || namespace.inside(|| UdpSocket::bind(("::", port)).ok());
-    eventually("free port", bind)
-}
-
-fn any_port(same_family: SocketAddr) -> UdpSocket {
-    UdpSocket::bind((types::network::unspecified(same_family.ip()), 0)).unwrap()
+fn socket_of_same_family(same_family: SocketAddr) -> UdpSocket {
+    UdpSocket::bind(any_source(same_family)).unwrap()
 }
 
 /// Calls the published port at each address of each node. Returns the client addresses that the
@@ -145,16 +137,16 @@ async fn tasks_do_not_reach_each_other_through_the_ingress_network() {
         return;
     }
     let (mut lab, sandboxes) = lab_with_published_port().await;
-    // Without the rules, as under an earlier daemon, every path leads to the task.
+    // Without the rules, every path leads to the task, which shows that the check below can fail.
     set_bridged_packets(&lab, BridgedPackets::Unfiltered);
     for node in 0..2 {
         lab.stop_daemon(node);
     }
     eventually("open paths without the rules", || {
         for node in &lab.nodes {
-            let chains = "flush chain bridge swarm-sources between-ports ; \
+            let commands = "flush chain bridge swarm-sources between-ports ; \
                           flush chain ip swarm-mesh forward ; flush chain ip6 swarm-mesh forward";
-            node.namespace.run("nft", chains);
+            node.namespace.run("nft", commands);
         }
         let (_, closed) = try_paths(&lab, &sandboxes);
         closed.is_empty().then_some(())
@@ -164,28 +156,28 @@ async fn tasks_do_not_reach_each_other_through_the_ingress_network() {
     }
     for packets in [BridgedPackets::Unfiltered, BridgedPackets::Filtered] {
         set_bridged_packets(&lab, packets);
-        update_and_converge(&lab).await;
+        lab.send_table_and_converge().await;
         let (open, _) = try_paths(&lab, &sandboxes);
         assert!(open.is_empty(), "{packets:?}: {open:#?}");
-        for task in 0..3 {
+        for task in [SERVER, LOCAL_CLIENT, REMOTE_CLIENT] {
             assert_port_is_published(&lab, lab.container(task));
         }
     }
 }
 
 /// Checks that a reply which needs several fragments returns from the published port.
-fn receives_large_datagram(lab: &Lab, client: &Namespace, at: SocketAddr) {
+fn assert_receives_large_datagram(lab: &Lab, client: &Namespace, at: SocketAddr) {
     let server = listen(lab.container(SERVER), TARGET_PORT);
-    let client = client.inside(|| any_port(at));
-    for socket in [&server, &client] {
+    let caller = client.inside(|| socket_of_same_family(at));
+    for socket in [&server, &caller] {
         socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     }
-    client.connect(at).unwrap();
-    client.send(b"?").unwrap();
-    let mut bytes = [0; 4000];
+    caller.connect(at).unwrap();
+    caller.send(b"?").unwrap();
+    let mut bytes = [0; 4000]; // Three fragments.
     let (_, from) = uninterrupted(|| server.recv_from(&mut bytes)).unwrap();
     server.send_to(&bytes, from).unwrap();
-    let length = uninterrupted(|| client.recv(&mut bytes));
+    let length = uninterrupted(|| caller.recv(&mut bytes));
     assert_eq!(length.ok(), Some(bytes.len()), "at {at}");
 }
 
@@ -203,19 +195,19 @@ async fn published_ports_work_with_and_without_egress_hook() {
         lab.stop_daemon(0);
         lab.nodes[0].uses_egress_hook = uses_egress_hook;
         lab.start_daemon(0);
-        update_and_converge(&lab).await;
+        lab.send_table_and_converge().await;
         assert_eq!(assert_port_is_published(&lab, &outside), client_addresses.into());
         assert_port_is_published(&lab, lab.container(REMOTE_CLIENT));
         for node in &lab.nodes {
             let loopback = [127, 0, 0, 1].into();
-            let called =
-                node.namespace.calls(lab.container(SERVER), TARGET_PORT, loopback, PUBLISHED_PORT);
-            called.unwrap();
+            let server = lab.container(SERVER);
+            node.namespace.calls(server, TARGET_PORT, loopback, PUBLISHED_PORT).unwrap();
             // The HTTP proxy of a node connects to the task directly, like this.
             let task = SERVER_ADDRESSES[0].parse().unwrap();
-            node.namespace.reaches(lab.container(SERVER), task).unwrap();
+            node.namespace.reaches(server, task).unwrap();
             for address in &node.data_path {
-                receives_large_datagram(&lab, &outside, SocketAddr::new(*address, PUBLISHED_PORT));
+                let published = SocketAddr::new(*address, PUBLISHED_PORT);
+                assert_receives_large_datagram(&lab, &outside, published);
             }
         }
     }

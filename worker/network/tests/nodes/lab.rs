@@ -16,14 +16,14 @@ use test_machine::{TIMEOUT, wait_for};
 use tunnel::PrivateKey;
 use types::endpoint_table::{EndpointTable, NetworkSettings, Peer, ServiceEndpoint, TaskEndpoint};
 use types::network::{
-    Affinity, EndpointMode, Network, NetworkAttachment, NetworkDriver, NetworkSpec, PublishedPort,
-    Subnet, VirtualIp,
+    Affinity, DATA_PATH_PORT_DEFAULT, EndpointMode, Network, NetworkAttachment, NetworkDriver,
+    NetworkSpec, PublishedPort, Subnet, VirtualIp,
 };
 use types::{Meta, NetworkId, NodeId, ServiceId, TaskId};
 
-/// The subnet of the physical network. The addresses of the nodes end in 1, 2 and so on.
+/// The subnet of the wire, the physical network. The addresses of the nodes end in 1, 2 and so on.
 pub(crate) const WIRE: test_machine::network::Subnet = test_machine::network::Subnet::NODES;
-/// The end of the address of a host outside of the cluster.
+/// The last byte of the address of a host outside of the cluster.
 pub(crate) const OUTSIDE_HOST: u8 = 100;
 /// The ports of the service of [`Lab::publish_service`].
 pub(crate) const PUBLISHED_PORT: u16 = 8080;
@@ -53,12 +53,17 @@ impl Namespace {
     }
 
     /// Runs a program in the namespace and returns its output.
-    pub(crate) fn run(&self, program: &str, words: &str) -> String {
-        self.0.run(program, words).unwrap()
+    pub(crate) fn run(&self, program: &str, arguments: &str) -> String {
+        self.0.run(program, arguments).unwrap()
     }
 
-    pub(crate) fn ip(&self, words: &str) -> String {
-        self.run("ip", words)
+    pub(crate) fn ip(&self, arguments: &str) -> String {
+        self.run("ip", arguments)
+    }
+
+    /// The address after `via` in a route like `default via 172.18.0.1 dev eth0`.
+    pub(crate) fn default_gateway(&self) -> String {
+        self.ip("route show default").split_ascii_whitespace().nth(2).unwrap().to_owned()
     }
 
     /// Sends data over TCP to an echo server at `address` in `server`, and checks the response.
@@ -76,9 +81,8 @@ impl Namespace {
         address: IpAddr,
         called_port: u16,
     ) -> Result<IpAddr> {
-        let all = types::network::unspecified(address);
-        let to = Some(SocketAddr::new(address, called_port));
-        self.exchange(server, SocketAddr::new(all, server_port), to)
+        let listen_at = SocketAddr::new(types::network::unspecified(address), server_port);
+        self.exchange(server, listen_at, Some(SocketAddr::new(address, called_port)))
     }
 
     /// The client connects to the listener itself if `connect_to` is `None`.
@@ -90,14 +94,16 @@ impl Namespace {
     ) -> Result<IpAddr> {
         /// Does not fit into a single packet.
         const BYTES: usize = 100_000;
+        const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+        const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
         // A program that another test is starting may hold the previous listener until exec.
         let bind = move || match TcpListener::bind(listen_at) {
             Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => None,
             result => Some(result),
         };
         let listener = server.inside(move || eventually("free port", bind))?;
-        let own = listener.local_addr()?;
-        let to = connect_to.unwrap_or(own);
+        let listening = listener.local_addr()?;
+        let target = connect_to.unwrap_or(listening);
         let serving = server.spawn(move || {
             let (mut stream, from) = listener.accept()?;
             let mut bytes = vec![0; BYTES];
@@ -106,22 +112,37 @@ impl Namespace {
             Ok(from.ip())
         });
         let called = self.inside(move || -> std::io::Result<()> {
-            let mut stream = TcpStream::connect_timeout(&to, Duration::from_secs(3))?;
-            stream.set_read_timeout(Some(Duration::from_secs(5)))?;
-            stream.set_write_timeout(Some(Duration::from_secs(5)))?;
-            stream.write_all(&vec![7; BYTES])?;
+            let mut stream = TcpStream::connect_timeout(&target, CONNECT_TIMEOUT)?;
+            stream.set_read_timeout(Some(TRANSFER_TIMEOUT))?;
+            stream.set_write_timeout(Some(TRANSFER_TIMEOUT))?;
+            stream.write_all(&vec![b'x'; BYTES])?;
             let mut bytes = Vec::new();
             stream.read_to_end(&mut bytes)?;
             assert_eq!(bytes.len(), BYTES);
             Ok(())
         });
         if let Err(error) = called {
-            // A connection of its own ends the thread that waits in `accept`.
-            let _ = server.inside(move || TcpStream::connect_timeout(&own, Duration::from_secs(1)));
+            // The server connects to itself, to end the thread that waits in `accept`.
+            let _ = server.inside(|| TcpStream::connect_timeout(&listening, CONNECT_TIMEOUT));
             return Err(error.into());
         }
         serving.join().unwrap()
     }
+}
+
+pub(crate) fn ip(text: &str) -> IpAddr {
+    text.parse().unwrap()
+}
+
+/// The name in a line of `ip -o link show`, such as `5: sw-0a@if2: <UP> mtu 1500`.
+pub(crate) fn link_name(line: &str) -> &str {
+    line.split(": ").nth(1).unwrap().split('@').next().unwrap()
+}
+
+/// The names of the daemon's links, which start with `sw-`.
+pub(crate) fn our_links(node: &Namespace) -> Vec<String> {
+    let links = node.ip("-o link show");
+    links.lines().map(link_name).filter(|name| name.starts_with("sw-")).map(str::to_owned).collect()
 }
 
 /// Waits until `found` returns a value.
@@ -132,17 +153,26 @@ pub(crate) fn eventually<T>(what: &str, mut found: impl FnMut() -> Option<T>) ->
 /// A node: a namespace with the network of a daemon, connected to the other nodes.
 pub(crate) struct Node {
     pub(crate) id: NodeId,
+    /// The number from the managers, which counts from 1 and determines its MAC address.
     pub(crate) index: u32,
     pub(crate) namespace: Namespace,
+    /// Its addresses on the wire, IPv4 first.
     pub(crate) data_path: Vec<IpAddr>,
     /// `None` while the daemon is stopped.
-    pub(crate) network: Option<NetworkHandle>,
+    pub(crate) daemon: Option<NetworkHandle>,
     /// Its WireGuard key.
     pub(crate) key: PrivateKey,
     /// This option and `firewall` apply from the next start of the node.
     pub(crate) uses_egress_hook: bool,
     pub(crate) firewall: FirewallIntegration,
     pub(crate) dir: PathBuf,
+}
+
+impl Node {
+    /// Its first address on the wire.
+    pub(crate) fn address(&self) -> IpAddr {
+        self.data_path[0]
+    }
 }
 
 /// The address families of the data path between the nodes.
@@ -165,11 +195,11 @@ pub(crate) struct Lab {
 }
 
 impl Lab {
-    pub(crate) fn with_nodes(nodes: u32, underlay: Underlay) -> Self {
+    pub(crate) fn with_nodes(count: u32, underlay: Underlay) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let wire = test_machine::Network::new().unwrap();
-        let mut all = Vec::new();
-        for index in 1..=nodes {
+        let mut nodes = Vec::new();
+        for index in 1..=count {
             let number = u8::try_from(index).unwrap();
             let namespace = Namespace::new();
             wire.connect(&namespace, "eth0", number).unwrap();
@@ -180,12 +210,12 @@ impl Lab {
             if underlay != Underlay::Ipv4 {
                 data_path.push(WIRE.address_v6(number).into());
             }
-            all.push(Node {
+            nodes.push(Node {
                 id: NodeId::from_number(u128::from(index)),
                 index,
                 namespace,
                 data_path,
-                network: None,
+                daemon: None,
                 key: PrivateKey::generate(),
                 uses_egress_hook: true,
                 firewall: FirewallIntegration::On,
@@ -193,7 +223,7 @@ impl Lab {
             });
         }
         let mut lab = Self {
-            nodes: all,
+            nodes,
             networks: Vec::new(),
             tasks: Vec::new(),
             services: Vec::new(),
@@ -207,48 +237,59 @@ impl Lab {
         lab
     }
 
-    /// Starts the networking of a node.
     pub(crate) fn start_daemon(&mut self, node: usize) {
         self.start_with_pass_period(node, Duration::from_secs(1));
     }
 
-    /// Like [`Self::start_daemon`], with another interval between two checks of the kernel state.
-    pub(crate) fn start_with_pass_period(&mut self, node: usize, pass_period: Duration) {
-        let node = &mut self.nodes[node];
+    /// Like [`Self::start_daemon`], with another interval of passes, the periodic repairs.
+    pub(crate) fn start_with_pass_period(&mut self, position: usize, pass_period: Duration) {
+        let node = &mut self.nodes[position];
         let mut options = Options::new(node.dir.clone());
         options.uses_egress_hook = node.uses_egress_hook;
         options.firewall = node.firewall;
         options.pass_period = pass_period;
-        options.pass_delay = Duration::from_millis(50);
-        node.network = Some(node.namespace.inside(|| NetworkHandle::open(options)).unwrap());
+        options.pass_delay = Duration::from_millis(50); // Repairs follow damage quickly.
+        node.daemon = Some(node.namespace.inside(|| NetworkHandle::open(options)).unwrap());
     }
 
     /// Stops the networking of a node. Its containers keep their links and rules.
     pub(crate) fn stop_daemon(&mut self, node: usize) {
-        self.nodes[node].network = None;
+        self.nodes[node].daemon = None;
     }
 
-    pub(crate) fn network(&self, node: usize) -> &NetworkHandle {
-        self.nodes[node].network.as_ref().unwrap()
+    pub(crate) fn daemon(&self, node: usize) -> &NetworkHandle {
+        self.nodes[node].daemon.as_ref().unwrap()
     }
 
-    /// Adds an overlay network with these subnets. An IPv4 and an IPv6 subnet in one text share a
-    /// VNI. The VNIs of the first network start at 4106, those of the second at 4116.
-    pub(crate) fn add_overlay(
+    pub(crate) fn add_overlay(&mut self, subnets: &[&str]) -> NetworkId {
+        self.add_overlay_with(subnets, |_| {})
+    }
+
+    /// Adds an overlay network. Each text has the subnets of one VNI, such as `10.0.1.0/24` or
+    /// `10.0.1.0/24 fd00:1::/64`. The VNIs of network N, from 1, start at 4096 + 10 N.
+    pub(crate) fn add_overlay_with(
         &mut self,
-        subnets: &[&str],
+        texts: &[&str],
         change: impl FnOnce(&mut NetworkSpec),
     ) -> NetworkId {
-        let number = self.networks.len() as u32 + 1;
-        let mut all = Vec::new();
-        for (position, ranges) in subnets.iter().enumerate() {
-            for range in ranges.split_ascii_whitespace() {
-                let subnet: ipnet::IpNet = range.parse().unwrap();
-                let gateway = subnet.hosts().next().unwrap();
-                all.push(Subnet { subnet, gateway, vni: 4096 + number * 10 + position as u32 });
+        let first_vni = 4096 + 10 * (self.networks.len() as u32 + 1);
+        let mut subnets = Vec::new();
+        for (text, vni) in texts.iter().zip(first_vni..) {
+            for word in text.split_ascii_whitespace() {
+                let subnet: ipnet::IpNet = word.parse().unwrap();
+                subnets.push(Subnet { subnet, gateway: subnet.hosts().next().unwrap(), vni });
             }
         }
-        self.add_network(NetworkDriver::Overlay, all, change)
+        self.add_network(NetworkDriver::Overlay, subnets, change)
+    }
+
+    /// Adds a bridge network, whose addresses each node allocates.
+    pub(crate) fn add_bridge(&mut self) -> NetworkId {
+        self.add_bridge_with(|_| {})
+    }
+
+    pub(crate) fn add_bridge_with(&mut self, change: impl FnOnce(&mut NetworkSpec)) -> NetworkId {
+        self.add_network(NetworkDriver::Bridge, vec![], change)
     }
 
     pub(crate) fn add_network(
@@ -270,6 +311,8 @@ impl Lab {
 
     /// Adds service 1, to which new tasks belong, with a published port and these virtual IPs.
     pub(crate) fn publish_service(&mut self, addresses: &[(NetworkId, &str)]) {
+        let virtual_ip =
+            |&(network, text): &(_, &str)| VirtualIp { network, address: text.parse().unwrap() };
         self.services.push(ServiceEndpoint {
             service: ServiceId::from_number(1),
             name: "web".to_owned(),
@@ -282,13 +325,7 @@ impl Lab {
                 target_port: TARGET_PORT,
                 ..PublishedPort::default()
             }],
-            virtual_ips: addresses
-                .iter()
-                .map(|(network, address)| VirtualIp {
-                    network: *network,
-                    address: address.parse().unwrap(),
-                })
-                .collect(),
+            virtual_ips: addresses.iter().map(virtual_ip).collect(),
             aliases: vec![],
         });
     }
@@ -302,8 +339,8 @@ impl Lab {
     /// Sends the endpoint table to every node, like the managers.
     pub(crate) fn send_endpoint_table(&self) {
         for node in &self.nodes {
-            let Some(network) = &node.network else { continue };
-            network.set_view(Arc::new(self.inputs_of(node)));
+            let Some(daemon) = &node.daemon else { continue };
+            daemon.set_view(Arc::new(self.inputs_of(node)));
         }
     }
 
@@ -320,7 +357,7 @@ impl Lab {
         let endpoints = EndpointTable {
             settings: Some(NetworkSettings {
                 index: node.index,
-                data_path_port: 4789,
+                data_path_port: DATA_PATH_PORT_DEFAULT,
                 proxy: None,
                 gossip_keys: vec![],
             }),
@@ -342,18 +379,16 @@ impl Lab {
         position
     }
 
-    /// Runs a task on a node. Each attachment has its addresses separated by spaces, or none if the
-    /// node allocates them. Returns the position of its container, and its interfaces.
+    /// Runs a task of service 1 on a node, with these addresses on each network: separated by
+    /// spaces, or [`ANY_ADDRESS`]. Returns the position of its container, and its interfaces.
     pub(crate) async fn run_task_with_sandbox(
         &mut self,
         node: usize,
-        attachments: &[(NetworkId, &str)],
+        addresses: &[(NetworkId, &str)],
     ) -> (usize, Sandbox) {
         let task = TaskId::from_number(self.tasks.len() as u128 + 1);
-        let attachments: Vec<NetworkAttachment> = attachments
-            .iter()
-            .map(|(network, addresses)| attachment(*network, addresses))
-            .collect();
+        let attachments: Vec<_> =
+            addresses.iter().map(|(network, text)| attachment(*network, text)).collect();
         self.tasks.push(TaskEndpoint {
             task,
             service: ServiceId::from_number(1),
@@ -369,8 +404,8 @@ impl Lab {
         });
         self.send_endpoint_table();
         let container = Namespace::new();
-        let sandbox = self.network(node).reserve(task, request(attachments, vec![])).await.unwrap();
-        self.network(node).attach(task, container.pid()).await.unwrap();
+        let sandbox = self.daemon(node).reserve(task, request(attachments, vec![])).await.unwrap();
+        self.daemon(node).attach(task, container.pid()).await.unwrap();
         self.containers.push((task, container));
         (self.containers.len() - 1, sandbox)
     }
@@ -380,17 +415,22 @@ impl Lab {
         namespace
     }
 
+    pub(crate) async fn send_table_and_converge(&self) {
+        self.send_endpoint_table();
+        self.await_all_converged().await;
+    }
+
     pub(crate) async fn await_all_converged(&self) {
         for node in 0..self.nodes.len() {
             self.await_converged(node).await;
         }
     }
 
-    /// Waits until a node has no differences to repair.
+    /// Waits until a node has no differences to repair. Each `verify` waits for a pass.
     pub(crate) async fn await_converged(&self, node: usize) {
         let start = Instant::now();
         loop {
-            let differences = self.network(node).verify().await.unwrap();
+            let differences = self.daemon(node).verify().await.unwrap();
             if differences.is_empty() {
                 return;
             }
@@ -400,9 +440,9 @@ impl Lab {
 }
 
 /// An attachment to a network with these addresses, which are separated by spaces.
-pub(crate) fn attachment(network: NetworkId, addresses: &str) -> NetworkAttachment {
-    let addresses = addresses.split_ascii_whitespace().map(|address| address.parse().unwrap());
-    NetworkAttachment { network, addresses: addresses.collect(), aliases: vec![] }
+pub(crate) fn attachment(network: NetworkId, text: &str) -> NetworkAttachment {
+    let addresses = text.split_ascii_whitespace().map(|word| word.parse().unwrap()).collect();
+    NetworkAttachment { network, addresses, aliases: vec![] }
 }
 
 /// The request of a task with these attachments and ports.
@@ -414,6 +454,6 @@ pub(crate) fn request(
 }
 
 /// Whether the output of `ip` with these arguments contains `text`.
-pub(crate) fn ip_shows(namespace: &Namespace, args: &str, text: &str) -> bool {
-    namespace.ip(args).contains(text)
+pub(crate) fn ip_shows(namespace: &Namespace, arguments: &str, text: &str) -> bool {
+    namespace.ip(arguments).contains(text)
 }

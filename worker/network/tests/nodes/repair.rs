@@ -6,7 +6,7 @@ use std::time::Instant;
 use swarm_network::ChangeKind;
 use test_machine::{TIMEOUT, has_namespaces, short_or_long};
 
-use crate::lab::{Lab, Namespace, Underlay};
+use crate::lab::{Lab, Namespace, Underlay, link_name, our_links};
 
 /// A small random number generator, so that every run causes the same damage.
 struct Random(u64);
@@ -22,16 +22,17 @@ impl Random {
     }
 }
 
-/// All kernel objects of the links whose names start with `sw-`, as printed by the `ip` and
-/// `bridge` programs: independent of the code under test.
+/// All kernel objects of the daemon's links, whose names start with `sw-`, as printed by the `ip`
+/// and `bridge` programs: independent of the code under test.
 fn kernel_entries(node: &Namespace) -> BTreeSet<String> {
     let links = node.ip("-o -d link show");
     let mut lines: BTreeSet<String> = links
         .lines()
         .filter(|line| line.contains("sw-"))
         .map(|line| {
+            // A line is like `5: sw-0a@if2: <BROADCAST,UP> mtu 1450 master sw-in`.
             let words: Vec<&str> = line.split_ascii_whitespace().collect();
-            let name = words[1].trim_end_matches(':').split('@').next().unwrap();
+            let name = link_name(line);
             let value_of = |word: &str| {
                 let at = words.iter().position(|candidate| *candidate == word);
                 at.map_or("-", |at| words[at + 1]).to_owned()
@@ -55,14 +56,7 @@ fn kernel_entries(node: &Namespace) -> BTreeSet<String> {
     ];
     for (table, text) in tables {
         let ours = text.lines().filter(|line| line.contains("sw-"));
-        // Skips the FDB entries that the kernel creates: for multicast groups and the addresses of
-        // ports. Ours on VXLAN devices are permanent too, but have a `dst`.
-        let configured = ours.filter(|line| {
-            let by_kernel = ["33:33", "01:00:5e", "fe80", " permanent"];
-            table != "fdb"
-                || !by_kernel.iter().any(|word| line.contains(word))
-                || line.contains("dst")
-        });
+        let configured = ours.filter(|line| table != "fdb" || !is_created_by_kernel(line));
         // An address line starts with the index of its link, which changes when that is recreated.
         let unnumbered = configured.map(|line| match (table, line.split_once(':')) {
             ("address", Some((_, rest))) => rest.to_owned(),
@@ -73,26 +67,28 @@ fn kernel_entries(node: &Namespace) -> BTreeSet<String> {
     lines
 }
 
+/// Whether the kernel has created an FDB entry: for a multicast group or an address of a port.
+/// Ours on VXLAN devices are permanent too, but have a `dst`.
+fn is_created_by_kernel(line: &str) -> bool {
+    let patterns = ["33:33", "01:00:5e", "fe80", " permanent"];
+    patterns.iter().any(|pattern| line.contains(pattern)) && !line.contains("dst")
+}
+
 /// Makes a random change to the links or entries of the node, and returns its command.
 fn damage(node: &Namespace, random: &mut Random) -> String {
     let fdb = node.run("bridge", "fdb show");
     // The MAC addresses of containers start with 02:42.
     let entries: Vec<&str> = fdb.lines().filter(|line| line.starts_with("02:42")).collect();
-    let neighbors = node.ip("neighbour show nud permanent");
-    let neighbors: Vec<&str> = neighbors.lines().filter(|line| line.contains("sw-")).collect();
-    let links = node.ip("-o link show");
-    let links: Vec<String> = links
-        .lines()
-        .filter_map(|line| line.split(": ").nth(1))
-        .map(|name| name.split('@').next().unwrap().to_owned())
-        .filter(|name| name.starts_with("sw-"))
-        .collect();
+    let permanent = node.ip("neighbour show nud permanent");
+    let neighbors: Vec<&str> = permanent.lines().filter(|line| line.contains("sw-")).collect();
+    let links = our_links(node);
     let link = &links[random.below(links.len())];
+    // Entries are like `ADDRESS dev LINK`. Without any to delete, the last arm adds one instead.
     let command = match random.below(8) {
         0 if !entries.is_empty() => {
             let entry = entries[random.below(entries.len())];
             let words: Vec<&str> = entry.split_ascii_whitespace().collect();
-            let table = if entry.contains("dst") { "self" } else { "master" };
+            let table = if entry.contains("dst") { "self" } else { "master" }; // Selects the FDB.
             format!("bridge fdb del {} dev {} {table}", words[0], words[2])
         }
         1 if !neighbors.is_empty() => {
@@ -118,15 +114,15 @@ async fn random_damage_is_repaired() {
         return;
     }
     let mut lab = Lab::with_nodes(2, Underlay::Ipv4);
-    let web = lab.add_overlay(&["10.0.1.0/24 fd00:1::/64", "10.0.2.0/24"], |_| {});
-    lab.add_overlay(&["10.0.9.0/24"], |spec| spec.ingress = true);
+    let web = lab.add_overlay(&["10.0.1.0/24 fd00:1::/64", "10.0.2.0/24"]);
+    lab.add_overlay_with(&["10.0.9.0/24"], |spec| spec.ingress = true);
     let on_node_0 = lab.run_task(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
     let on_node_1 = lab.run_task(1, &[(web, "10.0.1.6/24 fd00:1::6/64")]).await;
     lab.run_task(1, &[(web, "10.0.2.6/24")]).await;
     lab.await_all_converged().await;
     let healthy = kernel_entries(&lab.nodes[0].namespace);
     assert!(healthy.iter().any(|line| line.contains("10.0.1.6")), "{healthy:#?}");
-    let mut random = Random(4);
+    let mut random = Random(4); // With this seed, links and FDB entries are both damaged.
     for round in 0..short_or_long(8, 25) {
         let command = damage(&lab.nodes[0].namespace, &mut random);
         let start = Instant::now();
@@ -141,14 +137,13 @@ async fn random_damage_is_repaired() {
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     }
-    let counts = lab.network(0).counts();
-    assert!(
-        counts.repairs[&ChangeKind::Link] > 0 && counts.repairs[&ChangeKind::Forwarding] > 0,
-        "{counts:?}"
-    );
-    assert_eq!(counts.refusals, 0);
-    let from = lab.container(on_node_0);
-    let to = lab.container(on_node_1);
-    from.reaches(to, "10.0.1.6".parse().unwrap()).unwrap();
-    to.reaches(from, "fd00:1::5".parse().unwrap()).unwrap();
+    let counts = lab.daemon(0).counts();
+    for kind in [ChangeKind::Link, ChangeKind::Forwarding] {
+        assert!(counts.repairs[&kind] > 0, "{counts:?}");
+    }
+    assert_eq!(counts.refusals, 0, "the kernel has accepted all changes");
+    let first = lab.container(on_node_0);
+    let second = lab.container(on_node_1);
+    first.reaches(second, "10.0.1.6".parse().unwrap()).unwrap();
+    second.reaches(first, "fd00:1::5".parse().unwrap()).unwrap();
 }

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Instant;
 
 use test_machine::{TIMEOUT, has_namespaces};
-use types::network::{Mac, NetworkDriver, endpoint_mac, node_mac};
+use types::network::{Mac, endpoint_mac, node_mac};
 
 use crate::encrypted::TunnelProcesses;
 use crate::frames::{
@@ -36,6 +36,7 @@ impl Endpoint {
         format!("{}/24 {}/64", self.ipv4, self.ipv6)
     }
 
+    /// Modified EUI-64 (RFC 4291): the MAC address with one bit flipped and `ff:fe` in its middle.
     fn link_local(self) -> Ipv6Addr {
         let [a, b, c, d, e, f] = self.mac;
         let interface = [a ^ 2, b, c, 0xff, 0xfe, d, e, f];
@@ -44,16 +45,17 @@ impl Endpoint {
 }
 
 /// A frame and its description.
-type Named = (&'static str, Vec<u8>);
+type NamedFrame = (&'static str, Vec<u8>);
 
 type Names = BTreeSet<&'static str>;
 
 /// Types of ICMPv6 messages, and of the link-layer address options in them (RFC 4861).
 const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;
+const ROUTER_ADVERTISEMENT: u8 = 134;
 const REDIRECT: u8 = 137;
-const SOURCE: u8 = 1;
-const TARGET: u8 = 2;
+const SOURCE_OPTION: u8 = 1;
+const TARGET_OPTION: u8 = 2;
 
 /// Suffix of the frames of this test, followed by their number.
 const MARK: [u8; 4] = [0xa7; 4];
@@ -61,21 +63,23 @@ const MARK: [u8; 4] = [0xa7; 4];
 /// Destination ports that distinguish a forged datagram from an honest one.
 const FORGED_PORT: u16 = 1;
 const HONEST_PORT: u16 = 2;
+const ANY_PORT: u16 = 999;
 
 /// Frames that the container `own` may send to the container `to`.
-fn honest(own: Endpoint, to: Endpoint) -> Vec<Named> {
+fn honest_frames(own: Endpoint, to: Endpoint) -> Vec<NamedFrame> {
     let frame = |kind, content: Vec<u8>| ethernet(to.mac, own.mac, kind, &content);
     let v6 = |from: Ipv6Addr, protocol, content: &[u8]| {
         frame(IPV6, packet(from.into(), to.ipv6.into(), protocol, content))
     };
-    let datagram = packet(own.ipv4.into(), to.ipv4.into(), UDP, &udp(999, 999));
-    let echo = [128, 0, 0, 0, 0, 7, 0, 1];
-    let [source, target] = [SOURCE, TARGET].map(|kind| mac_option(kind, own.mac));
+    let datagram = packet(own.ipv4.into(), to.ipv4.into(), UDP, &udp(ANY_PORT, ANY_PORT));
+    let echo = [128, 0, 0, 0, 0, 7, 0, 1]; // An echo request: type, code, checksum, ID and number.
+    let [source, target] = [SOURCE_OPTION, TARGET_OPTION].map(|kind| mac_option(kind, own.mac));
     let solicitation = |options: &[&[u8]]| neighbor(SOLICITATION, to.ipv6, options);
     let advertisement = |options: &[&[u8]]| neighbor(ADVERTISEMENT, own.ipv6, options);
     vec![
         ("own ARP", frame(ARP, arp_reply(own.mac, own.ipv4, (to.mac, to.ipv4)))),
-        ("first fragment", frame(IPV4, fragment(own.ipv4, to.ipv4, 0, &udp(999, 999)))),
+        ("first fragment", frame(IPV4, fragment(own.ipv4, to.ipv4, 0, &udp(ANY_PORT, ANY_PORT)))),
+        // The offset counts units of eight bytes. The data is arbitrary.
         ("last fragment", frame(IPV4, fragment(own.ipv4, to.ipv4, 2, &[7; 8]))),
         ("echo", v6(own.ipv6, ICMPV6, &echo)),
         ("link-local echo", v6(own.link_local(), ICMPV6, &echo)),
@@ -83,24 +87,25 @@ fn honest(own: Endpoint, to: Endpoint) -> Vec<Named> {
         ("bare solicitation", v6(own.ipv6, ICMPV6, &solicitation(&[]))),
         ("own advertisement", v6(own.ipv6, ICMPV6, &advertisement(&[&target]))),
         ("bare advertisement", v6(own.ipv6, ICMPV6, &advertisement(&[]))),
-        ("own IPv6", v6(own.ipv6, UDP, &udp(999, 999))),
+        ("own IPv6", v6(own.ipv6, UDP, &udp(ANY_PORT, ANY_PORT))),
         ("own IPv4", frame(IPV4, datagram)),
     ]
 }
 
-/// IPv4 and ARP frames with the addresses of `other`, and frames that containers never need. In the
-/// names, "for" claims its IP address, "to" points to its MAC address, "of" uses its addresses in
-/// the packet, and "as" also in the Ethernet header.
-fn attacks_v4(own: Endpoint, other: Endpoint, to: Endpoint) -> Vec<Named> {
+/// IPv4 and ARP frames with the addresses of `other`, and frames that containers never need:
+/// - "for other": its IP address with the attacker's MAC address
+/// - "to other": the attacker's IP address with its MAC address
+/// - "of other": its addresses in the packet; "as other": also in the Ethernet header
+fn attacks_v4(own: Endpoint, other: Endpoint, to: Endpoint) -> Vec<NamedFrame> {
     let frame = |from: Mac, kind, content: Vec<u8>| ethernet(to.mac, from, kind, &content);
     let datagram =
         |from: Ipv4Addr, content: Vec<u8>| packet(from.into(), to.ipv4.into(), UDP, &content);
     let arp = |mac, address| arp_reply(mac, address, (to.mac, to.ipv4));
     let gratuitous = arp_reply(own.mac, other.ipv4, (own.mac, other.ipv4));
     let any = Ipv4Addr::UNSPECIFIED;
-    let data = || udp(999, 999);
+    let data = || udp(ANY_PORT, ANY_PORT);
     let honest = datagram(own.ipv4, data());
-    let tagged = [&[0, 7][..], &IPV4, &honest].concat();
+    let tagged = [&[0, 7][..], &IPV4, &honest].concat(); // The tag of VLAN 7.
     vec![
         ("ARP for other", frame(own.mac, ARP, arp(own.mac, other.ipv4))),
         ("ARP of other", frame(own.mac, ARP, arp(other.mac, other.ipv4))),
@@ -110,6 +115,7 @@ fn attacks_v4(own: Endpoint, other: Endpoint, to: Endpoint) -> Vec<Named> {
         ("IPv4 of other", frame(own.mac, IPV4, datagram(other.ipv4, data()))),
         ("MAC of other", frame(other.mac, IPV4, honest.clone())),
         ("IPv4 as other", frame(other.mac, IPV4, datagram(other.ipv4, data()))),
+        // DHCP clients have the port 68, and servers 67.
         ("IPv4 of no container", frame(own.mac, IPV4, datagram(any, udp(68, 67)))),
         ("DHCP server", frame(own.mac, IPV4, datagram(own.ipv4, udp(67, 68)))),
         (
@@ -117,6 +123,7 @@ fn attacks_v4(own: Endpoint, other: Endpoint, to: Endpoint) -> Vec<Named> {
             frame(own.mac, IPV4, fragment(other.ipv4, to.ipv4, 0, &data())),
         ),
         ("last fragment of other", frame(own.mac, IPV4, fragment(other.ipv4, to.ipv4, 2, &[7; 8]))),
+        // The Ethernet types of 802.1Q, of 802.1ad, and for local experiments.
         ("VLAN", frame(own.mac, [0x81, 0x00], tagged.clone())),
         ("service VLAN", frame(own.mac, [0x88, 0xa8], tagged)),
         ("other protocol", frame(own.mac, [0x88, 0xb5], honest)),
@@ -124,42 +131,47 @@ fn attacks_v4(own: Endpoint, other: Endpoint, to: Endpoint) -> Vec<Named> {
 }
 
 /// The same for IPv6 and neighbor discovery.
-fn attacks_v6(own: Endpoint, other: Endpoint, to: Endpoint) -> Vec<Named> {
+fn attacks_v6(own: Endpoint, other: Endpoint, to: Endpoint) -> Vec<NamedFrame> {
     let v6 = |from: Ipv6Addr, protocol, content: &[u8]| {
         let packet = packet(from.into(), to.ipv6.into(), protocol, content);
         ethernet(to.mac, own.mac, IPV6, &packet)
     };
     let icmp = |from, content: Vec<u8>| v6(from, ICMPV6, &content);
-    let mine = mac_option(TARGET, own.mac);
-    let theirs = mac_option(TARGET, other.mac);
-    let spoofed = neighbor(ADVERTISEMENT, other.ipv6, &[&mine]);
+    let own_mac = mac_option(TARGET_OPTION, own.mac);
+    let other_mac = mac_option(TARGET_OPTION, other.mac);
+    let spoofed = neighbor(ADVERTISEMENT, other.ipv6, &[&own_mac]);
     // An unknown option, followed by the relevant one.
-    let hidden = neighbor(ADVERTISEMENT, own.ipv6, &[&[200, 1, 0, 0, 0, 0, 0, 0], &theirs]);
-    // Behind an extension header: destination options (60), hop-by-hop options (0), or the header
-    // of a single fragment that contains the whole packet (44).
+    let hidden = neighbor(ADVERTISEMENT, own.ipv6, &[&[200, 1, 0, 0, 0, 0, 0, 0], &other_mac]);
+    // `kind` is an extension header: destination options (60), hop-by-hop options (0), or the
+    // header of a single fragment that contains the whole packet (44).
     let behind = |kind, header: [u8; 8]| v6(own.ipv6, kind, &[&header[..], &spoofed].concat());
-    let source = mac_option(SOURCE, other.mac);
+    // A hop limit of 64, and a router lifetime of 1800 seconds.
+    let router = vec![ROUTER_ADVERTISEMENT, 0, 0, 0, 64, 0, 7, 8, 0, 0, 0, 0, 0, 0, 0, 0];
+    let source = mac_option(SOURCE_OPTION, other.mac);
     vec![
         ("advertisement for other", icmp(own.ipv6, spoofed.clone())),
         ("advertisement of other", icmp(other.ipv6, spoofed.clone())),
-        ("advertisement to other", icmp(own.ipv6, neighbor(ADVERTISEMENT, own.ipv6, &[&theirs]))),
+        (
+            "advertisement to other",
+            icmp(own.ipv6, neighbor(ADVERTISEMENT, own.ipv6, &[&other_mac])),
+        ),
         ("hidden option", icmp(own.ipv6, hidden)),
         ("behind options", behind(60, [ICMPV6, 0, 1, 4, 0, 0, 0, 0])),
         ("behind hop options", behind(0, [ICMPV6, 0, 1, 4, 0, 0, 0, 0])),
         ("in a fragment", behind(44, [ICMPV6, 0, 0, 1, 0, 0, 0, 7])),
         ("solicitation of other", icmp(other.ipv6, neighbor(SOLICITATION, to.ipv6, &[]))),
         ("solicitation to other", icmp(own.ipv6, neighbor(SOLICITATION, to.ipv6, &[&source]))),
-        ("router", icmp(own.link_local(), vec![134, 0, 0, 0, 64, 0, 7, 8, 0, 0, 0, 0, 0, 0, 0, 0])),
+        ("router", icmp(own.link_local(), router)),
         ("redirect", icmp(own.link_local(), neighbor(REDIRECT, own.ipv6, &[&[0; 16]]))),
-        ("IPv6 of other", v6(other.ipv6, UDP, &udp(999, 999))),
+        ("IPv6 of other", v6(other.ipv6, UDP, &udp(ANY_PORT, ANY_PORT))),
         ("DHCPv6 server", v6(own.link_local(), UDP, &udp(547, 546))),
     ]
 }
 
-/// Sends frames from the first container to another, and returns those that arrive. Waits for the
-/// expected ones.
-fn arriving(lab: &Lab, to: usize, frames: &[Named], expected: &Names) -> Names {
-    let capture = Capture::start(lab.container(to));
+/// Sends frames from the first container to the one at the position `receiver`, and returns the
+/// names of those that arrive. Waits for the expected ones.
+fn arriving(lab: &Lab, receiver: usize, frames: &[NamedFrame], expected: &Names) -> Names {
+    let capture = Capture::start(lab.container(receiver));
     // The frames are distinguished by the bytes that follow the packet.
     let numbered = (0_u32..).zip(frames).map(|(number, (_, frame))| {
         let mut frame = frame.clone();
@@ -174,16 +186,17 @@ fn arriving(lab: &Lab, to: usize, frames: &[Named], expected: &Names) -> Names {
             std::thread::yield_now();
             continue;
         };
-        let end = frame.last_chunk::<8>();
+        let end = frame.last_chunk::<{ MARK.len() + size_of::<u32>() }>();
         if let Some((&MARK, number)) = end.and_then(|end| end.split_first_chunk()) {
             let number = u32::from_be_bytes(number.try_into().unwrap());
-            seen.insert(frames[number as usize].0);
+            let (name, _) = frames[number as usize];
+            seen.insert(name);
         }
     }
     seen
 }
 
-fn names(frames: &[Named]) -> Names {
+fn names(frames: &[NamedFrame]) -> Names {
     frames.iter().map(|(name, _)| *name).collect()
 }
 
@@ -213,7 +226,7 @@ async fn check_spoofing(is_encrypted: bool, is_internal: bool) {
     for node in &lab.nodes {
         node.namespace.inside(disable_bridge_netfilter);
     }
-    let network = lab.add_overlay(&["10.0.1.0/24 fd00:1::/64"], |spec| {
+    let network = lab.add_overlay_with(&["10.0.1.0/24 fd00:1::/64"], |spec| {
         spec.encrypted = is_encrypted;
         spec.internal = is_internal;
     });
@@ -230,14 +243,14 @@ async fn check_spoofing(is_encrypted: bool, is_internal: bool) {
         processes.connect_tunnels(&lab).await;
     }
     lab.await_all_converged().await;
-    // The last frame is valid, so its arrival shows that the previous ones were processed.
+    // The honest frames come last, so their arrival shows that the attacks were processed.
     let frames = |to, other| {
         let attacks = [attacks_v4(attacker, other, to), attacks_v6(attacker, other, to)].concat();
-        [attacks, honest(attacker, to)].concat()
+        [attacks, honest_frames(attacker, to)].concat()
     };
     let to_local = frames(local, local_victim);
     let to_remote = frames(remote, remote_victim);
-    let honest = names(&honest(attacker, local));
+    let honest = names(&honest_frames(attacker, local));
     assert_eq!(arriving(&lab, local_position, &to_local, &honest), honest);
     assert_eq!(arriving(&lab, remote_position, &to_remote, &honest), honest);
 
@@ -275,28 +288,28 @@ async fn forged_packets_do_not_leave_the_node() {
         return;
     }
     let mut lab = Lab::with_nodes(1, Underlay::DualStack);
-    let network = lab.add_network(NetworkDriver::Bridge, vec![], |spec| spec.ipv6 = true);
+    let network = lab.add_bridge_with(|spec| spec.ipv6 = true);
     let (_, sandbox) = lab.run_task_with_sandbox(0, &[(network, ANY_ADDRESS)]).await;
     lab.await_converged(0).await;
     let Some(IpAddr::V6(own)) = sandbox.interfaces[0].ipv6() else { panic!("{sandbox:?}") };
-    let Some(IpAddr::V6(machine)) = lab.nodes[0].data_path.last().copied() else {
-        panic!("an IPv6 wire")
+    let Some(IpAddr::V6(node_address)) = lab.nodes[0].data_path.last().copied() else {
+        panic!("the node has no IPv6 address")
     };
-    // The destination, with a permanent neighbor entry. Its address is 99 above that of the node.
+    // The destination, with a permanent neighbor entry. The address of the node ends in 1.
     let outside = Namespace::new();
     lab.connect_host(&outside, OUTSIDE_HOST);
-    let to = Ipv6Addr::from_bits(machine.to_bits() + 99);
+    let to = Ipv6Addr::from_bits(node_address.to_bits() + u128::from(OUTSIDE_HOST) - 1);
     let mac = "02:00:00:00:00:64";
     outside.ip(&format!("link set eth0 address {mac}"));
     let node = &lab.nodes[0].namespace;
     node.ip(&format!("neighbour add {to} lladdr {mac} dev eth0"));
-    let forged = Ipv6Addr::from_bits(machine.to_bits() + 7);
+    let forged = Ipv6Addr::from_bits(node_address.to_bits() + 7); // Any other host.
+    let bridge_mac = node_mac(lab.nodes[0].index);
     let frame = |from: Ipv6Addr, port| {
-        let datagram = packet(from.into(), to.into(), UDP, &udp(999, port));
-        ethernet(node_mac(1), sandbox.interfaces[0].mac, IPV6, &datagram)
+        let datagram = packet(from.into(), to.into(), UDP, &udp(ANY_PORT, port));
+        ethernet(bridge_mac, sandbox.interfaces[0].mac, IPV6, &datagram)
     };
-    // Returns the destination ports of the datagrams that arrive.
-    let arriving = |lab: &Lab| {
+    let arriving_ports = |lab: &Lab| {
         let capture = Capture::start(&outside);
         let frames = vec![frame(forged, FORGED_PORT), frame(own, HONEST_PORT)];
         send(lab.container(0), "eth0", frames);
@@ -314,7 +327,7 @@ async fn forged_packets_do_not_leave_the_node() {
         });
         seen
     };
-    assert_eq!(arriving(&lab), [HONEST_PORT].into());
+    assert_eq!(arriving_ports(&lab), [HONEST_PORT].into());
     remove_source_rules(&mut lab, 0);
-    assert_eq!(arriving(&lab), [FORGED_PORT, HONEST_PORT].into());
+    assert_eq!(arriving_ports(&lab), [FORGED_PORT, HONEST_PORT].into());
 }

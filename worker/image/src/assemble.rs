@@ -1,4 +1,5 @@
-//! The store's interface for builds: adds and pins layers, and assembles images from them.
+//! The store's interface for builds: adds layers, pins them (protects them from removal), and
+//! assembles images from them.
 //!
 //! The files of a build's layer are moved into the store unchanged. Only the digest of its archive
 //! is computed; the archive is written when another node or a registry first needs it.
@@ -14,15 +15,16 @@ use types::{Platform, Timestamp};
 
 use crate::config::{ConfigDocument, History, ImageConfig, RootFs};
 use crate::layout::NewImage;
-use crate::packing::pack;
+use crate::packing::{PackedLayer, pack};
+use crate::progress::ignore_progress;
 use crate::record::{ArchiveRecord, Compression, LayerRecord};
 use crate::staging::{ARCHIVE_FILE, FILES_DIR, StagedLayer, Staging};
 use crate::store::checked_tag;
 use crate::store_dir::{Pins, StoreDir};
 use crate::{Error, ImageStore, Options};
 
-/// Removes the oldest parts of the build cache until its argument, a check for enough space,
-/// returns true.
+/// Called when the disk is nearly full. Removes the oldest parts of the build cache until its
+/// argument, a check for enough free space, returns true.
 pub(crate) type ReclaimCache = dyn Fn(&dyn Fn() -> bool) + Send + Sync;
 
 /// Everything in the configuration of an image.
@@ -70,15 +72,12 @@ impl ImageStore {
     /// # Errors
     /// If the file system returns an error. The directory may be incomplete then.
     pub fn add_layer(&self, files: &Path) -> Result<LayerPin, Error> {
-        let failed = |error| Error::store("read", files, error);
-        let (record, digest) = compute_record(files).map_err(failed)?;
+        let (record, digest) = compute_record(files).map_err(Error::failed_to("read", files))?;
         let staging = Staging::new(&self.dir.tmp())?;
-        // The empty spool directory serves as the directory of the new layer.
+        // No image archive is received here, so the directory for its files can hold the layer.
         let path = staging.spool();
-        let moved = path.join(FILES_DIR);
-        std::fs::rename(files, &moved).map_err(|e| Error::store("move", files, e))?;
-        let layer = StagedLayer { digest, path, record };
-        self.add_pinned(layer)
+        std::fs::rename(files, path.join(FILES_DIR)).map_err(Error::failed_to("move", files))?;
+        self.add_pinned(StagedLayer { digest, path, record })
     }
 
     /// Adds a layer from its archive.
@@ -88,31 +87,32 @@ impl ImageStore {
     pub fn add_layer_archive(&self, archive: impl io::Read) -> Result<LayerPin, Error> {
         let staging = Staging::new(&self.dir.tmp())?;
         let limits = &self.options.limits;
-        self.add_pinned(staging.unpack_new(archive, "the layer", limits, &mut |_| {})?)
+        self.add_pinned(staging.unpack_new(archive, "the layer", limits, &mut ignore_progress)?)
     }
 
     fn add_pinned(&self, layer: StagedLayer) -> Result<LayerPin, Error> {
         let digest = layer.digest;
         let mut pins = Pins::new(Arc::clone(&self.dir));
-        pins.reserve(digest);
-        self.dir.add_staged(vec![layer], Vec::new())?;
+        pins.pin_in_advance(digest);
+        let no_images = Vec::new();
+        self.dir.add_staged(vec![layer], no_images)?;
         Ok(LayerPin { digest, _pins: Arc::new(pins) })
     }
 
     /// Disk space in bytes of the layers that belong to no image, and that only pins keep.
     pub fn pinned_bytes(&self) -> u64 {
         let state = self.dir.state();
-        let listed: BTreeSet<&Digest> =
+        let of_images: BTreeSet<&Digest> =
             state.database.images.values().flat_map(|image| &image.layers).collect();
         let layers = state.database.layers.iter();
-        let unlisted = layers.filter(|(layer, _)| !listed.contains(layer));
-        unlisted.map(|(_, record)| record.disk_bytes()).sum()
+        let without_image = layers.filter(|(layer, _)| !of_images.contains(layer));
+        without_image.map(|(_, record)| record.disk_bytes()).sum()
     }
 
     /// Sets the function with which [`Self::reclaim`] shrinks the build cache before it removes an
     /// image. Only the first call has an effect.
     pub fn set_cache(&self, reclaim: impl Fn(&dyn Fn() -> bool) + Send + Sync + 'static) {
-        drop(self.cache.set(Box::new(reclaim)));
+        drop(self.reclaim_cache.set(Box::new(reclaim)));
     }
 
     /// The same store, which accepts the images of another platform instead.
@@ -123,7 +123,6 @@ impl ImageStore {
         store
     }
 
-    /// Maximum number of layers of an image.
     pub fn layers_max(&self) -> usize {
         self.options.limits.layers_max
     }
@@ -150,6 +149,7 @@ impl ImageStore {
                 break;
             }
         }
+        // overlayfs needs at least one lower directory.
         if directories.is_empty() {
             directories.push(self.dir.empty_layer());
         }
@@ -202,7 +202,8 @@ impl ImageStore {
         };
         let image = NewImage { names: names.clone(), ..NewImage::from_document(document) };
         let id = image.id;
-        self.dir.add_staged(Vec::new(), vec![image])?;
+        let no_new_layers = Vec::new();
+        self.dir.add_staged(no_new_layers, vec![image])?;
         for name in names {
             self.report("tag", id, name);
         }
@@ -213,7 +214,11 @@ impl ImageStore {
 impl StoreDir {
     /// The path of a layer's archive, which is written first if only its digest is known. Blocks as
     /// long as reading the files takes.
-    pub(crate) fn archive(&self, layer: Digest, record: &ArchiveRecord) -> Result<PathBuf, Error> {
+    pub(crate) fn ensure_archive(
+        &self,
+        layer: Digest,
+        record: &ArchiveRecord,
+    ) -> Result<PathBuf, Error> {
         let path = self.layer(layer).join(ARCHIVE_FILE);
         if path.is_file() || !record.is_on_demand {
             return Ok(path);
@@ -221,19 +226,19 @@ impl StoreDir {
         let files = self.layer(layer).join(FILES_DIR);
         let create = || -> io::Result<Digest> {
             let file = tempfile::NamedTempFile::new_in(self.tmp())?;
-            let is_opaque = false;
-            let (digest, ..) = pack(&files, is_opaque, file.as_file())?;
+            let digest = pack_built(&files, file.as_file())?.digest;
             file.persist(&path)?;
             Ok(digest)
         };
-        let got = create().map_err(|e| Error::store("create", &path, e))?;
-        if got != record.digest {
-            // Another program has changed the layer's files since its digest was computed.
+        let actual_digest = create().map_err(Error::failed_to("create", &path))?;
+        if actual_digest != record.digest {
+            // Another program has changed the layer's files since its digest was computed. If the
+            // archive cannot be removed, its receivers reject it by its digest.
             drop(std::fs::remove_file(&path));
             return Err(Error::DigestMismatch {
                 what: "the layer".to_owned(),
                 expected: record.digest,
-                got,
+                got: actual_digest,
             });
         }
         Ok(path)
@@ -241,16 +246,20 @@ impl StoreDir {
 }
 
 /// Computes the record and the digest of a layer without writing its archive.
-fn compute_record(files: &Path) -> io::Result<(LayerRecord, Digest)> {
-    let is_opaque = false;
-    let (digest, archive_bytes, archive::Packed { bytes, entries }) =
-        pack(files, is_opaque, io::sink())?;
-    let archive = ArchiveRecord {
+fn compute_record(dir: &Path) -> io::Result<(LayerRecord, Digest)> {
+    let PackedLayer { digest, archive_bytes, files } = pack_built(dir, io::sink())?;
+    let archive = Some(ArchiveRecord {
         digest,
         bytes: archive_bytes,
         compression: Compression::None,
         is_on_demand: true,
-    };
-    let record = LayerRecord { archive: Some(archive), bytes, entries, is_opaque };
-    Ok((record, digest))
+    });
+    let archive::Packed { bytes, entries } = files;
+    Ok((LayerRecord { archive, bytes, entries, is_opaque: false }, digest))
+}
+
+/// Packs the layer of a build. It is never opaque: overlayfs ignores that attribute on a root.
+fn pack_built(dir: &Path, out: impl io::Write) -> io::Result<PackedLayer> {
+    let is_opaque = false;
+    pack(dir, is_opaque, out)
 }

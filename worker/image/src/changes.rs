@@ -105,8 +105,9 @@ impl ImageConfig {
             Some(value.to_owned())
         };
         let escape = '\\';
-        let expanded = Expander::new(escape, &lookup).word(word);
-        expanded.map_err(|problem| oci::printable(problem.as_bytes()))
+        Expander::new(escape, &lookup)
+            .word(word)
+            .map_err(|problem| oci::printable(problem.as_bytes()))
     }
 
     /// Parses and expands the pairs of `ENV` or `LABEL`. A pair does not see variables that the
@@ -140,8 +141,8 @@ fn parse_healthcheck(value: &str) -> Result<Healthcheck, &'static str> {
         rest = next.trim_start();
         let (name, value) = option.split_once('=').ok_or("an option is `--NAME=VALUE`")?;
         let duration = || {
-            let parsed = types::duration::parse(value);
-            parsed.map_err(|_| "the times of a health check are durations like 10s")
+            types::duration::parse(value)
+                .map_err(|_| "the times of a health check are durations like 10s")
         };
         match name {
             "interval" => check.interval = duration()?,
@@ -188,10 +189,9 @@ fn parse_exposed_port(text: &str) -> Result<String, &'static str> {
     Ok(format!("{port}/{protocol}"))
 }
 
-/// Adds a value to a sorted list without duplicates.
 fn insert_sorted(set: &mut Vec<String>, value: String) {
-    if let Err(at) = set.binary_search(&value) {
-        set.insert(at, value);
+    if let Err(position) = set.binary_search(&value) {
+        set.insert(position, value);
     }
 }
 
@@ -214,16 +214,16 @@ fn split_words(text: &str) -> Result<Vec<&str>, &'static str> {
     let mut start = 0;
     let mut quote = None;
     let mut chars = text.char_indices();
-    while let Some((at, c)) = chars.next() {
-        match c {
+    while let Some((offset, character)) = chars.next() {
+        match character {
             '\\' if quote != Some('\'') => {
                 chars.next().ok_or("it ends in a backslash")?;
             }
-            '"' | '\'' if quote == Some(c) => quote = None,
-            '"' | '\'' if quote.is_none() => quote = Some(c),
-            c if c.is_whitespace() && quote.is_none() => {
-                words.push(&text[start..at]);
-                start = at + c.len_utf8();
+            '"' | '\'' if quote == Some(character) => quote = None,
+            '"' | '\'' if quote.is_none() => quote = Some(character),
+            _ if character.is_whitespace() && quote.is_none() => {
+                words.push(&text[start..offset]);
+                start = offset + character.len_utf8();
             }
             _ => {}
         }
@@ -257,7 +257,7 @@ mod tests {
             "ONBUILD RUN make",
             "HEALTHCHECK --interval=5s --retries=2 CMD curl -f localhost",
         ] {
-            config.apply(change).unwrap_or_else(|e| panic!("{e}"));
+            config.apply(change).unwrap_or_else(|error| panic!("{error}"));
         }
         assert_eq!(config.cmd, ["-c", "x y"]);
         assert_eq!(config.entrypoint, ["/bin/sh", "-c", "/run it"]);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use oci::Digest;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use types::container_spec::Healthcheck;
 use types::{Labels, Platform, Timestamp};
 
@@ -16,8 +16,8 @@ pub struct ImageConfig {
     pub user: String,
     /// Exposed ports, such as `80/tcp`.
     #[serde(
-        deserialize_with = "keys",
-        serialize_with = "as_keys",
+        deserialize_with = "deserialize_set",
+        serialize_with = "serialize_set",
         skip_serializing_if = "Vec::is_empty"
     )]
     pub exposed_ports: Vec<String>,
@@ -32,8 +32,8 @@ pub struct ImageConfig {
     pub cmd: Vec<String>,
     /// Paths in the container at which volumes are mounted.
     #[serde(
-        deserialize_with = "keys",
-        serialize_with = "as_keys",
+        deserialize_with = "deserialize_set",
+        serialize_with = "serialize_set",
         skip_serializing_if = "Vec::is_empty"
     )]
     pub volumes: Vec<String>,
@@ -87,6 +87,21 @@ pub(crate) struct ConfigDocument {
     pub(crate) history: Vec<History>,
 }
 
+impl ConfigDocument {
+    pub(crate) fn platform(&self) -> Platform {
+        Platform {
+            os: self.os.clone(),
+            architecture: self.architecture.clone(),
+            variant: self.variant.clone(),
+        }
+    }
+
+    /// Creation time, or zero if it is missing or invalid: an image is usable without it.
+    pub(crate) fn created_at(&self) -> Timestamp {
+        parse_time(self.created.as_deref())
+    }
+}
+
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct RootFs {
@@ -108,7 +123,7 @@ pub struct History {
     pub created_by: String,
     #[serde(deserialize_with = "null_as_default", skip_serializing_if = "String::is_empty")]
     pub comment: String,
-    /// Whether the step only changed the configuration and added no layer.
+    /// Whether the step only changed the configuration and added no layer. Omitted if false.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub empty_layer: bool,
 }
@@ -124,46 +139,29 @@ fn parse_time(text: Option<&str>) -> Timestamp {
     text.and_then(|text| text.parse().ok()).unwrap_or_default()
 }
 
-impl ConfigDocument {
-    pub(crate) fn platform(&self) -> Platform {
-        Platform {
-            os: self.os.clone(),
-            architecture: self.architecture.clone(),
-            variant: self.variant.clone(),
-        }
-    }
-
-    /// Creation time, or zero if it is missing or invalid: an image is usable without it.
-    pub(crate) fn created_at(&self) -> Timestamp {
-        parse_time(self.created.as_deref())
-    }
-}
-
-/// Go encodes empty lists, maps and strings as `null`.
-pub(crate) fn null_as_default<'de, D, T>(d: D) -> Result<T, D::Error>
+/// Reads `null` as an empty value. Go writes it for lists, maps and pointers that are nil.
+pub(crate) fn null_as_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
 where
     D: Deserializer<'de>,
     T: Deserialize<'de> + Default,
 {
-    Option::deserialize(d).map(Option::unwrap_or_default)
+    Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
 /// Reads the keys of `{"80/tcp": {}}`, Go's encoding of a set.
-fn keys<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<String>, D::Error> {
-    let map: BTreeMap<String, serde::de::IgnoredAny> = null_as_default(d)?;
+fn deserialize_set<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    let map: BTreeMap<String, serde::de::IgnoredAny> = null_as_default(deserializer)?;
     Ok(map.into_keys().collect())
 }
 
 /// Writes a list as Go's encoding of a set.
-fn as_keys<S: serde::Serializer>(keys: &[String], s: S) -> Result<S::Ok, S::Error> {
-    s.collect_map(keys.iter().map(|key| (key, BTreeMap::<(), ()>::new())))
+fn serialize_set<S: Serializer>(keys: &[String], serializer: S) -> Result<S::Ok, S::Error> {
+    let empty_object = BTreeMap::<(), ()>::new();
+    serializer.collect_map(keys.iter().map(|key| (key, &empty_object)))
 }
 
 /// Serializes a health check without the fields that are zero (unset), as Docker does.
-fn without_zeros<S: serde::Serializer>(
-    check: impl Serialize,
-    serializer: S,
-) -> Result<S::Ok, S::Error> {
+fn without_zeros<S: Serializer>(check: impl Serialize, serializer: S) -> Result<S::Ok, S::Error> {
     let mut value = serde_json::to_value(check).map_err(serde::ser::Error::custom)?;
     if let Some(fields) = value.as_object_mut() {
         fields.retain(|_, field| *field != 0);
@@ -176,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dockers_nulls_and_sets_are_read() {
+    fn dockers_nulls_are_read_and_its_sets_are_read_and_written() {
         let text = r#"{"architecture":"amd64","os":"linux","created":"2023-11-14T22:13:20Z",
             "config":{"Entrypoint":null,"Cmd":["sh"],"Env":null,"Labels":null,"Volumes":null,
             "ExposedPorts":{"80/tcp":{},"443/tcp":{}},"User":"1000","WorkingDir":"",
@@ -191,9 +189,9 @@ mod tests {
         let interval = config.healthcheck.as_ref().map(|check| check.interval);
         assert_eq!(interval, Some(std::time::Duration::from_secs(5)));
         assert_eq!(document.created_at(), Timestamp::from_secs(1_700_000_000));
-        let again = serde_json::to_string(config).expect("writable");
-        assert!(again.contains(r#""ExposedPorts":{"443/tcp":{},"80/tcp":{}}"#), "{again}");
-        assert_eq!(serde_json::from_str::<ImageConfig>(&again).ok().as_ref(), Some(config));
+        let written = serde_json::to_string(config).expect("writable");
+        assert!(written.contains(r#""ExposedPorts":{"443/tcp":{},"80/tcp":{}}"#), "{written}");
+        assert_eq!(serde_json::from_str::<ImageConfig>(&written).ok().as_ref(), Some(config));
     }
 
     #[test]

@@ -6,21 +6,21 @@
 mod remove;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 use std::path::Path;
 
+use oci::{Digest, ImageId};
 use serde::{Deserialize, Serialize};
+use types::Timestamp;
+use types::image::Reference;
 
 pub use self::remove::Removed;
 use crate::Error;
 use crate::record::{ImageRecord, LayerRecord};
 use crate::unsynced::Unsynced;
-use oci::{Digest, ImageId};
-use types::Timestamp;
-use types::image::Reference;
 
 /// File name of the database in the store's directory.
 pub(crate) const FILE: &str = "repositories.json";
-/// Version of the file format.
 const VERSION: u32 = 1;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -36,10 +36,11 @@ pub(crate) struct Database {
     pub(crate) unsynced: Unsynced,
 }
 
-/// The result of a search by name or ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Found {
+    /// Found by `REPOSITORY:TAG`.
     Name(Reference, ImageId),
+    /// Found by an ID, the prefix of one, or a reference with a digest.
     Id(ImageId),
 }
 
@@ -73,10 +74,11 @@ impl Database {
         let path = dir.join(FILE);
         let bytes = match std::fs::read(&path) {
             Ok(bytes) => bytes,
-            Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(Self::default()),
-            Err(e) => return Err(Error::store("read", &path, e)),
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Self::default()),
+            Err(error) => return Err(Error::of_file_operation("read", &path, error)),
         };
         let damaged = |source| Error::Database { path: path.clone(), source };
+        // The version is read first, so that unknown fields of a newer one do not count as damage.
         let Versioned { version } = serde_json::from_slice(&bytes).map_err(damaged)?;
         if version > VERSION {
             return Err(Error::DatabaseVersion { path, found: version, known: VERSION });
@@ -107,30 +109,31 @@ impl Database {
         let path = dir.join(FILE);
         let bytes = serde_json::to_vec_pretty(self)
             .map_err(|source| Error::Database { path: path.clone(), source })?;
-        files::replace(&path, &bytes).map_err(|e| Error::store("replace", &path, e))
+        files::replace(&path, &bytes).map_err(Error::failed_to("replace", &path))
     }
 
     /// Interprets `text` as an ID, a name, or the prefix of an ID, in this order.
     pub(crate) fn find(&self, text: &str) -> Result<Found, Error> {
-        let unknown = || Error::UnknownImage { name: oci::printable(text.as_bytes()) };
+        let printable = || oci::printable(text.as_bytes());
+        let unknown = || Error::UnknownImage { name: printable() };
         let digits = text.strip_prefix("sha256:").unwrap_or(text);
         if let Some(digest) = Digest::from_hex(digits) {
             let id = ImageId(digest);
             return if self.images.contains_key(&id) { Ok(Found::Id(id)) } else { Err(unknown()) };
         }
-        let reference = text.parse::<Reference>();
-        if let Ok(reference) = &reference {
-            let find_pushed = || self.find_repo_digest(reference).map(Found::Id);
-            if let Some(found) = self.find_reference(reference).or_else(find_pushed) {
+        let parsed = text.parse::<Reference>();
+        if let Ok(reference) = &parsed {
+            let by_repo_digest = || self.find_repo_digest(reference).map(Found::Id);
+            if let Some(found) = self.find_reference(reference).or_else(by_repo_digest) {
                 return Ok(found);
             }
         }
         let is_prefix = !digits.is_empty()
-            && digits.bytes().all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b));
+            && digits.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
         if !is_prefix {
-            return Err(match reference {
+            return Err(match parsed {
                 Ok(_) => unknown(),
-                Err(source) => Error::InvalidName { name: oci::printable(text.as_bytes()), source },
+                Err(source) => Error::InvalidName { name: printable(), source },
             });
         }
         let matches: Vec<ImageId> =
@@ -164,17 +167,16 @@ impl Database {
         found.map(|(id, _)| *id)
     }
 
-    /// Whether an image has this manifest or index.
     pub(crate) fn has_manifest(&self, digest: Digest) -> bool {
         self.images.values().any(|image| image.digests.contains(&digest))
     }
 
-    /// Digests of all configurations, manifests and indexes.
+    /// Digests of all manifests, indexes and configurations, also those of [`crate::rebuild`].
     pub(crate) fn documents(&self) -> BTreeSet<Digest> {
-        let configurations = self.images.keys().map(|id| id.0);
-        let images = self.images.values();
-        let others = images.flat_map(|image| image.digests.iter().chain(&image.rebuilt_config));
-        configurations.chain(others.copied()).collect()
+        let configs = self.images.keys().map(|id| id.0);
+        let rebuilt_configs = self.images.values().filter_map(|image| image.rebuilt_config);
+        let manifests = self.images.values().flat_map(|image| image.digests.iter().copied());
+        configs.chain(rebuilt_configs).chain(manifests).collect()
     }
 
     pub(crate) fn names_of(&self, id: ImageId) -> Vec<Reference> {
@@ -190,6 +192,7 @@ impl Database {
 
     /// Adds an image, or new names and digests of an existing one.
     pub(crate) fn add(&mut self, id: ImageId, record: ImageRecord, names: &[Reference]) {
+        // A new image starts without digests, because the loop below adds them without duplicates.
         let image = self
             .images
             .entry(id)
@@ -204,7 +207,7 @@ impl Database {
         }
     }
 
-    /// Gives an image a name. An image that had this name before loses it.
+    /// Gives an image a name, and records the time. An image that had this name before loses it.
     pub(crate) fn tag(&mut self, id: ImageId, name: Reference) {
         let is_new = self.names.insert(name, id) != Some(id);
         if is_new && let Some(image) = self.images.get_mut(&id) {
@@ -212,7 +215,7 @@ impl Database {
         }
     }
 
-    /// Notes that the repository of `name` has an image with this digest, unless the image was
+    /// Records that the repository of `name` has an image with this digest, unless the image was
     /// removed.
     pub(crate) fn add_repo_digest(&mut self, id: ImageId, name: &Reference, digest: Digest) {
         if let Some(image) = self.images.get_mut(&id) {
@@ -248,7 +251,8 @@ impl Database {
         });
         let images = &self.images;
         self.names.retain(|_, id| images.contains_key(id));
-        self.take_unreferenced(|_| false);
+        let nothing_is_pinned = |_: &Digest| false;
+        self.take_unreferenced(nothing_is_pinned);
         true
     }
 }
@@ -257,22 +261,21 @@ impl Database {
 mod canonical_names {
     use std::collections::BTreeMap;
 
-    use serde::{Deserialize, Deserializer, Serializer, de};
-
     use oci::ImageId;
+    use serde::{Deserialize, Deserializer, Serializer, de};
     use types::image::Reference;
 
     pub(super) fn serialize<S: Serializer>(
         names: &BTreeMap<Reference, ImageId>,
-        s: S,
+        serializer: S,
     ) -> Result<S::Ok, S::Error> {
-        s.collect_map(names.iter().map(|(name, id)| (name.canonical(), id)))
+        serializer.collect_map(names.iter().map(|(name, id)| (name.canonical(), id)))
     }
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(
-        d: D,
+        deserializer: D,
     ) -> Result<BTreeMap<Reference, ImageId>, D::Error> {
-        BTreeMap::<String, ImageId>::deserialize(d)?
+        BTreeMap::<String, ImageId>::deserialize(deserializer)?
             .into_iter()
             .map(|(name, id)| Ok((name.parse().map_err(de::Error::custom)?, id)))
             .collect()
@@ -286,16 +289,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn images_of_earlier_versions_are_listed() {
+    fn earlier_databases_keep_their_fields_and_get_repo_digests() {
         // Each directory is a copy of the state that an earlier release has written.
-        for (release, dir) in stored::copies(&["manager/state/images"]) {
-            let dir = dir.path().join("images");
+        for (release, copy) in stored::copies(&["manager/state/images"]) {
+            let dir = copy.path().join("images");
             let read = || -> Value {
                 serde_json::from_slice(&std::fs::read(dir.join(FILE)).unwrap()).unwrap()
             };
             let old = read();
             Database::read(&dir).unwrap().write(&dir).unwrap();
-            let lost = stored::lost_fields(&old, &read(), &[]);
+            let ignored_fields = [];
+            let lost = stored::lost_fields(&old, &read(), &ignored_fields);
             assert!(lost.is_empty(), "{release}: {lost:?}");
             // The rest checks `assume_repo_digests`, which only applies to files without the field.
             if old.to_string().contains("repo_digests") {
@@ -304,14 +308,15 @@ mod tests {
             let database = Database::read(&dir).unwrap();
             for (name, id) in &database.names {
                 let image = &database.images[id];
-                let known = image.repo_digests().filter(|known| known.is_same_repository(name));
-                assert_eq!(known.count(), image.digests.len(), "{release}: {name}");
+                let count =
+                    image.repo_digests().filter(|known| known.is_same_repository(name)).count();
+                assert_eq!(count, image.digests.len(), "{release}: {name}");
             }
         }
     }
 
     #[test]
-    fn database_of_a_newer_version_is_not_damaged() {
+    fn database_of_a_newer_version_is_not_reported_as_damaged() {
         let dir = tempfile::tempdir().unwrap();
         let newer = format!(r#"{{"version": {}, "sizes": {{}}}}"#, VERSION + 1);
         std::fs::write(dir.path().join(FILE), &newer).unwrap();

@@ -1,17 +1,15 @@
 //! Descriptions of images for listings and for `image inspect`.
 
-use serde::Serialize;
-use types::Timestamp;
-
-use crate::config::ImageConfig;
 use oci::{Digest, ImageId};
+use serde::{Serialize, Serializer};
+use types::Timestamp;
 use types::image::Reference;
 
-/// An image in a listing.
+use crate::config::ImageConfig;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImageSummary {
     pub id: ImageId,
-    /// Its names. Can be empty.
     pub names: Vec<Reference>,
     /// Digests of the indexes and manifests that refer to it, outermost first.
     pub digests: Vec<Digest>,
@@ -25,34 +23,44 @@ pub struct ImageSummary {
     pub size_bytes: u64,
 }
 
-/// All information about an image. The JSON keys are those of Docker's `image inspect`.
+/// All information about an image, in the JSON format of Docker's `image inspect`, which has empty
+/// texts for unknown values.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ImageDetails {
     pub id: ImageId,
     #[serde(rename = "RepoTags", serialize_with = "as_texts")]
     pub names: Vec<Reference>,
-    /// `REPOSITORY@DIGEST` of its pulls and pushes, as in [`ImageSummary::repo_digests`].
+    /// `REPOSITORY@DIGEST` of its pulls and pushes.
     #[serde(rename = "RepoDigests", serialize_with = "as_texts")]
     pub digests: Vec<Reference>,
     /// Creation time; zero if unknown.
     pub created: Timestamp,
-    /// Author, or empty.
     pub author: String,
     /// Defaults of its containers.
     pub config: ImageConfig,
-    /// Architecture in Go's notation (`amd64`), or empty.
+    /// Architecture in Go's notation (`amd64`).
     pub architecture: String,
-    /// Variant of the architecture (`v7`), or empty.
+    /// Variant of the architecture (`v7`).
     #[serde(skip_serializing_if = "String::is_empty")]
     pub variant: String,
-    /// Operating system (`linux`), or empty.
     pub os: String,
     /// Total size of its files in bytes.
     #[serde(rename = "Size")]
     pub size_bytes: u64,
     #[serde(rename = "RootFS")]
     pub layers: LayerDigests,
+}
+
+/// The layers of an image, which Docker calls `RootFS`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct LayerDigests {
+    /// Always `layers`.
+    #[serde(rename = "Type")]
+    pub kind: String,
+    /// Digests of the uncompressed layers, starting with the lowest one.
+    pub layers: Vec<Digest>,
 }
 
 /// The parent of an image, and when it was last tagged.
@@ -64,16 +72,6 @@ pub struct Origin {
     pub tagged_at: Timestamp,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct LayerDigests {
-    /// Always `layers`.
-    #[serde(rename = "Type")]
-    pub kind: String,
-    /// Digests of the uncompressed layers, starting with the lowest one.
-    pub layers: Vec<Digest>,
-}
-
-fn as_texts<S: serde::Serializer>(references: &[Reference], s: S) -> Result<S::Ok, S::Error> {
-    s.collect_seq(references.iter().map(Reference::to_string))
+fn as_texts<S: Serializer>(references: &[Reference], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(references.iter().map(Reference::to_string))
 }

@@ -23,42 +23,34 @@ pub enum Error {
     /// A new name has the repository `sha256`, so it could be mistaken for an image ID.
     #[error("the name `{name}` looks like an image ID: use another repository than `sha256`")]
     AmbiguousName { name: Reference },
-    /// A new name contains a digest.
     #[error("the name `{name}` has a digest: give a tag instead")]
     DigestInName { name: Reference },
     /// A digest is malformed or of another algorithm.
     #[error(transparent)]
     InvalidDigest(#[from] oci::InvalidDigest),
-    /// An instruction for an imported image is invalid.
     #[error("invalid change `{change}`: {reason}")]
     InvalidChange { change: String, reason: String },
-    /// The stream being read failed.
     #[error("could not read {what}")]
     Read {
         what: String,
         #[source]
         source: io::Error,
     },
-    /// Writing an archive failed.
     #[error("could not write the archive")]
     Write {
         #[source]
         source: io::Error,
     },
-    /// The input ends too early.
     #[error("{what} is truncated")]
     Truncated { what: String },
-    /// Compressed data is damaged.
     #[error("{what} is damaged: decompression failed")]
     Damaged {
         what: String,
         #[source]
         source: io::Error,
     },
-    /// The input is not a tar archive.
     #[error("{what} is not a tar archive, plain or compressed with gzip, zstd, xz or bzip2")]
     NotTar { what: String },
-    /// A tar header is damaged.
     #[error("{what} has a damaged tar header: {reason}")]
     BadHeader { what: String, reason: String },
     /// A limit of [`crate::Limits`] is exceeded.
@@ -68,10 +60,8 @@ pub enum Error {
         /// The limit, with its unit.
         limit: String,
     },
-    /// The path of an entry leads outside the archive.
     #[error("{what} is unsafe: its entry `{entry}` {reason}")]
     Escapes { what: String, entry: String, reason: String },
-    /// An entry cannot be created.
     #[error("the entry `{entry}` of {what} {reason}")]
     BadEntry { what: String, entry: String, reason: String },
     /// A tar archive is neither an image layout nor a `docker save` archive.
@@ -86,32 +76,26 @@ pub enum Error {
          instead"
     )]
     SkopeoDirectory,
-    /// An image archive that contains no image.
+    /// The archive has an index.json or manifest.json, but it lists no image.
     #[error("the archive contains no image")]
     NoImages,
-    /// A blob that the archive refers to is missing.
     #[error("the archive refers to {what} but does not contain it")]
     Missing { what: String },
-    /// The content does not match its digest.
     #[error("{what} has the wrong digest: expected {expected}, got {got}")]
     DigestMismatch { what: String, expected: Digest, got: Digest },
     /// The size of a blob, in bytes, differs from that in its descriptor.
     #[error("{what} has the wrong size: expected {expected} bytes, got {got}")]
     SizeMismatch { what: String, expected: u64, got: u64 },
-    /// A manifest or index cannot be used.
     #[error(transparent)]
     Manifest(#[from] oci::manifest::Error),
-    /// A JSON document of the archive is invalid.
     #[error("{what} is not a valid JSON document")]
     BadJson {
         what: String,
         #[source]
         source: serde_json::Error,
     },
-    /// Documents of one archive contradict each other.
     #[error("{what} is inconsistent: {reason}")]
     Inconsistent { what: String, reason: String },
-    /// The file system of the store is full.
     #[error("no space left for images: could not {doing} {}", path.display())]
     NoSpace {
         doing: &'static str,
@@ -119,7 +103,6 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
-    /// A file operation inside the store failed.
     #[error("could not {doing} {}", path.display())]
     Store {
         doing: &'static str,
@@ -127,7 +110,6 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
-    /// Another process has the store open.
     #[error("the image store {} is in use by another process", dir.display())]
     Locked { dir: PathBuf },
     /// The directory is not empty and has no lock file of a store. Its files are left alone.
@@ -140,13 +122,13 @@ pub enum Error {
         #[source]
         source: serde_json::Error,
     },
-    /// A newer release wrote the database.
-    #[error("the image database {} has version {found}, this release reads up to {known}", path.display())]
+    #[error(
+        "the image database {} has version {found}, this release reads up to {known}",
+        path.display()
+    )]
     DatabaseVersion { path: PathBuf, found: u32, known: u32 },
-    /// No image has this name or ID.
     #[error("no such image: {name}")]
     UnknownImage { name: String },
-    /// Several IDs start with this prefix.
     #[error("the ID `{prefix}` is ambiguous: it matches {} images", matches.len())]
     AmbiguousPrefix { prefix: String, matches: Vec<ImageId> },
     /// An image that is removed by ID has several names.
@@ -159,10 +141,10 @@ pub enum Error {
     /// A container uses the image. `name` is the name or ID that the user has given.
     #[error("the image {name} is in use by a container")]
     InUse { name: String },
-    /// A layer that the database lists is not on disk.
+    /// A layer of an image is not on disk.
     #[error("the layer {layer} of image {image} is missing from the store: load the image again")]
     LayerMissing { image: ImageId, layer: Digest },
-    /// A layer that a build needs is not in the store. No image is known that could restore it.
+    /// A layer that a build needs is not in the store, and the build must create it again.
     #[error("the layer {layer} is missing from the store: build the image again")]
     LostLayer { layer: Digest },
 }
@@ -173,21 +155,24 @@ impl Error {
         matches!(self, Self::Manifest(oci::manifest::Error::NoMatchingPlatform { .. }))
     }
 
-    /// Creates the error of a failed file operation. `doing` is a verb.
-    pub(crate) fn store(doing: &'static str, path: &Path, source: impl Into<io::Error>) -> Self {
-        let source = source.into();
+    /// Like [`Self::of_file_operation`], as a function for `map_err`.
+    pub(crate) fn failed_to(doing: &'static str, path: &Path) -> impl Fn(io::Error) -> Self {
+        move |source| Self::of_file_operation(doing, path, source)
+    }
+
+    pub(crate) fn of_file_operation(doing: &'static str, path: &Path, source: io::Error) -> Self {
         let path = path.to_owned();
         match source.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
                 Self::NoSpace { doing, path, source }
             }
-            _other => Self::Store { doing, path, source },
+            _ => Self::Store { doing, path, source },
         }
     }
 
-    /// Creates the error of a failed read of `what`. Readers that limit the size fail with
-    /// `FileTooLarge` and the limit as their message, and decompressors with `InvalidData`.
-    pub(crate) fn read(what: &str, source: io::Error) -> Self {
+    /// Creates the error of a failed read of `what`. `FileTooLarge` comes from a reader that limits
+    /// the size, with the limit as its message. `InvalidData` and `InvalidInput` mean damaged data.
+    pub(crate) fn of_read(what: &str, source: io::Error) -> Self {
         let what = what.to_owned();
         if ends_early(&source) {
             return Self::Truncated { what };
@@ -197,7 +182,7 @@ impl Error {
             io::ErrorKind::InvalidData | io::ErrorKind::InvalidInput => {
                 Self::Damaged { what, source }
             }
-            _other => Self::Read { what, source },
+            _ => Self::Read { what, source },
         }
     }
 }
@@ -206,29 +191,22 @@ impl From<archive::Error> for Error {
     fn from(error: archive::Error) -> Self {
         use archive::Error as Archive;
         match error {
-            Archive::Read { what, source } => Self::read(&what, source),
+            Archive::Read { what, source } => Self::of_read(&what, source),
             Archive::Truncated { what } => Self::Truncated { what },
             Archive::NotTar { what } => Self::NotTar { what },
             Archive::BadHeader { what, reason } => Self::BadHeader { what, reason },
             Archive::TooLarge { what, limit } => Self::TooLarge { what, limit },
             Archive::BadEntry { what, entry, reason } => Self::BadEntry { what, entry, reason },
-            Archive::File { doing, path, source } => Self::store(doing, &path, source),
+            Archive::File { doing, path, source } => Self::of_file_operation(doing, &path, source),
         }
     }
 }
 
 /// Whether the input ended too early. Decompressors wrap that error, so the causes are checked too.
 fn ends_early(error: &io::Error) -> bool {
-    if error.kind() == io::ErrorKind::UnexpectedEof {
-        return true;
-    }
-    let mut next: Option<&(dyn StdError + 'static)> = error.get_ref().map(|inner| inner as _);
-    while let Some(error) = next {
-        let kind = error.downcast_ref::<io::Error>().map(io::Error::kind);
-        if kind == Some(io::ErrorKind::UnexpectedEof) {
-            return true;
-        }
-        next = error.source();
-    }
-    false
+    let is_eof = |io_error: &io::Error| io_error.kind() == io::ErrorKind::UnexpectedEof;
+    // `io::Error::source` skips the wrapped error, whereas `get_ref` returns it.
+    let wrapped = error.get_ref().map(|inner| inner as &(dyn StdError + 'static));
+    let causes = std::iter::successors(wrapped, |&cause| cause.source());
+    is_eof(error) || causes.filter_map(|cause| cause.downcast_ref::<io::Error>()).any(is_eof)
 }

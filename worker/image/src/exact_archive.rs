@@ -1,4 +1,5 @@
-//! Archives that restore images with their digests and signatures, for backups.
+//! Reads the archives of [`crate::ImageStore::save_exact`], which restore images with their digests
+//! and signatures, for backups.
 //!
 //! An OCI layout cannot do this: it must contain exactly the layer files that a manifest lists. A
 //! node may have the same layer compressed differently, and a new manifest for that file would not
@@ -17,11 +18,11 @@ use crate::record::RepoDigest;
 use crate::spool::Spool;
 
 /// Path of the list of all [`Entry`]s. The other files are blobs, as in an OCI layout.
-pub(crate) const LIST: &str = "swarm-images.json";
+pub(crate) const LIST_PATH: &str = "swarm-images.json";
 /// Maximum number of indexes and manifests of an image. Real ones have two.
 const MANIFESTS_MAX: usize = 8;
 
-/// An image in [`LIST`]. Each digest names a blob of the archive.
+/// An image in [`LIST_PATH`]. Each digest names a blob of the archive.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Entry {
     /// `REPOSITORY@DIGEST`.
@@ -34,39 +35,39 @@ pub(crate) struct Entry {
     pub(crate) signatures: Vec<Signature>,
 }
 
-/// The images of an archive for this platform.
+/// The images in an archive that match this node's platform.
 #[derive(Default)]
-pub(crate) struct Content {
+pub(crate) struct ArchivedImages {
     pub(crate) images: Vec<ArchivedImage>,
     pub(crate) signatures: Vec<(ImageId, Vec<Signature>)>,
 }
 
-/// Finds the images of a received archive, whose files are in `spool`. An archive without [`LIST`]
-/// is read as an OCI layout or as the output of `docker save`.
-pub(crate) fn content(
+/// Finds the images of an archive. `spool` has temporary copies of its files. An archive without
+/// [`LIST_PATH`] is read as an OCI layout or as the output of `docker save`.
+pub(crate) fn read_images(
     spool: &Spool,
     options: &Options,
     progress: &mut dyn FnMut(Progress),
-) -> Result<Content, Error> {
-    let mut content = Content::default();
-    let Some(list) = spool.by_path(LIST) else {
-        content.images = layout::images(spool, options, progress)?;
-        return Ok(content);
+) -> Result<ArchivedImages, Error> {
+    let mut found = ArchivedImages::default();
+    let Some(list_file) = spool.by_path(LIST_PATH) else {
+        found.images = layout::find_images(spool, options, progress)?;
+        return Ok(found);
     };
-    for entry in spool.json::<Vec<Entry>>(list, LIST)? {
+    for entry in spool.parse::<Vec<Entry>>(list_file, LIST_PATH)? {
+        let RepoDigest(name) = &entry.name;
         match verify_image(&entry, spool, options) {
             Ok(archived) => {
-                content.signatures.push((archived.image.id, entry.signatures));
-                content.images.push(archived);
+                found.signatures.push((archived.image.id, entry.signatures));
+                found.images.push(archived);
             }
-            Err(error) if error.is_other_platform() => progress(Progress::Skipped {
-                image: entry.name.0.to_string(),
-                reason: error.to_string(),
-            }),
+            Err(error) if error.is_other_platform() => {
+                progress(Progress::Skipped { image: name.to_string(), reason: error.to_string() });
+            }
             Err(error) => return Err(error),
         }
     }
-    Ok(content)
+    Ok(found)
 }
 
 /// Verifies the documents of an entry, as a pull does, and finds its layer files.
@@ -78,7 +79,9 @@ fn verify_image(entry: &Entry, spool: &Spool, options: &Options) -> Result<Archi
         return Err(Error::TooLarge { what, limit });
     }
     let read = |digest: &Digest| -> Result<Vec<u8>, Error> {
-        spool.read(spool.by_digest(*digest, "the document")?, "the document")
+        let description = "the document";
+        let blob = spool.by_digest(*digest, description)?;
+        spool.read(blob, description)
     };
     let documents = Documents {
         manifests: entry.manifests.iter().map(read).collect::<Result<_, _>>()?,
@@ -93,8 +96,8 @@ fn verify_image(entry: &Entry, spool: &Spool, options: &Options) -> Result<Archi
     image.manifests = documents.manifests;
     image.pulled_as = Some(name.clone());
     let mut layers = Vec::new();
-    for (&diff_id, &file) in image.diff_ids().iter().zip(&entry.layers) {
-        let blob = spool.by_digest(file, "the layer")?.clone();
+    for (&diff_id, &file_digest) in image.diff_ids().iter().zip(&entry.layers) {
+        let blob = spool.by_digest(file_digest, "the layer")?.clone();
         layers.push(ArchivedLayer { diff_id, blob });
     }
     Ok(ArchivedImage { image, layers })

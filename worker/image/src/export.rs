@@ -14,12 +14,12 @@ use crate::database::Found;
 use crate::documents::NO_MEDIA_TYPE;
 use crate::exact_archive::{self, Entry};
 use crate::record::RepoDigest;
+use crate::store_dir::new_manifest;
 use crate::{Error, ImageStore};
 
 /// An image for a registry.
 #[derive(Clone, Debug)]
 pub struct Upload {
-    /// Media type of the manifest.
     pub media_type: String,
     pub manifest: Vec<u8>,
     /// The layers and, last, the configuration, each with the path of its file.
@@ -28,7 +28,7 @@ pub struct Upload {
 
 /// Selects the names that an image gets in an archive if the user specified it by ID.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum NamesOfId {
+enum NamesForId {
     None,
     All,
 }
@@ -45,11 +45,11 @@ pub struct HistoryEntry {
 }
 
 impl ImageStore {
-    /// Prepares the upload of an image. Its original manifest is used if the node has exactly the
-    /// archives that it lists. Otherwise a new manifest is generated.
+    /// Prepares the upload of an image, but sends nothing. Its original manifest is used if the
+    /// node has exactly the archives that it lists. Otherwise a new manifest is generated.
     pub fn upload(&self, name_or_id: &str) -> Result<Upload, Error> {
         let id = self.resolve(name_or_id)?;
-        let (layers, digests) = {
+        let (layers, manifest_digests) = {
             let state = self.dir.state();
             let unknown = || Error::UnknownImage { name: name_or_id.to_owned() };
             let image = state.database.images.get(&id).ok_or_else(unknown)?;
@@ -60,11 +60,12 @@ impl ImageStore {
             }
             (layers, image.digests.clone())
         };
+        // The ID of an image is the digest of its configuration.
         let config_size = self.dir.read_blob(id.0)?.len() as u64;
         let mut archives = vec![];
         for &(layer, record) in &layers {
             let archive = record.archive.ok_or(Error::LayerMissing { image: id, layer })?;
-            archives.push((archive.descriptor(), self.dir.archive(layer, &archive)?));
+            archives.push((archive.descriptor(), self.dir.ensure_archive(layer, &archive)?));
         }
         let lists_stored_archives = |manifest: &Manifest| {
             let listed = manifest.layers.iter().map(|layer| layer.digest);
@@ -72,7 +73,7 @@ impl ImageStore {
         };
         let mut original = None;
         // A manifest's file can be missing, because early releases only stored its digest.
-        for digest in digests.into_iter().filter(|digest| self.dir.blob(*digest).is_file()) {
+        for &digest in manifest_digests.iter().filter(|digest| self.dir.blob(**digest).is_file()) {
             let bytes = self.dir.read_blob(digest)?;
             if let Document::Manifest(manifest) =
                 Document::parse(&bytes, NO_MEDIA_TYPE, "the manifest")?
@@ -84,16 +85,12 @@ impl ImageStore {
         }
         let (bytes, manifest) = original.unwrap_or_else(|| {
             let config = Descriptor::new(manifest::OCI_CONFIG, id.0, config_size);
-            let layers = archives.iter().map(|(descriptor, _)| descriptor.clone());
-            let manifest = Manifest {
-                schema_version: 2,
-                media_type: manifest::OCI_MANIFEST.to_owned(),
-                config,
-                layers: layers.collect(),
-            };
+            let descriptors = archives.iter().map(|(descriptor, _)| descriptor.clone());
+            let manifest = new_manifest(config, descriptors.collect());
             let bytes = serde_json::to_vec(&manifest).expect("texts and numbers become JSON");
             (bytes, manifest)
         });
+        // A manifest need not state its media type.
         let media_type = match manifest.media_type.as_str() {
             NO_MEDIA_TYPE => manifest::OCI_MANIFEST.to_owned(),
             media_type => media_type.to_owned(),
@@ -107,7 +104,7 @@ impl ImageStore {
     /// Writes images to a `docker save` archive, which is also an OCI layout. As in Docker, an
     /// image that is given by ID has no name there, so that loading it moves no tag.
     pub fn save(&self, names_or_ids: &[String], writer: impl Write) -> Result<(), Error> {
-        self.write_archive(names_or_ids, NamesOfId::None, writer)
+        self.write_archive(names_or_ids, NamesForId::None, writer)
     }
 
     /// Like [`ImageStore::save`], but an image that is given by ID has all its names.
@@ -116,7 +113,7 @@ impl ImageStore {
         names_or_ids: &[String],
         writer: impl Write,
     ) -> Result<(), Error> {
-        self.write_archive(names_or_ids, NamesOfId::All, writer)
+        self.write_archive(names_or_ids, NamesForId::All, writer)
     }
 
     /// Writes an archive from which [`ImageStore::load`] restores images with the digests in their
@@ -125,11 +122,11 @@ impl ImageStore {
         let mut archive = ArchiveWriter::new(writer);
         let mut entries = Vec::new();
         for name in pinned {
+            // A name without a digest is rejected like one with an invalid digest.
             let digest: Digest = name.digest().unwrap_or_default().parse()?;
-            let mut blobs = self.upload(&name.canonical())?.blobs;
-            // The last blob is the configuration.
-            blobs.pop();
-            for (descriptor, path) in &blobs {
+            let mut layers = self.upload(&name.canonical())?.blobs;
+            let _config = layers.pop();
+            for (descriptor, path) in &layers {
                 archive.add_blob(descriptor.digest, path)?;
             }
             let documents = self.stored_documents(digest)?;
@@ -142,27 +139,27 @@ impl ImageStore {
                 name: RepoDigest(name.clone()),
                 manifests,
                 config: archive.add_document(&documents.config)?,
-                layers: blobs.iter().map(|(layer, _)| layer.digest).collect(),
+                layers: layers.iter().map(|(layer, _)| layer.digest).collect(),
                 signatures: self.signatures_of_manifest(digest),
             });
         }
         let list = serde_json::to_vec(&entries).expect("texts and lists become JSON");
-        archive.add_file(exact_archive::LIST, &list)?;
+        archive.add_file(exact_archive::LIST_PATH, &list)?;
         archive.finish()
     }
 
     fn write_archive(
         &self,
         names_or_ids: &[String],
-        names_of_id: NamesOfId,
+        names_for_id: NamesForId,
         writer: impl Write,
     ) -> Result<(), Error> {
         let mut archive = ArchiveWriter::new(writer);
-        let mut index = Vec::new();
+        let mut manifests = Vec::new();
         let mut docker_entries = Vec::new();
-        for key in names_or_ids {
-            let upload = self.upload(key)?;
-            let names = self.names_to_save(key, names_of_id)?;
+        for name_or_id in names_or_ids {
+            let upload = self.upload(name_or_id)?;
+            let names = self.names_to_save(name_or_id, names_for_id)?;
             let mut layers = Vec::new();
             for (descriptor, path) in &upload.blobs {
                 archive.add_blob(descriptor.digest, path)?;
@@ -177,30 +174,31 @@ impl ImageStore {
                 "digest": digest,
                 "size": upload.manifest.len(),
             });
-            index.extend(index_entries(&descriptor, &names));
+            manifests.extend(index_entries(&descriptor, &names));
             let tags: Vec<String> = names.iter().map(Reference::to_string).collect();
             docker_entries.push(json!({"Config": config, "RepoTags": tags, "Layers": layers}));
         }
         let index = json!({
             "schemaVersion": 2,
             "mediaType": manifest::OCI_INDEX,
-            "manifests": index,
+        "manifests": manifests,
         });
         archive.add_file("index.json", index.to_string().as_bytes())?;
         archive.add_file("manifest.json", Value::from(docker_entries).to_string().as_bytes())?;
         archive.add_file("oci-layout", br#"{"imageLayoutVersion":"1.0.0"}"#)?;
         archive.finish()?;
-        for id in names_or_ids.iter().filter_map(|key| self.resolve(key).ok()) {
-            self.report("save", id, id);
+        // An image that was removed in the meantime gets no event.
+        for id in names_or_ids.iter().filter_map(|name_or_id| self.resolve(name_or_id).ok()) {
+            self.report_by_id("save", id);
         }
         Ok(())
     }
 
-    fn names_to_save(&self, key: &str, names_of_id: NamesOfId) -> Result<Vec<Reference>, Error> {
+    fn names_to_save(&self, name_or_id: &str, mode: NamesForId) -> Result<Vec<Reference>, Error> {
         let state = self.dir.state();
-        Ok(match state.database.find(key)? {
+        Ok(match state.database.find(name_or_id)? {
             Found::Name(name, _) => vec![name],
-            Found::Id(id) if names_of_id == NamesOfId::All => state.database.names_of(id),
+            Found::Id(id) if mode == NamesForId::All => state.database.names_of(id),
             Found::Id(_) => vec![],
         })
     }
@@ -249,9 +247,9 @@ impl<W: Write> ArchiveWriter<W> {
         if !self.written_blobs.insert(digest) {
             return Ok(());
         }
-        let file = File::open(path).map_err(|e| Error::store("open", path, e))?;
-        let metadata = file.metadata().map_err(|e| Error::store("read", path, e))?;
-        let mut header = header(metadata.len());
+        let file = File::open(path).map_err(Error::failed_to("open", path))?;
+        let metadata = file.metadata().map_err(Error::failed_to("read", path))?;
+        let mut header = file_header(metadata.len());
         self.tar.append_data(&mut header, blob_path(digest), file).map_err(write_error)
     }
 
@@ -262,13 +260,13 @@ impl<W: Write> ArchiveWriter<W> {
         Ok(digest)
     }
 
-    fn finish(self) -> Result<(), Error> {
-        self.tar.into_inner().and_then(|mut writer| writer.flush()).map_err(write_error)
+    fn add_file(&mut self, path: &str, bytes: &[u8]) -> Result<(), Error> {
+        let mut header = file_header(bytes.len() as u64);
+        self.tar.append_data(&mut header, path, bytes).map_err(write_error)
     }
 
-    fn add_file(&mut self, path: &str, bytes: &[u8]) -> Result<(), Error> {
-        let mut header = header(bytes.len() as u64);
-        self.tar.append_data(&mut header, path, bytes).map_err(write_error)
+    fn finish(self) -> Result<(), Error> {
+        self.tar.into_inner().and_then(|mut writer| writer.flush()).map_err(write_error)
     }
 }
 
@@ -292,7 +290,7 @@ fn blob_path(digest: Digest) -> String {
     format!("blobs/sha256/{}", digest.hex())
 }
 
-fn header(size: u64) -> tar::Header {
+fn file_header(size: u64) -> tar::Header {
     let mut header = tar::Header::new_gnu();
     header.set_size(size);
     header.set_mode(0o644);

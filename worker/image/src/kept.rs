@@ -13,14 +13,15 @@ use crate::{Error, ImageStore};
 impl ImageStore {
     /// Replaces the list of kept images, which are given by the digest of a manifest or index. The
     /// list may contain images that the store does not have yet.
-    pub fn keep(&self, digests: &BTreeSet<Digest>) -> Result<(), Error> {
+    pub fn set_kept(&self, digests: &BTreeSet<Digest>) -> Result<(), Error> {
+        // A list that cannot be read is replaced like one that differs.
         if self.kept_digests().is_ok_and(|kept| kept == *digests) {
             return Ok(());
         }
         let lines: Vec<String> = digests.iter().map(Digest::to_string).collect();
         let path = self.dir.kept_file();
-        let written = files::replace(&path, lines.join("\n").as_bytes());
-        written.map_err(|error| Error::store("replace", &path, error))
+        files::replace(&path, lines.join("\n").as_bytes())
+            .map_err(Error::failed_to("replace", &path))
     }
 
     /// The kept images that the store has.
@@ -29,7 +30,7 @@ impl ImageStore {
         let state = self.dir.state();
         let images = state.database.images.iter();
         let kept =
-            images.filter(|(_, image)| image.digests.iter().any(|own| digests.contains(own)));
+            images.filter(|(_, image)| image.digests.iter().any(|digest| digests.contains(digest)));
         Ok(kept.map(|(id, _)| *id).collect())
     }
 
@@ -38,28 +39,29 @@ impl ImageStore {
         let bytes = match std::fs::read(&path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == ErrorKind::NotFound => vec![],
-            Err(error) => return Err(Error::store("read", &path, error)),
+            Err(error) => return Err(Error::of_file_operation("read", &path, error)),
         };
         // Damaged lines are skipped, because the next list from the managers replaces the file.
         let text = String::from_utf8_lossy(&bytes);
         Ok(text.lines().filter_map(|line| line.parse().ok()).collect())
     }
 
-    /// Gives a kept image the tag in `name`, as a pull for a task does. Kept images are copied from
-    /// other nodes by digest, without a tag. An image that was tagged before is not changed: it
-    /// may have lost the tag to a newer image, and must not take it back.
+    /// For a `name` such as `web:1@sha256:…`, gives the image with that digest the tag `web:1`, if
+    /// it arrived without a tag, as kept images do when they are copied from other nodes.
     pub fn tag_copy(&self, name: &Reference) -> Result<(), Error> {
-        let (Some(id), Some(_tag)) = (self.find(name), name.tag()) else { return Ok(()) };
-        let is_copy = {
-            let state = self.dir.state();
-            let image = state.database.images.get(&id);
-            let was_pulled_untagged = image
-                .is_some_and(|image| image.tagged_at.is_none() && image.repo_digests().count() > 0);
-            was_pulled_untagged && state.database.names_of(id).is_empty()
-        };
-        if !is_copy {
+        let Some(id) = self.find(name) else { return Ok(()) };
+        if name.tag().is_none() || !self.is_untagged_copy(id) {
             return Ok(());
         }
         self.tag(&id.to_string(), name.clone().without_digest())
+    }
+
+    /// Whether an image was pulled, which records a repo digest, and has never had a tag. One that
+    /// had a tag may have lost it to a newer image, and must not take it back.
+    fn is_untagged_copy(&self, id: ImageId) -> bool {
+        let state = self.dir.state();
+        let Some(image) = state.database.images.get(&id) else { return false };
+        let was_tagged = image.tagged_at.is_some() || !state.database.names_of(id).is_empty();
+        image.repo_digests().count() > 0 && !was_tagged
     }
 }

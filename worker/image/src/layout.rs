@@ -20,10 +20,11 @@ const INDEX_DEPTH_MAX: usize = 4;
 #[derive(Clone, Debug)]
 pub(crate) struct NewImage {
     pub(crate) id: ImageId,
-    /// The document whose digest is the image ID.
+    /// The configuration as JSON. Its digest is the image ID.
     pub(crate) config: Vec<u8>,
+    /// The parsed form of `config`.
     pub(crate) document: ConfigDocument,
-    /// The manifest and the indexes that refer to it. Empty for images without a manifest.
+    /// The indexes, outermost first, and then the manifest. Empty for images without a manifest.
     pub(crate) manifests: Vec<Vec<u8>>,
     pub(crate) names: Vec<Reference>,
     /// The reference under which a registry or another node has provided it.
@@ -40,7 +41,7 @@ impl NewImage {
 
     /// An image that this node creates, still without names.
     pub(crate) fn from_document(document: ConfigDocument) -> Self {
-        let config = serde_json::to_vec(&document).expect("texts, lists and maps become JSON");
+        let config = serde_json::to_vec(&document).expect("all keys of its maps are strings");
         Self::new(ImageId(Digest::of(&config)), config, document)
     }
 
@@ -77,9 +78,8 @@ struct SavedImage {
     layers: Vec<String>,
 }
 
-/// The images that were found in an archive.
 #[derive(Default)]
-struct Found {
+struct FoundImages {
     images: Vec<ArchivedImage>,
     unusable: Vec<Unusable>,
 }
@@ -87,37 +87,38 @@ struct Found {
 /// An image for another platform, or an object that is no image.
 struct Unusable {
     names: Vec<Reference>,
-    /// Reported if there are no names. If it is `None` too, nothing is reported.
+    /// Identifies a nameless image in [`Progress::Skipped`]. With `None`, it is not reported.
     digest: Option<Digest>,
     reason: Error,
 }
 
-/// The images for this platform among an archive's files (`spool`). Others are reported as skipped.
+/// Finds the images for this platform among the temporary copies of an archive's files (`spool`).
+/// Others are reported as skipped.
 ///
 /// Archives of `docker save` since release 25 contain both an OCI layout and manifest.json. Both
 /// are read: only the layout has the manifests, and only manifest.json lists all images.
-pub(crate) fn images(
+pub(crate) fn find_images(
     spool: &Spool,
     options: &Options,
     progress: &mut dyn FnMut(Progress),
 ) -> Result<Vec<ArchivedImage>, Error> {
     let index = spool.by_path("index.json");
-    let saved = spool.by_path("manifest.json");
-    if index.is_none() && saved.is_none() {
+    let manifest_json = spool.by_path("manifest.json");
+    if index.is_none() && manifest_json.is_none() {
         return Err(Error::NotAnImage);
     }
-    let mut found = Found::default();
+    let mut found = FoundImages::default();
     if let Some(index) = index {
-        Layout { spool, options }.images(index, &mut found)?;
+        Layout { spool, options }.add_images(index, &mut found)?;
     }
-    if let Some(saved) = saved {
-        let saved = read_manifest_json(spool, saved)?;
+    if let Some(manifest_json) = manifest_json {
+        let entries = read_manifest_json(spool, manifest_json)?;
         // manifest.json lists the layout's unusable images again. To report each nameless one only
-        // once, the layout's entries lose their digests, which suppresses their reports.
-        for listed in &mut found.unusable {
-            listed.digest = None;
+        // once, the layout's entries lose their digests, without which they are not reported.
+        for of_layout in &mut found.unusable {
+            of_layout.digest = None;
         }
-        for entry in &saved {
+        for entry in &entries {
             match verify_saved(entry, spool, options) {
                 Ok(image) => found.add_saved(image),
                 Err(reason) if reason.is_other_platform() => {
@@ -135,11 +136,11 @@ pub(crate) fn images(
     found.finish(progress)
 }
 
-/// The entries of a manifest.json. If it has a `schemaVersion` instead, skopeo has written it.
+/// The entries of a manifest.json. If it has a `schemaVersion` key, skopeo has written it.
 fn read_manifest_json(spool: &Spool, blob: &Blob) -> Result<Vec<SavedImage>, Error> {
     let what = "manifest.json";
-    spool.json(blob, what).map_err(|error| {
-        let document = spool.json::<serde_json::Value>(blob, what);
+    spool.parse(blob, what).map_err(|error| {
+        let document = spool.parse::<serde_json::Value>(blob, what);
         if document.is_ok_and(|document| document["schemaVersion"].is_number()) {
             Error::SkopeoDirectory
         } else {
@@ -148,7 +149,7 @@ fn read_manifest_json(spool: &Spool, blob: &Blob) -> Result<Vec<SavedImage>, Err
     })
 }
 
-impl Found {
+impl FoundImages {
     /// Adds an image of manifest.json. If the layout has the image too, only adds its names.
     fn add_saved(&mut self, saved: ArchivedImage) {
         let ArchivedImage { image, layers } = saved;
@@ -157,36 +158,38 @@ impl Found {
             self.images.push(ArchivedImage { image, layers });
             return;
         }
-        for same in self.images.iter_mut().filter(|entry| entry.image.id == image.id) {
+        for known in self.images.iter_mut().filter(|entry| entry.image.id == image.id) {
             // Docker 25.0.0 wrote manifests with the layers in the wrong order. Such a manifest is
             // dropped, and the order of manifest.json applies.
-            if is_reordered(&same.layers, &layers) {
-                same.layers.clone_from(&layers);
-                same.image.manifests.clear();
+            if is_reordered(&known.layers, &layers) {
+                known.layers.clone_from(&layers);
+                known.image.manifests.clear();
             }
             for name in &image.names {
-                if !same.image.names.contains(name) {
-                    same.image.names.push(name.clone());
+                if !known.image.names.contains(name) {
+                    known.image.names.push(name.clone());
                 }
             }
         }
     }
 
-    /// Reports the skipped images and returns the usable ones. Fails if none is usable.
+    /// Reports the skipped images and returns the usable ones. If none is usable, the reason of the
+    /// last one is the error.
     fn finish(mut self, progress: &mut dyn FnMut(Progress)) -> Result<Vec<ArchivedImage>, Error> {
         if self.images.is_empty() {
             let unusable = self.unusable.pop();
             return Err(unusable.map_or(Error::NoImages, |unusable| unusable.reason));
         }
-        let is_loaded = |name: &Reference| {
-            let mut images = self.images.iter();
-            images.any(|entry| entry.image.names.contains(name))
-        };
+        let is_loaded =
+            |name: &Reference| self.images.iter().any(|entry| entry.image.names.contains(name));
         for unusable in &self.unusable {
-            let names = unusable.names.iter().filter(|name| !is_loaded(name));
-            let digest = if unusable.names.is_empty() { unusable.digest } else { None };
-            let names = names.map(Reference::to_string);
-            for image in names.chain(digest.map(|digest| digest.to_string())) {
+            let skipped: Vec<String> = if unusable.names.is_empty() {
+                unusable.digest.iter().map(Digest::to_string).collect()
+            } else {
+                let not_loaded = unusable.names.iter().filter(|name| !is_loaded(name));
+                not_loaded.map(Reference::to_string).collect()
+            };
+            for image in skipped {
                 let reason = unusable.reason.to_string();
                 progress(Progress::Skipped { image, reason });
             }
@@ -196,21 +199,17 @@ impl Found {
 }
 
 /// Whether both lists have the same layers in a different order.
-fn is_reordered(layers: &[ArchivedLayer], others: &[ArchivedLayer]) -> bool {
+fn is_reordered(first: &[ArchivedLayer], second: &[ArchivedLayer]) -> bool {
     let digests = |layers: &[ArchivedLayer]| -> Vec<Digest> {
         layers.iter().map(|layer| layer.blob.digest).collect()
     };
-    let mut layers = digests(layers);
-    let mut others = digests(others);
-    if layers == others {
-        return false;
-    }
-    layers.sort_unstable();
-    others.sort_unstable();
-    layers == others
+    let sorted_digests = |layers: &[ArchivedLayer]| {
+        let mut sorted = digests(layers);
+        sorted.sort_unstable();
+        sorted
+    };
+    digests(first) != digests(second) && sorted_digests(first) == sorted_digests(second)
 }
-
-// === OCI layouts ===
 
 struct Layout<'a> {
     spool: &'a Spool,
@@ -218,15 +217,17 @@ struct Layout<'a> {
 }
 
 impl Layout<'_> {
-    fn images(&self, index: &Blob, found: &mut Found) -> Result<(), Error> {
-        let index: Index = self.spool.json(index, "index.json")?;
+    fn add_images(&self, index_json: &Blob, found: &mut FoundImages) -> Result<(), Error> {
+        let index: Index = self.spool.parse(index_json, "index.json")?;
         for descriptor in &index.manifests {
             if descriptor.is_attestation() {
                 continue;
             }
-            // Archives can contain images of other platforms, and objects that are no images.
+            // Images of other platforms and other objects are skipped. The latter are only reported
+            // if they have a name.
             let is_image = Kind::of(&descriptor.media_type) != Kind::Other;
-            match self.image(descriptor, 0) {
+            let depth = 0;
+            match self.resolve(descriptor, depth) {
                 Ok(image) => found.images.push(image),
                 Err(reason) if !is_image || reason.is_other_platform() => {
                     let name = annotated_name(descriptor).and_then(as_tag);
@@ -244,7 +245,7 @@ impl Layout<'_> {
 
     /// Finds the image of a descriptor, directly or through nested indexes. `depth` is the number
     /// of indexes between index.json and the descriptor.
-    fn image(&self, descriptor: &Descriptor, depth: usize) -> Result<ArchivedImage, Error> {
+    fn resolve(&self, descriptor: &Descriptor, depth: usize) -> Result<ArchivedImage, Error> {
         let digest = descriptor.digest;
         if !self.options.platform.can_run(&descriptor.platform()) {
             return Err(other_platform(self.options, &descriptor.platform()));
@@ -259,8 +260,11 @@ impl Layout<'_> {
                     reason: format!("it nests indexes more than {INDEX_DEPTH_MAX} deep"),
                 });
             }
-            Document::Index(index) => self.image(index.best(&self.options.platform)?, depth + 1)?,
+            Document::Index(index) => {
+                self.resolve(index.best(&self.options.platform)?, depth + 1)?
+            }
         };
+        // This document refers to those that the image already has, so it comes before them.
         archived.image.manifests.insert(0, bytes);
         if let Some(name) = annotated_name(descriptor) {
             add_name(&mut archived.image, name)?;
@@ -269,8 +273,8 @@ impl Layout<'_> {
     }
 
     fn archived_image(&self, manifest: &Manifest, what: &str) -> Result<ArchivedImage, Error> {
-        let config = self.blob(&manifest.config, "the configuration")?;
-        let config = self.spool.read(config, "the configuration")?;
+        let config_blob = self.blob(&manifest.config, "the configuration")?;
+        let config = self.spool.read(config_blob, "the configuration")?;
         let image = image_of_manifest(manifest, what, config, self.options)?;
         let mut layers = Vec::new();
         for (layer, &diff_id) in manifest.layers.iter().zip(image.diff_ids()) {
@@ -280,7 +284,7 @@ impl Layout<'_> {
         Ok(ArchivedImage { image, layers })
     }
 
-    /// Finds the blob of a descriptor and verifies its size and digest.
+    /// Finds a blob, which errors call `what`. The spool verifies its digest, and this its size.
     fn blob(&self, descriptor: &Descriptor, what: &str) -> Result<&Blob, Error> {
         let blob = self.spool.by_digest(descriptor.digest, what)?;
         if blob.bytes != descriptor.size {
@@ -304,8 +308,8 @@ pub(crate) fn image_of_manifest(
     manifest.check(what)?;
     let digest = manifest.config.digest;
     let document = check_config(&config, digest, options)?;
-    let layers = document.rootfs.diff_ids.len();
-    check_layer_count(digest, layers, manifest.layers.len(), options)?;
+    let layer_count = document.rootfs.diff_ids.len();
+    check_layer_count(digest, layer_count, manifest.layers.len(), options)?;
     Ok(NewImage::new(ImageId(digest), config, document))
 }
 
@@ -319,8 +323,7 @@ fn annotated_name(descriptor: &Descriptor) -> Option<&str> {
     })
 }
 
-// === docker save ===
-
+/// Verifies an entry of manifest.json, and finds its layer files.
 fn verify_saved(
     saved: &SavedImage,
     spool: &Spool,
@@ -362,10 +365,9 @@ fn digest_in_name(path: &str) -> Option<Digest> {
     Digest::from_hex(name.strip_suffix(".json").unwrap_or(name))
 }
 
-// === Checks and names for both formats ===
-
 fn check_config(config: &[u8], digest: Digest, options: &Options) -> Result<ConfigDocument, Error> {
-    let document: ConfigDocument = spool::parse(config, &format!("the configuration {digest}"))?;
+    let document: ConfigDocument =
+        spool::parse_json(config, &format!("the configuration {digest}"))?;
     if !options.platform.can_run(&document.platform()) {
         return Err(other_platform(options, &document.platform()));
     }
@@ -382,19 +384,19 @@ fn other_platform(options: &Options, found: &Platform) -> Error {
 /// Checks that a manifest lists as many layers as the configuration has, and not too many.
 fn check_layer_count(
     config: Digest,
-    configured: usize,
-    listed: usize,
+    config_count: usize,
+    manifest_count: usize,
     options: &Options,
 ) -> Result<(), Error> {
     let what = format!("the configuration {config}");
-    if configured != listed {
+    if config_count != manifest_count {
         return Err(Error::Inconsistent {
             what,
-            reason: format!("it has {configured} layers and its manifest {listed}"),
+            reason: format!("it has {config_count} layers and its manifest {manifest_count}"),
         });
     }
     let layers_max = options.limits.layers_max;
-    if listed > layers_max {
+    if manifest_count > layers_max {
         return Err(Error::TooLarge {
             what: format!("the image of {what}"),
             limit: format!("{layers_max} layers"),

@@ -1,11 +1,12 @@
-//! Images of this node. They are verified and stored once per layer, each unpacked in a directory
-//! that overlayfs mounts.
+//! Images of this node. Each layer is verified, stored once, and unpacked in a directory that
+//! overlayfs mounts.
 //!
-//! All functions block; async callers use `spawn_blocking`. Files in the directory of
+//! All functions block; async callers use `spawn_blocking`. Files in the directory passed to
 //! [`ImageStore::open`]:
 //!
 //! ```text
-//! repositories.json   names, images, signatures, layers; startup removes unlisted blobs and layers
+//! repositories.json   the database of names, images, signatures and layers;
+//!                     blobs and layers that it does not list are removed at startup
 //! kept                digests of the images that the managers want on this node
 //! blobs/<hex>         image configurations, manifests and indexes, by digest
 //! layers/<hex>/       a layer, by the digest of its uncompressed archive

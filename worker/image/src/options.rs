@@ -18,8 +18,8 @@ pub struct Limits {
     pub layer_bytes_max: u64,
     /// Maximum number of entries in an archive or layer.
     pub entries_max: u64,
-    /// Maximum number of layers of an image. The default is Docker's. It is far below the 500 that
-    /// overlayfs supports, which leaves room for the container's own layers.
+    /// Maximum number of layers of an image. The default is Docker's, and well below the 500 lower
+    /// directories that overlayfs supports.
     pub layers_max: usize,
     /// Maximum size of an index, manifest or configuration in bytes.
     pub document_bytes_max: u64,
@@ -33,14 +33,15 @@ impl Default for Options {
 
 impl Default for Limits {
     fn default() -> Self {
-        const GIB: u64 = 1024 * 1024 * 1024;
+        const MIB: u64 = 1024 * 1024;
+        const GIB: u64 = 1024 * MIB;
         Self {
             archive_bytes_max: 64 * GIB,
             layer_bytes_max: 32 * GIB,
             entries_max: 2_000_000,
             layers_max: 125,
             // Registries accept manifests up to 4 MiB, and configurations are smaller.
-            document_bytes_max: 4 * 1024 * 1024,
+            document_bytes_max: 4 * MIB,
         }
     }
 }

@@ -6,20 +6,22 @@ use std::path::Path;
 use archive::{Descriptors, Ids, Node, Packed, Packer};
 use oci::{Digest, Hasher};
 
-/// Writes the archive of a layer. An opaque layer hides all layers below it. Returns the archive's
-/// digest and size, which are reproducible, and the number and size of the packed files.
-pub(crate) fn pack(
-    files: &Path,
-    is_opaque: bool,
-    out: impl Write,
-) -> io::Result<(Digest, u64, Packed)> {
+/// The result of [`pack`]. The same files always have the same digest and size.
+pub(crate) struct PackedLayer {
+    pub(crate) digest: Digest,
+    pub(crate) archive_bytes: u64,
+    pub(crate) files: Packed,
+}
+
+/// Writes the archive of the layer in `dir`. An opaque layer hides all layers below it.
+pub(crate) fn pack(dir: &Path, is_opaque: bool, out: impl Write) -> io::Result<PackedLayer> {
     let mut writer = HashingWriter { out, hasher: Hasher::default() };
-    let root = Node::at(rustix::fs::CWD, files)?;
-    // The packer reopens files through `/proc/self/fd`. The default `Ids` leave owners unchanged.
+    let root = Node::at(rustix::fs::CWD, dir)?;
+    // `Descriptors` reopens files through `/proc/self/fd`. Default `Ids` leave owners unchanged.
     let packer = Packer::new(&mut writer, Descriptors::open()?, Ids::default());
-    let packed = packer.layer(&root, is_opaque)?;
-    let (digest, bytes) = writer.hasher.finish();
-    Ok((digest, bytes, packed))
+    let files = packer.layer(&root, is_opaque)?;
+    let (digest, archive_bytes) = writer.hasher.finish();
+    Ok(PackedLayer { digest, archive_bytes, files })
 }
 
 struct HashingWriter<W> {

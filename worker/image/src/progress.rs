@@ -25,3 +25,5 @@ pub enum Progress {
     /// The store already has the layer, so it is not unpacked.
     Present { layer: Digest },
 }
+
+pub(crate) fn ignore_progress<T>(_progress: T) {}

@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! ImageStore::pull   checks the manifests and the configuration
-//! Pull::missing      returns B and C, and protects A from removal
+//! Pull::missing      returns B and C, and pins A (protects it from removal)
 //! Pull::receive      for B and for C: unpacks the layer in tmp/, then moves it to partial/
 //! Pull::finish       moves B and C to layers/, and adds the image to the database
 //! ```
@@ -36,7 +36,7 @@ use crate::{Error, ImageStore, partial};
 pub struct MissingLayer {
     /// Digest of the uncompressed archive.
     pub diff_id: Digest,
-    /// The archive in the registry.
+    /// The manifest's entry for the archive in the registry.
     pub descriptor: Descriptor,
 }
 
@@ -60,7 +60,6 @@ pub struct Pull {
     manifest: Manifest,
     /// Protects the layers that the store already has from removal.
     pins: Mutex<Pins>,
-    /// Layers that this pull received.
     received: Mutex<Vec<Digest>>,
 }
 
@@ -81,12 +80,12 @@ impl ImageStore {
         image.manifests.clone_from(&documents.manifests);
         image.pulled_as = name.cloned();
         // `REPOSITORY@DIGEST` without a tag gives the image no name, not even the default tag.
-        let tag = name.filter(|name| name.tag().is_some() || name.digest().is_none());
-        image.names =
-            tag.map(|name| name.clone().without_digest().with_default_tag()).into_iter().collect();
+        if let Some(name) = name.filter(|name| name.tag().is_some() || name.digest().is_none()) {
+            image.names = vec![name.clone().without_digest().with_default_tag()];
+        }
         let documents = Arc::new(documents);
-        // Only a `Pull` ends the reception, so nothing may fail after it has started.
         let staging = Staging::new(&self.dir.tmp())?;
+        // Only dropping a `Pull` calls `end_image`, so nothing that can fail may follow this call.
         self.dir.receiving.start_image(&documents);
         Ok(Pull {
             store: self.clone(),
@@ -112,7 +111,7 @@ impl ImageStore {
         let staged = staging.receive_without_diff_id(layer, reader, &self.options.limits)?;
         let target = dir.join(name);
         std::fs::rename(staged.path.join(FILES_DIR), &target)
-            .map_err(|error| Error::store("create", &target, error))?;
+            .map_err(Error::failed_to("create", &target))?;
         Ok(staged.record.is_opaque)
     }
 
@@ -123,12 +122,13 @@ impl ImageStore {
         image: Digest,
         timeout: Duration,
     ) -> Result<Option<Arc<Documents>>, Error> {
-        self.dir.receiving.documents(image, timeout, || {
+        let read_stored = || {
             if !self.dir.state().database.has_manifest(image) {
                 return Ok(None);
             }
             Ok(Some(Arc::new(self.stored_documents(image)?)))
-        })
+        };
+        self.dir.receiving.documents(image, timeout, read_stored)
     }
 
     /// Whether an image is being received. Until that ends, a missing layer may still arrive.
@@ -146,21 +146,23 @@ impl ImageStore {
         let record = self.dir.state().database.layers.get(&diff_id).copied();
         if let Some(archive) = record.and_then(|record| record.archive) {
             // The archive of a built layer is only written when it is first needed.
-            self.dir.archive(diff_id, &archive)?;
+            self.dir.ensure_archive(diff_id, &archive)?;
         }
-        self.dir.receiving.open(diff_id, timeout, || {
-            // A layer whose archive was rebuilt is still stored under its original digest.
-            let layer = self.dir.state().database.layer_of_archive(diff_id);
-            for dir in [self.dir.layer(layer), self.dir.partial().join(diff_id.hex())] {
+        let open_stored = || {
+            // If `crate::rebuild` has replaced a lost archive, other nodes request the digest
+            // of the new one, but the layer is still stored under the old digest.
+            let stored_id = self.dir.state().database.layer_of_archive(diff_id);
+            for dir in [self.dir.layer(stored_id), self.dir.partial().join(diff_id.hex())] {
                 let path = dir.join(ARCHIVE_FILE);
                 match File::open(&path) {
                     Ok(file) => return Ok(Some(file)),
                     Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-                    Err(error) => return Err(Error::store("open", &path, error)),
+                    Err(error) => return Err(Error::of_file_operation("open", &path, error)),
                 }
             }
             Ok(None)
-        })
+        };
+        self.dir.receiving.open(diff_id, timeout, open_stored)
     }
 
     /// Reads a manifest or index, and the documents it leads to on this platform.
@@ -188,9 +190,8 @@ impl Pull {
         let mut pins = self.pins.lock();
         let mut missing: Vec<MissingLayer> = Vec::new();
         for (&diff_id, descriptor) in self.image.diff_ids().iter().zip(&self.manifest.layers) {
-            let is_here = pins.contains(diff_id)
-                || pins.pin(diff_id)
-                || partial::find(&self.store.dir.partial(), diff_id).is_some();
+            let is_stored = pins.pin_once(diff_id);
+            let is_here = is_stored || partial::find(&self.store.dir.partial(), diff_id).is_some();
             if !is_here && missing.iter().all(|other| other.diff_id != diff_id) {
                 missing.push(MissingLayer { diff_id, descriptor: descriptor.clone() });
             }
@@ -208,38 +209,36 @@ impl Pull {
     ) -> Result<(), Error> {
         let diff_id = layer.diff_id;
         let receiving = &self.store.dir.receiving;
-        let archive = self.staging.archive(diff_id);
+        let share_with_nodes = |path: &Path| Some(receiving.start_layer(diff_id, path));
         let expected_archive = (source == LayerSource::Registry).then_some(&layer.descriptor);
         let received = self.staging.receive(
             diff_id,
             expected_archive,
             reader,
             &self.store.options.limits,
-            &|path| Some(receiving.start_layer(diff_id, path)),
+            &share_with_nodes,
             progress,
         );
         let stored = received.and_then(|layer| partial::keep(&self.store.dir.partial(), &layer));
         let outcome = if stored.is_ok() { Outcome::Complete } else { Outcome::Failed };
         receiving.end_layer(diff_id, outcome);
-        match &stored {
-            Ok(()) => self.received.lock().push(diff_id),
-            // A new attempt needs to create the layer's staging directory again.
-            Err(_) => {
-                if let Some(dir) = archive.parent().filter(|dir| dir.exists()) {
-                    partial::remove(dir);
-                }
-            }
+        let layer_dir = self.staging.layer_dir(diff_id);
+        if stored.is_ok() {
+            self.received.lock().push(diff_id);
+        } else if layer_dir.exists() {
+            // A new attempt creates this directory, which would fail if it still existed.
+            partial::remove(&layer_dir);
         }
         stored
     }
 
-    /// Adds the complete image to the store.
     pub fn finish(&self) -> Result<ImageId, Error> {
         let id = self.image.id;
         let mut staged = BTreeMap::new();
         let mut pins = self.pins.lock();
         for &layer in self.image.diff_ids() {
-            if !pins.contains(layer) && !pins.pin(layer) {
+            let is_stored = pins.pin_once(layer);
+            if !is_stored {
                 let found = partial::find(&self.store.dir.partial(), layer);
                 staged.insert(layer, found.ok_or(Error::LayerMissing { image: id, layer })?);
             }

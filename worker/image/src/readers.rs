@@ -4,7 +4,6 @@ use std::io::{self, Read};
 
 use oci::{Digest, Hasher};
 
-/// Computes the digest of the data that it passes on.
 pub(crate) struct HashingReader<R> {
     inner: R,
     hasher: Hasher,
@@ -17,20 +16,21 @@ impl<R> HashingReader<R> {
 
     /// Digest of the data read so far.
     pub(crate) fn digest(self) -> Digest {
-        let (digest, _bytes) = self.hasher.finish();
+        let (digest, _size) = self.hasher.finish();
         digest
     }
 }
 
 impl<R: Read> Read for HashingReader<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let n = self.inner.read(buf)?;
-        self.hasher.update(&buf[..n]);
-        Ok(n)
+        let count = self.inner.read(buf)?;
+        self.hasher.update(&buf[..count]);
+        Ok(count)
     }
 }
 
-/// Fails with [`io::ErrorKind::FileTooLarge`] if the input exceeds the limit.
+/// Fails with [`io::ErrorKind::FileTooLarge`] if the input exceeds the limit. The message is only
+/// the limit ("5 bytes"), which [`crate::Error::of_read`] completes to a sentence.
 pub(crate) struct LimitedReader<R> {
     inner: R,
     bytes_left: u64,
@@ -45,12 +45,12 @@ impl<R> LimitedReader<R> {
 
 impl<R: Read> Read for LimitedReader<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let n = self.inner.read(buf)?;
-        self.bytes_left = self.bytes_left.checked_sub(n as u64).ok_or_else(|| {
+        let count = self.inner.read(buf)?;
+        self.bytes_left = self.bytes_left.checked_sub(count as u64).ok_or_else(|| {
             let limit = format!("{} bytes", self.bytes_max);
             io::Error::new(io::ErrorKind::FileTooLarge, limit)
         })?;
-        Ok(n)
+        Ok(count)
     }
 }
 
@@ -60,11 +60,10 @@ mod tests {
 
     #[test]
     fn a_limit_lets_exactly_that_much_through() {
-        let mut kept = Vec::new();
         let mut exact = LimitedReader::new(&b"12345"[..], 5);
-        assert!(exact.read_to_end(&mut kept).is_ok());
+        assert_eq!(exact.read_to_end(&mut Vec::new()).expect("five are allowed"), 5);
         let mut over = LimitedReader::new(&b"123456"[..], 5);
-        let error = over.read_to_end(&mut kept).expect_err("six are too many");
+        let error = over.read_to_end(&mut Vec::new()).expect_err("six are too many");
         assert_eq!(error.kind(), io::ErrorKind::FileTooLarge);
     }
 }

@@ -37,7 +37,7 @@ pub(crate) struct Receiving {
 
 #[derive(Default)]
 struct ReceivingState {
-    /// Documents of images, by the digests of their manifests and indexes.
+    /// Manifests, indexes and configuration of each image, by the digests of the first two.
     images: BTreeMap<Digest, Arc<Documents>>,
     /// By the digest of the uncompressed archive.
     layers: BTreeMap<Digest, Arc<GrowingArchive>>,
@@ -46,7 +46,7 @@ struct ReceivingState {
 /// The archive of a layer that is being received.
 pub(crate) struct GrowingArchive {
     path: PathBuf,
-    progress: Mutex<Growth>,
+    growth: Mutex<Growth>,
     changed: Condvar,
 }
 
@@ -57,7 +57,6 @@ struct Growth {
     outcome: Option<Outcome>,
 }
 
-/// The end of the transfer of a layer.
 #[derive(Clone, Copy)]
 pub(crate) enum Outcome {
     Complete,
@@ -110,7 +109,7 @@ impl Receiving {
     pub(crate) fn start_layer(&self, layer: Digest, path: &Path) -> Arc<GrowingArchive> {
         let growing = Arc::new(GrowingArchive {
             path: path.to_owned(),
-            progress: Mutex::default(),
+            growth: Mutex::default(),
             changed: Condvar::new(),
         });
         self.state.lock().layers.insert(layer, growing.clone());
@@ -123,7 +122,8 @@ impl Receiving {
     pub(crate) fn end_layer(&self, layer: Digest, outcome: Outcome) {
         let ended = self.state.lock().layers.remove(&layer);
         if let Some(growing) = ended {
-            growing.progress.lock().outcome.get_or_insert(outcome);
+            // A complete archive stays complete for its readers, even if the layer fails later.
+            growing.growth.lock().outcome.get_or_insert(outcome);
             growing.changed.notify_all();
         }
         self.changed.notify_all();
@@ -139,8 +139,8 @@ impl Receiving {
     ) -> Result<Option<LayerReader>, Error> {
         self.wait(timeout, |state| {
             let reader = |file, growing| LayerReader { file, position: 0, growing };
-            // A complete layer is moved before it leaves the list. So if its file is gone here,
-            // `stored` finds it.
+            // A complete layer is moved before it leaves the list. So after any error of opening
+            // its file, the search continues with `stored`.
             if let Some(growing) = state.layers.get(&layer)
                 && let Ok(file) = File::open(&growing.path)
             {
@@ -150,7 +150,6 @@ impl Receiving {
         })
     }
 
-    /// Waits until `find` finds something.
     fn wait<T>(
         &self,
         timeout: Duration,
@@ -181,7 +180,6 @@ pub struct LayerReader {
 }
 
 impl LayerReader {
-    /// Continues at `position`.
     pub fn seek(&mut self, position: u64) {
         self.position = position;
     }
@@ -190,7 +188,7 @@ impl LayerReader {
     ///
     /// # Errors
     /// If the layer could not be received.
-    pub fn wait(&self, timeout: Duration) -> io::Result<bool> {
+    pub fn wait_readable(&self, timeout: Duration) -> io::Result<bool> {
         Ok(self.available(timeout)?.is_some())
     }
 
@@ -205,6 +203,7 @@ impl LayerReader {
 
 impl Read for LayerReader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        // `available` needs a timeout, but a read has none, so it never gives up.
         let available = loop {
             if let Some(available) = self.available(Duration::MAX)? {
                 break available;
@@ -217,34 +216,33 @@ impl Read for LayerReader {
                 usize::try_from(unread).unwrap_or(usize::MAX).min(buf.len())
             }
         };
-        let n = self.file.read_at(&mut buf[..length], self.position)?;
-        self.position += n as u64;
-        Ok(n)
+        let bytes_read = self.file.read_at(&mut buf[..length], self.position)?;
+        self.position += bytes_read as u64;
+        Ok(bytes_read)
     }
 }
 
 impl GrowingArchive {
     fn advance(&self, bytes: u64) {
-        self.progress.lock().bytes += bytes;
+        self.growth.lock().bytes += bytes;
         self.changed.notify_all();
     }
 
     /// Lets readers reach the end of the archive before the layer is verified and moved.
     fn mark_complete(&self) {
-        self.progress.lock().outcome = Some(Outcome::Complete);
+        self.growth.lock().outcome = Some(Outcome::Complete);
         self.changed.notify_all();
     }
 
     /// Waits for bytes after `position`, or for the end of the transfer. `None` after `timeout`.
     fn wait_beyond(&self, position: u64, timeout: Duration) -> io::Result<Option<Readable>> {
-        let is_waiting =
-            |progress: &mut Growth| progress.outcome.is_none() && progress.bytes <= position;
-        let mut progress = self.progress.lock();
-        self.changed.wait_while_for(&mut progress, is_waiting, timeout);
-        match progress.outcome {
+        let is_waiting = |growth: &mut Growth| growth.outcome.is_none() && growth.bytes <= position;
+        let mut growth = self.growth.lock();
+        self.changed.wait_while_for(&mut growth, is_waiting, timeout);
+        match growth.outcome {
             Some(Outcome::Complete) => Ok(Some(Readable::All)),
             Some(Outcome::Failed) => Err(io::Error::other("the layer could not be received")),
-            None => Ok((progress.bytes > position).then_some(Readable::FirstBytes(progress.bytes))),
+            None => Ok((growth.bytes > position).then_some(Readable::FirstBytes(growth.bytes))),
         }
     }
 }
@@ -274,25 +272,24 @@ impl<R: Read> Recorder<R> {
         Ok(std::mem::take(&mut self.hasher).finish())
     }
 
-    /// The error of the file, if writing it failed.
-    pub(crate) fn take_error(&mut self) -> Option<io::Error> {
+    pub(crate) fn take_write_error(&mut self) -> Option<io::Error> {
         self.write_error.take()
     }
 }
 
 impl<R: Read> Read for Recorder<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let n = self.inner.read(buf)?;
-        if let Err(error) = self.file.write_all(&buf[..n]) {
+        let bytes_read = self.inner.read(buf)?;
+        if let Err(error) = self.file.write_all(&buf[..bytes_read]) {
             let kind = error.kind();
             self.write_error = Some(error);
             return Err(kind.into());
         }
-        self.hasher.update(&buf[..n]);
+        self.hasher.update(&buf[..bytes_read]);
         if let Some(growing) = &self.growing {
-            growing.advance(n as u64);
+            growing.advance(bytes_read as u64);
         }
-        Ok(n)
+        Ok(bytes_read)
     }
 }
 
@@ -307,14 +304,14 @@ mod tests {
         let receiving = Arc::new(Receiving::default());
         let layer = Digest::of(b"layer");
         let (pipe_reader, mut pipe_writer) = io::pipe().expect("a pipe");
-        let (has_opened, opened) = std::sync::mpsc::sync_channel(1);
-        let reader = {
+        let (open_sender, open_receiver) = std::sync::mpsc::sync_channel(1);
+        let reading = {
             let receiving = receiving.clone();
             std::thread::spawn(move || {
                 let not_stored = || Ok(None);
                 let opened = receiving.open(layer, Duration::from_secs(20), not_stored);
                 let mut reader = opened.expect("readable").expect("announced");
-                has_opened.send(()).expect("the test waits");
+                open_sender.send(()).expect("the test waits");
                 let mut text = String::new();
                 reader.read_to_string(&mut text).map(|_| text)
             })
@@ -328,11 +325,11 @@ mod tests {
             }
         });
         let (digest, bytes) = recorder.finish().expect("complete");
-        opened.recv().expect("the reader has opened the layer");
+        open_receiver.recv().expect("the reader has opened the layer");
         receiving.end_layer(layer, Outcome::Complete);
         writer.join().expect("written");
         assert_eq!((digest, bytes), (Digest::of(b"one two three"), 13));
-        let text = reader.join().expect("read").expect("complete");
+        let text = reading.join().expect("read").expect("complete");
         assert_eq!(text, "one two three");
     }
 

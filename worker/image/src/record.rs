@@ -12,11 +12,11 @@ pub(crate) struct ImageRecord {
     pub(crate) created: Timestamp,
     /// Digests of the uncompressed layers, starting with the lowest one.
     pub(crate) layers: Vec<Digest>,
-    /// The indexes and manifests that refer to the image, outermost first. Their content is in
-    /// `blobs/`.
+    /// Digests of the indexes and manifests that refer to the image, outermost first. Their content
+    /// is in `blobs/`.
     pub(crate) digests: Vec<Digest>,
-    /// If missing archives of its layers were rebuilt from their files, the digest of a second
-    /// configuration, which lists their new digests. See [`crate::rebuild`].
+    /// Archives that [`crate::rebuild`] creates have other digests than the lost ones, so their
+    /// image needs a second configuration. This is its digest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) rebuilt_config: Option<Digest>,
     /// Signatures, starting with the oldest one.
@@ -36,17 +36,16 @@ pub(crate) struct ImageRecord {
 
 impl ImageRecord {
     pub(crate) fn repo_digests(&self) -> impl Iterator<Item = &Reference> {
-        let known = self.repo_digests.iter().flatten();
-        known.map(|RepoDigest(reference)| reference)
+        self.repo_digests.iter().flatten().map(|RepoDigest(reference)| reference)
     }
 
-    /// Notes that the repository of `name` has the image with this manifest or index.
+    /// Records that the repository of `name` has the image with this manifest or index.
     pub(crate) fn add_repo_digest(&mut self, name: &Reference, digest: Digest) {
+        let pinned = name.clone().with_digest(&digest.to_string());
+        let repo_digest = RepoDigest(pinned.expect("a SHA-256 digest is valid in a name"));
         let known = self.repo_digests.get_or_insert_default();
-        if let Ok(new) = name.clone().with_digest(&digest.to_string()).map(RepoDigest)
-            && !known.contains(&new)
-        {
-            known.push(new);
+        if !known.contains(&repo_digest) {
+            known.push(repo_digest);
         }
     }
 }
@@ -79,7 +78,7 @@ pub(crate) struct LayerRecord {
     pub(crate) bytes: u64,
     /// Number of entries in its tar archive.
     pub(crate) entries: u64,
-    /// Whether it hides all layers below it.
+    /// Whether its archive marks the root directory as opaque, which hides all layers below it.
     pub(crate) is_opaque: bool,
 }
 
@@ -102,17 +101,7 @@ pub(crate) struct ArchiveRecord {
     pub(crate) is_on_demand: bool,
 }
 
-/// Compressions that manifests can describe.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Compression {
-    None,
-    Gzip,
-    Zstd,
-}
-
 impl ArchiveRecord {
-    /// The entry for this archive in a manifest.
     pub(crate) fn descriptor(&self) -> Descriptor {
         let suffix = match self.compression {
             Compression::None => "",
@@ -125,4 +114,13 @@ impl ArchiveRecord {
             self.bytes,
         )
     }
+}
+
+/// Compressions that manifests can describe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Compression {
+    None,
+    Gzip,
+    Zstd,
 }

@@ -5,10 +5,9 @@ use types::trust::Signature;
 
 use crate::{Error, ImageStore};
 
-/// Maximum number of signatures of an image.
 pub const SIGNATURES_MAX: usize = 8;
 
-/// The digests and signatures of an image.
+/// The signatures of an image, if any, and the digests that a signature can cover.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Signed {
     /// The indexes and manifests that refer to the image, outermost first.
@@ -35,11 +34,12 @@ impl ImageStore {
         image.map_or(vec![], |image| image.signatures.clone())
     }
 
-    /// Adds signatures that came with a copy of the image. They can be invalid, so they are only
-    /// added while there is room, and never displace existing signatures.
+    /// Adds signatures from another node or an archive. They can be invalid, so they are only added
+    /// while there is room, and never displace existing signatures.
     pub fn merge_signatures(&self, id: &ImageId, signatures: Vec<Signature>) -> Result<(), Error> {
         for signature in signatures {
-            if self.signed(id).signatures.len() < SIGNATURES_MAX {
+            let has_room = self.signed(id).signatures.len() < SIGNATURES_MAX;
+            if has_room {
                 self.add_signature(id, signature)?;
             }
         }
@@ -49,6 +49,7 @@ impl ImageStore {
     /// Adds a signature, and drops the oldest one if there are more than [`SIGNATURES_MAX`].
     pub fn add_signature(&self, id: &ImageId, signature: Signature) -> Result<(), Error> {
         let mut state = self.dir.state();
+        // The changed copy only replaces the database once it is on disk.
         let mut database = state.database.clone();
         let unknown = || Error::UnknownImage { name: id.to_string() };
         let signatures = &mut database.images.get_mut(id).ok_or_else(unknown)?.signatures;
@@ -56,7 +57,8 @@ impl ImageStore {
             return Ok(());
         }
         signatures.push(signature);
-        signatures.drain(..signatures.len().saturating_sub(SIGNATURES_MAX));
+        let excess = signatures.len().saturating_sub(SIGNATURES_MAX);
+        signatures.drain(..excess);
         self.dir.publish(&mut state, database)
     }
 }

@@ -10,6 +10,7 @@ use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
 use archive::{Kind, TarReader};
+use oci::{Digest, Hasher, printable};
 use serde::de::DeserializeOwned;
 
 use crate::Error;
@@ -17,13 +18,13 @@ use crate::compression::decompress;
 use crate::options::Limits;
 use crate::progress::{Progress, REPORT_EVERY_BYTES};
 use crate::readers::LimitedReader;
-use oci::{Digest, Hasher, printable};
 
 /// Name of the archive in error messages.
 pub(crate) const ARCHIVE: &str = "the archive";
 /// Maximum number of symbolic links to follow. Real archives need one: before release 25,
 /// `docker save` wrote a shared layer as a link to its first copy.
 const LINKS_MAX: usize = 8;
+const BUFFER_BYTES: usize = 128 * 1024;
 
 /// A file of the archive.
 #[derive(Clone, Debug)]
@@ -55,21 +56,21 @@ impl Spool {
         limits: &Limits,
         progress: &mut dyn FnMut(Progress),
     ) -> Result<Self, Error> {
-        let stream = decompress(reader).map_err(|e| Error::read(ARCHIVE, e))?;
+        let stream = decompress(reader).map_err(|error| Error::of_read(ARCHIVE, error))?;
         let stream = LimitedReader::new(stream, limits.archive_bytes_max);
         let mut receiver = Receiver {
             tar: TarReader::new(stream, ARCHIVE),
             dir,
-            files: 0,
+            file_count: 0,
             bytes: 0,
-            buffer: vec![0; 128 * 1024],
+            buffer: vec![0; BUFFER_BYTES],
             progress,
         };
         let mut items = HashMap::new();
-        let mut entries = 0;
+        let mut entry_count = 0;
         while let Some(entry) = receiver.tar.next_entry()? {
-            entries += 1;
-            if entries > limits.entries_max {
+            entry_count += 1;
+            if entry_count > limits.entries_max {
                 return Err(Error::TooLarge {
                     what: ARCHIVE.to_owned(),
                     limit: format!("{} entries", limits.entries_max),
@@ -121,7 +122,7 @@ impl Spool {
         Ok(blob)
     }
 
-    /// Reads a document, which errors call `what`, unless it exceeds the limit for documents.
+    /// Reads a document (manifest, index or configuration), which errors call `what`.
     pub(crate) fn read(&self, blob: &Blob, what: &str) -> Result<Vec<u8>, Error> {
         if blob.bytes > self.document_bytes_max {
             return Err(Error::TooLarge {
@@ -129,15 +130,15 @@ impl Spool {
                 limit: format!("{} bytes", self.document_bytes_max),
             });
         }
-        std::fs::read(&blob.file).map_err(|e| Error::store("read", &blob.file, e))
+        std::fs::read(&blob.file).map_err(Error::failed_to("read", &blob.file))
     }
 
-    pub(crate) fn json<T: DeserializeOwned>(&self, blob: &Blob, what: &str) -> Result<T, Error> {
-        parse(&self.read(blob, what)?, what)
+    pub(crate) fn parse<T: DeserializeOwned>(&self, blob: &Blob, what: &str) -> Result<T, Error> {
+        parse_json(&self.read(blob, what)?, what)
     }
 }
 
-pub(crate) fn parse<T: DeserializeOwned>(bytes: &[u8], what: &str) -> Result<T, Error> {
+pub(crate) fn parse_json<T: DeserializeOwned>(bytes: &[u8], what: &str) -> Result<T, Error> {
     serde_json::from_slice(bytes).map_err(|source| Error::BadJson { what: what.to_owned(), source })
 }
 
@@ -146,7 +147,7 @@ struct Receiver<'a, R> {
     tar: TarReader<R>,
     dir: &'a Path,
     /// Number of files so far, which is also the name of the next file.
-    files: u64,
+    file_count: u64,
     /// Total size of the files so far.
     bytes: u64,
     buffer: Vec<u8>,
@@ -155,19 +156,20 @@ struct Receiver<'a, R> {
 
 impl<R: Read> Receiver<'_, R> {
     fn store_entry(&mut self) -> Result<Blob, Error> {
-        let path = self.dir.join(self.files.to_string());
-        self.files += 1;
-        let mut file = File::create_new(&path).map_err(|e| Error::store("create", &path, e))?;
+        let path = self.dir.join(self.file_count.to_string());
+        self.file_count += 1;
+        let mut file = File::create_new(&path).map_err(Error::failed_to("create", &path))?;
         let mut hasher = Hasher::default();
         loop {
-            let n = self.tar.read_contents(&mut self.buffer)?;
-            if n == 0 {
+            let length = self.tar.read_contents(&mut self.buffer)?;
+            if length == 0 {
                 break;
             }
-            hasher.update(&self.buffer[..n]);
-            file.write_all(&self.buffer[..n]).map_err(|e| Error::store("write", &path, e))?;
+            hasher.update(&self.buffer[..length]);
+            file.write_all(&self.buffer[..length]).map_err(Error::failed_to("write", &path))?;
+            // Progress is reported whenever the total crosses a multiple of `REPORT_EVERY_BYTES`.
             let earlier_reports = self.bytes / REPORT_EVERY_BYTES;
-            self.bytes += n as u64;
+            self.bytes += length as u64;
             if self.bytes / REPORT_EVERY_BYTES > earlier_reports {
                 (self.progress)(Progress::Receiving { bytes: self.bytes });
             }
@@ -177,24 +179,25 @@ impl<R: Read> Receiver<'_, R> {
     }
 }
 
-/// The `path` of an entry without empty components and `.`. For a symbolic link with a non-empty
-/// `link_target`, the result is the path to which it leads instead.
+/// The `path` of an entry without empty components and `.`. With the `link_target` of a symbolic
+/// link, returns the path to which the link leads instead. An empty target leads to the link.
 fn normalize(path: &[u8], link_target: Option<&[u8]>) -> Result<Vec<u8>, Error> {
     let escapes = |reason: &str| Error::Escapes {
         what: ARCHIVE.to_owned(),
         entry: printable(path),
         reason: reason.to_owned(),
     };
-    let mut parts: Vec<&[u8]> = archive::components(path).map_err(|e| escapes(e.reason()))?;
+    let mut parts = archive::components(path).map_err(|bad_path| escapes(bad_path.reason()))?;
     if let Some(target) = link_target.filter(|target| !target.is_empty()) {
         if target.starts_with(b"/") {
             return Err(escapes("links to an absolute path"));
         }
-        parts.pop();
+        let _link_name = parts.pop();
         for part in target.split(|&byte| byte == b'/') {
             match part {
                 b"" | b"." => {}
-                b".." => drop(parts.pop().ok_or_else(|| escapes("links out of the archive"))?),
+                b".." if parts.is_empty() => return Err(escapes("links out of the archive")),
+                b".." => parts.truncate(parts.len() - 1),
                 name => parts.push(name),
             }
         }

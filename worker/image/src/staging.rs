@@ -3,6 +3,7 @@
 
 use std::fs::File;
 use std::io::{self, Read};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -16,22 +17,26 @@ use crate::Error;
 use crate::compression::decompress;
 use crate::layout::ArchivedLayer;
 use crate::options::Limits;
-use crate::progress::Progress;
+use crate::progress::{Progress, ignore_progress};
 use crate::readers::{HashingReader, LimitedReader};
 use crate::receiving::{GrowingArchive, Recorder};
 use crate::record::{ArchiveRecord, Compression, LayerRecord};
 use crate::unpack::{Unpacked, unpack};
 
-/// Subdirectory for the files of a layer.
 pub(crate) const FILES_DIR: &str = "diff";
 /// The archive of the layer, for registries and other nodes.
 pub(crate) const ARCHIVE_FILE: &str = "archive";
+/// Directory of a layer whose diff ID is not known yet. Others are named after their diff ID.
+const NEW_LAYER_DIR: &str = "new";
 /// Length of the longest magic number of a compression, which is that of xz.
 const MAGIC_BYTES: u64 = 6;
 
 /// Called with the path of an archive as soon as the file exists. Returns the state through which
 /// readers for other nodes follow the growing file, or `None` if it is not shared.
 type Announce<'a> = &'a dyn Fn(&Path) -> Option<Arc<GrowingArchive>>;
+
+/// The [`Announce`] for archives that other nodes cannot read while they arrive.
+const NOT_SHARED: Announce<'static> = &|_path| None;
 
 /// A temporary directory on the same file system as the layers.
 pub(crate) struct Staging {
@@ -41,15 +46,14 @@ pub(crate) struct Staging {
 /// An unpacked layer in the staging area.
 #[derive(Debug)]
 pub(crate) struct StagedLayer {
+    /// The diff ID.
     pub(crate) digest: Digest,
     pub(crate) path: PathBuf,
     pub(crate) record: LayerRecord,
 }
 
-/// The result of unpacking a layer.
 struct Contents {
-    /// Digest of the uncompressed archive.
-    digest: Digest,
+    diff_id: Digest,
     files: Unpacked,
     has_end_marker: bool,
 }
@@ -59,7 +63,7 @@ impl Staging {
         let dir = tempfile::Builder::new()
             .prefix("work-")
             .tempdir_in(tmp)
-            .map_err(|e| Error::store("create a directory in", tmp, e))?;
+            .map_err(Error::failed_to("create a directory in", tmp))?;
         let staging = Self { dir: RemoveOnDrop::new(dir.keep()) };
         for part in [staging.spool(), staging.trash()] {
             create_directory(&part)?;
@@ -67,7 +71,7 @@ impl Staging {
         Ok(staging)
     }
 
-    /// Directory for the files of an image archive, such as the output of `docker save`.
+    /// Directory in which a [`crate::spool::Spool`] keeps the files of an image archive.
     pub(crate) fn spool(&self) -> PathBuf {
         self.dir.path().join("files")
     }
@@ -84,9 +88,9 @@ impl Staging {
         Ok(path)
     }
 
-    /// Path of the archive while the layer is being received.
-    pub(crate) fn archive(&self, layer: Digest) -> PathBuf {
-        self.dir.path().join(layer.hex()).join(ARCHIVE_FILE)
+    /// Directory of a layer while it is being received.
+    pub(crate) fn layer_dir(&self, diff_id: Digest) -> PathBuf {
+        self.dir.path().join(diff_id.hex())
     }
 
     /// Unpacks a layer of an image archive and verifies its digest.
@@ -97,26 +101,22 @@ impl Staging {
         progress: &mut dyn FnMut(Progress),
     ) -> Result<StagedLayer, Error> {
         let ArchivedLayer { diff_id, blob } = layer;
-        let file = File::open(&blob.file).map_err(|e| Error::store("open", &blob.file, e))?;
+        let file = File::open(&blob.file).map_err(Error::failed_to("open", &blob.file))?;
         let (reader, compression) =
-            detect_compression(&file).map_err(|e| Error::store("read", &blob.file, e))?;
+            detect_compression(&file).map_err(Error::failed_to("read", &blob.file))?;
         let Some(compression) = compression else {
             // No manifest can describe this file, so `receive` stores an uncompressed copy instead.
-            return self.receive(*diff_id, None, reader, limits, &|_| None, progress);
+            return self.receive(*diff_id, None, reader, limits, NOT_SHARED, progress);
         };
         let what = format!("the layer {diff_id}");
         let path = self.create_layer_dir(&diff_id.hex())?;
         let mut report = progress_reporter(*diff_id, progress);
-        let contents = self.unpack(reader, &what, &path, limits, &mut report)?;
+        let contents = self.unpack_tar(reader, &what, &path, limits, &mut report)?;
         contents.check_digest(*diff_id)?;
-        let archive = path.join(ARCHIVE_FILE);
-        std::fs::rename(&blob.file, &archive).map_err(|e| Error::store("create", &archive, e))?;
-        let archive = ArchiveRecord {
-            digest: blob.digest,
-            bytes: blob.bytes,
-            compression,
-            is_on_demand: false,
-        };
+        let archive_path = path.join(ARCHIVE_FILE);
+        std::fs::rename(&blob.file, &archive_path)
+            .map_err(Error::failed_to("create", &archive_path))?;
+        let archive = stored_archive(blob.digest, blob.bytes, compression);
         Ok(contents.into_staged(path, archive))
     }
 
@@ -151,9 +151,9 @@ impl Staging {
         limits: &Limits,
     ) -> Result<StagedLayer, Error> {
         let what = format!("the layer {}", expected.digest);
-        let path = self.create_layer_dir("new")?;
+        let path = self.create_layer_dir(NEW_LAYER_DIR)?;
         let (contents, archive) =
-            self.unpack_and_keep(reader, &what, &path, limits, &|_| None, &mut |_| {})?;
+            self.unpack_and_keep(reader, &what, &path, limits, NOT_SHARED, &mut ignore_progress)?;
         check_archive(&archive, expected, what)?;
         Ok(contents.into_staged(path, archive))
     }
@@ -167,12 +167,12 @@ impl Staging {
         limits: &Limits,
         progress: &mut dyn FnMut(Progress),
     ) -> Result<StagedLayer, Error> {
-        let path = self.create_layer_dir("new")?;
+        let path = self.create_layer_dir(NEW_LAYER_DIR)?;
         let input = compressed(LimitedReader::new(reader, limits.layer_bytes_max))
-            .map_err(|e| Error::read(what, e))?;
+            .map_err(|error| Error::of_read(what, error))?;
         let mut report = |bytes| progress(Progress::Receiving { bytes });
         let (contents, archive) =
-            self.unpack_and_keep(input, what, &path, limits, &|_| None, &mut report)?;
+            self.unpack_and_keep(input, what, &path, limits, NOT_SHARED, &mut report)?;
         if !contents.has_end_marker {
             return Err(Error::Truncated { what: what.to_owned() });
         }
@@ -191,34 +191,34 @@ impl Staging {
         progress: &mut dyn FnMut(u64),
     ) -> Result<(Contents, ArchiveRecord), Error> {
         let bytes_max = limits.layer_bytes_max;
-        let archive = path.join(ARCHIVE_FILE);
-        let file = File::create_new(&archive).map_err(|e| Error::store("create", &archive, e))?;
-        let growing = announce(&archive);
+        let archive_path = path.join(ARCHIVE_FILE);
+        let file =
+            File::create_new(&archive_path).map_err(Error::failed_to("create", &archive_path))?;
+        let growing = announce(&archive_path);
         let (received, detected) = detect_compression(LimitedReader::new(reader, bytes_max))
-            .map_err(|e| Error::read(what, e))?;
+            .map_err(|error| Error::of_read(what, error))?;
         let (kept, compression): (Box<dyn Read + '_>, _) = match detected {
             Some(compression) => (Box::new(received), compression),
             None => {
-                let plain = decompress(received).map_err(|e| Error::read(what, e))?;
+                let plain = decompress(received).map_err(|error| Error::of_read(what, error))?;
                 let limited = LimitedReader::new(plain, bytes_max);
                 (Box::new(limited), Compression::None)
             }
         };
         let mut recorder = Recorder::new(kept, file, growing);
-        let unpacked = self.unpack(&mut recorder, what, path, limits, progress);
+        let unpacked = self.unpack_tar(&mut recorder, what, path, limits, progress);
         let recorded = unpacked.and_then(|contents| {
-            let (digest, bytes) = recorder.finish().map_err(|e| Error::read(what, e))?;
-            let archive = ArchiveRecord { digest, bytes, compression, is_on_demand: false };
-            Ok((contents, archive))
+            let (digest, bytes) = recorder.finish().map_err(|error| Error::of_read(what, error))?;
+            Ok((contents, stored_archive(digest, bytes, compression)))
         });
-        match recorder.take_error() {
-            Some(error) => Err(Error::store("write", &archive, error)),
+        // A failed write also appears as a read error in `recorded`, so this error has priority.
+        match recorder.take_write_error() {
+            Some(error) => Err(Error::of_file_operation("write", &archive_path, error)),
             None => recorded,
         }
     }
 
-    /// Unpacks a tar stream into the directory of a layer.
-    fn unpack(
+    fn unpack_tar(
         &self,
         reader: impl Read,
         what: &str,
@@ -226,7 +226,7 @@ impl Staging {
         limits: &Limits,
         progress: &mut dyn FnMut(u64),
     ) -> Result<Contents, Error> {
-        let plain = decompress(reader).map_err(|e| Error::read(what, e))?;
+        let plain = decompress(reader).map_err(|error| Error::of_read(what, error))?;
         let hashing = HashingReader::new(LimitedReader::new(plain, limits.layer_bytes_max));
         let mut tar = TarReader::new(hashing, what);
         let trash = self.trash();
@@ -234,25 +234,25 @@ impl Staging {
         let has_end_marker = tar.require_end_marker().is_ok();
         // The digest also covers the data after the end marker.
         tar.drain()?;
-        Ok(Contents { digest: tar.into_inner().digest(), files, has_end_marker })
+        Ok(Contents { diff_id: tar.into_inner().digest(), files, has_end_marker })
     }
 }
 
 impl Contents {
     fn check_digest(&self, diff_id: Digest) -> Result<(), Error> {
-        if self.digest == diff_id {
+        if self.diff_id == diff_id {
             return Ok(());
         }
         Err(Error::DigestMismatch {
             what: "the uncompressed layer".to_owned(),
             expected: diff_id,
-            got: self.digest,
+            got: self.diff_id,
         })
     }
 
     fn into_staged(self, path: PathBuf, archive: ArchiveRecord) -> StagedLayer {
         StagedLayer {
-            digest: self.digest,
+            digest: self.diff_id,
             path,
             record: LayerRecord {
                 archive: Some(archive),
@@ -262,6 +262,11 @@ impl Contents {
             },
         }
     }
+}
+
+/// The record of an archive whose file exists, as opposed to one that is created on demand.
+fn stored_archive(digest: Digest, bytes: u64, compression: Compression) -> ArchiveRecord {
+    ArchiveRecord { digest, bytes, compression, is_on_demand: false }
 }
 
 /// Checks that an archive is the one that a manifest lists.
@@ -296,7 +301,7 @@ fn detect_compression<R: Read>(mut reader: R) -> io::Result<(impl Read, Option<C
     reader.by_ref().take(MAGIC_BYTES).read_to_end(&mut magic)?;
     let compression = match magic[..] {
         [0x1f, 0x8b, ..] => Some(Compression::Gzip),
-        // A frame, or a skippable frame (RFC 8878, 3.1).
+        // A frame of zstd, or a skippable frame (RFC 8878, 3.1).
         [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
             Some(Compression::Zstd)
         }
@@ -321,11 +326,9 @@ fn compressed<'a>(reader: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
     })
 }
 
-/// Creates a directory with mode 0700.
 pub(crate) fn create_directory(path: &Path) -> Result<(), Error> {
-    use std::os::unix::fs::DirBuilderExt as _;
     std::fs::DirBuilder::new()
         .mode(0o700)
         .create(path)
-        .map_err(|e| Error::store("create the directory", path, e))
+        .map_err(Error::failed_to("create the directory", path))
 }

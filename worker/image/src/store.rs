@@ -7,8 +7,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use events::Journal;
+use oci::{Digest, ImageId};
+use parking_lot::MutexGuard;
 use tokio::sync::watch;
 use types::docker_names::TASK_LABEL_PREFIX;
+use types::image::Reference;
 use types::{Event, EventKind, Timestamp};
 
 use crate::Error;
@@ -16,15 +19,13 @@ use crate::assemble::ReclaimCache;
 use crate::config::{ConfigDocument, History, ImageConfig, RootFs};
 use crate::database::{Database, Removed};
 use crate::details::{ImageDetails, ImageSummary, LayerDigests, Origin};
-use crate::exact_archive::{self, Content};
+use crate::exact_archive::{self, ArchivedImages};
 use crate::layout::NewImage;
 use crate::options::Options;
 use crate::progress::Progress;
 use crate::spool::Spool;
 use crate::staging::{FILES_DIR, StagedLayer, Staging};
-use crate::store_dir::{Pins, StoreDir};
-use oci::{Digest, ImageId};
-use types::image::Reference;
+use crate::store_dir::{Pins, StoreDir, StoreState};
 
 /// Name of an imported archive in error messages.
 const IMPORTED: &str = "the root file system archive";
@@ -36,7 +37,7 @@ pub struct ImageStore {
     pub(crate) options: Arc<Options>,
     events: Journal,
     /// Shrinks the build cache, see [`Self::set_cache`].
-    pub(crate) cache: Arc<OnceLock<Box<ReclaimCache>>>,
+    pub(crate) reclaim_cache: Arc<OnceLock<Box<ReclaimCache>>>,
 }
 
 /// An image in a loaded archive.
@@ -70,40 +71,54 @@ impl ImageStore {
             dir: Arc::new(StoreDir::open(dir)?),
             options: Arc::new(options),
             events: Journal::default(),
-            cache: Arc::default(),
+            reclaim_cache: Arc::default(),
         })
     }
 
-    /// Reports events to this journal.
     #[must_use]
     pub fn with_events(mut self, events: Journal) -> Self {
         self.events = events;
         self
     }
 
-    /// Reports an event of an image, with its labels if the image still exists. Locks the store.
+    /// Reports an event of an image, with its labels if they can still be read. Locks the store, so
+    /// the caller must not hold that lock.
     pub fn report(&self, action: &str, id: impl ToString, name: impl ToString) {
         let id = id.to_string();
         let name = name.to_string();
         let config = self.resolve(&id).and_then(|image| self.config(&image));
         let mut attributes = config.map(|config| config.labels).unwrap_or_default();
-        // An event with these labels counts as an event of a task, which more users may read than
+        // An event with task labels counts as an event of a task, which more users may read than
         // one of an image. The author of an image must not be able to cause that.
         attributes.retain(|label, _| !label.starts_with(TASK_LABEL_PREFIX));
         let event = Event::local(Timestamp::now(), EventKind::Image, action, id);
         self.events.report(Event { attributes, ..event }.with("name", name));
     }
 
-    /// Reports a removal. The IDs of the removed names are looked up in `old_database`.
-    fn report_removal(&self, removed: &Removed, old_database: &Database) {
+    /// Reports an event in which the ID also serves as the name of the image.
+    pub(crate) fn report_by_id(&self, action: &str, id: ImageId) {
+        self.report(action, id, id);
+    }
+
+    /// Writes the `database` after a removal, and reports it. Returns the number of freed bytes.
+    fn apply_removal(
+        &self,
+        state: MutexGuard<'_, StoreState>,
+        database: Database,
+        removed: &Removed,
+    ) -> Result<u64, Error> {
+        // Only the old database still has the removed names, and thus their IDs.
+        let old_database = state.database.clone();
+        let freed_bytes = self.dir.write_and_prune(state, database)?;
         for name in &removed.untagged {
             let found = old_database.find(&name.canonical());
             let id = found.map_or_else(|_| String::new(), |found| found.id().to_string());
             self.report("untag", id, name);
         }
         for id in &removed.deleted {
-            self.report("delete", id, id);
+            self.report_by_id("delete", *id);
         }
+        Ok(freed_bytes)
     }
 
     /// Loads all images of an archive: an OCI image layout, or the output of `docker save` or
@@ -120,8 +135,8 @@ impl ImageStore {
         let limits = &self.options.limits;
         let staging = Staging::new(&self.dir.tmp())?;
         let spool = Spool::receive(reader, &staging.spool(), limits, progress)?;
-        let Content { images, signatures } =
-            exact_archive::content(&spool, &self.options, progress)?;
+        let ArchivedImages { images, signatures } =
+            exact_archive::read_images(&spool, &self.options, progress)?;
         // The pins protect the layers that the store already has from removal during the load.
         let mut pins = Pins::new(self.dir.clone());
         let mut staged: BTreeMap<Digest, StagedLayer> = BTreeMap::new();
@@ -133,17 +148,17 @@ impl ImageStore {
             if pins.pin(digest) {
                 progress(Progress::Present { layer: digest });
             } else {
-                let layer = staging.unpack_archived(layer, limits, progress)?;
-                staged.insert(digest, layer);
+                staged.insert(digest, staging.unpack_archived(layer, limits, progress)?);
             }
         }
-        let images: Vec<NewImage> = images.into_iter().map(|entry| entry.image).collect();
-        let names: Vec<_> = images.iter().map(|image| (image.id, image.names.clone())).collect();
-        self.dir.add_staged(staged.into_values().collect(), images)?;
-        for (id, signatures) in signatures {
-            self.merge_signatures(&id, signatures)?;
+        let new_images: Vec<NewImage> = images.into_iter().map(|entry| entry.image).collect();
+        let as_loaded = |image: &NewImage| Loaded { id: image.id, names: image.names.clone() };
+        let archive_entries: Vec<Loaded> = new_images.iter().map(as_loaded).collect();
+        self.dir.add_staged(staged.into_values().collect(), new_images)?;
+        for (id, of_image) in signatures {
+            self.merge_signatures(&id, of_image)?;
         }
-        let loaded = merge_loaded(&self.dir.state().database, names);
+        let loaded = merge_loaded(&self.dir.state().database, archive_entries);
         for image in &loaded {
             let name =
                 image.names.first().map_or_else(|| image.id.to_string(), ToString::to_string);
@@ -177,7 +192,7 @@ impl ImageStore {
         if let Some(name) = name {
             self.report("tag", id, name);
         }
-        self.report("import", id, id);
+        self.report_by_id("import", id);
         Ok(id)
     }
 
@@ -207,7 +222,6 @@ impl ImageStore {
         images
     }
 
-    /// All information about an image.
     pub fn inspect(&self, name_or_id: &str) -> Result<ImageDetails, Error> {
         let state = self.dir.state();
         let database = &state.database;
@@ -234,7 +248,7 @@ impl ImageStore {
         })
     }
 
-    /// The parent of an image, and when it was last tagged. Both are unset for an unknown image.
+    /// The parent of an image, and when it was last tagged. An unknown image has the default.
     pub fn origin(&self, id: ImageId) -> Origin {
         let state = self.dir.state();
         let image = state.database.images.get(&id);
@@ -272,8 +286,8 @@ impl ImageStore {
     /// The directories for overlayfs, starting with the top layer. There is at least one.
     ///
     /// Duplicate layers are listed once, as overlayfs requires. Before Linux 6.5, all paths of a
-    /// mount must fit in one page, or in 255 bytes with `fsconfig`: use opened directories and
-    /// paths such as `/proc/self/fd/7`.
+    /// mount must fit in one page, or in 255 bytes with `fsconfig`, so callers should open the
+    /// directories and mount short paths such as `/proc/self/fd/7`.
     ///
     /// # Errors
     /// If the image does not exist or one of its layers is missing on disk.
@@ -303,7 +317,6 @@ impl ImageStore {
         Ok(directories)
     }
 
-    /// The defaults of the image's containers.
     pub fn config(&self, id: &ImageId) -> Result<ImageConfig, Error> {
         if !self.dir.state().database.images.contains_key(id) {
             return Err(Error::UnknownImage { name: id.to_string() });
@@ -333,7 +346,7 @@ impl ImageStore {
         let mut state = self.dir.state();
         let mut database = state.database.clone();
         database.add_repo_digest(id, name, digest);
-        self.dir.write(&mut state, database)
+        self.dir.write_silently(&mut state, database)
     }
 
     /// Removes a name, or with `REPOSITORY@DIGEST` the names in this repository. Removes the image
@@ -354,10 +367,8 @@ impl ImageStore {
     ) -> Result<Removed, Error> {
         let state = self.dir.state();
         let mut database = state.database.clone();
-        let old_database = state.database.clone();
         let removed = database.remove(name_or_id, force, in_use)?;
-        self.dir.write_and_prune(state, database)?;
-        self.report_removal(&removed, &old_database);
+        self.apply_removal(state, database, &removed)?;
         Ok(removed)
     }
 
@@ -372,83 +383,82 @@ impl ImageStore {
     ) -> Result<(Removed, u64), Error> {
         let state = self.dir.state();
         let mut database = state.database.clone();
-        let old_database = state.database.clone();
         let mut removed = Removed::default();
         let ids: Vec<ImageId> = database.images.keys().copied().collect();
         for id in ids {
             if (all || database.names_of(id).is_empty()) && !in_use(&id) {
                 let force = true;
-                let mut next = database.remove(&id.to_string(), force, in_use)?;
-                removed.untagged.append(&mut next.untagged);
-                removed.deleted.append(&mut next.deleted);
+                let mut removed_now = database.remove(&id.to_string(), force, in_use)?;
+                removed.untagged.append(&mut removed_now.untagged);
+                removed.deleted.append(&mut removed_now.deleted);
             }
         }
-        let reclaimed = self.dir.write_and_prune(state, database)?;
-        self.report_removal(&removed, &old_database);
-        Ok((removed, reclaimed))
+        let reclaimed_bytes = self.apply_removal(state, database, &removed)?;
+        Ok((removed, reclaimed_bytes))
     }
 
     /// Names of the images with a layer whose archive, as registries store it, has this digest.
     pub fn names_with_layer(&self, archive: Digest) -> Vec<Reference> {
         let state = self.dir.state();
         let database = &state.database;
+        let is_archive = |layer: &Digest| {
+            let stored = database.layers.get(layer).and_then(|record| record.archive);
+            stored.is_some_and(|stored| stored.digest == archive)
+        };
         let has_layer = |id: &ImageId| {
-            database.images.get(id).is_some_and(|image| {
-                let records = image.layers.iter().filter_map(|layer| database.layers.get(layer));
-                records.filter_map(|record| record.archive).any(|known| known.digest == archive)
-            })
+            database.images.get(id).is_some_and(|image| image.layers.iter().any(is_archive))
         };
         let names = database.names.iter().filter(|(_, id)| has_layer(id));
         names.map(|(name, _)| name.clone()).collect()
     }
 
     /// Disk space in bytes: of the layers of all images, and of the layers that only unused images
-    /// have.
+    /// have. Layers without an image are counted by [`Self::pinned_bytes`].
     pub fn disk_usage(&self, in_use: &dyn Fn(&ImageId) -> bool) -> (u64, u64) {
         let state = self.dir.state();
         let used_images = state.database.images.iter().filter(|(id, _)| in_use(id));
         let used: BTreeSet<&Digest> = used_images.flat_map(|(_, image)| &image.layers).collect();
-        let mut all = 0;
+        let mut total = 0;
         let mut reclaimable = 0;
-        let listed: BTreeSet<&Digest> =
+        let of_images: BTreeSet<&Digest> =
             state.database.images.values().flat_map(|image| &image.layers).collect();
         let layers = state.database.layers.iter();
-        for (layer, record) in layers.filter(|(layer, _)| listed.contains(layer)) {
-            all += record.disk_bytes();
+        for (layer, record) in layers.filter(|(layer, _)| of_images.contains(layer)) {
+            total += record.disk_bytes();
             if !used.contains(layer) {
                 reclaimable += record.disk_bytes();
             }
         }
-        (all, reclaimable)
+        (total, reclaimable)
     }
 
     /// Records that a container uses an image, for [`ImageStore::unused_for`]. The time of the last
     /// use is stored as the modification time of the image's configuration file.
     pub fn touch(&self, id: &ImageId) {
         let configuration = std::fs::File::open(self.dir.blob(id.0));
-        let now = || SystemTime::UNIX_EPOCH + Duration::from_nanos(Timestamp::now().0);
-        let touched = configuration.and_then(|file| file.set_modified(now()));
+        let now = SystemTime::UNIX_EPOCH + Duration::from_nanos(Timestamp::now().0);
+        let touched = configuration.and_then(|file| file.set_modified(now));
         if let Err(error) = touched {
             tracing::warn!(image = %id, %error, "failed to record the use of an image");
         }
     }
 
     /// Images that no container has used for some time, starting with the one that was unused for
-    /// longest.
+    /// longest. An image whose time of last use cannot be read counts as the oldest.
     pub fn unused_for(&self, duration: Duration) -> Vec<ImageSummary> {
         let mut images: Vec<_> = self
             .list()
             .into_iter()
             .filter_map(|image| {
                 let configuration = self.dir.blob(image.id.0).metadata();
-                let used = configuration
+                let last_used_at = configuration
                     .and_then(|metadata| metadata.modified())
                     .unwrap_or(SystemTime::UNIX_EPOCH);
-                let is_recent = used.elapsed().is_ok_and(|elapsed| elapsed < duration);
-                (!is_recent).then_some((used, image))
+                let is_recent = last_used_at.elapsed().is_ok_and(|elapsed| elapsed < duration);
+                (!is_recent).then_some((last_used_at, image))
             })
             .collect();
-        images.sort_by_key(|(used, image)| (*used, image.id));
+        images.sort_by_key(|(last_used_at, image)| (*last_used_at, image.id));
         images.into_iter().map(|(_, image)| image).collect()
     }
 
@@ -461,7 +471,7 @@ impl ImageStore {
         in_use: &dyn Fn(&ImageId) -> bool,
         is_enough: &dyn Fn() -> bool,
     ) -> Result<(), Error> {
-        if let Some(reclaim_cache) = self.cache.get() {
+        if let Some(reclaim_cache) = self.reclaim_cache.get() {
             reclaim_cache(is_enough);
         }
         for id in images {
@@ -484,6 +494,7 @@ pub(crate) fn checked_tag(name: Reference) -> Result<Reference, Error> {
     if name.digest().is_some() {
         return Err(Error::DigestInName { name });
     }
+    // `sha256:TAG` could be mistaken for an image ID.
     if name.familiar_name() == "sha256" {
         return Err(Error::AmbiguousName { name });
     }
@@ -491,9 +502,9 @@ pub(crate) fn checked_tag(name: Reference) -> Result<Reference, Error> {
 }
 
 /// Returns each loaded image once, without the names that a later image of the archive took over.
-fn merge_loaded(database: &Database, images: Vec<(ImageId, Vec<Reference>)>) -> Vec<Loaded> {
+fn merge_loaded(database: &Database, images: Vec<Loaded>) -> Vec<Loaded> {
     let mut loaded: Vec<Loaded> = Vec::new();
-    for (id, mut names) in images {
+    for Loaded { id, mut names } in images {
         names.retain(|name| database.names.get(name) == Some(&id));
         match loaded.iter_mut().find(|other| other.id == id) {
             Some(same) => {

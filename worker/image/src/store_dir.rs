@@ -1,12 +1,15 @@
-//! The directory of the store. Adds and removes layers and configurations consistently with the
-//! database.
+//! The directory of the store. Adds and removes layers and documents (configurations, manifests and
+//! indexes) consistently with the database. The file of a document is called a blob.
 
 use std::collections::HashMap;
 use std::fs::File;
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use files::{RemoveOnDrop, remove_tree};
+use oci::manifest::{self, Descriptor, Manifest};
+use oci::{Digest, ImageId};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
@@ -19,8 +22,6 @@ use crate::receiving::Receiving;
 use crate::record::{ImageRecord, LayerRecord};
 use crate::spool;
 use crate::staging::{StagedLayer, create_directory};
-use oci::manifest::{self, Descriptor, Manifest};
-use oci::{Digest, ImageId};
 
 /// The locked directory of a store, with its database and the transfers in progress.
 pub(crate) struct StoreDir {
@@ -33,17 +34,19 @@ pub(crate) struct StoreDir {
     _lock: File,
 }
 
-/// The state that the lock of a [`StoreDir`] protects.
 pub(crate) struct StoreState {
     pub(crate) database: Database,
     /// Number of running operations that protect each layer from removal.
     pub(crate) pins: HashMap<Digest, usize>,
-    /// Counts the calls of `add_staged`, so that a flush to disk notices layers added meanwhile.
+    /// Counts the calls of `add_staged`, so that a background sync notices layers added during it.
     pub(crate) additions: u64,
 }
 
 /// An empty directory, which overlayfs mounts for an image without layers.
 const EMPTY: &str = "empty";
+const LAYERS: &str = "layers";
+const BLOBS: &str = "blobs";
+const PARTIAL: &str = "partial";
 /// Operations in progress.
 const TMP: &str = "tmp";
 /// Locked by the process that uses the store. Also identifies the directory as a store.
@@ -84,22 +87,20 @@ impl StoreDir {
 
     /// The directory for complete layers of unfinished pulls.
     pub(crate) fn partial(&self) -> PathBuf {
-        self.dir.join("partial")
+        self.dir.join(PARTIAL)
     }
 
     pub(crate) fn layer(&self, digest: Digest) -> PathBuf {
-        self.dir.join("layers").join(digest.hex())
+        self.dir.join(LAYERS).join(digest.hex())
     }
 
-    /// A configuration, manifest or index.
     pub(crate) fn blob(&self, digest: Digest) -> PathBuf {
-        self.dir.join("blobs").join(digest.hex())
+        self.dir.join(BLOBS).join(digest.hex())
     }
 
-    /// Reads a configuration, manifest or index.
     pub(crate) fn read_blob(&self, digest: Digest) -> Result<Vec<u8>, Error> {
         let path = self.blob(digest);
-        std::fs::read(&path).map_err(|e| Error::store("read", &path, e))
+        std::fs::read(&path).map_err(Error::failed_to("read", &path))
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, StoreState> {
@@ -107,20 +108,19 @@ impl StoreDir {
     }
 
     pub(crate) fn read_config(&self, id: ImageId) -> Result<ConfigDocument, Error> {
-        spool::parse(&self.read_blob(id.0)?, &format!("the configuration {id}"))
+        spool::parse_json(&self.read_blob(id.0)?, &format!("the configuration {id}"))
     }
 
     /// Writes a new database to disk, and notifies the watchers of the store.
     pub(crate) fn publish(&self, state: &mut StoreState, database: Database) -> Result<(), Error> {
-        self.write(state, database)?;
+        self.write_silently(state, database)?;
         self.changed.send_replace(());
         Ok(())
     }
 
-    /// Writes a new database to disk without notifying the watchers.
-    pub(crate) fn write(&self, state: &mut StoreState, database: Database) -> Result<(), Error> {
-        database.write(&self.dir)?;
-        state.database = database;
+    pub(crate) fn write_silently(&self, state: &mut StoreState, db: Database) -> Result<(), Error> {
+        db.write(&self.dir)?;
+        state.database = db;
         Ok(())
     }
 
@@ -136,7 +136,9 @@ impl StoreDir {
         for layer in &layers {
             // A layer that the store has already keeps its directory, so it must also keep its
             // record, which describes the archive in that directory.
-            if !self.layer(layer.digest).is_dir() || !database.layers.contains_key(&layer.digest) {
+            let is_stored =
+                self.layer(layer.digest).is_dir() && database.layers.contains_key(&layer.digest);
+            if !is_stored {
                 database.layers.insert(layer.digest, layer.record);
             }
         }
@@ -144,37 +146,19 @@ impl StoreDir {
         database.unsynced.add(layers.iter().map(|layer| layer.digest));
         state.additions += 1;
         for image in &mut images {
-            if image.manifests.is_empty() {
-                image.manifests.extend(generate_manifest(image, &database));
-            }
-            let digests = image.manifests.iter().map(|bytes| Digest::of(bytes));
-            let record = ImageRecord {
-                created: image.document.created_at(),
-                layers: image.diff_ids().to_vec(),
-                digests: digests.collect(),
-                rebuilt_config: None,
-                signatures: vec![],
-                repo_digests: Some(vec![]),
-                parent: image.parent,
-                tagged_at: None,
-            };
-            // An image is pulled by the digest of its outermost index, or else of its manifest.
-            let outermost = record.digests.first().copied();
-            database.add(image.id, record, &image.names);
-            if let (Some(name), Some(digest)) = (&image.pulled_as, outermost) {
-                database.add_repo_digest(image.id, name, digest);
-            }
+            add_image(&mut database, image);
         }
         let mut placed = Vec::new();
-        let done = self
+        let result = self
             .place(&layers, &images, &mut placed)
             .and_then(|()| self.publish(&mut state, database));
-        if done.is_err() {
+        if result.is_err() {
+            // The database does not list the files that were placed, so they are removed again.
             let removed = self.move_to_trash(placed.into_iter());
             drop(state);
-            delete(removed);
+            empty_trash(removed);
         }
-        done
+        result
     }
 
     /// Moves layers and documents to their final paths. Adds new ones to `placed`.
@@ -190,16 +174,17 @@ impl StoreDir {
             if path.is_dir() {
                 continue;
             }
-            std::fs::rename(&layer.path, &path).map_err(|e| Error::store("create", &path, e))?;
+            std::fs::rename(&layer.path, &path).map_err(Error::failed_to("create", &path))?;
             placed.push(path);
         }
-        for document in
-            images.iter().flat_map(|image| image.manifests.iter().chain([&image.config]))
-        {
+        let documents =
+            images.iter().flat_map(|image| image.manifests.iter().chain([&image.config]));
+        for document in documents {
             let path = self.blob(Digest::of(document));
             if !path.is_file() {
+                // The path is added first, because the file can exist after a failed write.
                 placed.push(path.clone());
-                files::replace(&path, document).map_err(|e| Error::store("write", &path, e))?;
+                files::replace(&path, document).map_err(Error::failed_to("write", &path))?;
             }
         }
         Ok(())
@@ -212,24 +197,24 @@ impl StoreDir {
         mut state: MutexGuard<'_, StoreState>,
         mut database: Database,
     ) -> Result<u64, Error> {
-        let layers = database.take_unreferenced(|layer| state.pins.contains_key(layer));
-        let documents = &state.database.documents() - &database.documents();
-        if layers.is_empty() && documents.is_empty() && database == state.database {
+        let unused_layers = database.take_unreferenced(|layer| state.pins.contains_key(layer));
+        let unused_documents = &state.database.documents() - &database.documents();
+        if unused_layers.is_empty() && unused_documents.is_empty() && database == state.database {
             return Ok(0);
         }
-        let sizes = layers.iter().map(|layer| state.database.layers.get(layer));
-        let bytes = sizes.flatten().map(LayerRecord::disk_bytes).sum();
+        let records = unused_layers.iter().filter_map(|layer| state.database.layers.get(layer));
+        let bytes = records.map(LayerRecord::disk_bytes).sum();
         self.publish(&mut state, database)?;
-        let layer_paths = layers.into_iter().map(|layer| self.layer(layer));
-        let document_paths = documents.into_iter().map(|digest| self.blob(digest));
+        let layer_paths = unused_layers.into_iter().map(|layer| self.layer(layer));
+        let document_paths = unused_documents.into_iter().map(|digest| self.blob(digest));
         let removed = self.move_to_trash(layer_paths.chain(document_paths));
         drop(state);
-        delete(removed);
+        empty_trash(removed);
         Ok(bytes)
     }
 
     /// Renames `paths` into a new directory in `tmp/`, which is fast enough to do under the lock.
-    /// The caller passes the result to [`delete`] after it has released the lock.
+    /// The caller passes the result to [`empty_trash`] after it has released the lock.
     pub(crate) fn move_to_trash(
         &self,
         paths: impl Iterator<Item = PathBuf>,
@@ -245,8 +230,8 @@ impl StoreDir {
             }
         };
         for (index, path) in paths.enumerate() {
-            let to = trash.path().join(index.to_string());
-            if let Err(error) = std::fs::rename(&path, to) {
+            let target = trash.path().join(index.to_string());
+            if let Err(error) = std::fs::rename(&path, target) {
                 tracing::warn!(path = %path.display(), %error, "failed to delete layer");
             }
         }
@@ -259,28 +244,26 @@ impl StoreDir {
         let state = self.state();
         let database = &state.database;
         let documents = database.documents();
-        let is_listed = |dir: &str, path: &Path| {
-            let name = path.file_name().and_then(|name| name.to_str());
-            let digest = name.and_then(Digest::from_hex);
-            digest.is_some_and(|digest| match dir {
-                "layers" => database.layers.contains_key(&digest),
-                _blobs => documents.contains(&digest),
-            })
-        };
         partial::sweep(&self.partial());
-        for dir in [TMP, "layers", "blobs"] {
-            let dir_path = self.dir.join(dir);
-            let read_error = |e| Error::store("read", &dir_path, e);
-            for entry in std::fs::read_dir(&dir_path).map_err(read_error)? {
-                let path = entry.map_err(read_error)?.path();
-                if dir == TMP || !is_listed(dir, &path) {
-                    match remove_tree(&path) {
-                        Ok(()) => {
-                            tracing::info!(path = %path.display(), "removed file of interrupted operation")
-                        }
-                        Err(error) => self.quarantine(&path, &error)?,
-                    }
+        self.sweep_directory(TMP, |_digest| false)?;
+        self.sweep_directory(LAYERS, |digest| database.layers.contains_key(&digest))?;
+        self.sweep_directory(BLOBS, |digest| documents.contains(&digest))
+    }
+
+    /// Removes all entries of a subdirectory, except those named after a digest that is needed.
+    fn sweep_directory(&self, name: &str, is_needed: impl Fn(Digest) -> bool) -> Result<(), Error> {
+        let dir = self.dir.join(name);
+        for entry in std::fs::read_dir(&dir).map_err(Error::failed_to("read", &dir))? {
+            let path = entry.map_err(Error::failed_to("read", &dir))?.path();
+            let file_name = path.file_name().and_then(|file_name| file_name.to_str());
+            if file_name.and_then(Digest::from_hex).is_some_and(&is_needed) {
+                continue;
+            }
+            match remove_tree(&path) {
+                Ok(()) => {
+                    tracing::info!(path = %path.display(), "removed file of interrupted operation");
                 }
+                Err(error) => self.quarantine(&path, &error)?,
             }
         }
         Ok(())
@@ -289,14 +272,16 @@ impl StoreDir {
     /// Logs a path that cannot be removed, and moves it to `tmp/`, where no layer is looked for.
     fn quarantine(&self, path: &Path, error: &std::io::Error) -> Result<(), Error> {
         let tmp = self.tmp();
-        let mut to = path.to_owned();
-        if !path.starts_with(&tmp) {
+        let target = if path.starts_with(&tmp) {
+            path.to_owned()
+        } else {
             let mut names = (0_u32..).map(|number| tmp.join(format!("unremovable-{number}")));
-            to = names.find(|name| !name.exists()).unwrap_or(to);
-            std::fs::rename(path, &to).map_err(|e| Error::store("move", path, e))?;
-        }
+            let unused = names.find(|name| !name.exists()).expect("the names are endless");
+            std::fs::rename(path, &unused).map_err(Error::failed_to("move", path))?;
+            unused
+        };
         tracing::error!(
-            path = %to.display(),
+            path = %target.display(),
             %error,
             "failed to remove files of the image store: remove them manually"
         );
@@ -322,16 +307,20 @@ impl Pins {
     /// Protects a layer. Returns false if the layer does not exist.
     pub(crate) fn pin(&mut self, layer: Digest) -> bool {
         let mut state = self.dir.state();
-        let is_here = state.database.layers.contains_key(&layer) && self.dir.layer(layer).is_dir();
-        if is_here {
+        let exists = state.database.layers.contains_key(&layer) && self.dir.layer(layer).is_dir();
+        if exists {
             *state.pins.entry(layer).or_default() += 1;
             self.layers.push(layer);
         }
-        is_here
+        exists
     }
 
-    /// Protects a layer that is about to be added.
-    pub(crate) fn reserve(&mut self, layer: Digest) {
+    /// Like [`Self::pin`], but does nothing for a layer that these pins already protect.
+    pub(crate) fn pin_once(&mut self, layer: Digest) -> bool {
+        self.contains(layer) || self.pin(layer)
+    }
+
+    pub(crate) fn pin_in_advance(&mut self, layer: Digest) {
         *self.dir.state().pins.entry(layer).or_default() += 1;
         self.layers.push(layer);
     }
@@ -362,24 +351,47 @@ impl Drop for Pins {
 /// Opening a store deletes unlisted files. A directory that is not a store is therefore rejected,
 /// so that a wrong setting never deletes other files.
 fn lock_directory(dir: &Path) -> Result<File, Error> {
-    use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
     std::fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
         .create(dir)
-        .map_err(|e| Error::store("create the directory", dir, e))?;
+        .map_err(Error::failed_to("create the directory", dir))?;
     let path = dir.join(LOCK);
     let is_store = path.symlink_metadata().is_ok_and(|lock| lock.is_file());
-    let mut entries = std::fs::read_dir(dir).map_err(|e| Error::store("read", dir, e))?;
+    let mut entries = std::fs::read_dir(dir).map_err(Error::failed_to("read", dir))?;
     if !is_store && entries.next().is_some() {
         return Err(Error::NotAStore { dir: dir.to_owned() });
     }
     let file = files::lock(&path)
-        .map_err(|e| Error::store("lock", &path, e))?
+        .map_err(Error::failed_to("lock", &path))?
         .ok_or_else(|| Error::Locked { dir: dir.to_owned() })?;
     std::fs::set_permissions(dir, std::fs::Permissions::from_mode(0o700))
-        .map_err(|e| Error::store("set the mode of", dir, e))?;
+        .map_err(Error::failed_to("set the mode of", dir))?;
     Ok(file)
+}
+
+/// Adds an image to the database, which must already have its layers.
+fn add_image(database: &mut Database, image: &mut NewImage) {
+    if image.manifests.is_empty() {
+        image.manifests.extend(generate_manifest(image, database));
+    }
+    let digests = image.manifests.iter().map(|bytes| Digest::of(bytes));
+    let record = ImageRecord {
+        created: image.document.created_at(),
+        layers: image.diff_ids().to_vec(),
+        digests: digests.collect(),
+        rebuilt_config: None,
+        signatures: vec![],
+        repo_digests: Some(vec![]),
+        parent: image.parent,
+        tagged_at: None,
+    };
+    // An image is pulled by the digest of its outermost index, or else of its manifest.
+    let outermost = record.digests.first().copied();
+    database.add(image.id, record, &image.names);
+    if let (Some(name), Some(digest)) = (&image.pulled_as, outermost) {
+        database.add_repo_digest(image.id, name, digest);
+    }
 }
 
 /// Creates the manifest of an image that was loaded without one. Returns `None` if an older release
@@ -394,32 +406,30 @@ fn generate_manifest(image: &NewImage, database: &Database) -> Option<Vec<u8>> {
 }
 
 /// The manifest of an image with this configuration and these archives.
+pub(crate) fn new_manifest(config: Descriptor, layers: Vec<Descriptor>) -> Manifest {
+    Manifest { schema_version: 2, media_type: manifest::OCI_MANIFEST.to_owned(), config, layers }
+}
+
+/// Like [`new_manifest`], as JSON.
 pub(crate) fn manifest_of(config: Descriptor, layers: Vec<Descriptor>) -> Vec<u8> {
-    let manifest = Manifest {
-        schema_version: 2,
-        media_type: manifest::OCI_MANIFEST.to_owned(),
-        config,
-        layers,
-    };
-    serde_json::to_vec(&manifest).expect("texts and numbers become JSON")
+    serde_json::to_vec(&new_manifest(config, layers)).expect("texts and numbers become JSON")
 }
 
 fn create_subdirectories(dir: &Path) -> Result<(), Error> {
-    use std::os::unix::fs::PermissionsExt as _;
-    for part in [TMP, "layers", "blobs", "partial", EMPTY] {
-        let part = dir.join(part);
-        if !part.is_dir() {
-            create_directory(&part)?;
+    for name in [TMP, LAYERS, BLOBS, PARTIAL, EMPTY] {
+        let path = dir.join(name);
+        if !path.is_dir() {
+            create_directory(&path)?;
         }
     }
     // Containers see this directory as their root.
     let empty = dir.join(EMPTY);
     std::fs::set_permissions(&empty, std::fs::Permissions::from_mode(0o755))
-        .map_err(|e| Error::store("set the mode of", &empty, e))
+        .map_err(Error::failed_to("set the mode of", &empty))
 }
 
 /// Deletes files that [`StoreDir::move_to_trash`] moved. This is slow and needs no lock.
-pub(crate) fn delete(removed: Option<RemoveOnDrop>) {
+pub(crate) fn empty_trash(removed: Option<RemoveOnDrop>) {
     if let Some(Err(error)) = removed.map(RemoveOnDrop::close) {
         tracing::warn!(%error, "failed to delete layer, retrying at next start");
     }

@@ -23,7 +23,7 @@ impl ImageStore {
         // Syncing the file system is faster than syncing each file.
         File::open(&path)
             .and_then(|dir| Ok(rustix::fs::syncfs(dir)?))
-            .map_err(|e| Error::store("write", &path, e))?;
+            .map_err(Error::failed_to("write", &path))?;
         let mut state = self.dir.state();
         if state.additions != additions_before {
             // The sync may have missed the files of an image that was added meanwhile. Adding it
@@ -32,6 +32,6 @@ impl ImageStore {
         }
         let mut database = state.database.clone();
         database.unsynced = Unsynced::default();
-        self.dir.write(&mut state, database)
+        self.dir.write_silently(&mut state, database)
     }
 }

@@ -16,15 +16,14 @@ use crate::options::Limits;
 use crate::progress::REPORT_EVERY_BYTES;
 use writer::Writer;
 
-/// Maximum size of a part of a file in bytes.
-const CONTENT_BYTES_MAX: u64 = 128 * 1024;
+/// Maximum size in bytes of the part of a file that is sent to the writer in one [`Step`].
+const PART_BYTES_MAX: u64 = 128 * 1024;
 /// Size in bytes at which a batch of [`Step`]s is sent to the writer. Small files are sent
 /// together, because waking the other thread takes as long as creating a file.
 const BATCH_BYTES: usize = 256 * 1024;
 /// Maximum number of batches that wait for the writer.
 const BATCHES_MAX: usize = 8;
 
-/// Properties of an unpacked layer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Unpacked {
     /// Total size of its files in bytes.
@@ -35,7 +34,7 @@ pub(crate) struct Unpacked {
     pub(crate) is_opaque: bool,
 }
 
-/// A part of the archive.
+/// A unit of work for the writer.
 enum Step {
     Entry(Entry),
     /// The next part of the file that was the last entry.
@@ -44,7 +43,7 @@ enum Step {
 
 /// Unpacks all entries of `tar` into the empty directory `into`. The caller reads the rest of the
 /// stream. `trash` receives directories that later entries replace. `progress` receives the number
-/// of bytes so far, and errors call the layer `what`.
+/// of bytes so far. `what` names the layer in error messages.
 pub(crate) fn unpack<R: Read>(
     tar: &mut TarReader<R>,
     into: &Path,
@@ -54,12 +53,12 @@ pub(crate) fn unpack<R: Read>(
     progress: &mut dyn FnMut(u64),
 ) -> Result<Unpacked, Error> {
     let writer = Writer::new(Tree::new(into, trash, what)?, into, what);
-    let (sender, steps) = sync_channel(BATCHES_MAX);
+    let (sender, batches) = sync_channel(BATCHES_MAX);
     let (read, written) = std::thread::scope(|scope| -> Result<_, Error> {
         let writing = std::thread::Builder::new()
             .name("unpack".to_owned())
-            .spawn_scoped(scope, move || writer.run(&steps))
-            .map_err(|e| Error::store("start a thread for", into, e))?;
+            .spawn_scoped(scope, move || writer.run(&batches))
+            .map_err(Error::failed_to("start a thread for", into))?;
         let read = Reader::new(sender, progress).run(tar, what, limits);
         let written = writing.join();
         Ok((read, written))
@@ -67,7 +66,8 @@ pub(crate) fn unpack<R: Read>(
     // If both threads failed, the writer's error is returned, because it concerns an earlier entry.
     let writer = written.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
     let unpacked = read?;
-    Ok(Unpacked { is_opaque: writer.finish()?, ..unpacked })
+    let is_opaque = writer.finish()?;
+    Ok(Unpacked { is_opaque, ..unpacked })
 }
 
 /// Reads the archive and sends it to the writer.
@@ -84,7 +84,7 @@ impl<'a> Reader<'a> {
         Self { sender, batch: Vec::new(), batch_bytes: 0, unpacked: Unpacked::default(), progress }
     }
 
-    /// Returns early if the writer has failed.
+    /// If the writer has failed, returns `Ok` with partial counts: [`unpack`] has the error.
     fn run<R: Read>(
         mut self,
         tar: &mut TarReader<R>,
@@ -101,22 +101,21 @@ impl<'a> Reader<'a> {
             }
             let mut is_writer_alive = self.send(Step::Entry(entry));
             while is_writer_alive && tar.left() > 0 {
-                let bytes = tar.left().min(CONTENT_BYTES_MAX);
-                let mut content = vec![0; usize::try_from(bytes).unwrap_or_default()];
+                let bytes = tar.left().min(PART_BYTES_MAX);
+                let mut content = vec![0; usize::try_from(bytes).expect("`PART_BYTES_MAX` fits")];
                 tar.read_contents(&mut content)?;
-                self.report(bytes);
+                self.count_and_report(bytes);
                 is_writer_alive = self.send(Step::Content(content));
             }
             if !is_writer_alive {
                 return Ok(self.unpacked);
             }
         }
-        // If the writer has failed, `unpack` returns its error.
         self.flush();
         Ok(self.unpacked)
     }
 
-    fn report(&mut self, bytes: u64) {
+    fn count_and_report(&mut self, bytes: u64) {
         let earlier_reports = self.unpacked.bytes / REPORT_EVERY_BYTES;
         self.unpacked.bytes += bytes;
         if self.unpacked.bytes / REPORT_EVERY_BYTES > earlier_reports {
@@ -128,9 +127,13 @@ impl<'a> Reader<'a> {
     fn send(&mut self, step: Step) -> bool {
         self.batch_bytes += step.bytes();
         self.batch.push(step);
-        self.batch_bytes < BATCH_BYTES || self.flush()
+        if self.batch_bytes < BATCH_BYTES {
+            return true;
+        }
+        self.flush()
     }
 
+    /// Sends the batch. Returns false if the writer has failed.
     fn flush(&mut self) -> bool {
         self.batch_bytes = 0;
         self.sender.send(std::mem::take(&mut self.batch)).is_ok()

@@ -1,6 +1,6 @@
 //! New layers, whose files may not be on disk yet.
 //!
-//! Writing them to disk takes about as long as unpacking them. New images can therefore be used at
+//! Syncing them to disk takes about as long as unpacking them. New images can therefore be used at
 //! once, and the daemon syncs them in the background. If the power fails before the sync, opening
 //! the store removes these images, because their files can be incomplete.
 
@@ -23,12 +23,13 @@ impl Unsynced {
         self.layers.is_empty()
     }
 
+    /// Replaces the boot ID of earlier layers too, so [`Self::take_lost`] must have run before.
     pub(crate) fn add(&mut self, layers: impl Iterator<Item = Digest>) {
         self.boot_id = boot_id();
         self.layers.extend(layers);
     }
 
-    /// Removes and returns the layers that were lost in a power failure.
+    /// Removes and returns the layers that may have been lost, because the machine has rebooted.
     pub(crate) fn take_lost(&mut self) -> BTreeSet<Digest> {
         if self.is_empty() || self.boot_id == boot_id() {
             return BTreeSet::new();
@@ -37,7 +38,8 @@ impl Unsynced {
     }
 }
 
-/// The kernel's boot ID, which changes with each boot. Empty if it cannot be read.
+/// The kernel's boot ID, which changes with each boot. Empty if it cannot be read: if that happens
+/// both before and after a reboot, the reboot is not noticed.
 pub(crate) fn boot_id() -> String {
     std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default()
 }

@@ -1,5 +1,7 @@
-//! Exports volumes to tar archives, and imports them.
-//! An export can pause the containers briefly and read a [`Shadow`], a local copy of the volume.
+//! Exports volumes to tar archives, and imports them, with unchanged owners, modes and holes.
+//!
+//! To export a volume in use, the caller copies it to a [`Shadow`], pauses the containers between
+//! `begin_pause` and `end_pause` to finish the copy, and then passes the copy to `write`.
 
 use std::io::{self, Read, Write};
 
@@ -11,7 +13,7 @@ use types::{TaskId, Timestamp};
 use crate::Error;
 use crate::reservation::{Purpose, Reservation};
 use crate::shadow::Shadow;
-use crate::store::{Activity, VolumeStore};
+use crate::store::{Activity, User, VolumeStore};
 use crate::volume::{NewVolume, Volume};
 
 /// How error messages refer to the archive of an import.
@@ -41,13 +43,12 @@ pub enum IfNotEmpty {
 }
 
 impl VolumeStore {
-    /// Reserves a volume for an export.
     pub fn begin_export(&self, name: &str) -> Result<Export, Error> {
         let mut state = self.shared.lock();
         let volume = state.find(name)?.clone();
         volume.check_directory()?;
-        // A fence marks a volume that moves between nodes. Only the copy on the target can be
-        // incomplete, so the source may export its copy.
+        // A fence marks a volume that moves between nodes. The source may export its copy, but that
+        // of the target can be incomplete, so its export fails until the move has ended.
         if volume.fence.is_some_and(|fence| fence.is_incoming) {
             state.check_not_moving(&volume)?;
         }
@@ -55,13 +56,12 @@ impl VolumeStore {
         Ok(Export { store: self.clone(), volume, _reservation: reservation })
     }
 
-    /// The volumes that an export has paused, except those that no running container uses.
+    /// The volumes whose running containers are paused for an export, for `swarmctl doctor`.
     pub fn paused(&self) -> Vec<String> {
         let state = self.shared.lock();
-        let paused = state.reserved.iter().filter(|(name, purpose)| {
-            **purpose == Purpose::PausedExport && state.check_idle(name).is_err()
-        });
-        paused.map(|(name, _)| name.clone()).collect()
+        let paused =
+            state.reserved.iter().filter(|(_, purpose)| **purpose == Purpose::PausedExport);
+        paused.map(|(name, _)| name.clone()).filter(|name| state.is_in_use(name)).collect()
     }
 
     /// Reserves a name for an import. Blocks.
@@ -69,14 +69,14 @@ impl VolumeStore {
     /// # Errors
     /// If a container that may run uses the volume, or if it has files that may not be replaced.
     pub fn begin_import(&self, name: &str, if_not_empty: IfNotEmpty) -> Result<Import, Error> {
-        named(name).check()?;
+        default_settings(name).check()?;
         let reservation = {
             let mut state = self.shared.lock();
             state.check_idle(name)?;
             Reservation::new(&self.shared, &mut state, name, Purpose::Import)?
         };
         let import = Import { store: self.clone(), reservation, if_not_empty };
-        import.replaceable_volume()?;
+        import.replaceable_volume()?; // Fails early. The commit checks again.
         Ok(import)
     }
 }
@@ -84,7 +84,7 @@ impl VolumeStore {
 impl Export {
     /// Whether a container can write to the volume.
     pub fn is_in_use(&self) -> bool {
-        self.store.shared.lock().check_idle(&self.volume.name).is_err()
+        self.store.shared.lock().is_in_use(&self.volume.name)
     }
 
     /// Lets no further container start to use the volume, and returns those that the caller must
@@ -93,11 +93,9 @@ impl Export {
         let name = &self.volume.name;
         let mut state = self.store.shared.lock();
         state.reserved.insert(name.clone(), Purpose::PausedExport);
-        let users = state
-            .users
-            .iter()
-            .filter(|(_, user)| user.activity != Activity::Idle && user.volumes.contains(name));
-        users.map(|(task, _)| *task).collect()
+        let may_write =
+            |user: &User| user.activity != Activity::Idle && user.volumes.contains(name);
+        state.users.iter().filter(|(_, user)| may_write(user)).map(|(task, _)| *task).collect()
     }
 
     /// Lets containers start again. [`Self::has_new_users`] then shows whether one has done so.
@@ -106,7 +104,7 @@ impl Export {
         state.reserved.insert(self.volume.name.clone(), Purpose::QuietExport);
     }
 
-    /// Whether a container has started since [`Self::end_pause`].
+    /// Whether a container has started since [`Self::end_pause`], which ends `QuietExport`.
     pub fn has_new_users(&self) -> bool {
         self.store.shared.lock().reserved.get(&self.volume.name) == Some(&Purpose::Export)
     }
@@ -144,9 +142,9 @@ impl Import {
     fn extract(&self, archive: impl Read) -> Result<(), Error> {
         let directory = &self.store.shared.directory;
         let name = &self.reservation.name;
-        let (data, trash) = directory.begin_import(name)?;
+        let (data, replaced_dirs) = directory.begin_import(name)?;
         let mut tar = TarReader::new(archive, ARCHIVE).with_all_holes().with_acls();
-        archive::extract(&mut tar, Tree::exact(&data, &trash, ARCHIVE)?, ARCHIVE)?;
+        archive::extract(&mut tar, Tree::exact(&data, &replaced_dirs, ARCHIVE)?, ARCHIVE)?;
         // This also waits for the end of the stream. A client that fails after the end of the
         // archive has not confirmed the import.
         tar.require_only_padding()?;
@@ -161,13 +159,13 @@ impl Import {
         let exists = existing.is_some();
         let volume = Volume {
             imported_at: Some(Timestamp::now().0),
-            // A remaining fence is a file in the replaced directory, and is removed with it.
+            // The fence of a forgotten move is a file in the old directory, and is removed with it.
             fence: None,
-            ..existing.unwrap_or_else(|| Volume::new(named(name)))
+            ..existing.unwrap_or_else(|| Volume::new(default_settings(name)))
         };
         shared.directory.commit_import(&volume, exists)?;
         shared.lock().volumes.insert(name.clone(), volume.clone());
-        shared.directory.sync()?;
+        shared.directory.sync_root()?;
         shared.notify();
         if !exists {
             self.store.report("create", &volume);
@@ -182,7 +180,7 @@ impl Import {
         let name = &self.reservation.name;
         let state = shared.lock();
         let Some(volume) = state.volumes.get(name).cloned() else { return Ok(None) };
-        // An anonymous volume belongs to its task, so this check always fails for it.
+        // An anonymous volume belongs to its task. The check fails for it, and names that task.
         if volume.owner.is_some() {
             state.check_unused(&volume)?;
         }
@@ -198,6 +196,6 @@ impl Import {
     }
 }
 
-fn named(name: &str) -> NewVolume {
+fn default_settings(name: &str) -> NewVolume {
     NewVolume { name: name.to_owned(), ..NewVolume::default() }
 }

@@ -1,4 +1,5 @@
-//! Volumes of tasks: from the request of a container to its removal.
+//! Volumes of tasks: from the request of a container to its removal. A *user* of a volume is a
+//! container, not a person. The *owner* of an anonymous volume is the task that requested it.
 //!
 //! ```text
 //! attach     registers the container as a user, creates missing volumes, returns the mounts
@@ -26,7 +27,6 @@ use crate::store::{Activity, Shared, Unmounting, User, VolumeStore, name_for_tas
 use crate::volume::{NewVolume, Volume};
 use crate::{Error, local};
 
-/// Number of attempts to unmount the volume of a plugin.
 const UNMOUNT_ATTEMPTS: u32 = 3;
 const UNMOUNT_PAUSE: Duration = Duration::from_secs(5);
 
@@ -75,11 +75,12 @@ pub enum HasRun {
 }
 
 impl VolumeStore {
-    /// Registers a container that existed before the daemon started. `name` is for errors. Blocks.
+    /// Registers a container that existed before the daemon started. Blocks.
     pub fn restore(&self, task: TaskId, name: String, volumes: Vec<String>, has_run: HasRun) {
         let user = User {
             name,
             volumes: volumes.into_iter().collect(),
+            // If the program has never run, the container is treated as not yet created.
             has_container: has_run == HasRun::Possibly,
             is_local: false,
             activity: Activity::Unchecked,
@@ -87,9 +88,9 @@ impl VolumeStore {
         self.shared.lock().users.insert(task, user);
     }
 
-    /// Notes that a registered container has no service, so that errors do not call it a task.
-    pub fn mark_local(&self, container: TaskId) {
-        if let Some(user) = self.shared.lock().users.get_mut(&container) {
+    /// Records that the container `task` has no service, so that errors do not call it a task.
+    pub fn mark_local(&self, task: TaskId) {
+        if let Some(user) = self.shared.lock().users.get_mut(&task) {
             user.is_local = true;
         }
     }
@@ -121,33 +122,14 @@ impl VolumeStore {
     pub async fn attach(
         &self,
         task: TaskId,
-        name: &str,
+        container_name: &str,
         requests: &[VolumeRequest],
     ) -> Result<Vec<VolumeMount>, Error> {
         // A volume that moves here from another node may be about to become usable.
         self.wait_for_arrival(requests).await;
         // A local container restarts with the same ID, so a late unmount would undo its new mount.
-        self.shared.finish_unmounts(|_volume, unmounted_for| unmounted_for == task).await;
-        {
-            let mut state = self.shared.lock();
-            let volumes: BTreeSet<String> =
-                requests.iter().map(|request| request.volume_name(task)).collect();
-            volumes.iter().try_for_each(|name| state.check_usable(name))?;
-            // This container may write, which a running export must notice.
-            for name in &volumes {
-                if state.reserved.get(name) == Some(&Purpose::QuietExport) {
-                    state.reserved.insert(name.clone(), Purpose::Export);
-                }
-            }
-            let user = User {
-                name: name.to_owned(),
-                volumes,
-                has_container: false,
-                is_local: state.users.get(&task).is_some_and(|user| user.is_local),
-                activity: Activity::Active,
-            };
-            state.users.insert(task, user);
-        }
+        self.shared.finish_unmounts(|_volume, unmounting_task| unmounting_task == task).await;
+        self.add_user(task, container_name, requests)?;
         let mut mounts = Vec::with_capacity(requests.len());
         let mut plugin_mounts = BTreeMap::new();
         for request in requests {
@@ -159,6 +141,28 @@ impl VolumeStore {
         Ok(mounts)
     }
 
+    fn add_user(&self, task: TaskId, name: &str, requests: &[VolumeRequest]) -> Result<(), Error> {
+        let mut state = self.shared.lock();
+        let volumes: BTreeSet<String> =
+            requests.iter().map(|request| request.volume_name(task)).collect();
+        volumes.iter().try_for_each(|volume| state.check_usable(volume))?;
+        // An export must notice that this container may write after its pause has ended.
+        for volume in &volumes {
+            if state.reserved.get(volume) == Some(&Purpose::QuietExport) {
+                state.reserved.insert(volume.clone(), Purpose::Export);
+            }
+        }
+        let user = User {
+            name: name.to_owned(),
+            volumes,
+            has_container: false,
+            is_local: state.users.get(&task).is_some_and(|user| user.is_local),
+            activity: Activity::Active,
+        };
+        state.users.insert(task, user);
+        Ok(())
+    }
+
     async fn prepare_anonymous(
         &self,
         task: TaskId,
@@ -167,22 +171,23 @@ impl VolumeStore {
         let name = name_for_task(task, &request.target);
         let copy = request.wants_copy();
         let options = &request.options.driver_config.options;
+        // Options of the driver `local` name another file system, so no directory is created.
         if !options.is_empty() {
-            let data = local::data(&name, options).await?;
+            let data = local::volume_data(&name, options).await?;
             return Ok(request.mount(data, options, copy));
         }
         let new =
             NewVolume { name, labels: request.options.labels.clone(), ..NewVolume::default() };
         let volume = Volume { owner: Some(task), ..Volume::new(new) };
         let shared = Arc::clone(&self.shared);
-        let data = blocking(move || -> Result<PathBuf, Error> {
+        let creating = blocking(move || -> Result<PathBuf, Error> {
             let _writing = shared.begin_write();
             shared.directory.create_for_task(&volume, task)?;
             let data = shared.directory.data(&volume);
             shared.lock().volumes.insert(volume.name.clone(), volume);
             Ok(data)
         });
-        Ok(request.mount(VolumeData::Directory(data.await?), options, copy))
+        Ok(request.mount(VolumeData::Directory(creating.await?), options, copy))
     }
 
     /// `plugin_mounts` has the directories of the volumes that plugins have already mounted for
@@ -209,14 +214,13 @@ impl VolumeStore {
                     // An earlier daemon has requested the mount, but may not have received the
                     // response. Unmounting keeps the plugin's count right, and fails harmlessly if
                     // the volume is not mounted.
-                    let unmounted = self.shared.plugins.unmount(driver, name, task.as_str());
-                    drop(unmounted.await);
+                    drop(self.shared.plugins.unmount(driver, name, task.as_str()).await);
                 }
                 // The mount is recorded first, so that the next daemon unmounts the volume after a
                 // crash.
                 let shared = Arc::clone(&self.shared);
-                let mounted = name.clone();
-                blocking(move || shared.note_mounted(&mounted, task)).await?;
+                let volume_name = name.clone();
+                blocking(move || shared.note_mounted(&volume_name, task)).await?;
                 let plugins = &self.shared.plugins;
                 let mount = || plugins.mount(driver, name, task.as_str());
                 plugin_mounts.insert(name.clone(), plugins.call_or_recreate(&volume, mount).await?);
@@ -225,12 +229,12 @@ impl VolumeStore {
             return Ok(request.mount(VolumeData::Directory(path), &Labels::new(), copy));
         }
         if !volume.has_directory() {
-            let data = local::data(&volume.name, &volume.options).await?;
+            let data = local::volume_data(&volume.name, &volume.options).await?;
             return Ok(request.mount(data, &volume.options, copy));
         }
         let data = self.shared.directory.data(&volume);
         if !options.subpath.is_empty() {
-            // No `begin_copy`: it could discard the whole volume, with files outside the subpath.
+            // No `begin_copy`: after a crash, it would discard files outside the subpath too.
             return Ok(request.mount(VolumeData::Directory(data), &Labels::new(), copy));
         }
         let shared = Arc::clone(&self.shared);
@@ -246,13 +250,13 @@ impl VolumeStore {
         let Some(user) = state.users.get_mut(&task) else { return Ok(()) };
         user.has_container = true;
         let names = user.volumes.clone();
-        let volumes = names
+        let with_directory = names
             .iter()
             .filter_map(|name| state.volumes.get(name))
             .filter(|volume| volume.has_directory() && volume.owner.is_none());
         let with_copier =
             |volume: &Volume| (volume.clone(), state.copying.get(&volume.name).copied());
-        let volumes: Vec<(Volume, Option<TaskId>)> = volumes.map(with_copier).collect();
+        let volumes: Vec<(Volume, Option<TaskId>)> = with_directory.map(with_copier).collect();
         drop(state);
         for (volume, copier) in &volumes {
             match copier {
@@ -276,7 +280,7 @@ impl VolumeStore {
         if let Some(user) = state.users.get_mut(&task) {
             user.activity = Activity::Idle;
         }
-        let state = &mut *state;
+        let state = &mut *state; // Unlike the guard, a reference lets two fields be borrowed.
         for volume in state.volumes.values_mut() {
             // `volume.json` keeps the task until the plugin has responded, in case of a crash.
             if volume.mounted_for.remove(&task) {
@@ -285,9 +289,9 @@ impl VolumeStore {
                 let key = (volume.name.clone(), task);
                 let unmounting = Unmounting::default();
                 state.unmounting.insert(key.clone(), unmounting.clone());
-                self.shared.tasks.spawn(async move {
+                self.shared.background.spawn(async move {
                     let _done = unmounting.done.drop_guard();
-                    Arc::clone(&shared).unmount(volume, task, unmounting.hurry).await;
+                    Arc::clone(&shared).try_unmount(volume, task, unmounting.hurry).await;
                     shared.lock().unmounting.remove(&key);
                 });
             }
@@ -311,7 +315,7 @@ impl VolumeStore {
         Ok(())
     }
 
-    /// Releases the volumes of unknown tasks. Blocks.
+    /// Releases the volumes of the tasks for which `is_known` returns false. Blocks.
     pub fn retain(&self, is_known: impl Fn(TaskId) -> bool) -> Result<(), Error> {
         let state = self.shared.lock();
         let volumes = state.volumes.values();
@@ -334,11 +338,9 @@ impl Shared {
                 Some(copier) if *copier == task => return Ok(true),
                 Some(copier) => {
                     let user = state.users.get(copier);
-                    let copier = user.map_or_else(|| copier.to_string(), |user| user.name.clone());
-                    return Err(Error::Busy {
-                        volume: volume.name.clone(),
-                        reason: format!("task {copier} copies the files of its image to it"),
-                    });
+                    let name = user.map_or_else(|| copier.to_string(), |user| user.name.clone());
+                    let reason = format!("task {name} copies the files of its image to it");
+                    return Err(Error::Busy { volume: volume.name.clone(), reason });
                 }
                 None => {}
             }
@@ -347,14 +349,13 @@ impl Shared {
             let mut users = state.users.values();
             !users.any(|user| user.has_container && user.volumes.contains(&volume.name))
         };
-        let must_copy = self.directory.begin_copy(volume, is_unused);
-        if !matches!(must_copy, Ok(true)) {
+        let result = self.directory.begin_copy(volume, is_unused);
+        if !matches!(result, Ok(true)) {
             self.lock().copying.remove(&volume.name);
         }
-        Ok(must_copy?)
+        Ok(result?)
     }
 
-    /// Records that a plugin mounts a volume for a task.
     fn note_mounted(&self, name: &str, task: TaskId) -> Result<(), Error> {
         let mut state = self.lock();
         if let Some(volume) = state.volumes.get_mut(name) {
@@ -364,7 +365,6 @@ impl Shared {
         self.save(name)
     }
 
-    /// Saves the current properties of a volume.
     fn save(&self, name: &str) -> Result<(), Error> {
         let _writing = self.begin_write();
         let volume = self.lock().find(name)?.clone();
@@ -372,7 +372,7 @@ impl Shared {
     }
 
     /// Requests an unmount from the plugin, with retries. Canceling `hurry` skips their pauses.
-    async fn unmount(self: Arc<Self>, volume: Volume, task: TaskId, hurry: CancellationToken) {
+    async fn try_unmount(self: Arc<Self>, volume: Volume, task: TaskId, hurry: CancellationToken) {
         let driver = &volume.driver;
         let name = &volume.name;
         for attempt in 1..=UNMOUNT_ATTEMPTS {

@@ -1,4 +1,7 @@
-//! The directory of all volumes, with a subdirectory for each. All functions block.
+//! The directory of all volumes, whose layout the crate's documentation shows. All functions block.
+//!
+//! While the files of an image are copied to a volume, from `begin_copy` to `finish_copy`, it has a
+//! marker. The next copy discards an interrupted one, unless `mark_used` was called meanwhile.
 
 mod imports;
 mod moves;
@@ -16,7 +19,7 @@ use crate::{Error, NewVolume};
 
 const METADATA: &str = "volume.json";
 const DATA: &str = "data";
-/// Trash for the directories that an import or a move has written, and replaced again.
+/// In a volume's directory: receives directories that a later part of an import or move replaces.
 const REPLACED: &str = "replaced";
 /// Marker file that exists while the files of an image are copied to a volume.
 const COPYING: &str = "copying";
@@ -24,7 +27,7 @@ const COPYING: &str = "copying";
 /// interrupted copy must not be discarded. Otherwise the marker is empty.
 const USED: &[u8] = b"used";
 /// File with the fence, which forbids containers to use a volume while it moves between nodes.
-const MOVING: &str = "moving";
+const FENCE: &str = "moving";
 /// A volume is created here, and renamed when it is complete.
 const NEW: &str = ".new";
 const IMPORTS: &str = ".imports";
@@ -32,8 +35,8 @@ const IMPORTS: &str = ".imports";
 const TASKS: &str = ".tasks";
 const TRASH: &str = ".trash";
 
-/// Number of removed directories, for unique names.
-static REMOVED: AtomicU64 = AtomicU64::new(0);
+/// Makes the names in [`TRASH`] unique.
+static DISCARD_COUNT: AtomicU64 = AtomicU64::new(0);
 
 #[derive(Debug)]
 pub(crate) struct Directory {
@@ -44,8 +47,8 @@ impl Directory {
     /// Opens the directory and removes the remains of interrupted operations in the background.
     pub(crate) fn open(path: &Path) -> Result<Self, FileError> {
         let directory = Self { root: path.to_owned() };
-        for path in [path, &path.join(TASKS), &path.join(TRASH)] {
-            files::create_private_dir(path).map_err(failed_to("create", path))?;
+        for dir in [path, &path.join(TASKS), &path.join(TRASH)] {
+            files::create_private_dir(dir).map_err(failed_to("create", dir))?;
         }
         directory.discard(&directory.root.join(NEW))?;
         directory.discard(&directory.root.join(IMPORTS))?;
@@ -65,9 +68,10 @@ impl Directory {
         self.root.join(TASKS).join(task.as_str())
     }
 
-    pub(crate) fn read(&self) -> Result<Vec<Volume>, Error> {
+    pub(crate) fn read_all(&self) -> Result<Vec<Volume>, Error> {
         let mut volumes = vec![];
         for name in entry_names(&self.root)? {
+            // Names with a dot are the directories of this module, such as the trash.
             if !name.starts_with('.') {
                 let fence = self.read_fence(&name);
                 let volume = self.read_volume(name)?;
@@ -83,23 +87,21 @@ impl Directory {
         }
         // Volumes without readable metadata take their time of creation from their directory.
         for volume in volumes.iter_mut().filter(|volume| volume.created_at == 0) {
-            let created = std::fs::metadata(self.data(volume)).map(|data| data.ctime());
-            let created = u64::try_from(created.unwrap_or_default()).unwrap_or_default();
-            volume.created_at = Timestamp::from_secs(created).0;
+            let ctime = std::fs::metadata(self.data(volume)).map_or(0, |data| data.ctime());
+            volume.created_at = Timestamp::from_secs(u64::try_from(ctime).unwrap_or(0)).0;
         }
         Ok(volumes)
     }
 
-    /// Files are more important than labels: a volume with damaged metadata is still available if
-    /// its files are here. Otherwise it is left out, but its directory still occupies the name.
+    /// A volume with damaged metadata is still available if its files are here. Otherwise it is
+    /// left out, but its directory still occupies the name.
     fn read_volume(&self, name: String) -> Result<Option<Volume>, Error> {
         let path = self.root.join(&name).join(METADATA);
-        let text = std::fs::read(&path);
-        if text.as_ref().is_ok_and(|text| is_newer(text)) {
+        let content = std::fs::read(&path);
+        if content.as_ref().is_ok_and(|bytes| is_newer(bytes)) {
             return Err(Error::Newer(name));
         }
-        let read = text.and_then(|text| Ok(serde_json::from_slice(&text)?));
-        Ok(match read {
+        Ok(match content.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
             Ok(volume) => Some(Volume { name, ..volume }),
             Err(error) => {
                 tracing::error!(volume = name, %error, "failed to read the properties of a volume");
@@ -109,18 +111,17 @@ impl Directory {
         })
     }
 
-    /// Creates the directory of a volume.
     pub(crate) fn create(&self, volume: &Volume) -> Result<(), FileError> {
         let new = self.root.join(NEW);
         let volume_dir = self.root.join(&volume.name);
         let create = || -> io::Result<()> {
             files::create_private_dir(&new)?;
             if volume.has_directory() {
-                make_dir(&new.join(DATA))?;
+                create_data_dir(&new.join(DATA))?;
             }
             files::replace(&new.join(METADATA), &serde_json::to_vec(volume)?)?;
             if let Some(fence) = &volume.fence {
-                files::replace(&new.join(MOVING), &serde_json::to_vec(fence)?)?;
+                files::replace(&new.join(FENCE), &serde_json::to_vec(fence)?)?;
             }
             std::fs::rename(&new, &volume_dir)?;
             files::sync_dir(&self.root)
@@ -132,18 +133,14 @@ impl Directory {
         })
     }
 
-    /// Replaces the metadata of a volume.
     pub(crate) fn save(&self, volume: &Volume) -> Result<(), FileError> {
-        let path = self.root.join(&volume.name).join(METADATA);
-        let text = serde_json::to_vec(volume).map_err(io::Error::from);
-        let saved = text.and_then(|text| files::replace(&path, &text));
-        saved.map_err(failed_to("write", &path))
+        save_json(&self.root.join(&volume.name).join(METADATA), volume)
     }
 
     /// Removes a volume durably. Its files are removed in the background.
     pub(crate) fn remove(&self, volume: &Volume) -> Result<(), FileError> {
         self.discard(&self.root.join(&volume.name))?;
-        files::sync_dir(&self.root).map_err(failed_to("sync", &self.root))?;
+        self.sync_root()?;
         self.empty_trash();
         Ok(())
     }
@@ -154,12 +151,11 @@ impl Directory {
         let path = self.data(volume);
         let create = || -> io::Result<()> {
             files::create_private_dir(&self.task_dir(task))?;
-            make_dir(&path)
+            create_data_dir(&path)
         };
         create().map_err(failed_to("create", &path))
     }
 
-    /// Removes the volumes of a task.
     pub(crate) fn remove_of_task(&self, task: TaskId) -> Result<(), FileError> {
         self.discard(&self.task_dir(task))?;
         self.empty_trash();
@@ -170,11 +166,11 @@ impl Directory {
     /// If no container uses the volume (`is_unused`), an interrupted copy is discarded first.
     pub(crate) fn begin_copy(&self, volume: &Volume, is_unused: bool) -> Result<bool, FileError> {
         let data = self.data(volume);
-        let marker = self.marker(volume);
+        let marker = self.copy_marker(volume);
         let is_interrupted = std::fs::read(&marker).is_ok_and(|text| text != USED);
         if is_interrupted && is_unused {
             self.discard(&data)?;
-            make_dir(&data).map_err(failed_to("create", &data))?;
+            create_data_dir(&data).map_err(failed_to("create", &data))?;
             self.empty_trash();
         }
         let mut entries = std::fs::read_dir(&data).map_err(failed_to("read", &data))?;
@@ -189,12 +185,12 @@ impl Directory {
     /// Makes copied files durable, and only then declares them complete.
     pub(crate) fn finish_copy(&self, volume: &Volume) -> Result<(), FileError> {
         let data = self.data(volume);
-        let marker = self.marker(volume);
+        let marker = self.copy_marker(volume);
         if !marker.exists() {
             return Ok(());
         }
         let sync = || -> io::Result<()> {
-            rustix::fs::syncfs(std::fs::File::open(&data)?)?;
+            sync_file_system(&data)?;
             files::remove(&marker)?;
             // After a crash, a remaining marker would discard everything that was written later.
             files::sync_dir(&self.root.join(&volume.name))
@@ -205,20 +201,20 @@ impl Directory {
     /// Notes that a program may write to a volume while files are copied to it. If the copy is
     /// interrupted, its files are incomplete, but those of the program remain.
     pub(crate) fn mark_used(&self, volume: &Volume) -> Result<(), FileError> {
-        let marker = self.marker(volume);
+        let marker = self.copy_marker(volume);
         if !marker.exists() {
             return Ok(());
         }
         files::replace(&marker, USED).map_err(failed_to("write", &marker))
     }
 
-    fn marker(&self, volume: &Volume) -> PathBuf {
+    fn copy_marker(&self, volume: &Volume) -> PathBuf {
         self.root.join(&volume.name).join(COPYING)
     }
 
     /// Moves a directory to the trash, if it exists.
     fn discard(&self, path: &Path) -> Result<(), FileError> {
-        let number = REMOVED.fetch_add(1, Ordering::Relaxed);
+        let number = DISCARD_COUNT.fetch_add(1, Ordering::Relaxed);
         let name = format!("{}-{}-{number}", Timestamp::now().0, std::process::id());
         match std::fs::rename(path, self.root.join(TRASH).join(name)) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
@@ -228,7 +224,8 @@ impl Directory {
         }
     }
 
-    /// Removes the files of removed volumes in the background: there can be millions.
+    /// Removes the files of removed volumes in the background: there can be millions. If the trash
+    /// cannot be read, the next removal tries again.
     fn empty_trash(&self) {
         let trash = self.root.join(TRASH);
         let remove = move || {
@@ -269,12 +266,22 @@ pub fn size(dir: &Path) -> u64 {
 }
 
 /// Whether a newer daemon has written this metadata, in a format that this one does not know.
-fn is_newer(text: &[u8]) -> bool {
+fn is_newer(bytes: &[u8]) -> bool {
     #[derive(serde::Deserialize)]
     struct Versioned {
         version: Option<u32>,
     }
-    serde_json::from_slice(text).is_ok_and(|stored: Versioned| stored.version > Some(VERSION))
+    let stored = serde_json::from_slice::<Versioned>(bytes);
+    stored.is_ok_and(|stored| stored.version.is_some_and(|version| version > VERSION))
+}
+
+fn sync_file_system(path: &Path) -> io::Result<()> {
+    Ok(rustix::fs::syncfs(std::fs::File::open(path)?)?)
+}
+
+fn save_json(path: &Path, value: &impl serde::Serialize) -> Result<(), FileError> {
+    let save = || -> io::Result<()> { files::replace(path, &serde_json::to_vec(value)?) };
+    save().map_err(failed_to("write", path))
 }
 
 /// A local volume without options and labels, whose time of creation is 0 for "not known yet".
@@ -284,20 +291,21 @@ fn default_volume(name: String) -> Volume {
 }
 
 /// Creates a directory that all users of a container can read, as Docker does.
-fn make_dir(path: &Path) -> io::Result<()> {
-    match std::fs::DirBuilder::new().mode(0o755).create(path) {
+fn create_data_dir(path: &Path) -> io::Result<()> {
+    const MODE: u32 = 0o755;
+    match std::fs::DirBuilder::new().mode(MODE).create(path) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
         Ok(()) | Err(_) => {}
     }
     // Independent of the umask.
-    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755))
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(MODE))
 }
 
 /// The names in a directory, except those that are not valid UTF-8.
 fn entry_names(dir: &Path) -> Result<Vec<String>, FileError> {
-    let entries = std::fs::read_dir(dir).map_err(failed_to("read", dir))?;
-    let names: io::Result<Vec<_>> =
-        entries.map(|entry| Ok(entry?.file_name().into_string().ok())).collect();
-    let names = names.map_err(failed_to("read", dir))?;
-    Ok(names.into_iter().flatten().collect())
+    let mut names = vec![];
+    for entry in std::fs::read_dir(dir).map_err(failed_to("read", dir))? {
+        names.extend(entry.map_err(failed_to("read", dir))?.file_name().into_string().ok());
+    }
+    Ok(names)
 }

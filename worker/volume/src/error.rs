@@ -2,11 +2,11 @@
 
 use std::io::ErrorKind;
 
+/// Error of an operation on a volume.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("{0:?} is not a valid volume name: only [a-zA-Z0-9][a-zA-Z0-9_.-]* is allowed")]
     InvalidName(String),
-    /// The driver or its options are invalid.
     #[error("volume {volume}: {problem}")]
     InvalidDriver {
         volume: String,
@@ -18,14 +18,12 @@ pub enum Error {
     Newer(String),
     #[error("no such volume: {0}")]
     Unknown(String),
-    /// Another volume has the same name.
     #[error("volume {volume} already exists with driver {driver} and other options")]
     Exists {
         volume: String,
         /// Driver of the existing volume.
         driver: String,
     },
-    /// A task or a local container uses the volume.
     #[error("volume {volume} is in use by {}", describe_user(user, *is_local))]
     InUse {
         volume: String,
@@ -34,7 +32,6 @@ pub enum Error {
         /// Whether it is a container without a service.
         is_local: bool,
     },
-    /// Another operation must end first.
     #[error("volume {volume} is busy: {reason}")]
     Busy { volume: String, reason: String },
     /// The files of the volume are not in the node's own directory of volumes.
@@ -42,21 +39,18 @@ pub enum Error {
         "volume {0} belongs to a plugin or to another file system: copy its files with their own tools"
     )]
     External(String),
-    /// An import would replace files.
     #[error("volume {0} already has files: use --replace to replace them")]
     NotEmpty(String),
     /// An archive is invalid, or its files cannot be created.
     #[error(transparent)]
     Archive(#[from] archive::Error),
-    /// The target, the node to which a volume is moved, has a volume with the same name.
+    /// The target of a move is the node that receives the volume.
     #[error("volume {0} already exists on the target: remove it first")]
     Occupied(String),
-    /// The target of a move has too little space.
     #[error(
         "the volumes need {needed_mib} MiB with a reserve, but the target has only {free_mib} MiB free"
     )]
     NoSpace { needed_mib: u64, free_mib: u64 },
-    /// The verification of a move failed.
     #[error(
         "the copy of volume {0} differs from the original: does a program of the node write to it?"
     )]
@@ -66,7 +60,6 @@ pub enum Error {
     Transfer(#[source] std::io::Error),
     #[error("volume plugin {driver} failed to {operation}: {reason}")]
     Plugin {
-        /// Name of the plugin.
         driver: String,
         /// Continues "failed to", such as "mount a volume".
         operation: &'static str,
@@ -82,13 +75,12 @@ impl Error {
         matches!(self, Self::Busy { .. })
     }
 
-    /// Whether the disk is full.
     pub fn is_disk_full(&self) -> bool {
         let first: &(dyn std::error::Error + 'static) = self;
-        let causes = std::iter::successors(Some(first), |&cause| cause.source());
-        let mut errors = causes.filter_map(|cause| cause.downcast_ref::<std::io::Error>());
-        errors
-            .any(|error| matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded))
+        let is_full = |kind| matches!(kind, ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
+        std::iter::successors(Some(first), |&cause| cause.source())
+            .filter_map(|cause| cause.downcast_ref::<std::io::Error>())
+            .any(|error| is_full(error.kind()))
     }
 }
 

@@ -1,12 +1,13 @@
-//! Volumes of a node: directories, other file systems, and volumes of plugins.
+//! Volumes of a node: directories, other file systems, and volumes of plugins. The directory passed
+//! to [`VolumeStore::open`] contains:
 //!
 //! ```text
 //! NAME/volume.json       driver, options and labels
-//! NAME/data/             files of a volume without options
+//! NAME/data/             its files, unless its options name another file system to mount instead
 //! NAME/copying           exists while files of an image are copied to the volume
 //! NAME/moving            exists while a move to another node forbids containers to use the volume
 //! .tasks/TASK/NAME/      volumes that are removed with their task
-//! .imports/NAME/         a volume that is being restored from an archive, or its copy for an export
+//! .imports/NAME/         temporary: files from an archive, or the `Shadow` (copy) for an export
 //! .trash/                removed volumes whose files still exist
 //! ```
 //!

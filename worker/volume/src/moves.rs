@@ -14,10 +14,11 @@
 //! Canceled   removes the fence                    removes its copy
 //! ```
 //!
-//! The last two phases are the alternative decisions of the managers. A fence is a durable file
-//! that forbids containers to use a copy while the managers could still declare the other copy
-//! valid. [`VolumeStore::settle_move`] removes it. If the managers have forgotten the move, a user
-//! must remove the volume, or replace it with an import.
+//! A fingerprint is a hash of the metadata of all files. The last two phases are the alternative
+//! decisions of the managers. After a switch, the source keeps its *old copy* under a new name.
+//! A fence is a durable file that forbids containers to use a copy while the managers could still
+//! declare the other copy valid. [`VolumeStore::settle_move`] removes it. If the managers have
+//! forgotten the move, a user must remove the volume, or replace it with an import.
 
 mod incoming;
 mod outgoing;
@@ -64,7 +65,7 @@ impl VolumeStore {
     /// Sets the moves in which this node takes part, and forgets its progress in others.
     pub fn set_moves(&self, ids: &BTreeSet<u64>) {
         let mut state = self.shared.lock();
-        let moves = state.moves.get_or_insert_default();
+        let moves = state.moves.get_or_insert_default(); // `None` until the first call.
         let is_same = moves.keys().eq(ids);
         moves.retain(|id, _| ids.contains(id));
         for &id in ids {
@@ -78,10 +79,11 @@ impl VolumeStore {
 
     /// Changes the progress of this node in one of its moves.
     pub fn report_move(&self, id: u64, change: impl FnOnce(&mut MoveReport)) {
-        if let Some(report) = self.shared.lock().moves.as_mut().and_then(|moves| moves.get_mut(&id))
-        {
+        let mut state = self.shared.lock();
+        if let Some(report) = state.moves.as_mut().and_then(|moves| moves.get_mut(&id)) {
             change(report);
         }
+        drop(state);
         self.shared.notify();
     }
 
@@ -92,28 +94,26 @@ impl VolumeStore {
         state.moves.iter().flat_map(|moves| moves.values()).cloned().collect()
     }
 
-    /// On the source of a switched move, fences the copies that lack a fence because an import has
-    /// replaced them while this node was away, so that [`Self::settle_move`] renames them as old
-    /// copies. Skips a volume that a local container uses.
+    /// If an import has replaced a volume while this node was away, the node returns as the source
+    /// of a switched move, but its copies have no fence. This adds the fences, so that
+    /// [`Self::settle_move`] renames the copies.
     ///
     /// # Errors
-    /// A temporary error until their tasks have stopped.
+    /// A temporary error until the tasks that use the copies have stopped.
     pub fn fence_replaced(&self, id: u64, names: &BTreeSet<String>) -> Result<(), Error> {
         let mut state = self.shared.lock();
         for name in names {
             let lacks_fence = |volume: &Volume| volume.fence.is_none() && volume.has_directory();
             // If the old copy was already renamed, the name belongs to a new volume, which stays.
-            if !state.volumes.get(name).is_some_and(lacks_fence)
-                || state.volumes.contains_key(&old_copy_name(name, id))
-                || state.users_of(name).any(|user| user.is_local)
-            {
+            let is_renamed = state.volumes.contains_key(&old_copy_name(name, id));
+            // A local container cannot follow its volume to another node.
+            let has_local_user = state.users_of(name).any(|user| user.is_local);
+            if is_renamed || has_local_user || !state.volumes.get(name).is_some_and(lacks_fence) {
                 continue;
             }
-            if state.check_idle(name).is_err() || state.reserved.contains_key(name) {
-                return Err(Error::Busy {
-                    volume: name.clone(),
-                    reason: "it is still in use".to_owned(),
-                });
+            if state.is_in_use(name) || state.reserved.contains_key(name) {
+                let reason = "it is still in use".to_owned();
+                return Err(Error::Busy { volume: name.clone(), reason });
             }
             if let Some(volume) = state.volumes.get_mut(name) {
                 volume.fence = Some(Fence { id, is_incoming: false });
@@ -122,7 +122,8 @@ impl VolumeStore {
         Ok(())
     }
 
-    /// Carries out the decision of the managers, as far as that has not happened yet. Blocks.
+    /// Carries out the decision of the managers, as far as that has not happened yet. Any phase
+    /// other than `Switched` counts as `Canceled`. Blocks.
     ///
     /// # Errors
     /// A temporary error until the transfer has ended.
@@ -142,13 +143,11 @@ impl VolumeStore {
             if let Some((name, purpose)) =
                 state.reserved.iter().find(|(_, purpose)| transfers.contains(purpose))
             {
-                return Err(purpose.busy(name));
+                return Err(purpose.busy_error(name));
             }
-            let volumes = state.volumes.values();
-            let fenced = volumes
-                .filter_map(|volume| Some((volume, volume.fence?)))
-                .filter(|(_, fence)| fence.id == id);
-            fenced.map(|(volume, fence)| (volume.clone(), fence)).collect()
+            let with_fence = |volume: &Volume| volume.fence.map(|fence| (volume.clone(), fence));
+            let all_fenced = state.volumes.values().filter_map(with_fence);
+            all_fenced.filter(|(_, fence)| fence.id == id).collect()
         };
         for (mut volume, fence) in fenced {
             if fence.is_incoming && !is_switched {
@@ -156,7 +155,7 @@ impl VolumeStore {
                 shared.lock().volumes.remove(&volume.name);
                 continue;
             }
-            // An earlier attempt may already have renamed the old copy.
+            // If an earlier attempt has renamed the old copy, its name is no longer in `names`.
             if !fence.is_incoming && is_switched && names.contains(&volume.name) {
                 let new_name = old_copy_name(&volume.name, id);
                 directory.rename(&volume.name, &new_name)?;
@@ -166,7 +165,7 @@ impl VolumeStore {
                 state.volumes.insert(volume.name.clone(), volume.clone());
             }
             // After a crash, the old copy must not have its former name without a fence.
-            directory.sync()?;
+            directory.sync_root()?;
             directory.remove_fence(&volume.name)?;
             volume.fence = None;
             shared.lock().volumes.insert(volume.name.clone(), volume.clone());
@@ -181,12 +180,12 @@ impl VolumeStore {
     /// Waits briefly for the fence of a requested incoming volume to go. The managers assign the
     /// task when they switch the move, so the task can reach this node before their decision.
     pub(crate) async fn wait_for_arrival(&self, requests: &[VolumeRequest]) {
-        let mut changed = self.watch();
+        let mut changes = self.watch();
         if !self.is_any_arriving(requests) {
             return;
         }
         let arrived =
-            async { while changed.changed().await.is_ok() && self.is_any_arriving(requests) {} };
+            async { while changes.changed().await.is_ok() && self.is_any_arriving(requests) {} };
         // The caller reports a volume that has not arrived.
         let _ = tokio::time::timeout(ARRIVAL_MAX, arrived).await;
     }

@@ -22,12 +22,11 @@ use tokio::net::UnixStream;
 use types::{Labels, escape};
 
 use crate::{Error, Volume};
-use managed::Managed;
+use managed::ManagedPlugins;
 pub use managed::{ManagedPlugin, PluginState};
 
 const MEDIA_TYPE: &str = "application/vnd.docker.plugins.v1.2+json";
 
-/// Maximum size of a response in bytes.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// Longest part of an error of a plugin that users see, in characters.
 const REASON_LEN_MAX: usize = 300;
@@ -40,9 +39,9 @@ pub struct PluginOptions {
     /// Directories with files `NAME.spec` or `NAME.json`, which name a socket.
     pub spec_dirs: Vec<PathBuf>,
     /// Time limit for creating, removing, mounting and unmounting volumes, as in Docker.
-    pub change_max: Duration,
+    pub change_timeout: Duration,
     /// Time limit for other requests.
-    pub query_max: Duration,
+    pub query_timeout: Duration,
 }
 
 impl Default for PluginOptions {
@@ -50,34 +49,34 @@ impl Default for PluginOptions {
         Self {
             dir: PathBuf::from("/run/docker/plugins"),
             spec_dirs: vec!["/etc/docker/plugins".into(), "/usr/lib/docker/plugins".into()],
-            change_max: Duration::from_secs(120),
-            query_max: Duration::from_secs(10),
+            change_timeout: Duration::from_secs(120),
+            query_timeout: Duration::from_secs(10),
         }
     }
 }
 
-/// The volume plugins of the node.
 #[derive(Debug)]
 pub(crate) struct Plugins {
     options: PluginOptions,
     /// The state directory of the node. A plugin's mount point must neither contain it nor lie in
     /// it.
     state_dir: PathBuf,
-    pub(crate) managed: Managed,
+    pub(crate) managed: ManagedPlugins,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct VolumeCall<'a> {
     name: &'a str,
-    /// The task for which the volume is mounted or unmounted; empty in other requests.
-    #[serde(rename = "ID", skip_serializing_if = "str::is_empty")]
-    id: &'a str,
+    /// The task for which the volume is mounted or unmounted.
+    #[serde(rename = "ID", skip_serializing_if = "Option::is_none")]
+    task_id: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     opts: Option<&'a Labels>,
 }
 
-/// The response to any request, with keys in lower case: see [`lenient`].
+/// The response to any request, with keys in lower case: see [`lenient`]. The last four fields are
+/// for `Mount`, `Capabilities`, `Get` and `List`.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Response {
@@ -104,7 +103,7 @@ struct VolumeEntry {
 
 impl Plugins {
     pub(crate) fn new(options: PluginOptions, state_dir: PathBuf) -> Self {
-        Self { options, state_dir, managed: Managed::default() }
+        Self { options, state_dir, managed: ManagedPlugins::default() }
     }
 
     /// Creates a volume, unless the plugin has it: many plugins refuse to create a volume twice, or
@@ -118,22 +117,23 @@ impl Plugins {
         let operation = "create a volume";
         let plugin = self.plugin(driver, operation).await?;
         let no_args = Labels::new();
-        let query_max = self.options.query_max;
+        let PluginOptions { change_timeout, query_timeout, .. } = self.options;
         // A managed plugin declares its interfaces in its configuration, so it need not support
         // `Plugin.Activate`.
         if plugin.managed.is_none() {
-            let activated = plugin.call("Plugin.Activate", &no_args, operation, query_max).await?;
+            let activated =
+                plugin.call("Plugin.Activate", &no_args, operation, query_timeout).await?;
             if !activated.implements.iter().any(|interface| interface == "VolumeDriver") {
                 return Err(plugin.failed(operation, "it is not a volume driver"));
             }
         }
-        let call = VolumeCall { name, id: "", opts: Some(options) };
-        if !plugin.has_volume(name, query_max).await? {
-            plugin.call("VolumeDriver.Create", &call, operation, self.options.change_max).await?;
+        let call = VolumeCall { name, task_id: None, opts: Some(options) };
+        if !plugin.has_volume(name, query_timeout).await? {
+            plugin.call("VolumeDriver.Create", &call, operation, change_timeout).await?;
         }
         // Old plugins lack this request, so an error means that the volume is not shared.
         let capabilities =
-            plugin.call("VolumeDriver.Capabilities", &no_args, operation, query_max).await;
+            plugin.call("VolumeDriver.Capabilities", &no_args, operation, query_timeout).await;
         Ok(capabilities.is_ok_and(|response| response.capabilities.scope == "global"))
     }
 
@@ -142,29 +142,29 @@ impl Plugins {
         let operation = "mount a volume";
         let plugin = self.plugin(driver, operation).await?;
         let response =
-            self.call_for_volume(&plugin, "VolumeDriver.Mount", name, id, operation).await?;
+            self.call_for_volume(&plugin, "VolumeDriver.Mount", name, Some(id), operation).await?;
         let path = PathBuf::from(response.mountpoint.unwrap_or_default());
-        let problem = |problem: &str| Err(plugin.failed(operation, &format!("{path:?} {problem}")));
+        let reject = |reason: &str| Err(plugin.failed(operation, &format!("{path:?} {reason}")));
         if !path.is_absolute()
             || path.components().any(|component| component == Component::ParentDir)
         {
-            return problem("is not an absolute path");
+            return reject("is not an absolute path");
         }
         if let Some(managed) = &plugin.managed {
-            let found = managed.on_node(&path, self.options.query_max).await;
-            return found.or_else(|reason| problem(&reason));
+            let found = managed.node_path(&path, self.options.query_timeout).await;
+            return found.or_else(|reason| reject(&reason));
         }
         if self.state_dir.starts_with(&path) || path.starts_with(&self.state_dir) {
-            return problem("contains the state of the node");
+            return reject("contains the state of the node");
         }
         Ok(path)
     }
 
-    /// Unmounts a volume for the task `id`.
-    pub(crate) async fn unmount(&self, driver: &str, name: &str, id: &str) -> Result<(), Error> {
+    pub(crate) async fn unmount(&self, driver: &str, name: &str, task: &str) -> Result<(), Error> {
         let operation = "unmount a volume";
         let plugin = self.plugin(driver, operation).await?;
-        self.call_for_volume(&plugin, "VolumeDriver.Unmount", name, id, operation).await.map(drop)
+        self.call_for_volume(&plugin, "VolumeDriver.Unmount", name, Some(task), operation).await?;
+        Ok(())
     }
 
     pub(crate) async fn remove(&self, driver: &str, name: &str) -> Result<(), Error> {
@@ -174,13 +174,13 @@ impl Plugins {
         }
         let operation = "remove a volume";
         let plugin = self.plugin(driver, operation).await?;
-        let no_task = "";
-        self.call_for_volume(&plugin, "VolumeDriver.Remove", name, no_task, operation).await?;
+        self.call_for_volume(&plugin, "VolumeDriver.Remove", name, None, operation).await?;
         Ok(())
     }
 
     /// Makes a request. If it fails because a managed plugin has forgotten the volume, as after its
-    /// reinstallation, creates the volume with its options and repeats the request.
+    /// reinstallation, creates the volume with its options and repeats the request. If the creation
+    /// fails, the first error is returned. The futures are boxed because they are large.
     pub(crate) async fn call_or_recreate<T, F: Future<Output = Result<T, Error>>>(
         &self,
         volume: &Volume,
@@ -210,7 +210,7 @@ impl Plugins {
     /// Whether a plugin responds that it does not have a volume.
     async fn is_unknown(&self, driver: &str, name: &str) -> bool {
         let Ok(plugin) = self.plugin(driver, "find a volume").await else { return false };
-        matches!(plugin.has_volume(name, self.options.query_max).await, Ok(false))
+        matches!(plugin.has_volume(name, self.options.query_timeout).await, Ok(false))
     }
 
     async fn call_for_volume(
@@ -218,11 +218,11 @@ impl Plugins {
         plugin: &Plugin<'_>,
         method: &str,
         name: &str,
-        id: &str,
+        task_id: Option<&str>,
         operation: &'static str,
     ) -> Result<Response, Error> {
-        let call = VolumeCall { name, id, opts: None };
-        plugin.call(method, &call, operation, self.options.change_max).await
+        let call = VolumeCall { name, task_id, opts: None };
+        plugin.call(method, &call, operation, self.options.change_timeout).await
     }
 
     /// Finds a plugin, and waits if it is starting. `operation` follows "failed to" in errors.
@@ -231,13 +231,12 @@ impl Plugins {
         name: &'a str,
         operation: &'static str,
     ) -> Result<Plugin<'a>, Error> {
-        let managed =
-            self.managed.ready(name).await.map_err(|reason| failed(name, operation, &reason))?;
+        let to_error = |reason: String| failed(name, operation, &reason);
+        let managed = self.managed.wait_ready(name).await.map_err(to_error)?;
         let socket = match &managed {
-            Some(managed) => Ok(managed.socket.clone()),
-            None => discovery::socket(&self.options, name),
+            Some(managed) => managed.socket.clone(),
+            None => discovery::socket(&self.options, name).map_err(to_error)?,
         };
-        let socket = socket.map_err(|reason| failed(name, operation, &reason))?;
         Ok(Plugin { name, socket, managed })
     }
 }
@@ -291,29 +290,29 @@ impl Plugin<'_> {
     }
 
     async fn send(&self, method: &str, body: Vec<u8>) -> Result<Response, String> {
-        let text = |error: &dyn std::fmt::Display| error.to_string();
         let stream = UnixStream::connect(&self.socket)
             .await
             .map_err(|error| format!("{}: {error}", self.socket.display()))?;
         let connected = http1::handshake(TokioIo::new(stream)).await;
-        let (mut sender, connection) = connected.map_err(|error| text(&error))?;
+        let (mut sender, connection) = connected.map_err(|error| error.to_string())?;
         let request = Request::post(format!("/{method}"))
             .header(header::HOST, "plugin")
             .header(header::ACCEPT, MEDIA_TYPE)
             .header(header::CONTENT_TYPE, MEDIA_TYPE)
             .body(Full::new(Bytes::from(body)))
-            .map_err(|error| text(&error))?;
+            .map_err(|error| error.to_string())?;
         let exchange = async {
-            let response = sender.send_request(request).await.map_err(|error| text(&error))?;
+            let response = sender.send_request(request).await.map_err(|error| error.to_string())?;
             let status = response.status();
             let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
                 .collect()
                 .await
-                .map_err(|error| text(&error))?
+                .map_err(|error| error.to_string())?
                 .to_bytes();
-            match (decode(&body), status.is_success()) {
-                (Ok(response), is_success) if is_success || response.err.is_some() => Ok(response),
-                (Err(error), true) => Err(format!("invalid response: {error}")),
+            let is_success = status.is_success();
+            match decode(&body) {
+                Ok(response) if is_success || response.err.is_some() => Ok(response),
+                Err(error) if is_success => Err(format!("invalid response: {error}")),
                 // An HTTP error without an `Err` field: its status and body become the reason.
                 _ => Ok(Response {
                     err: Some(format!("{status}: {}", String::from_utf8_lossy(&body))),

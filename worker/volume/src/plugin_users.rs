@@ -1,19 +1,22 @@
-//! Registers *managed* plugins, which run in containers, and finds the volumes that need them.
+//! The volume drivers of this node. Registers *managed* plugins, which run in containers, and finds
+//! the volumes and containers that need them.
 
 use crate::store::{Activity, VolumeStore};
 use crate::{Error, ManagedPlugin, PluginState};
 
 impl VolumeStore {
-    /// Adds or changes a managed plugin, or removes it if `plugin` is `None`.
+    /// Adds, changes or (with `None`) removes a managed plugin, and notifies [`Self::watch`].
     pub fn set_plugin(&self, name: &str, plugin: Option<ManagedPlugin>) {
-        self.shared.plugins.managed.by_name.send_modify(|all| {
-            all.remove(name);
-            all.extend(plugin.map(|plugin| (name.to_owned(), plugin)));
+        self.shared.plugins.managed.by_name.send_modify(|plugins| {
+            match plugin {
+                Some(plugin) => plugins.insert(name.to_owned(), plugin),
+                None => plugins.remove(name),
+            };
         });
         self.shared.notify();
     }
 
-    /// The names of the drivers that this node has. Blocks.
+    /// The names of the drivers that this node has. Blocks while it reads the plugin directories.
     pub fn drivers(&self) -> Vec<String> {
         let mut drivers = vec![types::volume::LOCAL_DRIVER.to_owned()];
         drivers.extend(self.shared.plugins.names());
@@ -23,22 +26,18 @@ impl VolumeStore {
     /// Disables a managed plugin, so that further requests to it fail.
     ///
     /// # Errors
-    /// If it has mounted a volume for a container that may run.
+    /// If it has mounted a volume for a container that runs or is starting.
     pub fn disable_unused_plugin(&self, name: &str) -> Result<(), Error> {
         // A mount is recorded under this lock before it is requested, so the check misses none.
         let state = self.shared.lock();
         for volume in state.volumes.values().filter(|volume| volume.driver == name) {
             let mut users = volume.mounted_for.iter().filter_map(|task| state.users.get(task));
             if let Some(user) = users.find(|user| user.activity != Activity::Idle) {
-                return Err(Error::InUse {
-                    volume: volume.name.clone(),
-                    user: user.name.clone(),
-                    is_local: user.is_local,
-                });
+                return Err(user.in_use(&volume.name));
             }
         }
-        self.shared.plugins.managed.by_name.send_modify(|all| {
-            if let Some(plugin) = all.get_mut(name) {
+        self.shared.plugins.managed.by_name.send_modify(|plugins| {
+            if let Some(plugin) = plugins.get_mut(name) {
                 plugin.state = PluginState::Disabled;
             }
         });

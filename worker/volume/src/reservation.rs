@@ -12,7 +12,7 @@ pub(crate) enum Purpose {
     Import,
     /// An export for which the containers are paused.
     PausedExport,
-    /// An export whose pause has ended. No further container has started to use the volume since.
+    /// An export after its pause, while no new container, which could change files, has started.
     QuietExport,
     /// An export during which containers may write. A new container turns `QuietExport` into this.
     Export,
@@ -32,7 +32,7 @@ impl Purpose {
     }
 
     /// The error for another operation that needs the reserved volume.
-    pub(crate) fn busy(self, volume: &str) -> Error {
+    pub(crate) fn busy_error(self, volume: &str) -> Error {
         let activity = match self {
             Self::Removal => "removed",
             Self::Import => "imported",
@@ -43,7 +43,8 @@ impl Purpose {
     }
 }
 
-/// Excludes other operations on a volume until it is dropped. Dropping it locks the store's state.
+/// Excludes other operations on a volume until it is dropped. Dropping it locks the store's state,
+/// so never drop it while that lock is held.
 #[derive(Debug)]
 pub(crate) struct Reservation {
     pub(crate) shared: Arc<Shared>,
@@ -59,7 +60,7 @@ impl Reservation {
         purpose: Purpose,
     ) -> Result<Self, Error> {
         if let Some(other) = state.reserved.get(name) {
-            return Err(other.busy(name));
+            return Err(other.busy_error(name));
         }
         state.reserved.insert(name.to_owned(), purpose);
         Ok(Self { shared: Arc::clone(shared), name: name.to_owned() })

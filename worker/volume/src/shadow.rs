@@ -1,4 +1,4 @@
-//! A copy of a volume on the same disk, from which an archive is written while the containers run.
+//! A *shadow* is a copy of a volume on the same disk, which is exported while the containers run.
 //!
 //! The copy is made in passes, with the same `Sender` and `Receiver` as a move between nodes. The
 //! first passes run while the containers do. The containers are only paused for the last pass,
@@ -15,12 +15,12 @@ use types::id::{OsRandom, RandomSource as _};
 
 use crate::{Error, Volume, VolumeStore, directory};
 
-/// The copy has caught up after a pass that is shorter than this, or after `PASSES_MAX` passes.
+/// Few enough changes remain for the last pass after a pass this short, or after this many passes.
 const QUICK_PASS: Duration = Duration::from_secs(1);
 const PASSES_MAX: u32 = 3;
 const BUFFER_BYTES: usize = 256 << 10;
-/// Free space that is enough for the containers on a disk of any size. It is twice the amount below
-/// which a node accepts no new tasks.
+/// Upper limit of the tenth of the disk that a copy leaves free for the containers. It is twice
+/// the free space below which a node accepts no new tasks.
 const RESERVE_BYTES_MAX: u64 = 2 << 30;
 
 /// A copy of a volume, which is removed when this value is dropped.
@@ -30,24 +30,25 @@ pub struct Shadow {
     source: PathBuf,
     /// The directory of the copy.
     path: PathBuf,
-    /// `None` when the copy is finished.
+    /// Both ends of the transfer. `None` when the copy is finished: further passes do nothing.
     mirror: Option<(Sender, Receiver)>,
 }
 
 impl Shadow {
     /// `None` if the disk has no room for the copy. The caller must have reserved the volume.
     pub(crate) fn create(store: &VolumeStore, volume: &Volume) -> Result<Option<Self>, Error> {
-        let directory = &store.shared.directory;
-        let source = directory.data(volume);
-        let (free, total) = directory.space()?;
-        if !has_room(directory::size(&source), free, total) {
+        let volumes_dir = &store.shared.directory;
+        let source = volumes_dir.data(volume);
+        let (free_bytes, disk_bytes) = volumes_dir.space()?;
+        if !has_room(directory::size(&source), free_bytes, disk_bytes) {
             return Ok(None);
         }
-        let sender = Sender::new(&OsRandom.bytes()).map_err(failed_to("copy", &source))?;
+        let hash_key = OsRandom.bytes();
+        let sender = Sender::new(&hash_key).map_err(failed_to("copy", &source))?;
         // The copy uses the staging directory of imports, which the reservation keeps free.
-        let (path, trash) = directory.begin_import(&volume.name)?;
+        let (path, replaced_dirs) = volumes_dir.begin_import(&volume.name)?;
         let receiver =
-            Receiver::new(&path, &trash, &format!("the copy of volume {}", volume.name))?;
+            Receiver::new(&path, &replaced_dirs, &format!("the copy of volume {}", volume.name))?;
         Ok(Some(Self {
             store: store.clone(),
             volume_name: volume.name.clone(),
@@ -65,8 +66,7 @@ impl Shadow {
     pub fn catch_up(&mut self) -> Result<(), Error> {
         for _ in 0..PASSES_MAX {
             let start = Instant::now();
-            let now_secs = (Timestamp::now().0 / 1_000_000_000).cast_signed();
-            self.pass(Some(now_secs))?;
+            self.pass(Some(now_secs()))?;
             if start.elapsed() < QUICK_PASS {
                 break;
             }
@@ -77,12 +77,12 @@ impl Shadow {
     /// Copies the rest, while nothing writes to the volume. Blocks.
     pub fn finish(&mut self) -> Result<(), Error> {
         self.pass(None)?;
-        let mirror = self.mirror.take();
-        Ok(mirror.map_or(Ok(()), |(_, receiver)| receiver.finish())?)
+        let Some((_sender, receiver)) = self.mirror.take() else { return Ok(()) };
+        Ok(receiver.finish()?)
     }
 
-    /// Copies the changes since the previous pass. `now_secs` is `None` for the last pass.
-    fn pass(&mut self, now_secs: Option<i64>) -> Result<(), Error> {
+    /// Copies the changes since the previous pass. Only a pass that has a successor needs the time.
+    fn pass(&mut self, time_secs: Option<i64>) -> Result<(), Error> {
         let Some((sender, receiver)) = &mut self.mirror else { return Ok(()) };
         let source = &self.source;
         let (reader, writer) = io::pipe().map_err(failed_to("copy", source))?;
@@ -90,14 +90,14 @@ impl Shadow {
             let sending = std::thread::Builder::new()
                 .spawn_scoped(scope, || {
                     let mut writer = BufWriter::with_capacity(BUFFER_BYTES, writer);
-                    sender.pass(source, now_secs, &mut writer)?;
+                    sender.pass(source, time_secs, &mut writer)?;
                     writer.flush()
                 })
                 .map_err(failed_to("copy", source))?;
             let received = receiver.pass(&mut BufReader::with_capacity(BUFFER_BYTES, reader));
-            match sending.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
-                // If one side fails, the other side only sees a closed pipe. This selects the
-                // original error.
+            let sent = sending.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+            // If the receiver fails, the sender only sees a broken pipe, which is not the cause.
+            match sent {
                 Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
                     Err(failed_to("copy", source)(error).into())
                 }
@@ -115,7 +115,12 @@ impl Drop for Shadow {
     }
 }
 
-/// Whether a copy leaves a tenth of the disk free, or [`RESERVE_BYTES_MAX`] of a large one.
+/// The Unix time, for a pass of a [`Sender`].
+pub(crate) fn now_secs() -> i64 {
+    Duration::from_nanos(Timestamp::now().0).as_secs().cast_signed()
+}
+
+/// Whether a copy leaves a tenth of the disk free, or at least [`RESERVE_BYTES_MAX`].
 fn has_room(copy_bytes: u64, free_bytes: u64, disk_bytes: u64) -> bool {
     free_bytes.saturating_sub(copy_bytes) >= (disk_bytes / 10).min(RESERVE_BYTES_MAX)
 }
@@ -132,8 +137,8 @@ mod tests {
             (32, 20_000, 250_000, true),
             (18_000, 20_000, 250_000, false),
         ] {
-            let has_room = super::has_room(copy << 20, free << 20, disk << 20);
-            assert_eq!(has_room, fits, "{copy} in {free} of {disk}");
+            let result = super::has_room(copy << 20, free << 20, disk << 20);
+            assert_eq!(result, fits, "{copy} in {free} of {disk}");
         }
     }
 }

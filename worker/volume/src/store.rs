@@ -1,6 +1,7 @@
 //! The volumes of a node, and the tasks that use them.
+//!
 //! While a volume moves between nodes, a *fence* forbids containers to use it, until the managers
-//! decide which copy is valid. The *owner* of an anonymous volume is the task that it ends with.
+//! decide which copy is valid. An anonymous volume is removed with a task, its *owner*.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
@@ -43,7 +44,7 @@ pub(crate) struct Shared {
     /// Held while files are changed. Lock it before `state`, which is never held for long.
     writing: Mutex<()>,
     /// Requests to plugins that continue in the background.
-    pub(crate) tasks: TaskTracker,
+    pub(crate) background: TaskTracker,
     changed: watch::Sender<()>,
 }
 
@@ -51,15 +52,15 @@ pub(crate) struct Shared {
 pub(crate) struct State {
     pub(crate) volumes: BTreeMap<String, Volume>,
     pub(crate) users: BTreeMap<TaskId, User>,
-    /// Volumes to which a container that is being created copies the files of its image.
+    /// Volumes to which the files of an image are being copied, with the task that copies them.
     pub(crate) copying: BTreeMap<String, TaskId>,
     /// Volumes that a plugin is unmounting for a task.
     pub(crate) unmounting: BTreeMap<(String, TaskId), Unmounting>,
-    /// Volumes that an operation needs for itself.
+    /// Volumes that an operation, such as an import, uses exclusively.
     pub(crate) reserved: BTreeMap<String, Purpose>,
     /// The names of the volumes that this daemon has removed, the latest one last.
     removed: VecDeque<String>,
-    /// The moves of this node by ID, with its progress. `None` until the managers have named them.
+    /// This node's progress in each of its moves, by ID. `None` until the managers send the IDs.
     pub(crate) moves: Option<BTreeMap<u64, MoveReport>>,
 }
 
@@ -72,7 +73,7 @@ pub(crate) struct Unmounting {
     pub(crate) done: CancellationToken,
 }
 
-/// A task or a local container that uses volumes.
+/// A task or a local container (not a person) that uses volumes.
 #[derive(Debug, Default)]
 pub(crate) struct User {
     pub(crate) name: String,
@@ -84,6 +85,13 @@ pub(crate) struct User {
     pub(crate) activity: Activity,
 }
 
+impl User {
+    /// The error for an operation that this user of `volume` prevents.
+    pub(crate) fn in_use(&self, volume: &str) -> Error {
+        Error::InUse { volume: volume.to_owned(), user: self.name.clone(), is_local: self.is_local }
+    }
+}
+
 /// Whether the program of a container can write to its volumes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Activity {
@@ -92,14 +100,13 @@ pub(crate) enum Activity {
     Unchecked,
     /// The container runs, or is about to.
     Active,
-    /// The container has to attach its volumes before it runs again.
+    /// The container does not run, and has to attach its volumes before it runs again.
     Idle,
 }
 
 impl State {
     pub(crate) fn users_of(&self, volume: &str) -> impl Iterator<Item = &User> {
-        let users = self.users.values();
-        users.filter(move |user| user.volumes.contains(volume))
+        self.users.values().filter(move |user| user.volumes.contains(volume))
     }
 
     /// Removes a volume and, unless it is anonymous, notes its removal for the managers.
@@ -107,61 +114,56 @@ impl State {
         self.volumes.remove(&volume.name);
         if !volume.labels.contains_key(ANONYMOUS_LABEL) {
             self.removed.push_back(volume.name.clone());
-            self.removed.drain(..self.removed.len().saturating_sub(REMOVED_MAX));
+            if self.removed.len() > REMOVED_MAX {
+                self.removed.pop_front();
+            }
         }
     }
 
     /// Fails if a task or a local container uses a volume.
     pub(crate) fn check_unused(&self, volume: &Volume) -> Result<(), Error> {
-        let (user, is_local) = match (self.users_of(&volume.name).next(), volume.owner) {
-            (Some(user), _) => (user.name.clone(), user.is_local),
-            // The task of an anonymous volume may be unknown until it is removed.
-            (None, Some(task)) => (task.to_string(), false),
-            (None, None) => return Ok(()),
-        };
-        Err(Error::InUse { volume: volume.name.clone(), user, is_local })
+        if let Some(user) = self.users_of(&volume.name).next() {
+            return Err(user.in_use(&volume.name));
+        }
+        // An anonymous volume is in use by its task, even if that task is not registered.
+        let Some(task) = volume.owner else { return Ok(()) };
+        Err(Error::InUse { volume: volume.name.clone(), user: task.to_string(), is_local: false })
     }
 
     pub(crate) fn find(&self, name: &str) -> Result<&Volume, Error> {
-        let volume = self.volumes.get(name);
-        volume.ok_or_else(|| Error::Unknown(name.to_owned()))
+        self.volumes.get(name).ok_or_else(|| Error::Unknown(name.to_owned()))
     }
 
     /// Fails if the program of a container can write to a volume.
     pub(crate) fn check_idle(&self, name: &str) -> Result<(), Error> {
-        let mut users = self.users_of(name);
-        match users.find(|user| user.activity != Activity::Idle) {
-            Some(user) => Err(Error::InUse {
-                volume: name.to_owned(),
-                user: user.name.clone(),
-                is_local: user.is_local,
-            }),
-            None => Ok(()),
-        }
+        let writer = self.users_of(name).find(|user| user.activity != Activity::Idle);
+        writer.map_or(Ok(()), |user| Err(user.in_use(name)))
+    }
+
+    pub(crate) fn is_in_use(&self, name: &str) -> bool {
+        self.check_idle(name).is_err()
     }
 
     /// Fails while no container may start to use a volume.
     pub(crate) fn check_usable(&self, name: &str) -> Result<(), Error> {
-        match self.reserved.get(name) {
-            Some(purpose) if !purpose.permits_containers() => Err(purpose.busy(name)),
-            Some(_) | None => match self.volumes.get(name) {
-                Some(volume) if self.has_forgotten_move(volume) => Err(Error::Busy {
-                    volume: name.to_owned(),
-                    reason: "the managers no longer know its move: if this is the valid copy, export it and \
-                             import it with --replace, otherwise remove it"
-                        .to_owned(),
-                }),
-                Some(volume) => volume.check_unfenced(),
-                None => Ok(()),
-            },
+        let reserved_for = self.reserved.get(name);
+        if let Some(purpose) = reserved_for.filter(|purpose| !purpose.permits_containers()) {
+            return Err(purpose.busy_error(name));
         }
+        let Some(volume) = self.volumes.get(name) else { return Ok(()) };
+        if self.has_forgotten_move(volume) {
+            let reason = "the managers no longer know its move: if this is the valid copy, export \
+                          it and import it with --replace, otherwise remove it";
+            return Err(Error::Busy { volume: name.to_owned(), reason: reason.to_owned() });
+        }
+        volume.check_unfenced()
     }
 
     /// Whether a volume has the fence of a move that no one will decide, for example after the
     /// restore of a backup.
     fn has_forgotten_move(&self, volume: &Volume) -> bool {
-        let fence_and_moves = volume.fence.zip(self.moves.as_ref());
-        fence_and_moves.is_some_and(|(fence, moves)| !moves.contains_key(&fence.id))
+        let (Some(fence), Some(moves)) = (volume.fence, &self.moves) else { return false };
+        !moves.contains_key(&fence.id)
     }
 
     /// Fails if a move can still make this copy the valid one. The copy of a move that the managers
@@ -179,7 +181,7 @@ impl Shared {
         self.state.lock()
     }
 
-    /// Waits until no other thread changes files.
+    /// Waits until no other thread changes files, and excludes them until the guard is dropped.
     pub(crate) fn begin_write(&self) -> MutexGuard<'_, ()> {
         self.writing.lock()
     }
@@ -205,16 +207,12 @@ impl Shared {
         let mountpoint = if volume.has_directory() {
             Some(self.directory.data(volume))
         } else if volume.is_of_plugin() {
-            None
+            None // It only has a path while it is mounted for a task.
         } else {
             local::bound_directory(&volume.options)
         };
-        let users = state.users_of(&volume.name);
-        VolumeSummary {
-            volume: volume.clone(),
-            mountpoint,
-            tasks: users.map(|user| user.name.clone()).collect(),
-        }
+        let tasks = state.users_of(&volume.name).map(|user| user.name.clone()).collect();
+        VolumeSummary { volume: volume.clone(), mountpoint, tasks }
     }
 }
 
@@ -222,11 +220,10 @@ impl VolumeStore {
     /// Opens the volumes in `dir`, which is created if missing. Blocks.
     pub fn open(dir: &Path, plugins: PluginOptions) -> Result<Self, Error> {
         let directory = Directory::open(dir)?;
-        let volumes = directory.read()?.into_iter();
-        let state = State {
-            volumes: volumes.map(|volume| (volume.name.clone(), volume)).collect(),
-            ..State::default()
-        };
+        let by_name = |volume: Volume| (volume.name.clone(), volume);
+        let volumes = directory.read_all()?.into_iter().map(by_name).collect();
+        let state = State { volumes, ..State::default() };
+        // The daemon keeps the volumes directly in its state directory.
         let state_dir = dir.parent().unwrap_or(dir).to_owned();
         Ok(Self {
             shared: Arc::new(Shared {
@@ -234,14 +231,13 @@ impl VolumeStore {
                 directory,
                 state: Mutex::new(state),
                 writing: Mutex::default(),
-                tasks: TaskTracker::new(),
+                background: TaskTracker::new(),
                 changed: watch::Sender::default(),
             }),
             events: Journal::default(),
         })
     }
 
-    /// Reports events to this journal.
     #[must_use]
     pub fn with_events(mut self, events: Journal) -> Self {
         self.events = events;
@@ -279,19 +275,18 @@ impl VolumeStore {
             volumes.sort_by_key(|volume| std::cmp::Reverse(volume.created_at));
             volumes.truncate(NODE_VOLUMES_MAX);
         }
-        let describe = |volume: &Volume| NodeVolume {
+        let to_node_volume = |volume: &Volume| NodeVolume {
             name: volume.name.clone(),
             is_shared: volume.is_shared,
             imported_at: Timestamp(volume.imported_at.unwrap_or_default()),
         };
-        volumes.into_iter().map(describe).collect()
+        volumes.into_iter().map(to_node_volume).collect()
     }
 
     /// All volumes by name. Blocks.
     pub fn list(&self) -> Vec<VolumeSummary> {
         let state = self.shared.lock();
-        let volumes = state.volumes.values();
-        volumes.map(|volume| self.shared.summary(&state, volume)).collect()
+        state.volumes.values().map(|volume| self.shared.summary(&state, volume)).collect()
     }
 
     /// Returns a volume. Blocks.
@@ -305,9 +300,9 @@ impl VolumeStore {
         let mut found = BTreeMap::new();
         for (driver, names) in self.shared.plugins.volumes().await {
             for name in names {
-                let mut new = NewVolume { name: name.clone(), ..NewVolume::default() };
-                new.driver.name.clone_from(&driver);
-                found.entry(name).or_insert(Volume::new(new));
+                let mut settings = NewVolume { name: name.clone(), ..NewVolume::default() };
+                settings.driver.name.clone_from(&driver);
+                found.entry(name).or_insert(Volume::new(settings));
             }
         }
         let state = self.shared.lock();
@@ -318,13 +313,13 @@ impl VolumeStore {
     /// Registers a volume on this node if it is unknown here, but a plugin has it.
     pub async fn adopt(&self, name: &str) -> Result<(), Error> {
         let is_known = self.shared.lock().volumes.contains_key(name);
-        let mut new = NewVolume { name: name.to_owned(), ..NewVolume::default() };
+        let mut settings = NewVolume { name: name.to_owned(), ..NewVolume::default() };
         if !is_known
-            && new.check().is_ok()
-            && let Some(driver) = self.shared.plugins.owner_of(name).await
+            && settings.check().is_ok()
+            && let Some(driver) = self.shared.plugins.driver_of(name).await
         {
-            new.driver.name = driver;
-            self.create(new).await?;
+            settings.driver.name = driver;
+            self.create(settings).await?;
         }
         Ok(())
     }
@@ -343,45 +338,44 @@ impl VolumeStore {
 
     /// Creates a volume, or returns the existing one with the same driver and options. An empty
     /// name selects a random one.
-    pub async fn create(&self, mut new: NewVolume) -> Result<Volume, Error> {
-        let is_anonymous = new.name.is_empty();
+    pub async fn create(&self, mut settings: NewVolume) -> Result<Volume, Error> {
+        let is_anonymous = settings.name.is_empty();
         if is_anonymous {
-            new.name = random_name();
-            new.labels.insert(ANONYMOUS_LABEL.to_owned(), String::new());
+            settings.name = random_name();
+            settings.labels.insert(ANONYMOUS_LABEL.to_owned(), String::new());
         }
-        new.check()?;
+        settings.check()?;
         {
             let state = self.shared.lock();
-            state.check_usable(&new.name)?;
-            if let Some(volume) = state.volumes.get(&new.name) {
-                return if volume.has_driver(&new.driver) {
+            state.check_usable(&settings.name)?;
+            if let Some(volume) = state.volumes.get(&settings.name) {
+                return if volume.has_driver(&settings.driver) {
                     Ok(volume.clone())
                 } else {
-                    Err(Error::Exists { volume: new.name, driver: volume.driver.clone() })
+                    Err(Error::Exists { volume: settings.name, driver: volume.driver.clone() })
                 };
             }
         }
         // If a plugin already has a volume with this name, an empty local one would hide its data.
         if !is_anonymous
-            && new.driver == DriverConfig::default()
-            && let Some(driver) = self.shared.plugins.owner_of(&new.name).await
+            && settings.driver == DriverConfig::default()
+            && let Some(driver) = self.shared.plugins.driver_of(&settings.name).await
         {
-            new.driver.name = driver;
+            settings.driver.name = driver;
         }
-        let is_shared = match new.driver.binds_to_node() {
+        let is_shared = match settings.driver.binds_to_node() {
             Some(is_bound_to_node) => !is_bound_to_node,
-            // The driver is a plugin, which reports whether other nodes reach the same data.
+            // The driver is a plugin. It creates the volume, and reports whether it is shared.
             None => {
-                new.driver.name = self.shared.plugins.managed.driver(&new.driver.name);
-                let driver = &new.driver.name;
-                let options = &new.driver.options;
-                self.shared.plugins.create(driver, &new.name, options).await?
+                let driver = &mut settings.driver;
+                driver.name = self.shared.plugins.managed.resolve_driver(&driver.name);
+                self.shared.plugins.create(&driver.name, &settings.name, &driver.options).await?
             }
         };
-        let this = self.clone();
-        let volume = Volume { is_shared, ..Volume::new(new) };
+        let store = self.clone();
+        let volume = Volume { is_shared, ..Volume::new(settings) };
         blocking(move || {
-            let shared = &this.shared;
+            let shared = &store.shared;
             let _writing = shared.begin_write();
             // Another request may have been faster.
             if let Ok(existing) = shared.lock().find(&volume.name) {
@@ -390,7 +384,7 @@ impl VolumeStore {
             shared.directory.create(&volume)?;
             shared.lock().volumes.insert(volume.name.clone(), volume.clone());
             shared.notify();
-            this.report("create", &volume);
+            store.report("create", &volume);
             Ok(volume)
         })
         .await
@@ -405,7 +399,7 @@ impl VolumeStore {
     ) -> Result<VolumeSummary, Error> {
         let _writing = self.shared.begin_write();
         let mut volume = self.shared.lock().find(name)?.clone();
-        // The anonymous volume of a task has no file for labels, and always fails this check.
+        // A task's anonymous volume has no file for labels. For it, the check always fails.
         if volume.owner.is_some() {
             self.shared.lock().check_unused(&volume)?;
         }
@@ -427,14 +421,14 @@ impl VolumeStore {
         let mut reclaimed_bytes = 0;
         for name in names {
             let store = self.clone();
-            let volume = name.clone();
-            let size = blocking(move || {
-                let found = store.get(&volume).ok()?.volume;
+            let volume_name = name.clone();
+            // Only existing volumes without a fence, whose files are in this store, have a size.
+            let measuring = blocking(move || {
+                let found = store.get(&volume_name).ok()?.volume;
                 found.check_unfenced().ok()?;
                 store.size(&found)
             });
-            // Only volumes with their files in this store have a size.
-            let Some(size) = size.await else { continue };
+            let Some(size) = measuring.await else { continue };
             match self.remove(&name).await {
                 Ok(()) => {
                     removed.push(name);
@@ -469,14 +463,14 @@ impl VolumeStore {
             let remove = || plugins.remove(&volume.driver, name);
             plugins.call_or_recreate(&volume, remove).await?;
         }
-        let this = self.clone();
+        let store = self.clone();
         blocking(move || {
-            let shared = &removal.shared;
+            let shared = &removal.shared; // The closure owns the reservation until the end.
             let _writing = shared.begin_write();
             shared.directory.remove(&volume)?;
             shared.lock().forget(&volume);
             shared.notify();
-            this.report("destroy", &volume);
+            store.report("destroy", &volume);
             Ok(())
         })
         .await
@@ -488,7 +482,7 @@ fn random_name() -> String {
     hexadecimal(&[OsRandom.bytes(), OsRandom.bytes()].concat())
 }
 
-/// The name of a task's anonymous volume at the path `target`. It is the same in every daemon.
+/// The name of a task's anonymous volume at the path `target`. It is the same after a restart.
 pub(crate) fn name_for_task(task: TaskId, target: &str) -> String {
     hexadecimal(&Sha256::digest(format!("{task}{target}")))
 }

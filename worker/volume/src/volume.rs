@@ -9,17 +9,16 @@ use types::{FormatVersion, Labels, TaskId, Timestamp};
 
 use crate::Error;
 
-/// Settings of a new volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewVolume {
     pub name: String,
-    /// The driver and its options. The default also matches an existing volume of any other driver.
+    /// The driver and its options. If the name exists already, the default accepts any driver.
     pub driver: DriverConfig,
     pub labels: Labels,
 }
 
 impl NewVolume {
-    /// Checks the name and the options of the built-in driver.
+    /// Checks the volume's name and, for the built-in driver, the driver's options.
     pub(crate) fn check(&self) -> Result<(), Error> {
         if !is_valid_volume_name(&self.name) {
             return Err(Error::InvalidName(self.name.clone()));
@@ -30,7 +29,6 @@ impl NewVolume {
     }
 }
 
-/// Version of the stored properties.
 pub(crate) const VERSION: u32 = 1;
 
 /// A volume, as it is stored.
@@ -42,10 +40,9 @@ pub struct Volume {
     #[serde(skip)]
     pub name: String,
     pub driver: String,
-    /// Options of the driver.
     pub options: Labels,
     pub labels: Labels,
-    /// Time of creation, in nanoseconds since 1970.
+    /// Time of creation, in nanoseconds since 1970. A `Timestamp` would be stored as text.
     pub created_at: u64,
     /// Whether other nodes reach the same data.
     pub is_shared: bool,
@@ -55,10 +52,10 @@ pub struct Volume {
     /// Tasks for which the plugin has mounted it.
     #[serde(default)]
     pub(crate) mounted_for: BTreeSet<TaskId>,
-    /// For an anonymous volume of a task, that task, with which the volume is removed.
+    /// The task with which an anonymous volume is removed. The path of the volume contains it.
     #[serde(skip)]
     pub(crate) owner: Option<TaskId>,
-    /// Set during a move. It has a file of its own, so it also applies if `volume.json` is damaged.
+    /// Set during a move. The fence has its own file, which survives damage to `volume.json`.
     #[serde(skip)]
     pub(crate) fence: Option<Fence>,
 }
@@ -74,14 +71,13 @@ pub(crate) struct Fence {
 }
 
 impl Volume {
-    pub(crate) fn new(new: NewVolume) -> Self {
-        let driver = if new.driver.is_local() { LOCAL_DRIVER.to_owned() } else { new.driver.name };
+    pub(crate) fn new(NewVolume { name, driver, labels }: NewVolume) -> Self {
         Self {
             version: FormatVersion,
-            name: new.name,
-            driver,
-            options: new.driver.options,
-            labels: new.labels,
+            name,
+            driver: if driver.is_local() { LOCAL_DRIVER.to_owned() } else { driver.name },
+            options: driver.options,
+            labels,
             created_at: Timestamp::now().0,
             is_shared: false,
             imported_at: None,
@@ -94,16 +90,16 @@ impl Volume {
     /// Whether this volume satisfies a request for `driver`. The default driver matches any volume,
     /// and a driver without options matches whatever options the volume has.
     pub(crate) fn has_driver(&self, driver: &DriverConfig) -> bool {
-        let is_same = if driver.is_local() {
+        let is_same_driver = if driver.is_local() {
             self.driver == LOCAL_DRIVER
         } else {
+            // The name of a managed plugin can be given without its default tag.
             self.driver == driver.name || plugin_name(&driver.name).as_ref() == Some(&self.driver)
         };
-        *driver == DriverConfig::default()
-            || is_same && (driver.options.is_empty() || driver.options == self.options)
+        let options_match = driver.options.is_empty() || driver.options == self.options;
+        *driver == DriverConfig::default() || (is_same_driver && options_match)
     }
 
-    /// Whether a plugin manages it.
     pub(crate) fn is_of_plugin(&self) -> bool {
         self.driver != LOCAL_DRIVER
     }
@@ -123,7 +119,7 @@ impl Volume {
         if self.has_directory() { Ok(()) } else { Err(Error::External(self.name.clone())) }
     }
 
-    /// Whether its files are in the node's own directory of volumes.
+    /// Whether its files are in the node's own directory of volumes. Options name another place.
     pub fn has_directory(&self) -> bool {
         !self.is_of_plugin() && self.options.is_empty()
     }

@@ -1,5 +1,6 @@
 //! Moves between two stores, with interruptions and restarts at each step. Opening a store again
 //! is a restart, and `settle_move` carries out the managers' decision: `Switched` or `Canceled`.
+//! Until then, a fence forbids containers to use either copy.
 
 use std::collections::BTreeSet;
 use std::io::{BufReader, BufWriter};
@@ -17,7 +18,7 @@ const NEXT_TASK: u128 = 2;
 
 fn open(dir: &Path) -> VolumeStore {
     let store = VolumeStore::open(&dir.join("volumes"), PluginOptions::default()).unwrap();
-    store.set_moves(&[MOVE_ID].into());
+    store.set_moves(&[MOVE_ID].into()); // The managers know the move.
     store
 }
 
@@ -35,14 +36,13 @@ async fn attach(store: &VolumeStore, task: u128) -> Result<(), Error> {
         name: "db".to_owned(),
         ..VolumeRequest::default()
     };
-    request.options.no_copy = true;
-    let attached = store.attach(TaskId::from_number(task), "db.1", &[request]).await;
-    attached.map(drop)
+    request.options.no_copy = true; // No image fills the volume.
+    store.attach(TaskId::from_number(task), "db.1", &[request]).await.map(drop)
 }
 
 /// The directories and stores of the source and the target. `FIRST_TASK` uses `db` on the source.
 async fn nodes() -> ([tempfile::TempDir; 2], [VolumeStore; 2]) {
-    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let stores = dirs.each_ref().map(|dir| open(dir.path()));
     attach(&stores[0], FIRST_TASK).await.unwrap();
     std::fs::write(rows_file(&stores[0], "db"), "first").unwrap();
@@ -54,13 +54,14 @@ fn transfer(source: &VolumeStore, target: &VolumeStore) {
     let (reader, writer) = std::io::pipe().unwrap();
     let outgoing = source.begin_send(MOVE_ID, &moved_names()).unwrap();
     let incoming = target.begin_receive(MOVE_ID, &moved_names()).unwrap();
-    let calls = std::cell::Cell::new(0);
+    let stopping_calls = std::cell::Cell::new(0);
     let phase = || {
         if target.describe_moves()[0].step != MoveStep::CaughtUp {
             return Some(MovePhase::Copying);
         }
         // The task stops only at the sixth call, so the source has to wait for it several times.
-        if calls.replace(calls.get() + 1) == 5 {
+        stopping_calls.set(stopping_calls.get() + 1);
+        if stopping_calls.get() == 6 {
             std::fs::write(rows_file(source, "db"), "final").unwrap();
             source.unmount(TaskId::from_number(FIRST_TASK));
         }
@@ -73,6 +74,7 @@ fn transfer(source: &VolumeStore, target: &VolumeStore) {
     });
 }
 
+// With paused time, an attach does not really wait for the decision.
 #[tokio::test(start_paused = true)]
 async fn no_copy_is_usable_before_the_decision_also_after_restarts() {
     let (dirs, [source, target]) = nodes().await;
@@ -82,7 +84,7 @@ async fn no_copy_is_usable_before_the_decision_also_after_restarts() {
         assert!(store.describe().is_empty());
         store.remove("db").await.unwrap_err();
         store.begin_import("db", IfNotEmpty::Replace).unwrap_err();
-        let (pruned, _) = store.prune(vec!["db".to_owned()]).await.unwrap();
+        let (pruned, _bytes) = store.prune(vec!["db".to_owned()]).await.unwrap();
         assert!(pruned.is_empty());
     }
 }
@@ -111,9 +113,10 @@ async fn interrupted_transfer_leaves_only_the_source() {
     let mut sent = vec![];
     let outgoing = source.begin_send(MOVE_ID, &moved_names()).unwrap();
     outgoing.send(&mut sent, || Some(MovePhase::Stopping)).unwrap();
-    // Cuts the transfer at many positions. The odd step keeps them from aligning with its records.
+    // Cuts the transfer at many positions. The odd step spreads them over its messages.
     for length in (0..sent.len()).step_by(29) {
         let incoming = target.begin_receive(MOVE_ID, &moved_names()).unwrap();
+        // While the transfer is open, the decision must wait.
         let too_early = target.settle_move(MOVE_ID, &moved_names(), MovePhase::Canceled);
         assert!(too_early.unwrap_err().is_temporary());
         incoming.receive(&sent[..length]).unwrap_err();
@@ -139,6 +142,7 @@ async fn canceled_move_keeps_a_volume_that_the_target_had() {
 #[tokio::test]
 async fn lack_of_space_is_reported_before_the_first_file() {
     let (_dirs, [_, target]) = nodes().await;
+    // A transfer starts with the length of its header, which has the labels of each volume.
     let header = format!(r#"{{"labels":[{{}}],"bytes":{}}}"#, 1_u64 << 60);
     let length = u32::try_from(header.len()).unwrap().to_le_bytes();
     let input = [&length[..], header.as_bytes()].concat();
@@ -148,7 +152,7 @@ async fn lack_of_space_is_reported_before_the_first_file() {
 }
 
 #[tokio::test]
-async fn volume_of_a_container_without_a_service_stays() {
+async fn volume_of_a_local_container_stays() {
     let (_dirs, [source, _]) = nodes().await;
     source.mark_local(TaskId::from_number(FIRST_TASK));
     let refused = source.begin_send(MOVE_ID, &moved_names());
@@ -156,7 +160,7 @@ async fn volume_of_a_container_without_a_service_stays() {
 }
 
 #[tokio::test]
-async fn import_unlocks_the_copy_of_a_forgotten_move() {
+async fn import_removes_the_fence_of_a_forgotten_move() {
     let (dirs, [source, target]) = nodes().await;
     transfer(&source, &target);
     // The managers have forgotten the move.
@@ -174,9 +178,9 @@ async fn import_unlocks_the_copy_of_a_forgotten_move() {
 }
 
 #[tokio::test]
-async fn copy_that_an_import_has_replaced_is_renamed_after_its_task() {
+async fn copy_that_an_import_has_replaced_is_renamed_once_its_task_has_stopped() {
     let (_dirs, [source, _]) = nodes().await;
-    // Like an imported volume, `db` is not locked for the move. Locking it must wait for its task.
+    // Like a copy that an import has replaced, `db` has no fence. Adding it waits for the task.
     let waiting = source.fence_replaced(MOVE_ID, &moved_names()).unwrap_err();
     assert!(waiting.is_temporary(), "{waiting}");
     source.unmount(TaskId::from_number(FIRST_TASK));
@@ -192,6 +196,7 @@ async fn new_volume_with_the_name_of_a_moved_one_stays() {
     let (_dirs, [source, target]) = nodes().await;
     transfer(&source, &target);
     source.settle_move(MOVE_ID, &moved_names(), MovePhase::Switched).unwrap();
+    // A task creates a new, empty `db`, and then the decision is carried out again.
     attach(&source, NEXT_TASK).await.unwrap();
     source.fence_replaced(MOVE_ID, &moved_names()).unwrap();
     source.settle_move(MOVE_ID, &moved_names(), MovePhase::Switched).unwrap();

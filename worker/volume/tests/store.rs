@@ -1,6 +1,5 @@
-//! The volume store: creation, use and removal, also after crashes.
-//! Opening the store again is a restart of the daemon. `retain(|_| false)` releases the volumes of
-//! all tasks, and an empty name requests an anonymous volume.
+//! The volume store: creation, use and removal, also with plugins and after crashes. Opening the
+//! store again is a restart of the daemon.
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixListener;
@@ -13,6 +12,9 @@ use swarm_volume::{Error, HasRun, NewVolume, PluginOptions, VolumeRequest, Volum
 use types::TaskId;
 use types::volume::{ANONYMOUS_LABEL, DriverConfig};
 
+/// The name that requests an anonymous volume.
+const ANONYMOUS: &str = "";
+
 fn open(dir: &Path) -> VolumeStore {
     let plugins = PluginOptions {
         dir: dir.join("plugins"),
@@ -20,6 +22,12 @@ fn open(dir: &Path) -> VolumeStore {
         ..PluginOptions::default()
     };
     VolumeStore::open(&dir.join("volumes"), plugins).unwrap()
+}
+
+fn new_store() -> (tempfile::TempDir, VolumeStore) {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    (dir, store)
 }
 
 fn named(name: &str) -> NewVolume {
@@ -34,13 +42,22 @@ fn request(name: &str) -> VolumeRequest {
     VolumeRequest { target: "/data".to_owned(), name: name.to_owned(), ..VolumeRequest::default() }
 }
 
+/// Requests a volume of the plugin `remote`.
+fn remote_request() -> VolumeRequest {
+    let mut media = request("media");
+    media.options.driver_config.name = "remote".to_owned();
+    media
+}
+
+fn release_all(store: &VolumeStore) {
+    store.retain(|_task| false).unwrap();
+}
+
 #[tokio::test]
-async fn volumes_and_labels_are_stored() {
-    let dir = tempfile::tempdir().unwrap();
-    let store = open(dir.path());
-    let labels = [("team".to_owned(), "shop".to_owned())];
-    let created =
-        store.create(NewVolume { labels: labels.clone().into(), ..named("db") }).await.unwrap();
+async fn volumes_are_created_changed_and_removed_durably() {
+    let (dir, store) = new_store();
+    let labels = [("team".to_owned(), "shop".to_owned())].into();
+    let created = store.create(NewVolume { labels, ..named("db") }).await.unwrap();
     assert_eq!(store.create(named("db")).await.unwrap(), created, "the same volume");
     let with_options = NewVolume {
         driver: DriverConfig {
@@ -53,11 +70,12 @@ async fn volumes_and_labels_are_stored() {
     };
     let refused = store.create(with_options).await.unwrap_err();
     assert!(matches!(refused, Error::Exists { .. }), "{refused}");
-    let anonymous = store.create(named("")).await.unwrap();
-    assert_eq!(anonymous.name.len(), 64);
+    let anonymous = store.create(named(ANONYMOUS)).await.unwrap();
+    assert_eq!(anonymous.name.len(), 64, "hexadecimal digits, as in Docker");
     assert!(anonymous.labels.contains_key(ANONYMOUS_LABEL));
     let added = [("owner".to_owned(), "ops".to_owned())].into();
-    store.update_labels("db", &["team".to_owned()], added).unwrap();
+    let removed = ["team".to_owned()];
+    store.update_labels("db", &removed, added).unwrap();
 
     let store = open(dir.path());
     let volume = store.get("db").unwrap().volume;
@@ -75,11 +93,10 @@ async fn volumes_and_labels_are_stored() {
 
 #[tokio::test]
 async fn volume_in_use_is_not_removed() {
-    let dir = tempfile::tempdir().unwrap();
-    let store = open(dir.path());
+    let (dir, store) = new_store();
     let task = TaskId::from_number(1);
     store.attach(task, "db.1", &[request("db")]).await.unwrap();
-    store.complete(task).unwrap();
+    store.complete(task).unwrap(); // The container was created.
     let refused = store.remove("db").await.unwrap_err();
     let expected = "volume db is in use by task db.1: scale its service to 0 or remove it, and wait for the task";
     assert_eq!(refused.to_string(), expected);
@@ -89,22 +106,21 @@ async fn volume_in_use_is_not_removed() {
     store.restore(task, "db.1".to_owned(), vec!["db".to_owned()], HasRun::Possibly);
     store.retain(|known| known == task).unwrap();
     store.remove("db").await.unwrap_err();
-    store.retain(|_| false).unwrap();
+    release_all(&store);
     store.remove("db").await.unwrap();
 }
 
 #[tokio::test]
 async fn only_one_container_copies_files_of_its_image() {
-    let dir = tempfile::tempdir().unwrap();
-    let store = open(dir.path());
+    let (_dir, store) = new_store();
     let first = TaskId::from_number(1);
     let second = TaskId::from_number(2);
     let mounts = store.attach(first, "db.1", &[request("db")]).await.unwrap();
     assert!(mounts[0].copy);
-    let waiting = store.attach(second, "db.2", &[request("db")]).await.unwrap_err();
-    assert!(waiting.is_temporary());
+    let busy = store.attach(second, "db.2", &[request("db")]).await.unwrap_err();
+    assert!(busy.is_temporary());
     let expected = "volume db is busy: task db.1 copies the files of its image to it";
-    assert_eq!(waiting.to_string(), expected);
+    assert_eq!(busy.to_string(), expected);
     std::fs::write(store.get("db").unwrap().mountpoint.unwrap().join("file"), "").unwrap();
     store.complete(first).unwrap();
     let mounts = store.attach(second, "db.2", &[request("db")]).await.unwrap();
@@ -116,15 +132,13 @@ async fn only_one_container_copies_files_of_its_image() {
 #[tokio::test]
 async fn interrupted_copy_keeps_files_of_programs() {
     for writes_first in [true, false] {
-        let dir = tempfile::tempdir().unwrap();
-        let store = open(dir.path());
+        let (dir, store) = new_store();
         let [failing_task, writing_task, later_task] = [1, 2, 3].map(TaskId::from_number);
-        let mut without_copy = request("db");
-        without_copy.options.no_copy = true;
+        let mut without_copy = [request("db")];
+        without_copy[0].options.no_copy = true;
         for is_writer in [writes_first, !writes_first] {
             if is_writer {
-                let request = std::slice::from_ref(&without_copy);
-                store.attach(writing_task, "web.1", request).await.unwrap();
+                store.attach(writing_task, "web.1", &without_copy).await.unwrap();
                 store.complete(writing_task).unwrap();
             } else {
                 let mounts = store.attach(failing_task, "job.1", &[request("db")]).await;
@@ -152,9 +166,10 @@ fn start_plugin(dir: &Path, name: &str) -> Arc<Mutex<Vec<String>>> {
     std::thread::spawn(move || {
         for stream in listener.incoming() {
             let mut stream = stream.unwrap();
-            let mut request = [0; 4096];
-            let size = stream.read(&mut request).unwrap();
-            let request = String::from_utf8_lossy(&request[..size]);
+            let mut buffer = [0; 4096];
+            let size = stream.read(&mut buffer).unwrap();
+            // The request starts like `POST /VolumeDriver.Get HTTP/1.1`.
+            let request = String::from_utf8_lossy(&buffer[..size]);
             let method = request.split([' ', '/']).nth(2).unwrap_or_default();
             received.lock().push(method.to_owned());
             // The plugin already has the volume `old`. Its responses mix the case of keys and
@@ -175,13 +190,12 @@ fn start_plugin(dir: &Path, name: &str) -> Arc<Mutex<Vec<String>>> {
 
 async fn until_received(requests: &Mutex<Vec<String>>, method: &str) {
     let is_received = || requests.lock().iter().any(|request| request == method);
-    let received = async {
+    let polling = async {
         while !is_received() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    let received = tokio::time::timeout(Duration::from_secs(60), received);
-    received.await.unwrap();
+    tokio::time::timeout(Duration::from_secs(60), polling).await.unwrap();
 }
 
 #[tokio::test]
@@ -204,7 +218,7 @@ async fn pruning_keeps_volumes_that_other_machines_may_use() {
         store.create(volume).await.unwrap();
     }
     store.restore(TaskId::from_number(1), "db.1".into(), vec!["used".into()], HasRun::Possibly);
-    let (removed, _) = store.prune(names(&store)).await.unwrap();
+    let (removed, _bytes) = store.prune(names(&store)).await.unwrap();
     assert_eq!(removed, ["idle"]);
     assert_eq!(names(&store), ["bind", "nfs", "of-plugin", "used"]);
     let requests = requests.lock();
@@ -213,12 +227,11 @@ async fn pruning_keeps_volumes_that_other_machines_may_use() {
 
 /// Plugins count how often a volume is mounted, and do not remove it before the count is 0.
 #[tokio::test]
-async fn plugin_unmounts_as_often_as_it_mounts() {
+async fn volume_that_a_task_uses_twice_is_mounted_once() {
     let dir = tempfile::tempdir().unwrap();
     let requests = start_plugin(dir.path(), "remote");
     let store = open(dir.path());
-    let mut first = request("media");
-    first.options.driver_config.name = "remote".to_owned();
+    let first = remote_request();
     let second = VolumeRequest { target: "/copy".to_owned(), ..first.clone() };
     let task = TaskId::from_number(1);
     let mounts = store.attach(task, "web.1", &[first, second]).await;
@@ -232,21 +245,19 @@ async fn plugin_unmounts_as_often_as_it_mounts() {
 
 /// The daemon crashes between the mount and the creation of the container.
 #[tokio::test]
-async fn repeated_mount_is_unmounted_as_often() {
+async fn repeated_mount_is_preceded_by_an_unmount() {
     let dir = tempfile::tempdir().unwrap();
     let requests = start_plugin(dir.path(), "remote");
-    let mut media = request("media");
-    media.options.driver_config.name = "remote".to_owned();
     let task = TaskId::from_number(1);
     for _ in 0..2 {
         let store = open(dir.path());
-        let attached = store.attach(task, "web.1", std::slice::from_ref(&media));
-        attached.await.unwrap();
+        store.attach(task, "web.1", &[remote_request()]).await.unwrap();
     }
     let requests = requests.lock();
-    let changes = requests.iter().filter(|request| request.to_lowercase().ends_with("mount"));
+    let received =
+        requests.iter().filter(|method| method.ends_with("Mount") || method.ends_with("Unmount"));
     let expected = ["Mount", "Unmount", "Mount"].map(|method| format!("VolumeDriver.{method}"));
-    assert!(changes.eq(&expected), "{requests:?}");
+    assert!(received.eq(&expected), "{requests:?}");
 }
 
 /// A container that restarts has the same ID, so a late unmount would remove its new mount.
@@ -255,12 +266,9 @@ async fn unmount_precedes_the_next_mount_and_the_removal() {
     let dir = tempfile::tempdir().unwrap();
     let requests = start_plugin(dir.path(), "remote");
     let store = open(dir.path());
-    let mut media = request("media");
-    media.options.driver_config.name = "remote".to_owned();
     let task = TaskId::from_number(1);
     for _ in 0..2 {
-        let attached = store.attach(task, "web", std::slice::from_ref(&media));
-        attached.await.unwrap();
+        store.attach(task, "web", &[remote_request()]).await.unwrap();
         store.unmount(task);
     }
     store.release(task).unwrap();
@@ -277,10 +285,8 @@ async fn next_daemon_repeats_a_failed_unmount() {
     let dir = tempfile::tempdir().unwrap();
     let requests = start_plugin(dir.path(), "remote");
     let store = open(dir.path());
-    let mut media = request("media");
-    media.options.driver_config.name = "remote".to_owned();
     let task = TaskId::from_number(1);
-    store.attach(task, "web.1", &[media]).await.unwrap();
+    store.attach(task, "web.1", &[remote_request()]).await.unwrap();
     let [socket, aside] = ["remote.sock", "off"].map(|name| dir.path().join("plugins").join(name));
     std::fs::rename(&socket, &aside).unwrap();
     tokio::time::pause();
@@ -291,26 +297,25 @@ async fn next_daemon_repeats_a_failed_unmount() {
     std::fs::rename(&aside, &socket).unwrap();
 
     let store = open(dir.path());
-    store.retain(|_| false).unwrap();
+    release_all(&store);
     until_received(&requests, "VolumeDriver.Unmount").await;
 }
 
-/// A crash can leave a volume that is being created or removed, and damaged files.
+/// A crash can leave a volume that is being created (`.new`) or removed (`.trash`).
 #[tokio::test]
-async fn interrupted_operations_leave_no_volume() {
-    let dir = tempfile::tempdir().unwrap();
-    let store = open(dir.path());
+async fn leftovers_are_ignored_and_damaged_or_newer_metadata_is_detected() {
+    let (dir, store) = new_store();
     store.create(named("db")).await.unwrap();
     let volumes = dir.path().join("volumes");
     std::fs::write(store.get("db").unwrap().mountpoint.unwrap().join("file"), "x").unwrap();
     std::fs::create_dir_all(volumes.join(".new/data")).unwrap();
     std::fs::create_dir_all(volumes.join(".trash/1/data")).unwrap();
     let task = TaskId::from_number(1);
-    store.attach(task, "web.1", &[request("")]).await.unwrap();
+    store.attach(task, "web.1", &[request(ANONYMOUS)]).await.unwrap();
 
     let store = open(dir.path());
     assert_eq!(names(&store).len(), 2, "the task may still exist");
-    store.retain(|_| false).unwrap();
+    release_all(&store);
     assert_eq!(names(&store), ["db"]);
 
     std::fs::write(volumes.join("db/volume.json"), "{").unwrap();
@@ -330,11 +335,9 @@ async fn volumes_of_earlier_versions_open() {
     for (version, dir) in stored::copies(&["manager/state/volumes"]) {
         let text = std::fs::read(dir.path().join("volumes/vol1/volume.json")).unwrap();
         let volume = open(dir.path()).get("vol1").unwrap().volume;
-        let lost = stored::lost_fields(
-            &serde_json::from_slice(&text).unwrap(),
-            &serde_json::to_value(volume).unwrap(),
-            &[],
-        );
+        let old: serde_json::Value = serde_json::from_slice(&text).unwrap();
+        let ignored = [];
+        let lost = stored::lost_fields(&old, &serde_json::to_value(volume).unwrap(), &ignored);
         assert!(lost.is_empty(), "{version}: {lost:?}");
     }
 }

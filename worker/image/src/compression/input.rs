@@ -4,7 +4,8 @@ use std::io::{self, BufRead, Read};
 
 const BUFFER_BYTES: usize = 64 * 1024;
 
-/// Buffers the source of a decoder, and records whether reading it has failed.
+/// Buffers the source of a decoder. Records whether reading the source has failed, so that its
+/// errors can be distinguished from damaged data.
 pub(super) struct Input<R> {
     /// `None` in the placeholder that [`Self::empty`] creates.
     source: Option<R>,
@@ -25,22 +26,26 @@ impl<R> Input<R> {
         Self { source: None, buffer: Vec::new(), start: 0, end: 0, has_failed: false }
     }
 
-    /// Whether the source returned an error.
+    /// Whether the last read of the source returned an error.
     pub(super) fn has_failed(&self) -> bool {
         self.has_failed
     }
 }
 
 impl<R: Read> Input<R> {
-    /// The next `bytes` bytes, or fewer at the end of the input. They remain in the input.
-    pub(super) fn peek(&mut self, bytes: usize) -> io::Result<&[u8]> {
-        if self.end - self.start < bytes {
+    /// The next `count` bytes, or fewer at the end of the input. They remain in the input. `count`
+    /// must not exceed [`BUFFER_BYTES`], because a full buffer would look like the end.
+    pub(super) fn peek(&mut self, count: usize) -> io::Result<&[u8]> {
+        if self.end - self.start < count {
             self.buffer.copy_within(self.start..self.end, 0);
             self.end -= self.start;
             self.start = 0;
-            while self.end < bytes && self.read_more()? {}
+            let mut has_more = true;
+            while has_more && self.end < count {
+                has_more = self.read_more()?;
+            }
         }
-        let end = self.end.min(self.start + bytes);
+        let end = self.end.min(self.start + count);
         Ok(&self.buffer[self.start..end])
     }
 
@@ -48,11 +53,11 @@ impl<R: Read> Input<R> {
     fn read_more(&mut self) -> io::Result<bool> {
         // The buffer is taken out because `read_source` borrows all of `self`.
         let mut buffer = std::mem::take(&mut self.buffer);
-        let read = self.read_source(&mut buffer[self.end..]);
+        let result = self.read_source(&mut buffer[self.end..]);
         self.buffer = buffer;
-        let n = read?;
-        self.end += n;
-        Ok(n > 0)
+        let count = result?;
+        self.end += count;
+        Ok(count > 0)
     }
 
     fn read_source(&mut self, buf: &mut [u8]) -> io::Result<usize> {
@@ -60,9 +65,9 @@ impl<R: Read> Input<R> {
         loop {
             match source.read(buf) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                read => {
-                    self.has_failed = read.is_err();
-                    return read;
+                result => {
+                    self.has_failed = result.is_err();
+                    return result;
                 }
             }
         }
@@ -79,8 +84,8 @@ impl<R: Read> BufRead for Input<R> {
         Ok(&self.buffer[self.start..self.end])
     }
 
-    fn consume(&mut self, bytes: usize) {
-        self.start = self.end.min(self.start + bytes);
+    fn consume(&mut self, count: usize) {
+        self.start = self.end.min(self.start + count);
     }
 }
 
@@ -90,8 +95,8 @@ impl<R: Read> Read for Input<R> {
         if self.start == self.end && buf.len() >= self.buffer.len() {
             return self.read_source(buf);
         }
-        let n = self.fill_buf()?.read(buf)?;
-        self.consume(n);
-        Ok(n)
+        let count = self.fill_buf()?.read(buf)?;
+        self.consume(count);
+        Ok(count)
     }
 }

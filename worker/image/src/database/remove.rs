@@ -10,8 +10,9 @@ use crate::record::RepoDigest;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Removed {
-    /// The removed names, or the removed repo digests if no name and no image was removed.
+    /// The removed names. If a removal by digest has removed only repo digests, these instead.
     pub untagged: Vec<Reference>,
+    /// The images that were removed with their last reference.
     pub deleted: Vec<ImageId>,
 }
 
@@ -22,44 +23,44 @@ impl Database {
     /// removing its last name requires `force`, and only untags it.
     pub(crate) fn remove(
         &mut self,
-        text: &str,
+        key: &str,
         force: bool,
         in_use: &dyn Fn(&ImageId) -> bool,
     ) -> Result<Removed, Error> {
-        let found = self.find(text)?;
+        let found = self.find(key)?;
         let id = found.id();
-        // `None` if the user has given an ID, which selects all references.
+        // An ID gives `None`, which selects all references. `REPOSITORY@DIGEST` is also found as
+        // `Found::Id`, but only selects the references in its repository.
         let reference = match found {
             Found::Name(name, _) => Some(name),
-            Found::Id(_) => text.parse().ok().filter(|name: &Reference| name.digest().is_some()),
+            Found::Id(_) => key.parse().ok().filter(|parsed: &Reference| parsed.digest().is_some()),
         };
-        let Selection { mut untagged, repo_digests, is_last } = self.select(id, reference.as_ref());
+        let Selection { names, repo_digests, is_last } = self.select(id, reference.as_ref());
         // An image is found by its digest alone, so it may have no reference in this repository.
-        if untagged.is_empty() && repo_digests.is_empty() && !is_last {
-            return Err(Error::UnknownImage { name: text.to_owned() });
+        if names.is_empty() && repo_digests.is_empty() && !is_last {
+            return Err(Error::UnknownImage { name: key.to_owned() });
         }
         // A container only prevents the removal of the last reference.
-        let is_needed = is_last && in_use(&id);
-        let is_forced_untag = force && reference.is_some() && !untagged.is_empty();
-        if is_needed && !is_forced_untag {
-            return Err(Error::InUse { name: text.to_owned() });
+        let is_kept_for_container = is_last && in_use(&id);
+        let is_forced_untag = force && reference.is_some() && !names.is_empty();
+        if is_kept_for_container && !is_forced_untag {
+            return Err(Error::InUse { name: key.to_owned() });
         }
-        if untagged.len() > 1 && !force {
-            let names: Vec<String> = untagged.iter().map(Reference::to_string).collect();
-            return Err(Error::SeveralNames { id, names: names.join(", ") });
+        // An ID, or a digest without a tag, can select several names.
+        if names.len() > 1 && !force {
+            let texts: Vec<String> = names.iter().map(Reference::to_string).collect();
+            return Err(Error::SeveralNames { id, names: texts.join(", ") });
         }
-        self.names.retain(|name, _| !untagged.contains(name));
-        if is_last && !is_needed {
+        self.names.retain(|name, _| !names.contains(name));
+        if is_last && !is_kept_for_container {
             self.images.remove(&id);
-            return Ok(Removed { untagged, deleted: vec![id] });
+            return Ok(Removed { untagged: names, deleted: vec![id] });
         }
         let image = self.images.get_mut(&id);
-        if let Some(known) = image.and_then(|image| image.repo_digests.as_mut()) {
-            known.retain(|RepoDigest(known)| !repo_digests.contains(known));
+        if let Some(stored) = image.and_then(|image| image.repo_digests.as_mut()) {
+            stored.retain(|RepoDigest(digest)| !repo_digests.contains(digest));
         }
-        if untagged.is_empty() {
-            untagged = repo_digests;
-        }
+        let untagged = if names.is_empty() { repo_digests } else { names };
         Ok(Removed { untagged, deleted: vec![] })
     }
 
@@ -70,20 +71,19 @@ impl Database {
         let tag = reference.and_then(Reference::tag);
         let is_selected =
             |name: &Reference| is_in_repository(name) && (tag.is_none() || name.tag() == tag);
-        let (untagged, kept): (Vec<_>, Vec<_>) =
-            self.names_of(id).into_iter().partition(is_selected);
+        let (names, kept): (Vec<_>, Vec<_>) = self.names_of(id).into_iter().partition(is_selected);
         // As in Docker, the digests of a repository are removed with its last name.
         let keeps_name_in_repository = kept.iter().any(is_in_repository);
-        let known = self.images[&id].repo_digests().cloned();
+        let stored = self.images[&id].repo_digests().cloned();
         let (repo_digests, kept_digests): (Vec<_>, Vec<_>) =
-            known.partition(|known| !keeps_name_in_repository && is_in_repository(known));
-        Selection { untagged, repo_digests, is_last: kept.is_empty() && kept_digests.is_empty() }
+            stored.partition(|digest| !keeps_name_in_repository && is_in_repository(digest));
+        Selection { names, repo_digests, is_last: kept.is_empty() && kept_digests.is_empty() }
     }
 }
 
 /// References to an image that are to be removed.
 struct Selection {
-    untagged: Vec<Reference>,
+    names: Vec<Reference>,
     repo_digests: Vec<Reference>,
     /// Whether the image has no other references.
     is_last: bool,

@@ -17,20 +17,20 @@ use super::Step;
 use crate::Error;
 
 /// Prefix of whiteouts (OCI image specification, layers).
-const WHITEOUT: &[u8] = b".wh.";
+const WHITEOUT_PREFIX: &[u8] = b".wh.";
 /// Prefix of the metadata of AUFS, Docker's former union file system. It is not part of the layer.
-const AUFS: &[u8] = b".wh..wh.";
+const AUFS_PREFIX: &[u8] = b".wh..wh.";
 /// Directory in which AUFS keeps the targets of hard links.
 const AUFS_LINKS: &[u8] = b".wh..wh.plnk";
 /// Marks an opaque directory.
 const OPAQUE: &[u8] = b".wh..wh..opq";
 
+/// The thread of [`super::unpack`] that creates the files.
 pub(super) struct Writer<'a> {
-    /// Creates files below `into`, in the directory that was last entered.
+    /// Creates files below `layer_dir`, in the directory that was last entered.
     tree: Tree,
-    into: &'a Path,
-    /// Name of the layer in error messages.
-    what: &'a str,
+    layer_dir: &'a Path,
+    layer_name: &'a str,
     /// The file whose content follows.
     file: Option<(File, Entry)>,
     /// Whether the root is opaque, so that the layer hides all layers below it.
@@ -40,11 +40,12 @@ pub(super) struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    pub(super) fn new(tree: Tree, into: &'a Path, what: &'a str) -> Self {
-        Self { tree, into, what, file: None, is_opaque: false, has_aufs_links: false }
+    pub(super) fn new(tree: Tree, layer_dir: &'a Path, layer_name: &'a str) -> Self {
+        Self { tree, layer_dir, layer_name, file: None, is_opaque: false, has_aufs_links: false }
     }
 
-    /// Writes everything it receives.
+    /// Writes the steps that the reading thread sends. Returns itself, because the caller only
+    /// finishes the layer if that thread has succeeded too.
     pub(super) fn run(mut self, steps: &Receiver<Vec<Step>>) -> Result<Self, Error> {
         for step in steps.iter().flatten() {
             match step {
@@ -54,9 +55,10 @@ impl<'a> Writer<'a> {
                     self.file = self.write_entry(&entry)?.map(|file| (file, entry));
                 }
                 Step::Content(content) => {
+                    // Without an open file, the content belongs to an entry that was skipped.
                     if let Some((file, _)) = &mut self.file {
                         file.write_all(&content)
-                            .map_err(|e| Error::store("write a file in", self.into, e))?;
+                            .map_err(Error::failed_to("write a file in", self.layer_dir))?;
                     }
                 }
             }
@@ -84,36 +86,29 @@ impl<'a> Writer<'a> {
 
     /// Writes an entry. For a regular file, returns the open file, to which the content is written.
     fn write_entry(&mut self, entry: &Entry) -> Result<Option<File>, Error> {
-        // The components of the path. As in a chroot, `..` cannot leave the root.
-        let names = confined(&entry.path).map_err(|e| self.bad_entry(entry, e.reason()))?;
-        let Some((&name, parents)) = names.split_last() else {
-            return match entry.kind {
-                Kind::Directory => {
-                    self.tree.root_directory(entry)?;
-                    Ok(None)
-                }
-                Kind::File
-                | Kind::Symlink { .. }
-                | Kind::Hardlink { .. }
-                | Kind::CharDevice { .. }
-                | Kind::BlockDevice { .. }
-                | Kind::Fifo => {
-                    Err(self.bad_entry(entry, "is the root itself and not a directory"))
-                }
-            };
+        // As in a chroot, `..` cannot leave the root.
+        let components =
+            confined(&entry.path).map_err(|bad_path| self.bad_entry(entry, bad_path.reason()))?;
+        let Some((&name, parents)) = components.split_last() else {
+            if entry.kind != Kind::Directory {
+                return Err(self.bad_entry(entry, "is the root itself and not a directory"));
+            }
+            self.tree.root_directory(entry)?;
+            return Ok(None);
         };
         // Later hard links can refer to these files, so they exist until the layer is complete.
         if parents == [AUFS_LINKS] && entry.kind == Kind::File {
             self.has_aufs_links = true;
-            return self.create_node(parents, name, entry);
+            return self.create_entry(parents, name, entry);
         }
-        if names.iter().any(|name| name.starts_with(AUFS)) {
-            return self.apply_aufs_metadata(name, parents).map(|()| None);
+        if components.iter().any(|component| component.starts_with(AUFS_PREFIX)) {
+            self.apply_aufs_metadata(parents, name)?;
+            return Ok(None);
         }
-        if parents.iter().any(|name| name.starts_with(WHITEOUT)) {
+        if parents.iter().any(|component| component.starts_with(WHITEOUT_PREFIX)) {
             return Err(self.bad_entry(entry, "lies below a whiteout"));
         }
-        if let Some(hidden) = name.strip_prefix(WHITEOUT) {
+        if let Some(hidden) = name.strip_prefix(WHITEOUT_PREFIX) {
             if matches!(hidden, b"" | b"." | b"..") {
                 return Err(self.bad_entry(entry, "is a whiteout without a name"));
             }
@@ -121,12 +116,13 @@ impl<'a> Writer<'a> {
             self.tree.whiteout(hidden)?;
             return Ok(None);
         }
-        self.create_node(parents, name, entry)
+        self.create_entry(parents, name, entry)
     }
 
     /// Applies the opaque marker, and ignores all other AUFS metadata.
-    fn apply_aufs_metadata(&mut self, name: &[u8], parents: &[&[u8]]) -> Result<(), Error> {
-        let is_in_aufs_directory = parents.iter().any(|name| name.starts_with(AUFS));
+    fn apply_aufs_metadata(&mut self, parents: &[&[u8]], name: &[u8]) -> Result<(), Error> {
+        let is_in_aufs_directory =
+            parents.iter().any(|component| component.starts_with(AUFS_PREFIX));
         if name != OPAQUE || is_in_aufs_directory {
             return Ok(());
         }
@@ -138,7 +134,7 @@ impl<'a> Writer<'a> {
         Ok(self.tree.opaque()?)
     }
 
-    fn create_node(
+    fn create_entry(
         &mut self,
         parents: &[&[u8]],
         name: &[u8],
@@ -162,7 +158,7 @@ impl<'a> Writer<'a> {
 
     fn bad_entry(&self, entry: &Entry, reason: &str) -> Error {
         Error::BadEntry {
-            what: self.what.to_owned(),
+            what: self.layer_name.to_owned(),
             entry: printable(&entry.path),
             reason: reason.to_owned(),
         }

@@ -16,19 +16,23 @@ impl Tar {
     }
 
     pub(crate) fn file(self, path: &str, contents: &str) -> Self {
-        self.with(path, EntryType::Regular, contents.as_bytes(), |_| {})
+        self.bytes(path, contents.as_bytes())
+    }
+
+    pub(crate) fn bytes(self, path: &str, contents: &[u8]) -> Self {
+        self.with(path, EntryType::Regular, contents, |_header| {})
     }
 
     pub(crate) fn dir(self, path: &str) -> Self {
-        self.with(path, EntryType::Directory, b"", |h| h.set_mode(0o755))
+        self.with(path, EntryType::Directory, b"", |header| header.set_mode(0o755))
     }
 
     pub(crate) fn symlink(self, path: &str, target: &str) -> Self {
-        self.with(path, EntryType::Symlink, b"", |h| set_link(h, target))
+        self.with(path, EntryType::Symlink, b"", |header| set_link(header, target))
     }
 
     pub(crate) fn hardlink(self, path: &str, target: &str) -> Self {
-        self.with(path, EntryType::Link, b"", |h| set_link(h, target))
+        self.with(path, EntryType::Link, b"", |header| set_link(header, target))
     }
 
     /// Adds an entry of any kind, without the path checks of the `tar` crate.
@@ -141,11 +145,11 @@ impl Layout {
     pub(crate) fn image(&mut self, name: &str, layers: &[&[u8]]) {
         let stored: Vec<_> = layers.iter().map(|layer| (LAYER, layer.to_vec())).collect();
         let manifest = self.manifest(&config(layers), &stored);
-        self.named(name, manifest);
+        self.add_named(name, manifest);
     }
 
     /// Adds a descriptor to the index, with the name of its image.
-    pub(crate) fn named(&mut self, name: &str, mut descriptor: Value) {
+    pub(crate) fn add_named(&mut self, name: &str, mut descriptor: Value) {
         descriptor["annotations"] = json!({"io.containerd.image.name": name});
         self.index.push(descriptor);
     }
@@ -158,10 +162,10 @@ impl Layout {
             .dir("blobs/")
             .dir("blobs/sha256/");
         for (hex, bytes) in self.blobs {
-            tar = tar.with(&format!("blobs/sha256/{hex}"), EntryType::Regular, &bytes, |_| {});
+            tar = tar.bytes(&format!("blobs/sha256/{hex}"), &bytes);
         }
         for (path, bytes) in self.extra {
-            tar = tar.with(&path, EntryType::Regular, &bytes, |_| {});
+            tar = tar.bytes(&path, &bytes);
         }
         tar.build()
     }
@@ -171,6 +175,14 @@ impl Layout {
 pub(crate) fn oci_layout(name: &str, layers: &[&[u8]]) -> Vec<u8> {
     let mut layout = Layout::default();
     layout.image(name, layers);
+    layout.build()
+}
+
+/// An image layout with the image `web`. The arguments are those of [`Layout::manifest`].
+pub(crate) fn web_layout(config: &Value, layers: &[(&str, Vec<u8>)]) -> Vec<u8> {
+    let mut layout = Layout::default();
+    let manifest = layout.manifest(config, layers);
+    layout.add_named("web", manifest);
     layout.build()
 }
 
@@ -186,7 +198,7 @@ pub(crate) fn docker_save(names: &[&str], layers: &[&[u8]]) -> Vec<u8> {
         // `docker save` links identical layers.
         tar = match layers[..index].iter().position(|other| other == layer) {
             Some(first) => tar.symlink(&path, &format!("../{first}/layer.tar")),
-            None => tar.with(&path, EntryType::Regular, layer, |_| {}),
+            None => tar.bytes(&path, layer),
         };
         paths.push(path);
     }

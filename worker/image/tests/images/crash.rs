@@ -1,22 +1,34 @@
-//! The store after a crash, a restart, or with a second process.
+//! The store's directory: restarts, crashes, its lock, permissions, and damaged or foreign files.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
+use failure::chain;
 use image::{Error, ImageStore, Options};
 
 use crate::archives::{Tar, oci_layout};
-use failure::chain;
+use crate::ignore_progress;
+
+const DATABASE: &str = "repositories.json";
 
 fn open(dir: &Path) -> Result<ImageStore, Error> {
     ImageStore::open(dir, Options::default())
 }
 
+fn new_store() -> (tempfile::TempDir, ImageStore) {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path()).unwrap();
+    (dir, store)
+}
+
+fn open_error(dir: &Path) -> Error {
+    open(dir).map(drop).unwrap_err()
+}
+
 /// Loads an image whose only file has the same name as the image.
 fn load(store: &ImageStore, name: &str) -> image::ImageId {
     let layer = Tar::new().file(name, "").build();
-    let loaded = store.load(&oci_layout(name, &[&layer])[..], &mut |_| {});
-    loaded.unwrap()[0].id
+    store.load(&oci_layout(name, &[&layer])[..], &mut ignore_progress).unwrap()[0].id
 }
 
 fn count_entries(dir: &Path) -> usize {
@@ -25,8 +37,7 @@ fn count_entries(dir: &Path) -> usize {
 
 #[test]
 fn images_survive_a_restart() {
-    let dir = tempfile::tempdir().unwrap();
-    let store = open(dir.path()).unwrap();
+    let (dir, store) = new_store();
     let id = load(&store, "web");
     let listed = store.list();
     drop(store);
@@ -38,42 +49,41 @@ fn images_survive_a_restart() {
 
 #[test]
 fn images_are_complete_or_gone_after_a_power_failure() {
-    let dir = tempfile::tempdir().unwrap();
-    let store = open(dir.path()).unwrap();
-    let written = load(&store, "web");
+    let (dir, store) = new_store();
+    let synced = load(&store, "web");
     store.sync().unwrap();
-    let lost = load(&store, "new");
+    let unsynced = load(&store, "new");
     drop(store);
     let store = open(dir.path()).unwrap();
     assert_eq!(store.list().len(), 2, "without a reboot, the unsynced image stays");
     drop(store);
-    // Simulates a reboot: the unsynced layer now has the boot ID of another boot.
-    let database = dir.path().join("repositories.json");
+    // The database has the boot ID of the unsynced layer. Changing it simulates a reboot.
+    let database = dir.path().join(DATABASE);
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap();
     let text = std::fs::read_to_string(&database).unwrap();
     assert!(text.contains(boot.trim()));
     std::fs::write(&database, text.replace(boot.trim(), "another")).unwrap();
     let store = open(dir.path()).unwrap();
     let images: Vec<_> = store.list().iter().map(|image| image.id).collect();
-    assert_eq!(images, [written]);
-    assert!(store.layers(&lost).is_err());
-    assert!(store.layers(&written).unwrap()[0].join("web").exists());
+    assert_eq!(images, [synced]);
+    assert!(store.layers(&unsynced).is_err());
+    assert!(store.layers(&synced).unwrap()[0].join("web").exists());
     assert_eq!(count_entries(&dir.path().join("layers")), 1);
 }
 
 #[test]
 fn only_leftovers_of_a_crash_are_deleted() {
-    let dir = tempfile::tempdir().unwrap();
-    let store = open(dir.path()).unwrap();
+    let (dir, store) = new_store();
     let id = load(&store, "web");
     drop(store);
-    // Remains of interrupted operations: unpacking, moving layers, and removing layers.
-    let stray = image::Digest::of(b"stray").hex();
+    // Remains of an interrupted load.
     let unfinished = dir.path().join("tmp/work-123/files");
     std::fs::create_dir_all(&unfinished).unwrap();
     std::fs::write(unfinished.join("0"), "half").unwrap();
     // The cleanup must remove this link without following it.
     std::os::unix::fs::symlink("/", dir.path().join("tmp/link")).unwrap();
+    // A layer and a document that the database does not list.
+    let stray = image::Digest::of(b"stray").hex();
     std::fs::create_dir_all(dir.path().join("layers").join(&stray).join("diff/a")).unwrap();
     std::fs::write(dir.path().join("blobs").join(&stray), "{}").unwrap();
     let store = open(dir.path()).unwrap();
@@ -85,9 +95,8 @@ fn only_leftovers_of_a_crash_are_deleted() {
 
 #[test]
 fn the_store_is_locked_by_one_process() {
-    let dir = tempfile::tempdir().unwrap();
-    let store = open(dir.path()).unwrap();
-    let error = open(dir.path()).map(drop).unwrap_err();
+    let (dir, store) = new_store();
+    let error = open_error(dir.path());
     assert!(error.to_string().ends_with("is in use by another process"), "{error}");
     let clone = store.clone();
     drop(store);
@@ -106,7 +115,7 @@ fn only_the_owner_can_enter() {
     for part in ["", "layers", "blobs", "tmp"] {
         assert_eq!(mode(&path.join(part)), 0o700, "{part}");
     }
-    assert_eq!(mode(&path.join("repositories.json")), 0o600);
+    assert_eq!(mode(&path.join(DATABASE)), 0o600);
 }
 
 #[test]
@@ -118,13 +127,12 @@ fn unreadable_databases_are_not_changed() {
         (newer_version, "has version 9, this release reads up to 1"),
     ];
     for (text, expected) in table {
-        let dir = tempfile::tempdir().unwrap();
-        let store = open(dir.path()).unwrap();
+        let (dir, store) = new_store();
         load(&store, "web");
         drop(store);
-        let database = dir.path().join("repositories.json");
+        let database = dir.path().join(DATABASE);
         std::fs::write(&database, text).unwrap();
-        let error = open(dir.path()).map(drop).unwrap_err();
+        let error = open_error(dir.path());
         assert!(chain(&error).contains(expected), "{}", chain(&error));
         assert_eq!(std::fs::read_to_string(&database).unwrap(), text);
         assert_eq!(count_entries(&dir.path().join("layers")), 1, "layers are left alone as well");
@@ -133,8 +141,7 @@ fn unreadable_databases_are_not_changed() {
 
 #[test]
 fn deleted_layers_are_restored_by_the_next_load() {
-    let dir = tempfile::tempdir().unwrap();
-    let store = open(dir.path()).unwrap();
+    let (_dir, store) = new_store();
     let id = load(&store, "web");
     let path = store.layers(&id).unwrap().remove(0);
     std::fs::remove_dir_all(path.parent().unwrap()).unwrap();
@@ -145,14 +152,13 @@ fn deleted_layers_are_restored_by_the_next_load() {
 }
 
 #[test]
-fn a_load_that_cannot_be_listed_is_undone() {
-    let dir = tempfile::tempdir().unwrap();
-    let store = open(dir.path()).unwrap();
+fn a_load_is_undone_if_the_database_cannot_be_written() {
+    let (dir, store) = new_store();
     // Makes writing the database fail: even root cannot replace a directory by a file.
-    let database = dir.path().join("repositories.json");
+    let database = dir.path().join(DATABASE);
     std::fs::create_dir(&database).unwrap();
     let archive = oci_layout("web", &[&Tar::new().file("x", "").build()]);
-    let error = store.load(&archive[..], &mut |_| {}).unwrap_err();
+    let error = store.load(&archive[..], &mut ignore_progress).unwrap_err();
     assert!(error.to_string().contains("could not replace"), "{error}");
     assert!(store.list().is_empty());
     for part in ["layers", "blobs", "tmp"] {
@@ -170,7 +176,7 @@ fn foreign_directories_are_not_changed() {
     std::fs::write(dir.path().join("tmp/letter"), "dear").unwrap();
     // A symbolic link with the name of the lock file does not make the directory a store.
     std::os::unix::fs::symlink("elsewhere", dir.path().join("images.lock")).unwrap();
-    let error = open(dir.path()).map(drop).unwrap_err();
+    let error = open_error(dir.path());
     assert!(error.to_string().ends_with("is not empty and not an image store"), "{error}");
     assert!(dir.path().join("tmp/letter").exists());
     assert_eq!(count_entries(dir.path()), 2, "nothing was added");

@@ -3,22 +3,23 @@
 mod archives;
 mod layouts;
 
-use image::{Digest, Error, ImageStore, Limits, Options};
+use std::os::fd::AsRawFd as _;
+
+use failure::chain;
+use image::{Error, ImageStore, Options};
 use proptest::prelude::*;
-use serde_json::{Value, json};
+use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags, fsmount, fsopen};
+use serde_json::json;
 use tar::EntryType;
 
 use crate::archives::{
-    CONFIG, GZIP_LAYER, INDEX, LAYER, Layout, MANIFEST, Tar, XZ, config, docker_save, gzip,
-    oci_layout, zstd,
+    INDEX, LAYER, Layout, Tar, XZ, config, docker_save, gzip, oci_layout, web_layout, zstd,
 };
-use crate::{Fixture, is_root_or_skip};
-use failure::chain;
+use crate::{Fixture, ignore_progress, is_root_or_skip};
 
-/// Loads an archive that must be rejected, and returns the message.
-fn assert_refused(fixture: &Fixture, archive: &[u8]) -> String {
+fn rejection_message(fixture: &Fixture, archive: &[u8]) -> String {
     let before = fixture.store_paths();
-    let error = fixture.load(archive).expect_err("it should be refused");
+    let error = fixture.load(archive).expect_err("it should be rejected");
     assert_eq!(fixture.store_paths(), before, "nothing is left behind");
     assert!(fixture.store.list().is_empty());
     chain(&error)
@@ -29,11 +30,11 @@ fn web_layer() -> Vec<u8> {
 }
 
 /// Loads each layer as an image and expects the message next to it.
-pub(crate) fn assert_layers_refused(fixture: &Fixture, table: Vec<(Tar, &str)>) {
+pub(crate) fn assert_layers_rejected(fixture: &Fixture, table: Vec<(Tar, &str)>) {
     for (row, (layer, expected)) in table.into_iter().enumerate() {
         let layer = layer.build();
         for archive in [oci_layout("web", &[&layer]), docker_save(&["web"], &[&layer])] {
-            let message = assert_refused(fixture, &archive);
+            let message = rejection_message(fixture, &archive);
             assert!(message.contains(expected), "row {row}: {message}");
         }
     }
@@ -44,11 +45,10 @@ fn truncated_layers_with_valid_digests_are_rejected() {
     let fixture = Fixture::new();
     let whole = web_layer();
     for layer in [whole.clone(), gzip(&whole), zstd(&whole)] {
+        // The first two cuts are within and just after the header of a compressed stream.
         for cut in [8, 20, layer.len() / 2, layer.len() - 1] {
-            let mut archive = Layout::default();
-            let manifest = archive.manifest(&config(&[&whole]), &[(LAYER, layer[..cut].to_vec())]);
-            archive.named("web", manifest);
-            let message = assert_refused(&fixture, &archive.build());
+            let archive = web_layout(&config(&[&whole]), &[(LAYER, layer[..cut].to_vec())]);
+            let message = rejection_message(&fixture, &archive);
             let names_cause = message.contains("truncated") || message.contains("wrong digest");
             assert!(names_cause, "cut at {cut}: {message}");
         }
@@ -60,20 +60,21 @@ fn other_files_are_not_images() {
     let fixture = Fixture::new();
     let file = |path: &str, text: &str| Tar::new().file(path, text).build();
     let nested = {
-        let mut archive = Layout::default();
-        let mut index = archive.manifest(&config(&[]), &[]);
+        let mut layout = Layout::default();
+        let mut index = layout.manifest(&config(&[]), &[]);
+        // The limit is 4 levels.
         for _level in 0..6 {
             let document = json!({"manifests": [index]}).to_string();
-            index = archive.blob(INDEX, document.into_bytes());
+            index = layout.blob(INDEX, document.into_bytes());
         }
-        archive.named("web", index);
-        archive.build()
+        layout.add_named("web", index);
+        layout.build()
     };
-    // The rows with byte escapes start with the magic numbers of xz and lz4.
     let table = [
         (Vec::new(), "truncated"),
         (b"hello".to_vec(), "truncated"),
         (vec![b'x'; 4096], "not a tar archive"),
+        // The magic numbers of xz and lz4.
         (b"\xfd7zXZ\0 and so on".to_vec(), "damaged"),
         (b"\x04\x22\x4d\x18 and so on".to_vec(), "compressed with lz4"),
         (Tar::new().build(), "contains no image: index.json"),
@@ -96,7 +97,7 @@ fn other_files_are_not_images() {
         (gzip(&gzip(&oci_layout("web", &[&web_layer()]))), "not a tar archive"),
     ];
     for (archive, expected) in table {
-        let message = assert_refused(&fixture, &archive);
+        let message = rejection_message(&fixture, &archive);
         assert!(message.contains(expected), "{expected}: {message}");
     }
 }
@@ -108,14 +109,15 @@ fn read_errors_are_reported_and_leave_no_files() {
         fn read(&mut self, buf: &mut [u8]) -> std::io::Result<usize> {
             match std::io::Read::read(&mut self.0, buf)? {
                 0 => Err(std::io::Error::other("the client went away")),
-                n => Ok(n),
+                count => Ok(count),
             }
         }
     }
     let fixture = Fixture::new();
     let before = fixture.store_paths();
     let archive = oci_layout("web", &[&web_layer()]);
-    let error = fixture.store.load(Failing(&archive[..2000]), &mut |_| {}).unwrap_err();
+    let failing_early = Failing(&archive[..2000]);
+    let error = fixture.store.load(failing_early, &mut ignore_progress).unwrap_err();
     assert_eq!(chain(&error), "could not read the archive: the client went away");
     assert_eq!(fixture.store_paths(), before);
 }
@@ -125,34 +127,31 @@ fn full_disks_are_reported_and_leave_no_files() {
     if !is_root_or_skip("full_disks_are_reported_and_leave_no_files") {
         return;
     }
-    use std::os::fd::AsRawFd as _;
     // A tmpfs of 2 MiB without a mount point, which disappears with its file descriptor.
-    let fs = rustix::mount::fsopen("tmpfs", rustix::mount::FsOpenFlags::FSOPEN_CLOEXEC).unwrap();
+    let fs = fsopen("tmpfs", FsOpenFlags::FSOPEN_CLOEXEC).unwrap();
     rustix::mount::fsconfig_set_string(&fs, "size", "2m").unwrap();
     rustix::mount::fsconfig_create(&fs).unwrap();
-    let root = rustix::mount::fsmount(
-        &fs,
-        rustix::mount::FsMountFlags::FSMOUNT_CLOEXEC,
-        rustix::mount::MountAttrFlags::empty(),
-    )
-    .unwrap();
+    let root = fsmount(&fs, FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::empty()).unwrap();
     let dir = format!("/proc/self/fd/{}/store", root.as_raw_fd());
     let store = ImageStore::open(dir.as_ref(), Options::default()).unwrap();
-    store.load(&oci_layout("small", &[&web_layer()])[..], &mut |_| {}).unwrap();
+    let load = |name: &str, layer: &[u8]| {
+        store.load(&oci_layout(name, &[layer])[..], &mut ignore_progress)
+    };
+    load("small", &web_layer()).unwrap();
     let free = || rustix::fs::fstatvfs(&root).unwrap().f_bfree;
     let before = free();
     // The first archive exceeds the space while it is received, the second one while it is
     // unpacked.
     for bytes in [3_000_000, 1_200_000] {
         let layer = Tar::new().file("large", &"x".repeat(bytes)).build();
-        let error = store.load(&oci_layout("large", &[&layer])[..], &mut |_| {}).unwrap_err();
+        let error = load("large", &layer).unwrap_err();
         assert!(matches!(error, Error::NoSpace { .. }), "{error:?}");
         assert!(error.to_string().starts_with("no space left for images"), "{error}");
         assert_eq!(free(), before, "nothing is left behind");
     }
     // The store is still usable.
     assert!(store.resolve("small").is_ok());
-    store.load(&oci_layout("more", &[&web_layer()])[..], &mut |_| {}).unwrap();
+    load("more", &web_layer()).unwrap();
 }
 
 #[test]
@@ -160,9 +159,10 @@ fn flipped_bits_are_rejected_or_harmless() {
     let fixture = Fixture::new();
     let layer = web_layer();
     let archive = oci_layout("web", &[&layer]);
-    for at in (0..archive.len()).step_by(41) {
+    // An odd step reaches different offsets in each block, and each of the eight bits.
+    for offset in (0..archive.len()).step_by(41) {
         let mut archive = archive.clone();
-        archive[at] ^= 1 << (at % 8);
+        archive[offset] ^= 1 << (offset % 8);
         // Some header fields of the outer archive are not used. Digests guarantee that accepted
         // images are correct.
         if let Ok(loaded) = fixture.load(&archive) {
@@ -176,60 +176,16 @@ fn flipped_bits_are_rejected_or_harmless() {
 
 /// Random bytes: plain, compressed, after the start of a zstd or xz stream, or as an image's layer.
 fn random_archive() -> impl Strategy<Value = Vec<u8>> {
+    const ZSTD_MAGIC: &[u8] = &[0x28, 0xb5, 0x2f, 0xfd];
+    const XZ_HEADERS_BYTES: usize = 24;
     let random = || proptest::collection::vec(any::<u8>(), 1..4096);
     prop_oneof![
         random(),
         random().prop_map(|bytes| gzip(&bytes)),
-        random().prop_map(|bytes| [&[0x28, 0xb5, 0x2f, 0xfd][..], &bytes[..]].concat()),
-        random().prop_map(|bytes| [&XZ[..24], &bytes[..]].concat()),
+        random().prop_map(|bytes| [ZSTD_MAGIC, &bytes[..]].concat()),
+        random().prop_map(|bytes| [&XZ[..XZ_HEADERS_BYTES], &bytes[..]].concat()),
         random().prop_map(|bytes| oci_layout("web", &[&bytes[..]])),
     ]
-}
-
-proptest! {
-    #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
-
-    #[test]
-    fn random_bytes_never_panic(archive in random_archive()) {
-        let fixture = Fixture::new();
-        prop_assert!(fixture.load(&archive).is_err());
-    }
-
-    #[test]
-    fn damaged_layers_never_panic(
-        damage in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
-        format in prop::sample::select(vec![Format::Plain, Format::Gzip, Format::Zstd]),
-    ) {
-        let whole = Tar::new()
-            .pax(&[("mtime", b"1.5"), ("SCHILY.xattr.user.a", b"b")])
-            .dir("bin/")
-            .file("bin/web", "program")
-            .hardlink("bin/link", "bin/web")
-            .build();
-        let mut layer = match format {
-            Format::Plain => whole,
-            Format::Gzip => gzip(&whole),
-            Format::Zstd => zstd(&whole),
-        };
-        for (at, byte) in damage {
-            let at = at.index(layer.len());
-            layer[at] = byte;
-        }
-        // The digests match, so only unpacking can reject the layer.
-        let mut archive = Layout::default();
-        let mut plain = Vec::new();
-        let config = match std::io::Read::read_to_end(&mut decoder(&layer, format), &mut plain) {
-            Ok(_) => config(&[&plain]),
-            Err(_) => config(&[&layer]),
-        };
-        let manifest = archive.manifest(&config, &[(LAYER, layer)]);
-        archive.named("web", manifest);
-        let fixture = Fixture::new();
-        let before = fixture.store_paths();
-        if fixture.load(&archive.build()).is_err() {
-            prop_assert_eq!(fixture.store_paths(), before);
-        }
-    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -247,10 +203,54 @@ fn decoder(layer: &[u8], format: Format) -> Box<dyn std::io::Read + '_> {
     }
 }
 
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn random_bytes_never_panic(archive in random_archive()) {
+        let fixture = Fixture::new();
+        prop_assert!(fixture.load(&archive).is_err());
+    }
+
+    #[test]
+    fn damaged_layers_never_panic_and_leave_no_files(
+        damage in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
+        format in prop::sample::select(vec![Format::Plain, Format::Gzip, Format::Zstd]),
+    ) {
+        let whole = Tar::new()
+            .pax(&[("mtime", b"1.5"), ("SCHILY.xattr.user.a", b"b")])
+            .dir("bin/")
+            .file("bin/web", "program")
+            .hardlink("bin/link", "bin/web")
+            .build();
+        let mut layer = match format {
+            Format::Plain => whole,
+            Format::Gzip => gzip(&whole),
+            Format::Zstd => zstd(&whole),
+        };
+        for (position, byte) in damage {
+            let offset = position.index(layer.len());
+            layer[offset] = byte;
+        }
+        // The digests match, so only unpacking can reject the layer. If it cannot be decompressed,
+        // it has no correct digest, and any one will do.
+        let mut plain = Vec::new();
+        let decoded = std::io::Read::read_to_end(&mut decoder(&layer, format), &mut plain);
+        let configuration = if decoded.is_ok() { config(&[&plain]) } else { config(&[&layer]) };
+        let archive = web_layout(&configuration, &[(LAYER, layer)]);
+        let fixture = Fixture::new();
+        let before = fixture.store_paths();
+        if fixture.load(&archive).is_err() {
+            prop_assert_eq!(fixture.store_paths(), before);
+        }
+    }
+}
+
 #[test]
 fn unexpected_entries_are_rejected() {
     let fixture = Fixture::new();
-    // The tar type flags `S` and `V` are GNU's sparse file and volume label.
+    // The tar type flags `S` and `V` are GNU's sparse file and volume label. The numbers below
+    // are `u32::MAX`, which is not a valid uid, and `u64::MAX`.
     let with_type = |flag: u8| Tar::new().with("x", EntryType::new(flag), b"", |_| {}).build();
     for (layer, expected) in [
         (with_type(b'S'), "sparse"),
@@ -259,7 +259,7 @@ fn unexpected_entries_are_rejected() {
         (Tar::new().pax(&[("uid", b"4294967295")]).file("x", "").build(), "uid 4294967295"),
         (Tar::new().pax(&[("size", b"18446744073709551615")]).file("x", "").build(), "truncated"),
     ] {
-        let message = assert_refused(&fixture, &oci_layout("web", &[&layer]));
+        let message = rejection_message(&fixture, &oci_layout("web", &[&layer]));
         assert!(message.contains(expected), "{expected}: {message}");
     }
 }

@@ -1,11 +1,14 @@
-//! Importing a root file system.
+//! Importing a root file system, and saving the imported image.
 
-use image::{Error, ImportChanges, Reference};
+use failure::chain;
+use image::{Error, ImportChanges};
 use types::Timestamp;
 
-use crate::Fixture;
 use crate::archives::{Tar, gzip, oci_layout, zstd};
-use failure::chain;
+use crate::{Fixture, ignore_progress};
+
+const CREATED_SECS: u64 = 1_700_000_000;
+const BLOCK: usize = 512;
 
 fn rootfs() -> Vec<u8> {
     Tar::new().dir("./").dir("./bin/").file("./bin/sh", "shell").symlink("./sh", "bin/sh").build()
@@ -13,46 +16,46 @@ fn rootfs() -> Vec<u8> {
 
 /// Imports an archive with a fixed creation time, command and user.
 fn import(fixture: &Fixture, archive: &[u8], name: Option<&str>) -> Result<image::ImageId, Error> {
-    let name: Option<Reference> = name.map(|name| name.parse().unwrap());
     let mut changes = ImportChanges {
-        created: Timestamp::from_secs(1_700_000_000),
+        created: Timestamp::from_secs(CREATED_SECS),
         message: "made by hand".to_owned(),
         ..ImportChanges::default()
     };
     changes.config.apply(r#"CMD ["/bin/sh", "-i"]"#).unwrap();
     changes.config.apply("USER daemon").unwrap();
-    fixture.store.import(archive, name, changes, &mut |_| {})
+    let reference = name.map(|text| text.parse().unwrap());
+    fixture.store.import(archive, reference, changes, &mut ignore_progress)
 }
 
 #[test]
 fn a_root_file_system_becomes_an_image_of_one_layer() {
     let fixture = Fixture::new();
-    let first = import(&fixture, &rootfs(), Some("base")).unwrap();
-    // The plain archive is stored compressed, for registries and other nodes.
-    let (layer, archive) = &fixture.store.upload("base").unwrap().blobs[0];
+    let id = import(&fixture, &rootfs(), Some("base")).unwrap();
+    // The plain archive is stored compressed, as the list of files for a registry shows.
+    let (layer, path) = &fixture.store.upload("base").unwrap().blobs[0];
     assert!(layer.media_type.ends_with("+gzip"), "{layer:?}");
     let gzip_magic = [0x1f, 0x8b];
-    assert!(std::fs::read(archive).unwrap().starts_with(&gzip_magic));
+    assert!(std::fs::read(path).unwrap().starts_with(&gzip_magic));
     for (archive, name) in [(gzip(&rootfs()), "base:gz"), (zstd(&rootfs()), "base:zst")] {
         // Identical content results in the same image.
-        assert_eq!(import(&fixture, &archive, Some(name)).unwrap(), first);
+        assert_eq!(import(&fixture, &archive, Some(name)).unwrap(), id);
     }
     let details = fixture.store.inspect("base").unwrap();
     let names: Vec<String> = details.names.iter().map(ToString::to_string).collect();
     assert_eq!(names, ["base:gz", "base:latest", "base:zst"]);
     assert_eq!(details.config.cmd, ["/bin/sh", "-i"]);
     assert_eq!(details.config.user, "daemon");
-    assert_eq!(details.created, Timestamp::from_secs(1_700_000_000));
+    assert_eq!(details.created, Timestamp::from_secs(CREATED_SECS));
     assert_eq!(details.os, "linux");
-    let layers = fixture.store.layers(&first).unwrap();
+    let layers = fixture.store.layers(&id).unwrap();
     assert_eq!(layers.len(), 1);
     let shell = std::fs::read_to_string(layers[0].join("sh")).unwrap();
     assert_eq!(shell, "shell");
-    assert_eq!(fixture.store.config(&first).unwrap(), details.config);
+    assert_eq!(fixture.store.config(&id).unwrap(), details.config);
 }
 
 #[test]
-fn an_import_may_have_no_name() {
+fn imports_without_a_name_differ_by_their_ids() {
     let fixture = Fixture::new();
     let id = import(&fixture, &rootfs(), None).unwrap();
     assert_eq!(fixture.store.resolve(&id.short()).unwrap(), id);
@@ -70,25 +73,25 @@ fn an_archive_without_files_becomes_an_empty_layer() {
 }
 
 #[test]
-fn incomplete_root_file_systems_are_rejected() {
+fn incomplete_root_file_systems_and_invalid_names_are_rejected() {
     let fixture = Fixture::new();
-    let before = fixture.store_paths();
+    let paths_before = fixture.store_paths();
     let whole = rootfs();
     let table = [
         (Vec::new(), "truncated"),
         (vec![b'x'; 4096], "not a tar archive"),
-        // Tar blocks have 512 bytes, and the end marker is two of them. Without a digest, only the
-        // missing marker reveals a cut between entries.
-        (whole[..512].to_vec(), "truncated"),
-        (whole[..1024].to_vec(), "truncated"),
-        (whole[..1024 + 700].to_vec(), "truncated"),
-        (whole[..whole.len() - 1024].to_vec(), "truncated"),
-        (gzip(&whole)[..60].to_vec(), "truncated"),
+        // An import has no expected digest, so only the missing end marker (two blocks) reveals a
+        // cut between entries. Each directory has one block, and the file has two.
+        (whole[..BLOCK].to_vec(), "truncated"),
+        (whole[..2 * BLOCK].to_vec(), "truncated"),
+        (whole[..3 * BLOCK + 188].to_vec(), "truncated"), // Within the content of the file.
+        (whole[..whole.len() - 2 * BLOCK].to_vec(), "truncated"),
+        (gzip(&whole)[..60].to_vec(), "truncated"), // Within the compressed data.
     ];
     for (archive, expected) in table {
         let error = import(&fixture, &archive, Some("base")).unwrap_err();
         assert!(chain(&error).contains(expected), "{expected}: {}", chain(&error));
-        assert_eq!(fixture.store_paths(), before);
+        assert_eq!(fixture.store_paths(), paths_before);
     }
     let digest = image::Digest::of(b"");
     let error = import(&fixture, &whole, Some(&format!("base@{digest}"))).unwrap_err();
@@ -101,7 +104,8 @@ fn incomplete_root_file_systems_are_rejected() {
 fn an_imported_layer_is_shared_with_a_loaded_one() {
     let fixture = Fixture::new();
     import(&fixture, &rootfs(), Some("base")).unwrap();
-    fixture.load(&oci_layout("web", &[&rootfs()])).unwrap();
+    let image_with_same_layer = oci_layout("web", &[&rootfs()]);
+    fixture.load(&image_with_same_layer).unwrap();
     let layers = std::fs::read_dir(fixture.dir.path().join("store/layers")).unwrap();
     assert_eq!(layers.count(), 1);
 }
@@ -113,6 +117,7 @@ fn image_that_is_saved_by_id_has_no_name() {
     for (name_or_id, name_count) in [("base".to_owned(), 1), (id, 0)] {
         let mut saved = Vec::new();
         fixture.store.save(&[name_or_id], &mut saved).unwrap();
-        assert_eq!(Fixture::new().load(&saved).unwrap()[0].names.len(), name_count);
+        let loaded = Fixture::new().load(&saved).unwrap();
+        assert_eq!(loaded[0].names.len(), name_count);
     }
 }

@@ -5,11 +5,11 @@ use std::io::Read as _;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::PathBuf;
 
+use failure::chain;
 use tar::EntryType;
 
-use crate::archives::{LAYER, Layout, Tar, XZ, bzip2, config, gzip, oci_layout, zstd};
+use crate::archives::{LAYER, Tar, XZ, bzip2, config, gzip, oci_layout, web_layout, zstd};
 use crate::{Fixture, is_root_or_skip};
-use failure::chain;
 
 /// Loads an image with this layer and returns the layer's directory.
 fn unpack(fixture: &Fixture, layer: &[u8]) -> PathBuf {
@@ -18,34 +18,33 @@ fn unpack(fixture: &Fixture, layer: &[u8]) -> PathBuf {
 
 /// Like [`unpack`], but the image archive contains `stored`, which decompresses to `layer`.
 fn unpack_stored(fixture: &Fixture, layer: &[u8], stored: &[u8]) -> PathBuf {
-    let mut archive = Layout::default();
-    let manifest = archive.manifest(&config(&[layer]), &[(LAYER, stored.to_vec())]);
-    archive.named("web", manifest);
-    let loaded = fixture.load(&archive.build()).unwrap_or_else(|e| panic!("{}", chain(&e)));
+    let archive = web_layout(&config(&[layer]), &[(LAYER, stored.to_vec())]);
+    let loaded = fixture.load(&archive).unwrap_or_else(|error| panic!("{}", chain(&error)));
     fixture.store.layers(&loaded[0].id).unwrap().remove(0)
 }
 
 #[test]
 fn modes_times_and_links_are_restored() {
     let fixture = Fixture::new();
-    let deep = "d".repeat(60);
-    let long = format!("{deep}/{deep}/file");
+    // The path exceeds the 100 bytes of a tar header, so a PAX record replaces the name `short`.
+    let long_name = "d".repeat(60);
+    let long_path = format!("{long_name}/{long_name}/file");
     let layer = Tar::new()
-        .with("./", EntryType::Directory, b"", |h| h.set_mode(0o711))
-        .with("locked/", EntryType::Directory, b"", |h| {
-            h.set_mode(0o1555);
-            h.set_mtime(5);
+        .with("./", EntryType::Directory, b"", |header| header.set_mode(0o711))
+        .with("locked/", EntryType::Directory, b"", |header| {
+            header.set_mode(0o1555);
+            header.set_mtime(5);
         })
-        .with("locked/program", EntryType::Regular, b"#!", |h| {
-            h.set_mode(0o6755);
-            h.set_mtime(7);
+        .with("locked/program", EntryType::Regular, b"#!", |header| {
+            header.set_mode(0o6755);
+            header.set_mtime(7);
         })
         .hardlink("program", "locked/program")
         .symlink("absolute", "/etc/passwd")
         .symlink("outside", "../../../../x")
         .hardlink("absolute-too", "absolute")
         .with("pipe", EntryType::Fifo, b"", |_| {})
-        .pax(&[("path", long.as_bytes()), ("mtime", b"12.25")])
+        .pax(&[("path", long_path.as_bytes()), ("mtime", b"12.25")])
         .file("short", "long name")
         .build();
     let dir = unpack(&fixture, &layer);
@@ -61,8 +60,9 @@ fn modes_times_and_links_are_restored() {
     let target = std::fs::read_link(dir.join("outside")).unwrap();
     assert_eq!(target, PathBuf::from("../../../../x"));
     assert!(metadata("pipe").file_type().is_fifo());
-    assert_eq!((metadata(&long).mtime(), metadata(&long).mtime_nsec()), (12, 250_000_000));
-    assert_eq!(metadata(&deep).mode() & 0o7777, 0o755, "a directory the archive does not list");
+    let long_file = metadata(&long_path);
+    assert_eq!((long_file.mtime(), long_file.mtime_nsec()), (12, 250_000_000));
+    assert_eq!(metadata(&long_name).mode() & 0o7777, 0o755, "the archive does not list it");
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn owners_devices_and_capabilities_are_restored() {
         return;
     }
     let fixture = Fixture::new();
-    // `cap_net_raw=ep`. It contains a newline (0x0a), which must not end the PAX record.
+    // `cap_net_raw=ep`. Its last field has a newline (0x0a), which must not end the PAX record.
     let capability = b"\x01\0\0\x02\0\x20\0\0\0\0\0\0\0\0\0\0\x0a\0\0\0";
     let layer = Tar::new()
         .pax(&[
@@ -79,20 +79,20 @@ fn owners_devices_and_capabilities_are_restored() {
             ("SCHILY.xattr.user.note", b"kept"),
             ("SCHILY.xattr.security.selinux", b"another machine's"),
             ("SCHILY.xattr.trusted.overlay.redirect", b"/etc"),
-            ("uid", b"3000001"),
+            ("uid", b"3000001"), // Too large for the header.
         ])
-        .with("ping", EntryType::Regular, b"", |h| h.set_mode(0o4755))
-        .with("zero", EntryType::Char, b"", |h| {
-            h.set_mode(0o666);
-            h.set_device_major(1).unwrap();
-            h.set_device_minor(5).unwrap();
+        .with("ping", EntryType::Regular, b"", |header| header.set_mode(0o4755))
+        .with("zero", EntryType::Char, b"", |header| {
+            header.set_mode(0o666);
+            header.set_device_major(1).unwrap();
+            header.set_device_minor(5).unwrap();
         })
-        .with("link", EntryType::Symlink, b"", |h| {
-            h.as_old_mut().linkname[..1].copy_from_slice(b"x");
-            h.set_uid(42);
-            h.set_gid(43);
+        .with("link", EntryType::Symlink, b"", |header| {
+            header.set_link_name("x").unwrap();
+            header.set_uid(42);
+            header.set_gid(43);
         })
-        .with("home/", EntryType::Directory, b"", |h| h.set_uid(1000))
+        .with("home/", EntryType::Directory, b"", |header| header.set_uid(1000))
         .build();
     let dir = unpack(&fixture, &layer);
     let metadata = |path: &str| std::fs::symlink_metadata(dir.join(path)).unwrap();
@@ -116,12 +116,12 @@ fn owners_devices_and_capabilities_are_restored() {
 }
 
 #[test]
-fn attributes_of_other_systems_are_ignored() {
+fn attributes_of_other_systems_cause_no_error() {
     let fixture = Fixture::new();
-    let note: &[(&str, &[u8])] =
+    let attributes: &[(&str, &[u8])] =
         &[("SCHILY.xattr.com.apple.provenance", b"x"), ("SCHILY.xattr.user.note", b"y")];
-    let layer =
-        Tar::new().pax(note).file("file", "content").pax(note).symlink("link", "file").build();
+    let file = Tar::new().pax(attributes).file("file", "content");
+    let layer = file.pax(attributes).symlink("link", "file").build();
     let dir = unpack(&fixture, &layer);
     assert_eq!(std::fs::read_to_string(dir.join("link")).unwrap(), "content");
 }
@@ -158,10 +158,11 @@ fn last_entry_with_the_same_path_wins() {
         .file("grown/new", "new")
         .dir("kept/")
         .file("kept/inside", "stays")
-        .with("kept/", EntryType::Directory, b"", |h| h.set_mode(0o700))
+        .with("kept/", EntryType::Directory, b"", |header| header.set_mode(0o700))
         .symlink("link", "kept")
         .file("link", "not through it")
         .file("linked", "data")
+        // Hard links to themselves leave the file unchanged.
         .hardlink("linked", "linked")
         .hardlink("./linked", "./linked")
         .build();
@@ -182,12 +183,12 @@ fn archives_of_other_tools_are_unpacked_as_in_docker() {
     let fixture = Fixture::new();
     // Absolute paths start at the layer's root, and paths lead through the layer's own links.
     let layer = Tar::new()
-        .with("/", EntryType::Directory, b"", |h| h.set_mode(0o711))
+        .with("/", EntryType::Directory, b"", |header| header.set_mode(0o711))
         .dir("/usr/")
         .file("/usr/web", "web")
         .symlink("/bin", "usr/sbin")
         .symlink("lib", "/usr/lib")
-        .file("bin/absent", "only the link is in the layer")
+        .file("bin/tool", "the target of `bin` is created")
         .file("lib/x/../y", "y")
         .hardlink("/web", "/usr/web")
         .hardlink("y", "lib/y")
@@ -197,7 +198,7 @@ fn archives_of_other_tools_are_unpacked_as_in_docker() {
     let read = |path: &str| std::fs::read_to_string(dir.join(path)).unwrap();
     assert_eq!(dir.metadata().unwrap().mode() & 0o777, 0o711);
     assert_eq!(read("web"), "web");
-    assert_eq!(read("usr/sbin/absent"), "only the link is in the layer");
+    assert_eq!(read("usr/sbin/tool"), "the target of `bin` is created");
     for path in ["usr/lib/y", "usr/lib/z", "y"] {
         assert_eq!(read(path), "y", "{path}");
     }
@@ -210,7 +211,8 @@ fn digests_cover_data_after_the_end_of_the_archive() {
     // A header block and a content block, without the end marker.
     let without_end = tar[..1024].to_vec();
     let with_junk = [&tar[..], b"junk"].concat();
-    for plain in [&without_end, &with_junk, &tar.repeat(2), &Vec::new(), &vec![0; 1024]] {
+    let only_end_marker = vec![0; 1024];
+    for plain in [&without_end, &with_junk, &tar.repeat(2), &Vec::new(), &only_end_marker] {
         let (first, second) = plain.split_at(plain.len() / 2);
         // Two gzip streams, followed by padding and other data, which are ignored.
         let members = [gzip(first), gzip(second), vec![0; 100], b"junk".to_vec()].concat();
@@ -231,6 +233,7 @@ fn layers_and_archives_may_be_compressed_with_xz_or_bzip2() {
     let fixture = Fixture::new();
     let dir = unpack_stored(&fixture, &tar, XZ);
     assert_eq!(std::fs::read_to_string(dir.join("bin/web")).unwrap(), "program");
-    fixture.load(&bzip2(&oci_layout("packed", &[&tar]))).unwrap();
+    let compressed_archive = bzip2(&oci_layout("packed", &[&tar]));
+    fixture.load(&compressed_archive).unwrap();
     assert!(fixture.store.resolve("packed").is_ok());
 }

@@ -21,13 +21,14 @@ mod tools;
 
 use std::path::{Path, PathBuf};
 
-use image::{Error, ImageId, ImageStore, Loaded, Options};
+use image::{Error, ImageId, ImageStore, Loaded, Options, Progress};
 
 // Arguments of `ImageStore::remove`: whether to force it, and whether a container uses the image.
 const FORCE: bool = true;
 const NO_FORCE: bool = false;
 const UNUSED: &dyn Fn(&ImageId) -> bool = &|_| false;
 const USED: &dyn Fn(&ImageId) -> bool = &|_| true;
+const STORE: &str = "store";
 
 /// A store in a temporary directory.
 pub(crate) struct Fixture {
@@ -37,37 +38,40 @@ pub(crate) struct Fixture {
 
 impl Fixture {
     pub(crate) fn new() -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let store = ImageStore::open(&dir.path().join("store"), Options::default()).unwrap();
+        Self::open(tempfile::tempdir().unwrap())
+    }
+
+    fn open(dir: tempfile::TempDir) -> Self {
+        let store = ImageStore::open(&dir.path().join(STORE), Options::default()).unwrap();
         Self { store, dir }
     }
 
     pub(crate) fn load(&self, archive: &[u8]) -> Result<Vec<Loaded>, Error> {
-        self.store.load(archive, &mut |_| {})
+        self.store.load(archive, &mut ignore_progress)
     }
 
     /// Closes the store and opens it again, like a restart of the daemon.
     pub(crate) fn restart(self) -> Self {
-        let Self { store, dir } = self;
-        drop(store);
-        let store = ImageStore::open(&dir.path().join("store"), Options::default()).unwrap();
-        Self { store, dir }
+        drop(self.store);
+        Self::open(self.dir)
     }
 
     /// All paths in the store, sorted. Tests compare them before and after a failed operation.
     pub(crate) fn store_paths(&self) -> Vec<PathBuf> {
         let mut paths = Vec::new();
-        collect(&self.dir.path().join("store"), &mut paths);
+        collect_paths(&self.dir.path().join(STORE), &mut paths);
         paths.sort();
         paths
     }
 }
 
-fn collect(dir: &Path, paths: &mut Vec<PathBuf>) {
+fn ignore_progress(_progress: Progress) {}
+
+fn collect_paths(dir: &Path, paths: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(dir).unwrap() {
         let entry = entry.unwrap();
         if entry.file_type().unwrap().is_dir() {
-            collect(&entry.path(), paths);
+            collect_paths(&entry.path(), paths);
         }
         paths.push(entry.path());
     }

@@ -1,24 +1,26 @@
 //! Finding, tagging and removing images by name and ID. `USED` and `UNUSED` state whether a
 //! container uses the image that is removed.
 
+use failure::chain;
 use image::{Error, ImageId, ImportChanges, Reference};
 use types::Timestamp;
 
 use crate::archives::{Tar, oci_layout};
-use crate::{FORCE, Fixture, NO_FORCE, UNUSED, USED};
-use failure::chain;
+use crate::{FORCE, Fixture, NO_FORCE, UNUSED, USED, ignore_progress};
 
 /// Imports nameless images that only differ in their creation time: 0, 1, 2… seconds.
 fn import_many(fixture: &Fixture, count: u64) -> Vec<ImageId> {
     let archive = Tar::new().file("x", "").build();
-    (0..count)
-        .map(|n| {
-            let changes =
-                ImportChanges { created: Timestamp::from_secs(n), ..ImportChanges::default() };
-            let import = fixture.store.import(&archive[..], None, changes, &mut |_| {});
-            import.unwrap()
-        })
-        .collect()
+    let import = |seconds| {
+        let created = Timestamp::from_secs(seconds);
+        let changes = ImportChanges { created, ..ImportChanges::default() };
+        fixture.store.import(&archive[..], None, changes, &mut ignore_progress).unwrap()
+    };
+    (0..count).map(import).collect()
+}
+
+fn import_one(fixture: &Fixture) -> ImageId {
+    import_many(fixture, 1)[0]
 }
 
 fn reference(text: &str) -> Reference {
@@ -26,29 +28,28 @@ fn reference(text: &str) -> Reference {
 }
 
 #[test]
-fn ids_are_found_by_unique_prefixes() {
+fn ids_are_only_found_and_removed_by_unique_prefixes() {
     let fixture = Fixture::new();
     // More than 16, so that two begin with the same digit.
     let ids = import_many(&fixture, 17);
-    let mut ambiguous = 0;
+    let mut ambiguous_count = 0;
     for id in &ids {
         let hex = id.0.hex();
         assert_eq!(fixture.store.resolve(&hex).unwrap(), *id);
         assert_eq!(fixture.store.resolve(&id.to_string()).unwrap(), *id);
         assert_eq!(fixture.store.resolve(&id.short()).unwrap(), *id);
-        let short = fixture.store.resolve(&format!("sha256:{}", id.short()));
-        assert_eq!(short.unwrap(), *id);
-        let sharing_digit = ids.iter().filter(|other| other.0.hex()[..1] == hex[..1]).count();
+        assert_eq!(fixture.store.resolve(&format!("sha256:{}", id.short())).unwrap(), *id);
+        let same_digit_count = ids.iter().filter(|other| other.0.hex()[..1] == hex[..1]).count();
         match fixture.store.resolve(&hex[..1]) {
-            Ok(found) => assert_eq!((found, sharing_digit), (*id, 1)),
+            Ok(found) => assert_eq!((found, same_digit_count), (*id, 1)),
             Err(Error::AmbiguousPrefix { matches, .. }) => {
-                assert_eq!(matches.len(), sharing_digit);
-                ambiguous += 1;
+                assert_eq!(matches.len(), same_digit_count);
+                ambiguous_count += 1;
             }
             Err(error) => panic!("{}", chain(&error)),
         }
     }
-    assert!(ambiguous >= 2);
+    assert!(ambiguous_count >= 2);
     let shared_digit = ids
         .iter()
         .map(|id| id.0.hex()[..1].to_owned())
@@ -56,7 +57,7 @@ fn ids_are_found_by_unique_prefixes() {
         .unwrap();
     let error = fixture.store.remove(&shared_digit, FORCE, UNUSED).unwrap_err();
     assert!(error.to_string().contains("is ambiguous"), "{error}");
-    assert_eq!(fixture.store.list().len(), 17);
+    assert_eq!(fixture.store.list().len(), ids.len());
 }
 
 #[test]
@@ -71,7 +72,7 @@ fn names_take_precedence_over_id_prefixes() {
 #[test]
 fn missing_images_are_reported_by_name() {
     let fixture = Fixture::new();
-    import_many(&fixture, 1);
+    import_one(&fixture);
     let missing = "f".repeat(64);
     for name in ["web", "web:1", "ffffffffffff", &missing, "registry:5000/x"] {
         let error = fixture.store.resolve(name).unwrap_err();
@@ -85,9 +86,9 @@ fn missing_images_are_reported_by_name() {
 }
 
 #[test]
-fn removing_a_name_removes_the_image_with_the_last() {
+fn removing_the_last_name_removes_the_image() {
     let fixture = Fixture::new();
-    let id = import_many(&fixture, 1)[0];
+    let id = import_one(&fixture);
     for name in ["web", "web:1", "team/web"] {
         fixture.store.tag(&id.short(), reference(name)).unwrap();
     }
@@ -107,7 +108,7 @@ fn removing_a_name_removes_the_image_with_the_last() {
 #[test]
 fn an_image_in_use_keeps_its_layers() {
     let fixture = Fixture::new();
-    let id = import_many(&fixture, 1)[0];
+    let id = import_one(&fixture);
     fixture.store.tag(&id.short(), reference("web")).unwrap();
     for (name, force) in [("web".to_owned(), NO_FORCE), (id.short(), NO_FORCE), (id.short(), FORCE)]
     {
@@ -116,7 +117,8 @@ fn an_image_in_use_keeps_its_layers() {
         assert_eq!(error.to_string(), expected);
     }
     let removed = fixture.store.remove("web", FORCE, USED).unwrap();
-    assert_eq!((removed.untagged.len(), removed.deleted.len()), (1, 0));
+    assert_eq!(removed.untagged.len(), 1);
+    assert!(removed.deleted.is_empty());
     assert!(fixture.store.layers(&id).unwrap()[0].join("x").exists());
     let removed = fixture.store.remove(&id.short(), NO_FORCE, UNUSED).unwrap();
     assert_eq!(removed.deleted, [id]);
@@ -125,12 +127,13 @@ fn an_image_in_use_keeps_its_layers() {
 #[test]
 fn forced_removal_by_id_removes_all_names() {
     let fixture = Fixture::new();
-    let id = import_many(&fixture, 1)[0];
+    let id = import_one(&fixture);
     for name in ["a", "b"] {
         fixture.store.tag(&id.short(), reference(name)).unwrap();
     }
     let removed = fixture.store.remove(&id.to_string(), FORCE, UNUSED).unwrap();
-    assert_eq!((removed.untagged.len(), removed.deleted), (2, vec![id]));
+    assert_eq!(removed.untagged.len(), 2);
+    assert_eq!(removed.deleted, [id]);
     assert!(fixture.store.resolve("a").is_err());
 }
 
@@ -171,7 +174,7 @@ fn removal_keeps_the_references_of_other_repositories() {
     ] {
         let fixture = Fixture::new();
         let store = &fixture.store;
-        let id = import_many(&fixture, 1)[0];
+        let id = import_one(&fixture);
         let digest = store.list()[0].digests[0];
         for name in names.split_whitespace() {
             store.tag(&id.short(), reference(name)).unwrap();
@@ -190,7 +193,7 @@ fn removal_keeps_the_references_of_other_repositories() {
         let case = format!("{key} of {names}, {pushed}");
         let removed = store.remove(&key.replace('@', &format!("@{digest}")), NO_FORCE, UNUSED);
         match (removed, expected) {
-            (Ok(_), Ok(left)) => assert_eq!(references().as_deref(), left, "{case}"),
+            (Ok(_), Ok(remaining)) => assert_eq!(references().as_deref(), remaining, "{case}"),
             (Err(error), Err(words)) => {
                 assert!(error.to_string().contains(words), "{case}: {error}");
                 assert_eq!(references(), before, "{case}");

@@ -1,13 +1,22 @@
-//! Paths and links to the outside of a layer stay in its directory or are rejected.
+//! Paths and links stay in the directory of their layer, or are rejected like impossible ones.
+
+use failure::chain;
 
 use crate::archives::{Tar, oci_layout};
-use crate::hostile::assert_layers_refused;
+use crate::hostile::assert_layers_rejected;
 use crate::{Fixture, is_root_or_skip};
-use failure::chain;
+
+/// Creates a directory beside the store, with the file `secret`, which no layer may change.
+fn create_outside(fixture: &Fixture) -> std::path::PathBuf {
+    let outside = fixture.dir.path().join("outside");
+    std::fs::create_dir(&outside).unwrap();
+    std::fs::write(outside.join("secret"), "untouched").unwrap();
+    outside
+}
 
 #[test]
 fn paths_that_cannot_be_created_are_refused() {
-    let deep = "a/".repeat(300) + "x";
+    let deep = "a/".repeat(300) + "x"; // The limit is 256 levels.
     let table = vec![
         (
             Tar::new().pax(&[("path", deep.as_bytes())]).file("x", ""),
@@ -20,7 +29,7 @@ fn paths_that_cannot_be_created_are_refused() {
             "lies more than 256 directories deep",
         ),
     ];
-    assert_layers_refused(&Fixture::new(), table);
+    assert_layers_rejected(&Fixture::new(), table);
 }
 
 /// Docker accepts these layers, too. Everything they contain must stay in the layer's directory.
@@ -29,9 +38,7 @@ fn absolute_and_parent_paths_stay_in_the_layer() {
     let fixture = Fixture::new();
     // Creates the database, so that later loads add no entry to the store's directory.
     fixture.load(&oci_layout("first", &[&Tar::new().file("web", "").build()])).unwrap();
-    let outside = fixture.dir.path().join("outside");
-    std::fs::create_dir(&outside).unwrap();
-    std::fs::write(outside.join("secret"), "untouched").unwrap();
+    let outside = create_outside(&fixture);
     let outside_path = outside.to_str().unwrap();
     let secret_path = format!("{outside_path}/secret");
     let with_link_out = || Tar::new().symlink("out", outside_path);
@@ -60,16 +67,18 @@ fn absolute_and_parent_paths_stay_in_the_layer() {
         names
     };
     let store = fixture.dir.path().join("store");
-    let before = (list_names(fixture.dir.path()), list_names(&store));
+    let entries_around_layers = || [list_names(fixture.dir.path()), list_names(&store)];
+    let before = entries_around_layers();
     for (row, (layer, path)) in table.into_iter().enumerate() {
         let loaded = fixture
             .load(&oci_layout("web", &[&layer.build()]))
-            .unwrap_or_else(|e| panic!("row {row}: {}", chain(&e)));
-        let dir = fixture.store.layers(&loaded[0].id).unwrap().remove(0);
-        let made = dir.join(path.trim_start_matches('/'));
-        assert!(made.symlink_metadata().is_ok(), "row {row}: {made:?}");
-        assert_eq!(list_names(dir.parent().unwrap()), ["archive", "diff"], "row {row}");
-        assert_eq!((list_names(fixture.dir.path()), list_names(&store)), before, "row {row}");
+            .unwrap_or_else(|error| panic!("row {row}: {}", chain(&error)));
+        let layer_dir = fixture.store.layers(&loaded[0].id).unwrap().remove(0);
+        let created = layer_dir.join(path.trim_start_matches('/'));
+        assert!(created.symlink_metadata().is_ok(), "row {row}: {created:?}");
+        // The store keeps only these two entries for a layer.
+        assert_eq!(list_names(layer_dir.parent().unwrap()), ["archive", "diff"], "row {row}");
+        assert_eq!(entries_around_layers(), before, "row {row}");
         assert_eq!(list_names(&outside), ["secret"], "row {row}");
         let secret = std::fs::read_to_string(outside.join("secret")).unwrap();
         assert_eq!(secret, "untouched", "row {row}");
@@ -77,23 +86,20 @@ fn absolute_and_parent_paths_stay_in_the_layer() {
 }
 
 #[test]
-fn hard_links_to_the_outside_are_refused() {
+fn hard_links_need_a_file_in_the_layer_but_symbolic_links_do_not() {
     let fixture = Fixture::new();
-    let outside = fixture.dir.path().join("outside");
-    std::fs::create_dir(&outside).unwrap();
-    std::fs::write(outside.join("secret"), "untouched").unwrap();
+    let outside = create_outside(&fixture);
     let outside_path = outside.to_str().unwrap();
-    // The part of the error that names the entry.
-    let about_link = "`got` of the layer";
+    let error_part = "`link` of the layer";
     let table = vec![
-        (Tar::new().hardlink("got", "/etc/passwd"), about_link),
-        (Tar::new().hardlink("got", "../../repositories.json"), about_link),
-        (Tar::new().symlink("out", outside_path).hardlink("got", "out/secret"), about_link),
-        (Tar::new().hardlink("got", "later").file("later", ""), about_link),
-        (Tar::new().hardlink("got", "./"), about_link),
-        (Tar::new().dir("d/").hardlink("got", "d"), "is a hard link to a directory"),
+        (Tar::new().hardlink("link", "/etc/passwd"), error_part),
+        (Tar::new().hardlink("link", "../../repositories.json"), error_part),
+        (Tar::new().symlink("out", outside_path).hardlink("link", "out/secret"), error_part),
+        (Tar::new().hardlink("link", "later").file("later", ""), error_part),
+        (Tar::new().hardlink("link", "./"), error_part),
+        (Tar::new().dir("d/").hardlink("link", "d"), "is a hard link to a directory"),
     ];
-    assert_layers_refused(&fixture, table);
+    assert_layers_rejected(&fixture, table);
     // A link that replaces a directory is not followed. Links to the outside are allowed.
     let layer =
         Tar::new().dir("d/").file("d/x", "").symlink("d", outside_path).symlink("e", "d/secret");

@@ -10,6 +10,9 @@ use tar::EntryType;
 use crate::archives::{Tar, oci_layout};
 use crate::{Fixture, is_root_or_skip};
 
+/// The paths of the base on which [`assert_overlay_paths`] puts a layer.
+const UNCHANGED: &[&str] = &["a/", "a/1", "a/2", "b/", "b/1", "c"];
+
 /// A detached, read-only overlay mount, which exists as long as its file descriptor.
 struct Overlay(OwnedFd);
 
@@ -17,15 +20,14 @@ impl Overlay {
     /// If overlayfs is unavailable, prints why `test` is skipped and returns `None`.
     fn mount(layers: &[PathBuf], test: &str) -> Option<Self> {
         // A value of `fsconfig` has at most 255 bytes, so layers get short paths in `/proc`.
-        let layers: Vec<OwnedFd> = layers
+        let descriptors: Vec<OwnedFd> = layers
             .iter()
             .map(|dir| {
                 rustix::fs::open(dir, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).unwrap()
             })
             .collect();
-        let lower: Vec<String> =
-            layers.iter().map(|fd| format!("/proc/self/fd/{}", fd.as_raw_fd())).collect();
-        let mount = || -> rustix::io::Result<OwnedFd> {
+        let lower: Vec<String> = descriptors.iter().map(proc_path).collect();
+        let try_mount = || -> rustix::io::Result<OwnedFd> {
             let fs = rustix::mount::fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC)?;
             rustix::mount::fsconfig_set_string(&fs, "lowerdir", lower.join(":"))?;
             rustix::mount::fsconfig_create(&fs)?;
@@ -35,7 +37,7 @@ impl Overlay {
                 MountAttrFlags::MOUNT_ATTR_RDONLY,
             )
         };
-        match mount() {
+        match try_mount() {
             Ok(fd) => Some(Self(fd)),
             Err(error @ (rustix::io::Errno::NODEV | rustix::io::Errno::PERM)) => {
                 eprintln!("skipped: {test} needs overlayfs: {error}");
@@ -47,12 +49,16 @@ impl Overlay {
 
     /// All paths below the root, sorted, directories with a slash.
     fn paths(&self) -> Vec<String> {
-        let root = PathBuf::from(format!("/proc/self/fd/{}", self.0.as_raw_fd()));
+        let root = PathBuf::from(proc_path(&self.0));
         let mut paths = Vec::new();
         walk(&root, &root, &mut paths);
         paths.sort();
         paths
     }
+}
+
+fn proc_path(fd: &OwnedFd) -> String {
+    format!("/proc/self/fd/{}", fd.as_raw_fd())
 }
 
 fn walk(root: &Path, dir: &Path, paths: &mut Vec<String>) {
@@ -71,10 +77,10 @@ fn walk(root: &Path, dir: &Path, paths: &mut Vec<String>) {
 
 /// Loads an image with these layers, and lists the paths in its overlay mount. `None` if `test` is
 /// skipped because overlayfs is unavailable.
-fn merged(layers: &[Vec<u8>], test: &str) -> Option<Vec<String>> {
+fn merged_paths(layers: &[Vec<u8>], test: &str) -> Option<Vec<String>> {
     let fixture = Fixture::new();
-    let layers: Vec<&[u8]> = layers.iter().map(Vec::as_slice).collect();
-    let loaded = fixture.load(&oci_layout("web", &layers)).unwrap();
+    let archives: Vec<&[u8]> = layers.iter().map(Vec::as_slice).collect();
+    let loaded = fixture.load(&oci_layout("web", &archives)).unwrap();
     let directories = fixture.store.layers(&loaded[0].id).unwrap();
     Some(Overlay::mount(&directories, test)?.paths())
 }
@@ -85,28 +91,23 @@ fn assert_overlay_paths(test: &str, table: Vec<(&str, Tar, &[&str])>) {
     if !is_root_or_skip(test) {
         return;
     }
+    let with_a = Tar::new().dir("a/").file("a/1", "").file("a/2", "");
+    let base = with_a.dir("b/").file("b/1", "").file("c", "").build();
+    // The middle layer shows that whiteouts hide more than the layer directly below them.
+    let middle = Tar::new().dir("b/").build();
     for (case, top, expected) in table {
-        let base = Tar::new()
-            .dir("a/")
-            .file("a/1", "")
-            .file("a/2", "")
-            .dir("b/")
-            .file("b/1", "")
-            .file("c", "");
-        // The middle layer shows that whiteouts hide more than the layer directly below them.
-        let between = Tar::new().dir("b/");
-        let Some(paths) = merged(&[base.build(), between.build(), top.build()], test) else {
-            return;
-        };
+        let layers = [base.clone(), middle.clone(), top.build()];
+        let Some(paths) = merged_paths(&layers, test) else { return };
         assert_eq!(paths, expected, "{case}");
     }
 }
 
 #[test]
-fn whiteouts_hide_lower_layers_only() {
-    let whiteout_device = |h: &mut tar::Header| {
-        h.set_device_major(0).unwrap();
-        h.set_device_minor(0).unwrap();
+fn whiteouts_hide_files_of_lower_layers() {
+    // overlayfs stores a whiteout as the character device 0:0.
+    let whiteout_device = |header: &mut tar::Header| {
+        header.set_device_major(0).unwrap();
+        header.set_device_minor(0).unwrap();
     };
     let table: Vec<(&str, Tar, &[&str])> = vec![
         ("a file", Tar::new().file("a/.wh.1", ""), &["a/", "a/2", "b/", "b/1", "c"]),
@@ -116,11 +117,7 @@ fn whiteouts_hide_lower_layers_only() {
             Tar::new().symlink("l", "/a").file("l/.wh.1", ""),
             &["a/", "a/2", "b/", "b/1", "c", "l"],
         ),
-        (
-            "what is not there",
-            Tar::new().file("a/.wh.9", ""),
-            &["a/", "a/1", "a/2", "b/", "b/1", "c"],
-        ),
+        ("what is not there", Tar::new().file("a/.wh.9", ""), UNCHANGED),
         (
             "a directory's contents",
             Tar::new().dir("a/").file("a/.wh..wh..opq", ""),
@@ -129,7 +126,7 @@ fn whiteouts_hide_lower_layers_only() {
         (
             "bookkeeping of AUFS",
             Tar::new().file(".wh..wh.aufs", "").dir(".wh..wh.plnk/").file(".wh..wh.plnk/1.2", ""),
-            &["a/", "a/1", "a/2", "b/", "b/1", "c"],
+            UNCHANGED,
         ),
         (
             "as overlayfs itself writes it",
@@ -142,7 +139,7 @@ fn whiteouts_hide_lower_layers_only() {
             &["a", "b/", "b/1", "c"],
         ),
     ];
-    assert_overlay_paths("whiteouts_hide_lower_layers_only", table);
+    assert_overlay_paths("whiteouts_hide_files_of_lower_layers", table);
 }
 
 #[test]
@@ -150,8 +147,8 @@ fn whiteouts_do_not_hide_files_of_their_own_layer() {
     // The new `a/3` replaces the content that `a/` has in the base.
     let replaced: &[&str] = &["a/", "a/3", "b/", "b/1", "c"];
     let table = vec![
-        ("marked before", Tar::new().file("a/.wh..wh..opq", "").file("a/3", ""), replaced),
-        ("marked after", Tar::new().file("a/3", "").file("a/.wh..wh..opq", ""), replaced),
+        ("opaque before", Tar::new().file("a/.wh..wh..opq", "").file("a/3", ""), replaced),
+        ("opaque after", Tar::new().file("a/3", "").file("a/.wh..wh..opq", ""), replaced),
         ("whiteout before", Tar::new().file(".wh.a", "").dir("a/").file("a/3", ""), replaced),
         ("whiteout after", Tar::new().dir("a/").file("a/3", "").file(".wh.a", ""), replaced),
         (
@@ -162,7 +159,7 @@ fn whiteouts_do_not_hide_files_of_their_own_layer() {
         (
             "files, before and after",
             Tar::new().file(".wh.c", "").file("c", "new").file("a/1", "").file("a/.wh.1", ""),
-            &["a/", "a/1", "a/2", "b/", "b/1", "c"],
+            UNCHANGED,
         ),
     ];
     assert_overlay_paths("whiteouts_do_not_hide_files_of_their_own_layer", table);
@@ -179,7 +176,7 @@ fn an_opaque_root_hides_all_layers_below() {
         Tar::new().file(".wh..wh..opq", "").file("new", "").build(),
         Tar::new().file("newer", "").build(),
     ];
-    if let Some(paths) = merged(&layers, test) {
+    if let Some(paths) = merged_paths(&layers, test) {
         assert_eq!(paths, ["new", "newer"]);
     }
 }

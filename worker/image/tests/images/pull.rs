@@ -1,15 +1,19 @@
-//! Images that arrive layer by layer, from a registry or another node.
+//! Images that arrive layer by layer, from a registry or another node, and their later life:
+//! removal when unused, exact archives (for backups), and copies that the managers want kept.
 
 use std::collections::BTreeSet;
 use std::io::Read as _;
 use std::time::{Duration, SystemTime};
 
+use failure::chain;
 use image::{Digest, Documents, Error, LayerSource, MissingLayer, Pull};
 use serde_json::json;
 
-use crate::Fixture;
 use crate::archives::{CONFIG, GZIP_LAYER, Tar, ZSTD_LAYER, config, gzip, zstd};
-use failure::chain;
+use crate::{Fixture, ignore_progress};
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
+const NO_WAIT: Duration = Duration::ZERO;
 
 /// An image with two layers as a registry has it.
 struct Remote {
@@ -19,25 +23,21 @@ struct Remote {
 
 impl Remote {
     fn new() -> Self {
-        let layers = [
-            Tar::new().dir("etc/").file("etc/base", "base").build(),
-            Tar::new().dir("bin/").file("bin/web", "program").build(),
-        ];
-        let config = config(&[&layers[0], &layers[1]]).to_string().into_bytes();
-        let layers = vec![gzip(&layers[0]), zstd(&layers[1])];
+        let base = Tar::new().dir("etc/").file("etc/base", "base").build();
+        let app = Tar::new().dir("bin/").file("bin/web", "program").build();
+        let config_bytes = config(&[&base, &app]).to_string().into_bytes();
+        let layers = vec![gzip(&base), zstd(&app)];
         let descriptor = |media_type: &str, bytes: &[u8]| {
             let digest = Digest::of(bytes);
             json!({"mediaType": media_type, "digest": digest, "size": bytes.len()})
         };
         let manifest = json!({
             "schemaVersion": 2,
-            "config": descriptor(CONFIG, &config),
+            "config": descriptor(CONFIG, &config_bytes),
             "layers": [descriptor(GZIP_LAYER, &layers[0]), descriptor(ZSTD_LAYER, &layers[1])],
         });
-        Self {
-            documents: Documents { manifests: vec![manifest.to_string().into_bytes()], config },
-            layers,
-        }
+        let manifests = vec![manifest.to_string().into_bytes()];
+        Self { documents: Documents { manifests, config: config_bytes }, layers }
     }
 
     fn pull(&self, fixture: &Fixture) -> Pull {
@@ -46,17 +46,16 @@ impl Remote {
     }
 
     fn bytes(&self, layer: &MissingLayer) -> &[u8] {
-        let found = self.layers.iter().find(|bytes| Digest::of(bytes) == layer.descriptor.digest);
-        found.unwrap()
+        self.layers.iter().find(|bytes| Digest::of(bytes) == layer.descriptor.digest).unwrap()
     }
 
     fn receive(&self, pull: &Pull, layer: &MissingLayer) -> Result<(), Error> {
-        pull.receive(layer, LayerSource::Registry, self.bytes(layer), &mut |_| {})
+        pull.receive(layer, LayerSource::Registry, self.bytes(layer), &mut ignore_progress)
     }
 }
 
 #[test]
-fn a_pulled_image_runs_and_can_be_passed_on() {
+fn a_pulled_image_is_stored_and_can_be_passed_on() {
     let remote = Remote::new();
     let fixture = Fixture::new();
     let pull = remote.pull(&fixture);
@@ -65,8 +64,8 @@ fn a_pulled_image_runs_and_can_be_passed_on() {
     }
     let id = pull.finish().unwrap();
     assert_eq!(fixture.store.resolve("web:1").unwrap(), id);
-    let layers = fixture.store.layers(&id).unwrap();
-    assert!(layers[0].join("bin/web").exists() && layers[1].join("etc/base").exists());
+    let top_first = fixture.store.layers(&id).unwrap();
+    assert!(top_first[0].join("bin/web").exists() && top_first[1].join("etc/base").exists());
 
     let digest = Digest::of(&remote.documents.manifests[0]);
     // A new tag adds no repo digest: only the repository `web` is known to have the image.
@@ -74,14 +73,14 @@ fn a_pulled_image_runs_and_can_be_passed_on() {
     fixture.store.tag("web:1", other).unwrap();
     let repo_digests = fixture.store.inspect("other:1").unwrap().digests;
     assert_eq!(repo_digests, [format!("web@{digest}").parse().unwrap()]);
-    let documents = fixture.store.documents(digest, Duration::ZERO).unwrap();
+    let documents = fixture.store.documents(digest, NO_WAIT).unwrap();
     assert_eq!(documents.as_deref(), Some(&remote.documents));
     // Another node gets the same archives that the registry has sent.
-    let again = remote.pull(&Fixture::new());
-    for layer in again.missing() {
-        let archive = fixture.store.open_layer(layer.diff_id, Duration::ZERO);
+    let second_node = remote.pull(&Fixture::new());
+    for layer in second_node.missing() {
+        let stored = fixture.store.open_layer(layer.diff_id, NO_WAIT).unwrap();
         let mut bytes = Vec::new();
-        archive.unwrap().unwrap().read_to_end(&mut bytes).unwrap();
+        stored.expect("the store has it").read_to_end(&mut bytes).unwrap();
         assert_eq!(bytes, remote.bytes(&layer));
     }
     assert!(remote.pull(&fixture).missing().is_empty());
@@ -94,9 +93,9 @@ fn an_interrupted_pull_continues_after_a_restart() {
     let pull = remote.pull(&fixture);
     let layers = pull.missing();
     remote.receive(&pull, &layers[1]).unwrap();
-    let truncated = &remote.bytes(&layers[0])[..20];
-    let error = pull.receive(&layers[0], LayerSource::Registry, truncated, &mut |_| {});
-    assert!(matches!(error, Err(Error::Truncated { .. })), "{error:?}");
+    let truncated = &remote.bytes(&layers[0])[..20]; // Just after the header of gzip.
+    let result = pull.receive(&layers[0], LayerSource::Registry, truncated, &mut ignore_progress);
+    assert!(matches!(result, Err(Error::Truncated { .. })), "{result:?}");
     // The pull would keep the store locked.
     drop(pull);
     let fixture = fixture.restart();
@@ -116,12 +115,14 @@ fn invalid_images_leave_no_files() {
     let pull = remote.pull(&fixture);
     let layers = pull.missing();
     remote.receive(&pull, &layers[0]).unwrap();
-    // The other layer is a valid archive, but not the one in the manifest.
+    // The other layer is a valid archive, but has the wrong size or digest for the manifest. A node
+    // may send another archive, so only the digest of the uncompressed layer counts for it.
     let other = remote.bytes(&layers[0]);
-    let error = pull.receive(&layers[1], LayerSource::Registry, other, &mut |_| {}).unwrap_err();
+    let error =
+        pull.receive(&layers[1], LayerSource::Registry, other, &mut ignore_progress).unwrap_err();
     assert!(chain(&error).contains("wrong"), "{}", chain(&error));
-    let error = pull.receive(&layers[1], LayerSource::Node, other, &mut |_| {});
-    assert!(matches!(error, Err(Error::DigestMismatch { .. })));
+    let result = pull.receive(&layers[1], LayerSource::Node, other, &mut ignore_progress);
+    assert!(matches!(result, Err(Error::DigestMismatch { .. })));
     pull.discard();
     drop(pull);
     assert_eq!(fixture.store_paths(), before);
@@ -132,9 +133,9 @@ fn documents_must_belong_together() {
     let remote = Remote::new();
     let fixture = Fixture::new();
     let mut other_config = remote.documents.clone();
-    let mut extra_manifest = remote.documents;
     other_config.config = b"{}".to_vec();
     // If this were accepted, the image would get the digest of another image, which may be signed.
+    let mut extra_manifest = remote.documents;
     extra_manifest.manifests.push(b"the manifest of another image".to_vec());
     for documents in [other_config, extra_manifest] {
         let error = fixture.store.pull(documents, None).map(drop).unwrap_err();
@@ -145,36 +146,33 @@ fn documents_must_belong_together() {
 #[test]
 fn the_longest_unused_images_are_removed_first() {
     let fixture = Fixture::new();
-    let load = |name: &str, days_unused: u64| {
+    let load = |name: &str, days_unused: u32| {
         let layer = Tar::new().file(name, name).build();
         let archive = crate::archives::oci_layout(name, &[&layer]);
         let id = fixture.load(&archive).unwrap()[0].id;
         // The store records the last use as the modification time of the configuration.
         let path = fixture.dir.path().join("store/blobs").join(id.0.hex());
-        let used = {
-            let now = Duration::from_nanos(types::Timestamp::now().0);
-            SystemTime::UNIX_EPOCH + now - Duration::from_secs(days_unused * 24 * 3600)
-        };
+        let since_epoch = Duration::from_nanos(types::Timestamp::now().0);
+        let used = SystemTime::UNIX_EPOCH + since_epoch - DAY * days_unused;
         std::fs::File::open(path).unwrap().set_modified(used).unwrap();
         id
     };
     let ids = [load("a", 9), load("b", 8), load("c", 7), load("d", 0)];
+    let [in_use_id, _oldest_unused, newer_unused, used_today] = ids;
     // Removes unused images until at most `images_max` remain, and returns the remaining ones.
     let reclaim = |images_max: usize| {
         let is_enough = || fixture.store.list().len() <= images_max;
-        let day = Duration::from_secs(24 * 3600);
-        let unused = fixture.store.unused_for(day);
-        let unused: Vec<_> = unused.iter().map(|image| image.id).collect();
-        let in_use = |id: &image::ImageId| *id == ids[0];
+        let unused: Vec<_> = fixture.store.unused_for(DAY).iter().map(|image| image.id).collect();
+        let in_use = |id: &image::ImageId| *id == in_use_id;
         fixture.store.reclaim(&unused, &in_use, &is_enough).unwrap();
         let mut left: Vec<_> = fixture.store.list().iter().map(|image| image.id).collect();
         left.sort_by_key(|id| ids.iter().position(|other| other == id));
         left
     };
-    assert_eq!(reclaim(3), [ids[0], ids[2], ids[3]], "the first one is in use");
-    assert_eq!(reclaim(0), [ids[0], ids[3]], "the last one was used today");
-    fixture.store.touch(&ids[0]);
-    assert!(fixture.store.unused_for(Duration::from_secs(24 * 3600)).is_empty());
+    assert_eq!(reclaim(3), [in_use_id, newer_unused, used_today]);
+    assert_eq!(reclaim(0), [in_use_id, used_today]);
+    fixture.store.touch(&in_use_id);
+    assert!(fixture.store.unused_for(DAY).is_empty());
 }
 
 /// Receives the image from a node that has the same layers uncompressed. Returns its name with the
@@ -187,7 +185,7 @@ fn copy_from_node(remote: &Remote, fixture: &Fixture) -> image::Reference {
         let mut plain = Vec::new();
         let mut archive = image::decompress(remote.bytes(&layer)).unwrap();
         archive.read_to_end(&mut plain).unwrap();
-        pull.receive(&layer, LayerSource::Node, &plain[..], &mut |_| {}).unwrap();
+        pull.receive(&layer, LayerSource::Node, &plain[..], &mut ignore_progress).unwrap();
     }
     pull.finish().unwrap();
     name
@@ -196,18 +194,18 @@ fn copy_from_node(remote: &Remote, fixture: &Fixture) -> image::Reference {
 #[test]
 fn exact_archives_keep_digests_and_signatures() {
     let remote = Remote::new();
-    let old = Fixture::new();
-    let new = Fixture::new();
-    let name = copy_from_node(&remote, &old);
-    let id = old.store.find(&name).unwrap();
+    let source = Fixture::new();
+    let target = Fixture::new();
+    let name = copy_from_node(&remote, &source);
+    let id = source.store.find(&name).unwrap();
     let signature = types::trust::Signature::default();
-    old.store.add_signature(&id, signature).unwrap();
+    source.store.add_signature(&id, signature).unwrap();
     let mut archive = Vec::new();
-    old.store.save_exact(std::slice::from_ref(&name), &mut archive).unwrap();
-    new.load(&archive).unwrap();
-    assert_eq!(new.store.find(&name), Some(id));
-    assert_eq!(new.store.signed(&id), old.store.signed(&id));
-    assert!(new.store.layers(&id).unwrap()[0].join("bin/web").exists());
+    source.store.save_exact(std::slice::from_ref(&name), &mut archive).unwrap();
+    target.load(&archive).unwrap();
+    assert_eq!(target.store.find(&name), Some(id));
+    assert_eq!(target.store.signed(&id), source.store.signed(&id));
+    assert!(target.store.layers(&id).unwrap()[0].join("bin/web").exists());
 }
 
 #[test]
@@ -215,6 +213,7 @@ fn copies_get_the_tag_of_a_task_only_once() {
     let remote = Remote::new();
     let fixture = Fixture::new();
     let name = copy_from_node(&remote, &fixture);
+    // The image has arrived by digest, and a task then requests it with a tag and that digest.
     let pinned = format!("web:1@{}", name.digest().unwrap()).parse().unwrap();
     assert!(fixture.store.resolve("web:1").is_err());
     fixture.store.tag_copy(&pinned).unwrap();
@@ -224,7 +223,7 @@ fn copies_get_the_tag_of_a_task_only_once() {
     let files = Tar::new().file("newer", "program").build();
     let tag = "web:1".parse().ok();
     let changes = image::ImportChanges::default();
-    let newer = fixture.store.import(&files[..], tag, changes, &mut |_| {}).unwrap();
+    let newer = fixture.store.import(&files[..], tag, changes, &mut ignore_progress).unwrap();
     fixture.store.tag_copy(&pinned).unwrap();
     assert_eq!(fixture.store.resolve("web:1").unwrap(), newer);
 }
@@ -234,12 +233,12 @@ fn kept_images_are_known_after_a_restart() {
     let remote = Remote::new();
     let fixture = Fixture::new();
     let digest = Digest::of(&remote.documents.manifests[0]);
-    fixture.store.keep(&BTreeSet::from([digest])).unwrap();
+    fixture.store.set_kept(&BTreeSet::from([digest])).unwrap();
     let name = copy_from_node(&remote, &fixture);
     let fixture = fixture.restart();
     let store = &fixture.store;
     let kept: Vec<_> = store.kept().unwrap().into_iter().collect();
     assert_eq!(kept, [store.find(&name).unwrap()]);
-    store.keep(&BTreeSet::new()).unwrap();
+    store.set_kept(&BTreeSet::new()).unwrap();
     assert!(store.kept().unwrap().is_empty());
 }

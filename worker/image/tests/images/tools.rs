@@ -1,12 +1,11 @@
-//! Archives of `docker save` and other tools, reduced to their structure.
+//! Loading archives with the file names and documents that `docker save` and other tools write.
 
+use failure::chain;
+use image::{Digest, Loaded, Progress};
 use serde_json::{Value, json};
-use tar::EntryType;
 
 use crate::Fixture;
 use crate::archives::{INDEX, LAYER, Layout, MANIFEST, Tar, config, gzip};
-use failure::chain;
-use image::{Digest, Progress};
 
 /// An image with one file per layer.
 struct Image {
@@ -14,28 +13,22 @@ struct Image {
     layers: Vec<Vec<u8>>,
 }
 
-fn image(files: &[&str]) -> Image {
-    let layer = |name: &&str| Tar::new().file(name, name).build();
-    let layers: Vec<Vec<u8>> = files.iter().map(layer).collect();
-    let slices: Vec<&[u8]> = layers.iter().map(Vec::as_slice).collect();
-    let config = config(&slices);
-    Image { config, layers }
-}
-
 impl Image {
+    /// Each file contains its own name.
+    fn with_files(files: &[&str]) -> Self {
+        let layer = |name: &&str| Tar::new().file(name, name).build();
+        let layers: Vec<Vec<u8>> = files.iter().map(layer).collect();
+        let slices: Vec<&[u8]> = layers.iter().map(Vec::as_slice).collect();
+        Self { config: config(&slices), layers }
+    }
+
     fn config_bytes(&self) -> Vec<u8> {
         self.config.to_string().into_bytes()
     }
 
-    /// Adds the image to a layout, and returns its descriptor.
+    /// Adds the blobs of the image to a layout, but no entry to index.json. Returns its descriptor.
     fn add_to(&self, layout: &mut Layout) -> Value {
         let layers: Vec<_> = self.layers.iter().map(|layer| (LAYER, layer.clone())).collect();
-        layout.manifest(&self.config, &layers)
-    }
-
-    /// Like [`Self::add_to`], with the layers in reverse order.
-    fn add_reversed_to(&self, layout: &mut Layout) -> Value {
-        let layers: Vec<_> = self.layers.iter().rev().map(|layer| (LAYER, layer.clone())).collect();
         layout.manifest(&self.config, &layers)
     }
 }
@@ -48,26 +41,25 @@ fn blob_path(bytes: &[u8]) -> String {
     format!("blobs/sha256/{}", hex(bytes))
 }
 
-/// An entry of manifest.json.
-fn saved(config: String, tags: &Value, layers: Vec<String>) -> Value {
+fn manifest_entry(config: String, tags: &Value, layers: Vec<String>) -> Value {
     json!({"Config": config, "RepoTags": tags, "Layers": layers})
 }
 
 /// An archive as Docker writes it since release 25. manifest.json lists `images` with their tags,
 /// but index.json only has the entries that `layout` already contains.
 fn docker_25(images: &[(&Image, Value)], mut layout: Layout) -> Vec<u8> {
-    let entries = images.iter().map(|(image, tags)| {
+    let mut entries = Vec::new();
+    for (image, tags) in images {
         image.add_to(&mut layout);
         let layers = image.layers.iter().map(|layer| blob_path(layer));
-        saved(blob_path(&image.config_bytes()), tags, layers.collect())
-    });
-    let manifest = Value::from(entries.collect::<Vec<_>>()).to_string();
-    let extra = ("manifest.json".to_owned(), manifest.into_bytes());
-    layout.extra.push(extra);
+        entries.push(manifest_entry(blob_path(&image.config_bytes()), tags, layers.collect()));
+    }
+    let manifest = Value::from(entries).to_string();
+    layout.extra.push(("manifest.json".to_owned(), manifest.into_bytes()));
     layout.build()
 }
 
-/// An archive without an OCI layout. The functions derive file names from a digest's hex digits.
+/// An archive without an OCI layout. `config_name` and `layer_name` receive a digest's hex digits.
 fn files_only(
     images: &[(&Image, Value)],
     config_name: fn(&str) -> String,
@@ -78,14 +70,14 @@ fn files_only(
     let mut entries = Vec::new();
     for (image, tags) in images {
         let config = config_name(&hex(&image.config_bytes()));
-        tar = tar.with(&config, EntryType::Regular, &image.config_bytes(), |_| {});
+        tar = tar.bytes(&config, &image.config_bytes());
         let mut layers = Vec::new();
         for layer in &image.layers {
             let path = layer_name(&hex(layer));
-            tar = tar.with(&path, EntryType::Regular, &compress(layer), |_| {});
+            tar = tar.bytes(&path, &compress(layer));
             layers.push(path);
         }
-        entries.push(saved(config, tags, layers));
+        entries.push(manifest_entry(config, tags, layers));
     }
     let manifest = Value::from(entries).to_string();
     tar.file("manifest.json", &manifest).build()
@@ -97,10 +89,10 @@ fn files_only(
 fn load(what: &str, archive: &[u8]) -> Vec<String> {
     let fixture = Fixture::new();
     let loaded = fixture.load(archive).unwrap_or_else(|error| panic!("{what}: {}", chain(&error)));
-    let line = |image: &image::Loaded| {
+    let line = |image: &Loaded| {
         let names: Vec<_> = image.names.iter().map(ToString::to_string).collect();
-        let layers = fixture.store.layers(&image.id).unwrap();
-        let files: Vec<_> = layers
+        let top_first = fixture.store.layers(&image.id).unwrap();
+        let files: Vec<_> = top_first
             .iter()
             .rev()
             .flat_map(|dir| std::fs::read_dir(dir).unwrap())
@@ -113,35 +105,37 @@ fn load(what: &str, archive: &[u8]) -> Vec<String> {
 
 #[test]
 fn docker_archives_load_completely() {
-    let web = image(&["a", "b", "c"]);
-    let db = image(&["d"]);
+    let web = Image::with_files(&["a", "b", "c"]);
+    let db = Image::with_files(&["d"]);
     let both = |web_tags: Value, db_tags: Value| [(&web, web_tags), (&db, db_tags)];
     let unnamed = || both(Value::Null, Value::Null);
 
-    // In the first three archives, index.json lacks images that manifest.json lists without tags.
+    // In archives of images that were saved by digest, index.json can lack some of them.
     let mut one_listed = Layout::default();
     let listed = web.add_to(&mut one_listed);
     one_listed.index.push(listed);
     let archive = docker_25(&unnamed(), one_listed);
-    assert_eq!(load("two digests", &archive), [" a,b,c", " d"]);
+    assert_eq!(load("Docker 25, both by digest", &archive), [" a,b,c", " d"]);
 
     let mut tag_listed = Layout::default();
     let listed = db.add_to(&mut tag_listed);
-    tag_listed.named("docker.io/library/db:1", listed);
+    tag_listed.add_named("docker.io/library/db:1", listed);
     let archive = docker_25(&both(Value::Null, json!(["db:1"])), tag_listed);
-    assert_eq!(load("tag and digest", &archive), ["db:1 d", " a,b,c"]);
+    assert_eq!(load("Docker 25, by tag and by digest", &archive), ["db:1 d", " a,b,c"]);
 
     let archive = docker_25(&unnamed(), Layout::default());
-    assert_eq!(load("25.0.0 by digest", &archive), [" a,b,c", " d"]);
+    assert_eq!(load("Docker 25.0.0, by digest", &archive), [" a,b,c", " d"]);
 
     // Docker 25.0.0 wrote manifests with the layers in the wrong order.
+    let mut reversed_web = Image::with_files(&["a", "b", "c"]);
+    reversed_web.layers.reverse();
     let mut reversed = Layout::default();
     for tag in ["1", "2"] {
-        let listed = web.add_reversed_to(&mut reversed);
-        reversed.named(&format!("docker.io/library/web:{tag}"), listed);
+        let listed = reversed_web.add_to(&mut reversed);
+        reversed.add_named(&format!("docker.io/library/web:{tag}"), listed);
     }
     let archive = docker_25(&[(&web, json!(["web:1", "web:2"]))], reversed);
-    assert_eq!(load("25.0.0 by tag", &archive), ["web:1,web:2 a,b,c"]);
+    assert_eq!(load("Docker 25.0.0, by tag", &archive), ["web:1,web:2 a,b,c"]);
 
     let tags = both(json!(["web:1", "team/web:2"]), json!(["db:1"]));
     let archive = files_only(
@@ -151,12 +145,12 @@ fn docker_archives_load_completely() {
         <[u8]>::to_vec,
     );
     let expected = ["web:1,team/web:2 a,b,c", "db:1 d"];
-    assert_eq!(load("24 and Bazel's rules_docker", &archive), expected);
+    assert_eq!(load("Docker 24 and Bazel's rules_docker", &archive), expected);
 }
 
 #[test]
 fn archives_of_other_tools_load() {
-    let web = image(&["a", "b"]);
+    let web = Image::with_files(&["a", "b"]);
     let named = |name: &str| [(&web, json!([name]))];
     let plain = <[u8]>::to_vec;
 
@@ -176,6 +170,7 @@ fn archives_of_other_tools_load() {
     let archive = files_only(&[(&web, json!([]))], config, layer, plain);
     assert_eq!(load("skopeo without a name", &archive), [" a,b"]);
 
+    // A bare tag such as `1` is not a name.
     for (name, expected) in [("localhost/web:1", "localhost/web:1 a,b"), ("1", " a,b")] {
         let mut layout = Layout::default();
         let mut manifest = web.add_to(&mut layout);
@@ -190,8 +185,8 @@ fn archives_of_other_tools_load() {
     let mut attestation = layout.blob(MANIFEST, b"{}".to_vec());
     attestation["platform"] = json!({"os": "unknown", "architecture": "unknown"});
     let index = json!({"schemaVersion": 2, "manifests": [manifest, attestation]});
-    let index = layout.blob(INDEX, index.to_string().into_bytes());
-    layout.named("docker.io/library/web:1", index);
+    let descriptor = layout.blob(INDEX, index.to_string().into_bytes());
+    layout.add_named("docker.io/library/web:1", descriptor);
     assert_eq!(load("BuildKit", &layout.build()), ["web:1 a,b"]);
 }
 
@@ -199,26 +194,26 @@ fn archives_of_other_tools_load() {
 fn skipped(archive: &[u8]) -> Vec<String> {
     let fixture = Fixture::new();
     let mut skipped = Vec::new();
-    let mut note = |step| {
-        if let Progress::Skipped { image, reason } = step {
+    let mut on_progress = |progress| {
+        if let Progress::Skipped { image, reason } = progress {
             assert!(reason.ends_with("only for linux/mips"), "{reason}");
             skipped.push(image);
         }
     };
-    let loaded = fixture.store.load(archive, &mut note).unwrap();
+    let loaded = fixture.store.load(archive, &mut on_progress).unwrap();
     assert_eq!(loaded.len(), 1);
     skipped
 }
 
 #[test]
 fn images_of_other_platforms_are_skipped_with_a_warning() {
-    let web = image(&["a"]);
-    let mut db = image(&["d"]);
+    let web = Image::with_files(&["a"]);
+    let mut db = Image::with_files(&["d"]);
     db.config["architecture"] = json!("mips");
     // Each name of the unusable image is reported, except `web:1`, which a usable image has too.
     let mut layout = Layout::default();
     let listed = db.add_to(&mut layout);
-    layout.named("docker.io/library/listed:1", listed);
+    layout.add_named("docker.io/library/listed:1", listed);
     let images = [(&web, json!(["web:1"])), (&db, json!(["db:1", "web:1"]))];
     let archive = docker_25(&images, layout);
     assert_eq!(skipped(&archive), ["listed:1", "db:1"]);
@@ -227,7 +222,7 @@ fn images_of_other_platforms_are_skipped_with_a_warning() {
     let mut layout = Layout::default();
     let listed = db.add_to(&mut layout);
     layout.index.push(listed);
-    let images = [(&web, json!(["web:1"])), (&db, json!(null))];
+    let images = [(&web, json!(["web:1"])), (&db, Value::Null)];
     let id = Digest::of(&db.config_bytes()).to_string();
     assert_eq!(skipped(&docker_25(&images, layout)), [id]);
 

@@ -5,7 +5,6 @@ use std::io::{self, Read};
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
-/// Maximum number of queued chunks.
 const CHUNKS_MAX: usize = 8;
 
 /// Creates a channel. The reader ends when the sender is dropped. An error from the sender becomes
@@ -17,7 +16,6 @@ pub fn channel() -> (mpsc::Sender<io::Result<Bytes>>, ChunkReader) {
     (sender, reader)
 }
 
-/// Reads the chunks of a channel.
 pub struct ChunkReader {
     chunks: mpsc::Receiver<io::Result<Bytes>>,
     /// The unread rest of the current chunk.
@@ -25,15 +23,15 @@ pub struct ChunkReader {
 }
 
 impl Read for ChunkReader {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.chunk.is_empty() {
             match self.chunks.blocking_recv() {
                 Some(chunk) => self.chunk = chunk?,
                 None => return Ok(0),
             }
         }
-        let length = self.chunk.len().min(into.len());
-        into[..length].copy_from_slice(&self.chunk.split_to(length));
+        let length = self.chunk.len().min(buffer.len());
+        buffer[..length].copy_from_slice(&self.chunk.split_to(length));
         Ok(length)
     }
 }

@@ -6,34 +6,30 @@ use types::NodeId;
 use types::image::Reference;
 
 /// Time limit for looking up a tag in the registry, if the node has an image to fall back on.
-pub(crate) const LOOKUP_MAX: Duration = Duration::from_secs(2);
+pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Error of a download.
 #[derive(Debug, thiserror::Error)]
 pub enum PullError {
     /// The registry cannot provide the image.
     #[error(transparent)]
     Registry(#[from] registry::Error),
-    /// The image is invalid or cannot be stored.
     #[error("failed to pull {name}")]
     Image {
         name: Reference,
         #[source]
         source: image::Error,
     },
-    /// The registry has something else under the name of a plugin.
+    /// The name that was given for a plugin refers to an image or another artifact.
     #[error("{name} is not a plugin: {reason}")]
     NoPlugin { name: Reference, reason: String },
     /// The registry or node sends its data too slowly.
     #[error("the download makes no progress")]
     Stalled,
-    /// The lookup of a tag takes longer than `LOOKUP_MAX`.
-    #[error("the registry did not name the current image within {} s", LOOKUP_MAX.as_secs())]
-    Slow,
-    /// Another node cannot provide the image.
+    #[error("the registry did not name the current image within {} s", LOOKUP_TIMEOUT.as_secs())]
+    LookupTimeout,
     #[error("node {node} cannot provide the image: {reason}")]
     Node { node: NodeId, reason: String },
-    /// An image existed only on `nodes`, none of which provides it, and its registry has failed.
+    /// An image was built or loaded on `nodes` and never pushed, and none of them provides it.
     #[error(
         "no node can provide image {name}, which was on {}: start one of them, or build or load the \
          image and update the service; the registry in its name is no source either",
@@ -48,7 +44,8 @@ pub enum PullError {
 }
 
 impl PullError {
-    /// Turns a registry's error into [`Self::Lost`] if the image only existed on `nodes`.
+    /// Turns a registry's error into [`Self::Lost`] if the image only existed on `nodes`. The list
+    /// is empty for an image that a registry should have.
     pub(crate) fn with_lost_copies(self, name: &Reference, nodes: Vec<String>) -> Self {
         if nodes.is_empty() || !matches!(self, Self::Registry(_)) {
             return self;
@@ -60,12 +57,14 @@ impl PullError {
     pub(crate) fn is_wrong_content(&self) -> bool {
         match self {
             Self::Image { source, .. } => {
-                !matches!(source, image::Error::Store { .. } | image::Error::NoSpace { .. })
+                let is_disk_error =
+                    matches!(source, image::Error::Store { .. } | image::Error::NoSpace { .. });
+                !is_disk_error
             }
             Self::Registry(_)
             | Self::NoPlugin { .. }
             | Self::Stalled
-            | Self::Slow
+            | Self::LookupTimeout
             | Self::Node { .. }
             | Self::Lost { .. } => false,
         }
@@ -75,7 +74,7 @@ impl PullError {
     pub(crate) fn is_registry_unavailable(&self) -> bool {
         match self {
             Self::Registry(error) => error.is_unavailable(),
-            Self::Slow => true,
+            Self::LookupTimeout => true,
             Self::Image { .. }
             | Self::NoPlugin { .. }
             | Self::Stalled
@@ -85,7 +84,7 @@ impl PullError {
     }
 }
 
-/// Displays an error followed by its causes.
+/// Returns a value that displays an error followed by its causes.
 pub(crate) fn with_causes(error: &(dyn std::error::Error + 'static)) -> executor::Error {
     executor::Error::fatal(error)
 }

@@ -6,9 +6,9 @@
 //! Complete layers survive an interrupted download, but not an invalid image.
 //!
 //! ```text
-//! select(failed: none)   node A     sends the documents and layer 1, then stalls
+//! select(failed: none)   node A     sends the manifest, the configuration and layer 1, then stalls
 //! select(failed: A)      node B     is unreachable
-//! select(failed: A, B)   registry   sends the documents and layer 2: the image is stored
+//! select(failed: A, B)   registry   sends all that is missing: the image is stored
 //! ```
 //!
 //! A layer is downloaded by one pull at a time. Other pulls that need it wait, and then find it on
@@ -37,23 +37,25 @@ use oci::manifest::Descriptor;
 use parking_lot::{Mutex, MutexGuard};
 use registry::{Client, Credentials, Download};
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::error::Elapsed;
+use tokio::time::{Instant, timeout};
+use tonic::Status;
 use types::image::{ImageName, Reference};
 use types::image_copies::ImageCopy;
 use types::node::{NODE_IMAGES_MAX, NodeImage};
 use types::trust::TrustedKey;
 use types::{NodeId, Task, TaskId};
 
-use self::documents::documents;
+use self::documents::download_documents;
 pub use self::plugins::RemotePlugin;
 pub use self::trust::Untrusted;
 use crate::chunks;
 use crate::limits::KeyedSemaphore;
-use crate::pull_error::{LOOKUP_MAX, PullError, with_causes};
+use crate::pull_error::{LOOKUP_TIMEOUT, PullError, with_causes};
 use crate::transfer::{LayerStream, Peer, PeerDialer};
 
 /// Maximum number of layers of an image that are downloaded at the same time, as in Docker.
-const LAYERS_MAX: usize = 3;
+const CONCURRENT_LAYERS_MAX: usize = 3;
 /// Maximum number of concurrent downloads from one registry or node. The limit applies per source,
 /// so that a slow source delays no other.
 const DOWNLOADS_MAX: usize = 16;
@@ -63,12 +65,11 @@ const PROGRESS_BYTES: usize = 64 << 10;
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(45);
 /// Additional time for the first bytes from a registry. A pull-through cache may download the whole
 /// layer before it responds.
-const CACHE_TIMEOUT: Duration = Duration::from_mins(5);
+const FIRST_BYTES_EXTRA_TIME: Duration = Duration::from_mins(5);
 
 /// After the lookup of a tag has failed, tasks use the node's image for this long without retrying.
 const LOOKUP_PAUSE: Duration = Duration::from_secs(60);
 
-/// Receives the progress of a pull.
 pub type OnProgress = Arc<dyn Fn(Progress) + Send + Sync>;
 
 /// Downloads images. Clones share all state.
@@ -91,12 +92,12 @@ struct Shared {
     /// The time of the last failed lookup, by image name or, if the whole registry does not
     /// respond, by its domain.
     unavailable: Mutex<BTreeMap<String, Instant>>,
-    /// Recent searches that found no trusted signature: when each ended, and its error.
+    /// Recent searches that found no trusted signature: the time of each failure, and its error.
     refusals: Mutex<BTreeMap<Reference, (Instant, Untrusted)>>,
     /// Keys that verify the signatures of images for local containers and builds.
     local_keys: watch::Sender<Vec<TrustedKey>>,
-    /// One permit per layer, because images share layers, and one per image ID for the last step.
-    layers: KeyedSemaphore<Digest>,
+    /// One permit per layer, because images share layers, and per image ID for [`Pull::finish`].
+    digests: KeyedSemaphore<Digest>,
     /// [`DOWNLOADS_MAX`] permits for each registry or node.
     downloads: KeyedSemaphore<String>,
 }
@@ -116,13 +117,12 @@ impl ImagePuller {
                 unavailable: Mutex::default(),
                 refusals: Mutex::default(),
                 local_keys: watch::Sender::default(),
-                layers: KeyedSemaphore::new(1),
+                digests: KeyedSemaphore::new(1),
                 downloads: KeyedSemaphore::new(DOWNLOADS_MAX),
             }),
         }
     }
 
-    /// The client with which the puller accesses registries.
     #[must_use]
     pub fn registry(&self) -> &Client {
         &self.shared.registry
@@ -137,9 +137,8 @@ impl ImagePuller {
     /// Waits until the agent has started.
     async fn sources(&self) -> Arc<dyn ImageSources> {
         let mut receiver = self.shared.sources.subscribe();
-        let current = receiver.wait_for(Option::is_some).await;
-        let sources = current.ok().and_then(|sources| sources.clone());
-        sources.expect("the puller owns the sender")
+        let current = receiver.wait_for(Option::is_some).await.expect("the puller owns the sender");
+        Option::clone(&current).expect("the wait has ended with a value")
     }
 
     /// Lets the [`ImageSources`] select those of `images` that can be removed for a task's image.
@@ -148,32 +147,33 @@ impl ImagePuller {
         if images.is_empty() {
             return vec![];
         }
+        // A node never reports more images than this. The response has indexes into the list.
         let described: Vec<NodeImage> =
             images.iter().take(NODE_IMAGES_MAX).map(node_image).collect();
-        let positions = sources.removable(task, &described).await.into_iter();
-        positions.filter_map(|position| Some(images.get(position)?.id)).collect()
+        let indexes = sources.removable(task, &described).await;
+        indexes.into_iter().filter_map(|index| Some(images.get(index)?.id)).collect()
     }
 
     /// Makes sure that the node has the image of a task. A name with a digest is only downloaded if
     /// it is missing. A tag is looked up in the registry; if that fails or is slow, an image that
     /// the node already has under this tag is used.
     pub async fn prepare(&self, task: &Task) -> Result<(), PullError> {
-        // An ID refers to an image on this node.
+        // Only a reference can be downloaded. An ID or an invalid name is checked later.
         let Ok(ImageName::Reference(name)) = task.spec.container.image.value() else {
             return Ok(());
         };
         let _pull = self.shared.pulls.acquire(name).await;
-        let is_here = self.shared.images.find(name).is_some();
-        if is_here && name.digest().is_some() {
+        let has_fallback = self.shared.images.find(name).is_some();
+        if has_fallback && name.digest().is_some() {
             // The image may have been copied from another node by digest, without its tag.
             self.tag_copy(name).await;
             return Ok(());
         }
-        if is_here && self.shared.is_unavailable(name) {
+        if has_fallback && self.shared.is_unavailable(name) {
             return Ok(());
         }
-        match self.pull_for(task, name, is_here).await {
-            Err(error) if is_here => {
+        match self.pull_for(task, name, has_fallback).await {
+            Err(error) if has_fallback => {
                 tracing::warn!(
                     image = %name,
                     error = %with_causes(&error),
@@ -199,9 +199,9 @@ impl ImagePuller {
     pub async fn prepare_mount(&self, image: &str) -> Result<(), PullError> {
         match image.parse() {
             Ok(ImageName::Reference(name)) if self.shared.images.find(&name).is_none() => {
-                self.pull(&name, None, Arc::new(|_| {})).await.map(drop)
+                self.pull(&name, None, no_progress()).await.map(drop)
             }
-            // An ID refers to an image on this node.
+            // Only a reference can be downloaded.
             Ok(_) | Err(_) => Ok(()),
         }
     }
@@ -218,11 +218,12 @@ impl ImagePuller {
     ) -> Result<ImageId, PullError> {
         let name = name.clone().with_default_tag();
         let _pull = self.shared.pulls.acquire(&name).await;
-        let image = self.shared.registry.resolve(&name, credentials).await?;
-        let id = self.pull_from_registry(&name, image, credentials, progress).await?;
+        let descriptor = self.shared.registry.resolve(&name, credentials).await?;
+        let id = self.pull_from_registry(&name, descriptor, credentials, progress).await?;
         // Fetches a signature now, while the user's credentials are available. An error is ignored,
         // because the image is verified again when it is used.
-        drop(self.verify_local(&name.to_string(), id, None, credentials).await);
+        let no_index = None;
+        drop(self.verify_local(&name.to_string(), id, no_index, credentials).await);
         Ok(id)
     }
 
@@ -238,24 +239,24 @@ impl ImagePuller {
         loop {
             match sources.select(task.id, &failed).await {
                 ImageSource::Node { id, addr } => match self.pull_from_node(name, id, addr).await {
-                    Ok(image) => return Ok(image),
+                    Ok(image_id) => return Ok(image_id),
                     Err(error) => {
                         let error = with_causes(&error);
                         tracing::info!(image = %name, %error, "failed to download image, trying another source");
                         failed.insert(id);
                     }
                 },
-                ImageSource::Registry { credentials, lost_on } => {
-                    let credentials =
-                        credentials.and_then(|json| serde_json::from_slice(&json).ok());
-                    let credentials = credentials.as_ref();
-                    let pulled = async {
-                        let image = self.resolve(name, credentials, has_fallback).await?;
-                        let progress = Arc::new(|_| {});
-                        self.pull_from_registry(name, image, credentials, progress).await
+                ImageSource::Registry { credentials: json, lost_on } => {
+                    // With unreadable credentials, the pull is anonymous.
+                    let credentials = json.and_then(|json| serde_json::from_slice(&json).ok());
+                    let pulling = async {
+                        let credentials = credentials.as_ref();
+                        let descriptor = self.resolve(name, credentials, has_fallback).await?;
+                        self.pull_from_registry(name, descriptor, credentials, no_progress()).await
                     };
-                    let pulled = pulled.await;
+                    let pulled = pulling.await;
                     if pulled.is_err() {
+                        // Other nodes may be waiting for this download.
                         sources.abandon(task.id);
                     }
                     // `lost_on` lists the nodes that had the only copies of the image, if any.
@@ -278,19 +279,19 @@ impl ImagePuller {
             return Ok(client.resolve(name, credentials).await?);
         }
         let client = client.clone().with_single_attempt();
-        let resolved = tokio::time::timeout(LOOKUP_MAX, client.resolve(name, credentials)).await;
-        Ok(resolved.map_err(|_| PullError::Slow)??)
+        let resolved = timeout(LOOKUP_TIMEOUT, client.resolve(name, credentials)).await;
+        Ok(resolved.map_err(|_| PullError::LookupTimeout)??)
     }
 
     async fn pull_from_registry(
         &self,
         name: &Reference,
-        image: Descriptor,
+        descriptor: Descriptor,
         credentials: Option<&Credentials>,
         progress: OnProgress,
     ) -> Result<ImageId, PullError> {
         let client = &self.shared.registry;
-        let documents = documents(client, name, image, credentials).await?;
+        let documents = download_documents(client, name, descriptor, credentials).await?;
         let downloader = Downloader::Registry { client, name, credentials };
         self.receive(name, documents, &downloader, progress).await
     }
@@ -307,16 +308,14 @@ impl ImagePuller {
             return Err(failed("the image has no digest".to_owned()));
         };
         let channel = peers.dial(node, addr).await.map_err(|error| {
+            // `with_causes` takes an error without the bounds `Send` and `Sync`.
             let error: Box<dyn std::error::Error> = error;
             failed(with_causes(&*error).to_string())
         })?;
         let peer = Box::new(Peer::new(channel));
-        let documents = tokio::time::timeout(PROGRESS_TIMEOUT, peer.documents(image))
-            .await
-            .unwrap_or_else(|_| Err(no_response()))
-            .map_err(|status| failed(status.message().to_owned()))?;
+        let documents = response_of(node, timeout(PROGRESS_TIMEOUT, peer.documents(image)).await)?;
         let downloader = Downloader::Node { node, peer, image };
-        self.receive(name, documents, &downloader, Arc::new(|_| {})).await
+        self.receive(name, documents, &downloader, no_progress()).await
     }
 
     /// Receives the missing layers of an image, and adds it to the store.
@@ -335,7 +334,7 @@ impl ImagePuller {
         let pull = Arc::new(pull.map_err(invalid)?);
         let receiving = stream::iter(pull.missing().into_iter().map(Ok));
         let received = receiving
-            .try_for_each_concurrent(LAYERS_MAX, |layer| {
+            .try_for_each_concurrent(CONCURRENT_LAYERS_MAX, |layer| {
                 self.receive_layer(name, &pull, layer, downloader, progress.clone())
             })
             .await;
@@ -347,8 +346,9 @@ impl ImagePuller {
         received?;
         // Two pulls can receive the same image at once. The permit for the image ID makes them
         // finish one after the other, so only the first moves the layers into the store.
-        let _finish = self.shared.layers.acquire(&id_digest).await;
+        let _finish = self.shared.digests.acquire(&id_digest).await;
         let id = blocking(move || pull.finish()).await.map_err(invalid)?;
+        // The event of a pull has the name of the image in place of its ID.
         self.shared.images.report("pull", name, name);
         Ok(id)
     }
@@ -361,7 +361,7 @@ impl ImagePuller {
         downloader: &Downloader<'_>,
         progress: OnProgress,
     ) -> Result<(), PullError> {
-        let _layer = self.shared.layers.acquire(&layer.diff_id).await;
+        let _layer = self.shared.digests.acquire(&layer.diff_id).await;
         let _download = self.shared.downloads.acquire(&downloader.source_name()).await;
         // Another pull may have received it in the meantime.
         if !pull.missing().contains(&layer) {
@@ -369,16 +369,14 @@ impl ImagePuller {
         }
         let mut archive = downloader.open(&layer).await?;
         let received = store_layer(name, pull, &layer, &mut archive, progress.clone()).await;
-        match (&received, archive) {
-            (Err(error), Archive::Registry(download)) if error.is_wrong_content() => {
-                let can_retry = download.reject();
-                if !can_retry {
-                    return received;
-                }
-                tracing::info!(image = %name, layer = %layer.diff_id, "layer is damaged, downloading it again");
-            }
-            _ => return received,
+        let is_damaged = received.as_ref().is_err_and(PullError::is_wrong_content);
+        let Archive::Registry(download) = archive else { return received };
+        // A second download can succeed if a mirror took part in the first, or if it was resumed.
+        let can_retry = is_damaged && download.reject();
+        if !can_retry {
+            return received;
         }
+        tracing::info!(image = %name, layer = %layer.diff_id, "layer is damaged, downloading it again");
         let mut archive = downloader.open(&layer).await?;
         store_layer(name, pull, &layer, &mut archive, progress).await
     }
@@ -398,6 +396,10 @@ impl Shared {
     }
 }
 
+fn no_progress() -> OnProgress {
+    Arc::new(|_progress| {})
+}
+
 /// Describes an image for the managers.
 #[must_use]
 pub fn node_image(image: &ImageSummary) -> NodeImage {
@@ -409,7 +411,6 @@ pub fn node_image(image: &ImageSummary) -> NodeImage {
     }
 }
 
-/// Stores a layer while it is being downloaded.
 async fn store_layer(
     name: &Reference,
     pull: &Arc<Pull>,
@@ -433,18 +434,19 @@ async fn store_with<T: Send + 'static>(
     archive: &mut Archive,
     store: impl FnOnce(chunks::ChunkReader) -> Result<T, image::Error> + Send + 'static,
 ) -> Result<T, PullError> {
-    let (chunks, reader) = chunks::channel();
+    let (sender, reader) = chunks::channel();
     let storing = on_thread(move || store(reader));
-    let mut window = Window::new(Instant::now());
+    let mut window = RateWindow::new(Instant::now());
     if matches!(archive, Archive::Registry(_)) {
-        window.start += CACHE_TIMEOUT;
+        // A later start extends the time limit of the first window.
+        window.start += FIRST_BYTES_EXTRA_TIME;
     }
     // If the channel closes, `store` has ended, and its result is returned below.
-    let sent = loop {
+    let downloaded = loop {
         match archive.timely_chunk(&mut window).await {
             Ok(Some(chunk)) => {
                 let waits_since = Instant::now();
-                if chunks.send(Ok(chunk)).await.is_err() {
+                if sender.send(Ok(chunk)).await.is_err() {
                     break Ok(());
                 }
                 // Time spent waiting for the disk does not count against the source.
@@ -453,15 +455,16 @@ async fn store_with<T: Send + 'static>(
             Ok(None) => break Ok(()),
             Err(error) => {
                 let failure = io::Error::other("the download has failed");
-                drop(chunks.send(Err(failure)).await);
+                // If `store` has ended already, it needs no error.
+                drop(sender.send(Err(failure)).await);
                 break Err(error);
             }
         }
     };
     // Ends the input of `store`.
-    drop(chunks);
+    drop(sender);
     let stored = storing.await;
-    sent?;
+    downloaded?;
     stored.map_err(|source| PullError::Image { name: name.clone(), source })
 }
 
@@ -478,7 +481,6 @@ enum Archive {
 }
 
 impl Downloader<'_> {
-    /// Name of the registry or node.
     fn source_name(&self) -> String {
         match self {
             Self::Registry { name, .. } => name.domain().to_owned(),
@@ -493,29 +495,29 @@ impl Downloader<'_> {
                 Ok(Archive::Registry(Box::new(download)))
             }
             Self::Node { node, peer, image } => {
-                let stream = peer.layer(*image, layer.diff_id);
-                let stream = tokio::time::timeout(PROGRESS_TIMEOUT, stream)
-                    .await
-                    .unwrap_or_else(|_| Err(no_response()))
-                    .map_err(|status| node_error(*node, &status))?;
+                let request = peer.layer(*image, layer.diff_id);
+                let stream = response_of(*node, timeout(PROGRESS_TIMEOUT, request).await)?;
                 Ok(Archive::Node(*node, Box::new(stream)))
             }
         }
     }
 }
 
-fn no_response() -> tonic::Status {
-    tonic::Status::deadline_exceeded("it does not respond")
+/// The response of another node, or its error. `Elapsed` means that it did not respond in time.
+fn response_of<T>(node: NodeId, timed: Result<Result<T, Status>, Elapsed>) -> Result<T, PullError> {
+    timed
+        .unwrap_or_else(|_| Err(Status::deadline_exceeded("it does not respond")))
+        .map_err(|status| node_error(node, &status))
 }
 
 /// The bytes that a source has sent since `start`. It must reach [`PROGRESS_BYTES`] within
 /// [`PROGRESS_TIMEOUT`].
-struct Window {
+struct RateWindow {
     start: Instant,
     bytes: usize,
 }
 
-impl Window {
+impl RateWindow {
     fn new(start: Instant) -> Self {
         Self { start, bytes: 0 }
     }
@@ -532,7 +534,7 @@ impl Window {
 
 impl Archive {
     /// Like [`Self::chunk`], but fails if the source is too slow.
-    async fn timely_chunk(&mut self, window: &mut Window) -> Result<Option<Bytes>, PullError> {
+    async fn timely_chunk(&mut self, window: &mut RateWindow) -> Result<Option<Bytes>, PullError> {
         let end = window.start + PROGRESS_TIMEOUT;
         let chunk =
             tokio::time::timeout_at(end, self.chunk()).await.map_err(|_| PullError::Stalled)??;
@@ -546,14 +548,13 @@ impl Archive {
         match self {
             Self::Registry(download) => Ok(download.chunk().await?),
             Self::Node(node, stream) => {
-                let chunk = stream.chunk().await;
-                chunk.map_err(|status| node_error(*node, &status))
+                stream.chunk().await.map_err(|status| node_error(*node, &status))
             }
         }
     }
 }
 
-fn node_error(node: NodeId, status: &tonic::Status) -> PullError {
+fn node_error(node: NodeId, status: &Status) -> PullError {
     PullError::Node { node, reason: status.message().to_owned() }
 }
 

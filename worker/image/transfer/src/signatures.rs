@@ -16,17 +16,16 @@ use types::image::Reference;
 use types::trust::Signature;
 
 /// Maximum number of signatures of an image that are read in each format.
-const READ_MAX: usize = 64;
+const SIGNATURES_MAX: usize = 64;
 /// The annotation that distinguishes a bundle with a signature from one with other content.
 const PREDICATE_ANNOTATION: &str = "dev.sigstore.bundle.predicateType";
-/// Suffixes of the tag `sha256-HEX`: for the signatures of cosign 2, and the index of referrers.
+/// Suffix of the tag `sha256-HEX` for the signatures of cosign 2. The index of referrers has none.
 const SIGNATURES_SUFFIX: &str = ".sig";
 const INDEX_SUFFIX: &str = "";
-/// Media type and content of the configuration of an artifact that needs none.
+/// Media type of [`EMPTY_CONFIG`], the configuration of an artifact that needs none.
 const EMPTY_TYPE: &str = "application/vnd.oci.empty.v1+json";
 const EMPTY_CONFIG: &[u8] = b"{}";
 
-/// The signatures in a repository.
 pub struct RegistrySignatures<'a> {
     pub client: &'a Client,
     /// Its tag and digest are ignored.
@@ -35,8 +34,8 @@ pub struct RegistrySignatures<'a> {
 }
 
 impl RegistrySignatures<'_> {
-    /// Looks for a signature of one of the keys for one of the digests of an image. The outer error
-    /// is a failure of the registry, and the inner error means that there is no such signature.
+    /// Looks for a signature of one of the keys for an image's manifest or one of its indexes. The
+    /// outer error is a failure of the registry, and the inner one means that there is none.
     pub async fn find(
         &self,
         digests: &[Digest],
@@ -45,9 +44,11 @@ impl RegistrySignatures<'_> {
         let mut signatures = Vec::new();
         for &digest in digests {
             let layers = self.tagged_layers(digest).await?;
-            signatures.extend(self.read(&layers).await?);
+            signatures.extend(self.download_signatures(&layers).await?);
+            // The referrers are only read if the tag has no valid signature.
             if verify(digests, &signatures, keys).is_err() {
-                signatures.extend(self.read(&self.referring_layers(digest).await?).await?);
+                let bundles = self.referring_layers(digest).await?;
+                signatures.extend(self.download_signatures(&bundles).await?);
             }
             if let Ok(verified) = verify(digests, &signatures, keys) {
                 return Ok(Ok(verified));
@@ -58,22 +59,28 @@ impl RegistrySignatures<'_> {
 
     /// Adds a signature as a bundle if it has that format, otherwise under the `.sig` tag. Does
     /// nothing if the key has already signed the image in that format.
-    pub async fn add(&self, new: &Verified) -> Result<(), Error> {
-        match signature::to_bundle(&new.signature, &new.key) {
-            Some(bundle) => Box::pin(self.add_bundle(new, &bundle)).await,
-            None => Box::pin(self.add_tagged(new)).await,
+    pub async fn add(&self, verified: &Verified) -> Result<(), Error> {
+        // The futures are boxed because they are large.
+        match signature::to_bundle(&verified.signature, &verified.key) {
+            Some(bundle) => Box::pin(self.add_bundle(verified, &bundle)).await,
+            None => Box::pin(self.add_tagged(verified)).await,
         }
     }
 
-    async fn add_bundle(&self, new: &Verified, bundle: &[u8]) -> Result<(), Error> {
+    /// Whether `layers` already contain a signature of the same image by the same key.
+    async fn has_signature(&self, layers: &[Descriptor], of: &Verified) -> Result<bool, Error> {
+        let signatures = self.download_signatures(layers).await?;
+        Ok(verify(&[of.digest], &signatures, std::slice::from_ref(&of.key)).is_ok())
+    }
+
+    async fn add_bundle(&self, verified: &Verified, bundle: &[u8]) -> Result<(), Error> {
         let client = self.client;
         let credentials = self.credentials;
-        let layers = self.referring_layers(new.digest).await?;
-        let keys = std::slice::from_ref(&new.key);
-        if verify(&[new.digest], &self.read(&layers).await?, keys).is_ok() {
+        let layers = self.referring_layers(verified.digest).await?;
+        if self.has_signature(&layers, verified).await? {
             return Ok(());
         }
-        let image = self.by_digest(new.digest);
+        let image = self.by_digest(verified.digest);
         let subject = client.resolve(&image, credentials).await?;
         let annotations = json!({
             "dev.sigstore.bundle.content": "dsse-envelope",
@@ -95,42 +102,43 @@ impl RegistrySignatures<'_> {
         let name = self.by_digest(Digest::of(&manifest));
         client.put_manifest(&name, OCI_MANIFEST, &manifest, credentials).await?;
         // The listing is dropped: it only shows whether the registry has the API.
-        let has_referrers_api = client.referrers(&image, new.digest, credentials, drop).await?;
+        let has_referrers_api =
+            client.referrers(&image, verified.digest, credentials, drop).await?;
         if has_referrers_api {
             return Ok(());
         }
         let mut entry = json!(describe(OCI_MANIFEST, &manifest));
         entry["artifactType"] = BUNDLE_V3.into();
         entry["annotations"] = annotations;
-        self.add_to_index(new.digest, entry).await
+        self.add_to_index(verified.digest, entry).await
     }
 
     /// Adds a referrer to the index that replaces the referrers API in registries without it. The
-    /// entries of other programs keep all their fields.
+    /// entries of other programs keep all their fields. An invalid index is replaced.
     async fn add_to_index(&self, image: Digest, entry: Value) -> Result<(), Error> {
-        let old = self.tagged(image, INDEX_SUFFIX).await?.unwrap_or_default();
-        let old: Value = serde_json::from_slice(&old).unwrap_or_default();
+        let old_bytes = self.download_tagged(image, INDEX_SUFFIX).await?.unwrap_or_default();
+        let old: Value = serde_json::from_slice(&old_bytes).unwrap_or_default();
         let mut manifests = old["manifests"].as_array().cloned().unwrap_or_default();
         manifests.push(entry);
         let index = json!({"schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": manifests});
-        let name = self.tag(image, INDEX_SUFFIX);
-        let index = index.to_string();
-        self.client.put_manifest(&name, OCI_INDEX, index.as_bytes(), self.credentials).await
+        let name = self.by_tag(image, INDEX_SUFFIX);
+        let bytes = index.to_string().into_bytes();
+        self.client.put_manifest(&name, OCI_INDEX, &bytes, self.credentials).await
     }
 
-    async fn add_tagged(&self, new: &Verified) -> Result<(), Error> {
+    async fn add_tagged(&self, verified: &Verified) -> Result<(), Error> {
         let client = self.client;
         let credentials = self.credentials;
-        let mut layers = self.tagged_layers(new.digest).await?;
-        let keys = std::slice::from_ref(&new.key);
-        if verify(&[new.digest], &self.read(&layers).await?, keys).is_ok() {
+        let mut layers = self.tagged_layers(verified.digest).await?;
+        if self.has_signature(&layers, verified).await? {
             return Ok(());
         }
-        let message = new.signature.message.as_bytes();
+        let message = verified.signature.message.as_bytes();
         let mut layer = describe(SIMPLE_SIGNING, message);
-        let value = new.signature.value.clone();
+        let value = verified.signature.value.clone();
         layer.annotations.insert(SIGNATURE_ANNOTATION.to_owned(), value);
         layers.push(layer);
+        // In the format of cosign 2, the signatures are an image, so they need a configuration.
         let diff_ids: Vec<Digest> = layers.iter().map(|layer| layer.digest).collect();
         let rootfs = json!({"type": "layers", "diff_ids": diff_ids});
         let config =
@@ -141,19 +149,19 @@ impl RegistrySignatures<'_> {
             config: describe(OCI_CONFIG, config.as_bytes()),
             layers,
         };
-        let manifest = serde_json::to_vec(&manifest).expect("texts and numbers become JSON");
-        let name = self.tag(new.digest, SIGNATURES_SUFFIX);
+        let bytes = serde_json::to_vec(&manifest).expect("texts and numbers become JSON");
+        let name = self.by_tag(verified.digest, SIGNATURES_SUFFIX);
         client.upload_document(&name, message, credentials).await?;
         client.upload_document(&name, config.as_bytes(), credentials).await?;
-        client.put_manifest(&name, OCI_MANIFEST, &manifest, credentials).await
+        client.put_manifest(&name, OCI_MANIFEST, &bytes, credentials).await
     }
 
     /// The layers with signatures of cosign 2.
     async fn tagged_layers(&self, image: Digest) -> Result<Vec<Descriptor>, Error> {
-        Ok(layers_of(self.tagged(image, SIGNATURES_SUFFIX).await?))
+        Ok(layers_of(self.download_tagged(image, SIGNATURES_SUFFIX).await?))
     }
 
-    /// The first layer of each of the image's referrers that are most likely to be signatures.
+    /// Selects the referrers that are most likely signatures, and returns the first layer of each.
     async fn referring_layers(&self, image: Digest) -> Result<Vec<Descriptor>, Error> {
         let mut best: Vec<Referrer> = Vec::new();
         let mut add = |page: Referrers| {
@@ -161,12 +169,12 @@ impl RegistrySignatures<'_> {
             // Among equally likely referrers the last ones stay, which are the newest in most
             // registries.
             best.sort_by_key(likelihood);
-            best.drain(..best.len().saturating_sub(READ_MAX));
+            best.drain(..best.len().saturating_sub(SIGNATURES_MAX));
         };
-        let listing = self.client.referrers(self.repository, image, self.credentials, &mut add);
-        let has_referrers_api = listing.await?;
+        let has_referrers_api =
+            self.client.referrers(self.repository, image, self.credentials, &mut add).await?;
         if !has_referrers_api
-            && let Some(index) = self.tagged(image, INDEX_SUFFIX).await?
+            && let Some(index) = self.download_tagged(image, INDEX_SUFFIX).await?
             && let Ok(page) = serde_json::from_slice::<Referrers>(&index)
         {
             add(page);
@@ -179,17 +187,17 @@ impl RegistrySignatures<'_> {
         Ok(layers)
     }
 
-    /// Downloads the signatures in the newest of these layers.
-    async fn read(&self, layers: &[Descriptor]) -> Result<Vec<Signature>, Error> {
+    /// Downloads the signatures in the newest of these layers. Implausibly large ones are skipped.
+    async fn download_signatures(&self, layers: &[Descriptor]) -> Result<Vec<Signature>, Error> {
         let mut signatures = Vec::new();
-        for layer in layers.iter().rev().take(READ_MAX) {
+        for layer in layers.iter().rev().take(SIGNATURES_MAX) {
             let is_bundle = layer.media_type.starts_with(BUNDLE);
             let is_signature = is_bundle || layer.media_type == SIMPLE_SIGNING;
             if !is_signature || layer.size > BYTES_MAX as u64 {
                 continue;
             }
-            let content = self.client.document(self.repository, layer, self.credentials);
-            let Some(content) = unless_missing(content.await)? else { continue };
+            let result = self.client.document(self.repository, layer, self.credentials).await;
+            let Some(content) = unless_missing(result)? else { continue };
             signatures.extend(if is_bundle {
                 signature::from_bundle(&content)
             } else {
@@ -200,8 +208,8 @@ impl RegistrySignatures<'_> {
     }
 
     /// Downloads the manifest or index with the tag `sha256-HEX` plus `suffix`, if it exists.
-    async fn tagged(&self, image: Digest, suffix: &str) -> Result<Option<Vec<u8>>, Error> {
-        let name = self.tag(image, suffix);
+    async fn download_tagged(&self, image: Digest, suffix: &str) -> Result<Option<Vec<u8>>, Error> {
+        let name = self.by_tag(image, suffix);
         match unless_missing(self.client.resolve(&name, self.credentials).await)? {
             Some(descriptor) => self.manifest(&descriptor).await,
             None => Ok(None),
@@ -210,8 +218,7 @@ impl RegistrySignatures<'_> {
 
     /// Downloads a manifest or index. `None` if it has been deleted.
     async fn manifest(&self, descriptor: &Descriptor) -> Result<Option<Vec<u8>>, Error> {
-        let bytes = self.client.manifest(self.repository, descriptor, self.credentials);
-        unless_missing(bytes.await)
+        unless_missing(self.client.manifest(self.repository, descriptor, self.credentials).await)
     }
 
     fn by_digest(&self, digest: Digest) -> Reference {
@@ -219,15 +226,16 @@ impl RegistrySignatures<'_> {
         name.expect("a SHA-256 digest is valid in a name")
     }
 
-    fn tag(&self, image: Digest, suffix: &str) -> Reference {
+    fn by_tag(&self, image: Digest, suffix: &str) -> Reference {
         let tag = format!("sha256-{}{suffix}", image.hex());
         let name = self.repository.clone().with_tag(&tag);
         name.expect("a digest fits in a tag")
     }
 }
 
-/// Ranks a referrer by how likely it is a signature, from 0 (unlikely) to 3. No type is excluded,
-/// because registries do not reliably list artifact types.
+/// Ranks a referrer by how likely it is a signature: it is annotated as one (3), has the type of
+/// one (2), has no real type (1), or is something else (0). No type is excluded, because registries
+/// do not reliably list artifact types.
 fn likelihood(referrer: &Referrer) -> u8 {
     let kind = referrer.artifact_type.as_str();
     match referrer.descriptor.annotations.get(PREDICATE_ANNOTATION) {
@@ -238,7 +246,7 @@ fn likelihood(referrer: &Referrer) -> u8 {
     }
 }
 
-/// The layers of a manifest. Other documents have none.
+/// The layers of a manifest. Missing, invalid and other documents have none, and so no signatures.
 fn layers_of(document: Option<Vec<u8>>) -> Vec<Descriptor> {
     let no_media_type = "";
     match document.map(|bytes| Document::parse(&bytes, no_media_type, "the manifest")) {

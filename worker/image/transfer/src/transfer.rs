@@ -39,22 +39,23 @@ use types::trust::Signature;
 
 use crate::limits::KeyedSemaphore;
 
-/// How long a request waits for the managers' permission, and for this node to start its own pull.
+/// Time limit for each wait of a request: for the managers' permission, for this node to start
+/// pulling the image, and for a layer of an image that is not being pulled.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 /// Maximum number of concurrent requests of one node for one image. Each uses a thread. The limit
 /// is per image, so that an image that arrives here slowly does not delay requests for others.
 const REQUESTS_MAX: usize = 4;
 /// Maximum time to wait for a client that does not read its chunks. It is longer than the time
 /// after which a client that receives nothing gives up.
-const UNREAD_MAX: Duration = Duration::from_secs(60);
+const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between empty chunks, which tell a node that the layer is still arriving here.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// Time for which a permission allows new downloads. Each served layer renews it. A removed node
 /// keeps its permissions until they expire.
 const PERMISSION_LIFETIME: Duration = Duration::from_secs(300);
-/// Maximum number of permissions. Further ones are ignored until others expire.
+/// Maximum number of permissions. At this limit, none is added or renewed until others expire.
 const PERMISSIONS_MAX: usize = 10_000;
-/// Maximum size of a chunk in bytes. It is small because the client only sees complete chunks.
+/// Maximum size of a chunk in bytes. On a slow link, the client would time out before a large one.
 const CHUNK_BYTES: usize = 64 << 10;
 /// Maximum number of chunks that wait for the connection.
 const CHUNKS_MAX: usize = 16;
@@ -76,25 +77,24 @@ pub trait PeerDialer: Send + Sync + 'static {
 #[derive(Clone, Default)]
 pub struct ImagePermissions {
     /// When each node was last allowed to read each image.
-    permissions: Arc<Mutex<BTreeMap<(NodeId, Digest), Instant>>>,
+    granted_at: Arc<Mutex<BTreeMap<(NodeId, Digest), Instant>>>,
     changed: Arc<Notify>,
 }
 
 impl ImagePermissions {
-    /// Allows a node to read an image.
     pub fn allow(&self, node: NodeId, image: Digest) {
         let now = Instant::now();
-        let mut permissions = self.permissions.lock();
-        permissions.retain(|_, since| now.duration_since(*since) < PERMISSION_LIFETIME);
-        if permissions.len() < PERMISSIONS_MAX {
-            permissions.insert((node, image), now);
+        let mut granted_at = self.granted_at.lock();
+        granted_at.retain(|_, time| now.duration_since(*time) < PERMISSION_LIFETIME);
+        if granted_at.len() < PERMISSIONS_MAX {
+            granted_at.insert((node, image), now);
         }
-        drop(permissions);
+        drop(granted_at);
         self.changed.notify_waiters();
     }
 
     /// Waits for a permission, which can arrive after the request.
-    async fn check(&self, node: NodeId, image: Digest) -> Result<(), Status> {
+    async fn wait_for(&self, node: NodeId, image: Digest) -> Result<(), Status> {
         let allowed = async {
             loop {
                 let changed = self.changed.notified();
@@ -112,9 +112,8 @@ impl ImagePermissions {
     }
 
     fn is_allowed(&self, node: NodeId, image: Digest) -> bool {
-        let permissions = self.permissions.lock();
-        let since = permissions.get(&(node, image));
-        since.is_some_and(|since| since.elapsed() < PERMISSION_LIFETIME)
+        let granted_at = self.granted_at.lock();
+        granted_at.get(&(node, image)).is_some_and(|time| time.elapsed() < PERMISSION_LIFETIME)
     }
 }
 
@@ -124,7 +123,8 @@ impl ImagePermissions {
 pub struct ImageTransferService {
     images: ImageStore,
     permissions: ImagePermissions,
-    requests: Arc<KeyedSemaphore<(NodeId, Digest)>>,
+    request_slots: Arc<KeyedSemaphore<(NodeId, Digest)>>,
+    /// [`KEEPALIVE_INTERVAL`], except in tests.
     keepalive_interval: Duration,
 }
 
@@ -134,26 +134,26 @@ impl ImageTransferService {
         Self {
             images,
             permissions,
-            requests: Arc::new(KeyedSemaphore::new(REQUESTS_MAX)),
+            request_slots: Arc::new(KeyedSemaphore::new(REQUESTS_MAX)),
             keepalive_interval: KEEPALIVE_INTERVAL,
         }
     }
 
-    /// Authorizes a request and reads the image's documents. The permit counts the request against
-    /// [`REQUESTS_MAX`] until it is dropped.
-    async fn documents(
+    /// Authorizes a request and reads the image's documents. Also returns a slot, which counts the
+    /// request against [`REQUESTS_MAX`] until it is dropped.
+    async fn authorize_and_read(
         &self,
         node: NodeId,
         image: Digest,
     ) -> Result<(Arc<Documents>, OwnedSemaphorePermit), Status> {
-        self.permissions.check(node, image).await?;
-        let permit = self.requests.acquire(&(node, image)).await;
+        self.permissions.wait_for(node, image).await?;
+        let slot = self.request_slots.acquire(&(node, image)).await;
         let images = self.images.clone();
         let documents = on_thread(move || images.documents(image, WAIT_MAX))
             .await
             .map_err(internal)?
             .ok_or_else(|| Status::not_found(format!("this node does not have image {image}")))?;
-        Ok((documents, permit))
+        Ok((documents, slot))
     }
 }
 
@@ -164,7 +164,8 @@ impl ImageTransfer for ImageTransferService {
         request: Request<GetImageRequest>,
     ) -> Result<Response<GetImageResponse>, Status> {
         let image = parse_digest(&request.get_ref().digest)?;
-        let (documents, _) = self.documents(caller(&request)?, image).await?;
+        // The slot is released at once, because the rest needs no thread.
+        let (documents, _) = self.authorize_and_read(caller(&request)?, image).await?;
         let signatures = self.images.signatures_of_manifest(image);
         Ok(Response::new(GetImageResponse {
             signatures: signatures.iter().map(Into::into).collect(),
@@ -179,7 +180,7 @@ impl ImageTransfer for ImageTransferService {
     ) -> Result<Response<Responses<GetLayerResponse>>, Status> {
         let node = caller(&request)?;
         let image = parse_digest(&request.get_ref().image_digest)?;
-        let (documents, permit) = self.documents(node, image).await?;
+        let (documents, slot) = self.authorize_and_read(node, image).await?;
         let layer = parse_digest(&request.get_ref().diff_id)?;
         if !documents.has_layer(layer) {
             return Err(Status::permission_denied(format!(
@@ -202,13 +203,12 @@ impl ImageTransfer for ImageTransferService {
             }
             // The permission is renewed for the next layer, however long this layer has taken.
             permissions.allow(node, image);
-            drop(permit);
+            drop(slot);
         }));
         Ok(streamed(ReceiverStream::new(stream)))
     }
 }
 
-/// The node that sent a request.
 fn caller<T>(request: &Request<T>) -> Result<NodeId, Status> {
     let node = request.extensions().get::<NodeId>().copied();
     node.ok_or_else(|| Status::permission_denied("the caller is not a node"))
@@ -226,7 +226,7 @@ impl LayerSender {
     fn send(&self, image: Digest, layer: Digest) -> Result<(), Status> {
         let mut archive = self.open(image, layer)?;
         loop {
-            while !archive.wait(self.keepalive_interval).map_err(internal)? {
+            while !archive.wait_readable(self.keepalive_interval).map_err(internal)? {
                 self.send_keepalive()?;
             }
             let mut chunk = vec![0; CHUNK_BYTES];
@@ -244,6 +244,7 @@ impl LayerSender {
     fn open(&self, image: Digest, layer: Digest) -> Result<LayerReader, Status> {
         let start = Instant::now();
         loop {
+            // Checked first, so that a pull that ends during the wait gets one more attempt.
             let is_arriving = self.images.is_receiving(image);
             let opened = self.images.open_layer(layer, self.keepalive_interval);
             if let Some(archive) = opened.map_err(internal)? {
@@ -262,9 +263,8 @@ impl LayerSender {
     }
 
     fn send_chunk(&self, chunk: Vec<u8>) -> Result<(), Status> {
-        let chunk = Ok(GetLayerResponse { chunk });
-        let sent = self.chunks.send_timeout(chunk, UNREAD_MAX);
-        let sent = self.runtime.block_on(sent);
+        let sending = self.chunks.send_timeout(Ok(GetLayerResponse { chunk }), SEND_TIMEOUT);
+        let sent = self.runtime.block_on(sending);
         sent.map_err(|_| Status::deadline_exceeded("the node does not read the layer"))
     }
 }
@@ -294,6 +294,7 @@ impl Peer {
         self.client.clone().get_image(GetImageRequest { digest }).await
     }
 
+    /// The other node is not trusted: excess and malformed signatures are dropped.
     pub(crate) async fn signatures(&self, image: Digest) -> Result<Vec<Signature>, Status> {
         let signatures = self.image(image).await?.signatures.into_iter().take(SIGNATURES_MAX);
         Ok(signatures.filter_map(|signature| signature.try_into().ok()).collect())
@@ -331,20 +332,19 @@ mod tests {
 
     use super::*;
 
-    fn request(node: NodeId, image: Digest) -> Request<GetImageRequest> {
-        let digest = image.to_string();
-        let mut request = Request::new(GetImageRequest { digest });
+    fn request_of<T>(node: NodeId, message: T) -> Request<T> {
+        let mut request = Request::new(message);
         request.extensions_mut().insert(node);
         request
     }
 
+    fn image_request(node: NodeId, image: Digest) -> Request<GetImageRequest> {
+        request_of(node, GetImageRequest { digest: image.to_string() })
+    }
+
     fn layer_request(node: NodeId, image: Digest, layer: Digest) -> Request<GetLayerRequest> {
-        let mut request = Request::new(GetLayerRequest {
-            image_digest: image.to_string(),
-            diff_id: layer.to_string(),
-        });
-        request.extensions_mut().insert(node);
-        request
+        let image_digest = image.to_string();
+        request_of(node, GetLayerRequest { image_digest, diff_id: layer.to_string() })
     }
 
     fn store(dir: &tempfile::TempDir) -> ImageStore {
@@ -359,11 +359,9 @@ mod tests {
         archive.append_data(&mut header, "file", &b"abc"[..]).unwrap();
         let archive = archive.into_inner().unwrap();
         let changes = image::ImportChanges::default();
-        let imported = images.import(&archive[..], None, changes, &mut |_| {});
-        let id = imported.unwrap();
-        let images = images.list();
-        let image = images.iter().find(|image| image.id == id);
-        image.unwrap().digests[0]
+        let no_name = None;
+        let id = images.import(&archive[..], no_name, changes, &mut |_progress| {}).unwrap();
+        images.signed(&id).digests[0]
     }
 
     #[tokio::test(start_paused = true)]
@@ -377,10 +375,10 @@ mod tests {
         let other = NodeId::from_number(2);
         permissions.allow(other, image);
         permissions.allow(node, Digest::of(b"other"));
-        let denied = service.get_image(request(node, image)).await;
+        let denied = service.get_image(image_request(node, image)).await;
         assert_eq!(denied.unwrap_err().code(), Code::PermissionDenied);
         permissions.allow(node, image);
-        let documents = service.get_image(request(node, image)).await.unwrap();
+        let documents = service.get_image(image_request(node, image)).await.unwrap();
         assert_eq!(Digest::of(&documents.get_ref().manifests[0]), image);
         let layer = Digest::of(b"a layer of another image");
         let denied = service.get_layer(layer_request(node, image, layer)).await;
@@ -405,7 +403,7 @@ mod tests {
         let request = layer_request(node, image, missing.diff_id);
         let mut chunks = service.get_layer(request).await.unwrap().into_inner();
         // Simulates that the permission expires during the download.
-        permissions.permissions.lock().clear();
+        permissions.granted_at.lock().clear();
         for _ in 0..3 {
             let keepalive = chunks.next().await.unwrap().unwrap();
             assert!(keepalive.chunk.is_empty(), "the layer has not arrived here");
@@ -414,22 +412,22 @@ mod tests {
         let receiving = on_thread(move || {
             pull.receive(&missing, image::LayerSource::Node, archive, &mut |_| {})
         });
-        let sending = async {
-            let mut bytes = 0;
+        let reading = async {
+            let mut byte_count = 0;
             while let Some(chunk) = chunks.next().await {
-                bytes += chunk.unwrap().chunk.len();
+                byte_count += chunk.unwrap().chunk.len();
             }
-            bytes
+            byte_count
         };
-        let (received, bytes) = tokio::join!(receiving, sending);
+        let (received, byte_count) = tokio::join!(receiving, reading);
         received.unwrap();
-        assert!(bytes > 0);
+        assert!(byte_count > 0);
         // Serving the layer has renewed the permission.
-        permissions.check(node, image).await.unwrap();
+        permissions.wait_for(node, image).await.unwrap();
     }
 
     #[tokio::test(start_paused = true)]
-    async fn nodes_that_do_not_read_occupy_few_threads() {
+    async fn requests_are_limited_per_node_and_image() {
         let dir = tempfile::tempdir().unwrap();
         let images = store(&dir);
         let service = ImageTransferService::new(images, ImagePermissions::default());
@@ -437,7 +435,7 @@ mod tests {
         let other = NodeId::from_number(2);
         let image = Digest::of(b"image");
         let other_image = Digest::of(b"other");
-        let requests = &service.requests;
+        let requests = &service.request_slots;
         let mut served = Vec::new();
         for _ in 0..REQUESTS_MAX {
             served.push(requests.acquire(&(node, image)).await);

@@ -1,5 +1,5 @@
 //! The target node of a move: receives volumes in *passes*, each with the changes since the last.
-//! A *fence* forbids containers to use them until the managers have declared these copies valid.
+//! A *fence* forbids containers to use the received volumes until the managers declare them valid.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -19,11 +19,13 @@ use crate::reservation::{Purpose, Reservation};
 use crate::store::VolumeStore;
 use crate::volume::{Fence, NewVolume, Volume};
 
-/// Maximum size of the header in bytes.
 const HEADER_BYTES_MAX: usize = 4 << 20;
-/// Space that must stay free after a move. A twentieth of the size of the volumes is added, because
-/// they can grow while they are copied.
-const SPARE_BYTES: u64 = 16 << 20;
+/// Space that must stay free after a move.
+const SPARE_BYTES: u64 = 16 * MIB;
+/// The volumes can grow while they are copied, so their size divided by this is reserved too.
+const GROWTH_DIVISOR: u64 = 20;
+const MIB: u64 = 1 << 20;
+const FINGERPRINT_BYTES: usize = 32;
 
 /// The receiving side of the move `id`. It reserves the names of the volumes until it is dropped.
 #[derive(Debug)]
@@ -52,8 +54,8 @@ impl VolumeStore {
 }
 
 impl Incoming {
-    /// Receives the volumes. They are then verified and on disk, and wait for
-    /// [`VolumeStore::settle_move`], also after an error. Blocks.
+    /// Receives the volumes, verifies them, and syncs them to disk. Whatever the result, they
+    /// stay until [`VolumeStore::settle_move`]. Blocks.
     pub fn receive(self, mut input: impl Read) -> Result<(), Error> {
         let header = read_header(&mut input, self.reservations.len()).map_err(Error::Transfer)?;
         self.check_space(header.bytes)?;
@@ -65,25 +67,26 @@ impl Incoming {
             paths.push(path);
             receivers.push(receiver);
         }
-        // All volumes are on one file system, so any of them serves to sync it.
+        // All volumes are on one file system, so any serves to sync it. Without one, opening fails.
         let first_path = paths.first().cloned().unwrap_or_default();
         let disk = File::open(&first_path).map_err(failed_to("open", &first_path))?;
         let sync = || writeback::sync(&disk).map_err(failed_to("sync", &first_path));
-        let fingerprints = std::thread::scope(|scope| -> Result<Vec<[u8; 32]>, Error> {
-            let (mut input, syncing) =
+        let fingerprints = std::thread::scope(|scope| -> Result<Vec<_>, Error> {
+            // `writeback` passes the input on, and lets a thread sync what has arrived.
+            let (mut writeback, syncing) =
                 Writeback::start(scope, &disk, &mut input).map_err(Error::Transfer)?;
-            self.apply_commands(&mut input, &mut receivers, &sync)?;
+            self.apply_commands(&mut writeback, &mut receivers, &sync)?;
             receivers.into_iter().try_for_each(Receiver::finish)?;
             // Dropping the `Writeback` starts the last sync, which overlaps with the verification.
-            drop(input);
-            let read = |path: &PathBuf| fingerprint(path).map_err(failed_to("verify", path));
-            let fingerprints = paths.iter().map(read).collect::<Result<_, _>>()?;
+            drop(writeback);
+            let hash = |path: &PathBuf| fingerprint(path).map_err(failed_to("verify", path));
+            let fingerprints = paths.iter().map(hash).collect::<Result<Vec<_>, _>>()?;
             let synced = syncing.join().unwrap_or_else(|panic| resume_unwind(panic));
             synced.map_err(failed_to("sync", &first_path))?;
             Ok(fingerprints)
         })?;
         for (reservation, own_fingerprint) in self.reservations.iter().zip(fingerprints) {
-            if own_fingerprint != read_array::<32>(&mut input)? {
+            if own_fingerprint != read_array::<FINGERPRINT_BYTES>(&mut input)? {
                 return Err(Error::Differs(reservation.name.clone()));
             }
         }
@@ -101,7 +104,7 @@ impl Incoming {
             let [command] = read_array::<1>(input)?;
             match command {
                 CAUGHT_UP => self.store.report_move(self.id, |report| {
-                    // Never go back: a restarted agent can already report this transfer as ended.
+                    // A restarted agent may already have reported a later step, which must stay.
                     if report.step == MoveStep::Copying {
                         report.step = MoveStep::CaughtUp;
                     }
@@ -120,14 +123,11 @@ impl Incoming {
         }
     }
 
-    fn check_space(&self, bytes: u64) -> Result<(), Error> {
-        let needed = bytes.saturating_add(bytes / 20 + SPARE_BYTES);
-        let (free, _) = self.store.shared.directory.space()?;
+    fn check_space(&self, volume_bytes: u64) -> Result<(), Error> {
+        let needed = volume_bytes.saturating_add(volume_bytes / GROWTH_DIVISOR + SPARE_BYTES);
+        let (free, _total) = self.store.shared.directory.space()?;
         if free < needed {
-            return Err(Error::NoSpace {
-                needed_mib: needed.div_ceil(1 << 20),
-                free_mib: free >> 20,
-            });
+            return Err(Error::NoSpace { needed_mib: needed.div_ceil(MIB), free_mib: free / MIB });
         }
         Ok(())
     }
@@ -147,16 +147,16 @@ impl Incoming {
         shared.directory.create(&volume)?;
         let path = shared.directory.data(&volume);
         shared.lock().volumes.insert(name.to_owned(), volume);
-        let replaced = shared.directory.create_replaced(name)?;
-        let receiver = Receiver::new(&path, &replaced, &format!("volume {name}"))?;
+        let trash = shared.directory.create_replaced(name)?;
+        let receiver = Receiver::new(&path, &trash, &format!("volume {name}"))?;
         Ok((path, receiver))
     }
 }
 
 fn read_header(input: &mut impl Read, volume_count: usize) -> io::Result<Header> {
-    let mut length = [0; 4];
-    input.read_exact(&mut length)?;
-    let length = u32::from_le_bytes(length) as usize;
+    let mut prefix = [0; 4];
+    input.read_exact(&mut prefix)?;
+    let length = u32::from_le_bytes(prefix) as usize;
     if length > HEADER_BYTES_MAX {
         return Err(invalid("size of the header"));
     }

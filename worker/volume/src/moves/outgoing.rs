@@ -1,5 +1,6 @@
 //! The source node of a move: sends its volumes until their tasks have stopped. Each *pass* sends
 //! the changes since the previous one, so the last pass, without running tasks, is short.
+//! The [parent module](super) describes the protocol, and the fences that forbid containers.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -7,19 +8,19 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use archive::mirror::{Sender, fingerprint};
-use types::Timestamp;
 use types::id::{OsRandom, RandomSource as _};
 use types::volume_move::MovePhase;
 
 use super::{CAUGHT_UP, Header, LAST_PASS, PASS, SYNC};
 use crate::reservation::{Purpose, Reservation};
+use crate::shadow::now_secs;
 use crate::store::{State, VolumeStore};
 use crate::volume::{Fence, Volume};
 use crate::{Error, directory};
 
-/// The copy has caught up, and the tasks can stop, after a pass this short or after `PASSES_MAX`.
+/// The copy has caught up, and the tasks can stop, after a pass this short or after this many.
 const QUICK_PASS: Duration = Duration::from_secs(1);
-const PASSES_MAX: u32 = 3;
+const PASSES_UNTIL_CAUGHT_UP: u32 = 3;
 /// Time after which another pass begins if the managers have not stopped the tasks.
 const PASS_PAUSE: Duration = Duration::from_secs(5);
 /// Time in which the containers must end. Otherwise the move fails, so that their services start
@@ -37,7 +38,6 @@ pub struct Outgoing {
 }
 
 impl VolumeStore {
-    /// Reserves the volumes of a move on its source.
     pub fn begin_send(&self, id: u64, names: &BTreeSet<String>) -> Result<Outgoing, Error> {
         let reservations = self.reserve_all(names, Purpose::Send(id), |state, name| {
             let volume = state.find(name)?;
@@ -74,7 +74,7 @@ impl Outgoing {
         self.set_fences()?;
         let start = Instant::now();
         while let Err(error) = self.check_idle() {
-            is_stopping().map_err(Error::Transfer)?;
+            is_stopping().map_err(Error::Transfer)?; // Fails if the move was canceled.
             if start.elapsed() > STOP_MAX {
                 return Err(error);
             }
@@ -84,7 +84,7 @@ impl Outgoing {
         self.finish(&mut senders, &mut out).map_err(Error::Transfer)
     }
 
-    /// Sends passes until the managers stop the tasks.
+    /// Sends the header, and then passes until the managers stop the tasks.
     fn catch_up(
         &self,
         out: &mut impl Write,
@@ -94,28 +94,27 @@ impl Outgoing {
             labels: self.volumes.iter().map(|volume| volume.labels.clone()).collect(),
             bytes: self.paths().map(|path| directory::size(&path)).sum(),
         })?;
+        // The target rejects a header long before its length would overflow.
         out.write_all(&u32::try_from(header.len()).unwrap_or(u32::MAX).to_le_bytes())?;
         out.write_all(&header)?;
         out.flush()?;
-        let hash_key = OsRandom.bytes();
+        let hash_key = OsRandom.bytes(); // For the hashes that detect changed blocks.
         let mut senders =
             self.volumes.iter().map(|_| Sender::new(&hash_key)).collect::<io::Result<Vec<_>>>()?;
         let mut passes = 0;
         while !is_stopping()? {
-            let start = Instant::now();
+            let pass_start = Instant::now();
             self.pass(&mut senders, PASS, out)?;
             passes += 1;
-            // Without a running task, there is no downtime to shorten.
+            // A sync of the target now shortens the downtime later, if there is a running task.
             let is_idle = self.check_idle().is_ok();
             if !is_idle {
-                out.write_all(&[SYNC])?;
-                out.flush()?;
+                send_command(SYNC, out)?;
             }
-            if is_idle || start.elapsed() < QUICK_PASS || passes >= PASSES_MAX {
-                out.write_all(&[CAUGHT_UP])?;
-                out.flush()?;
-                let start = Instant::now();
-                while start.elapsed() < PASS_PAUSE && !is_stopping()? {
+            if is_idle || pass_start.elapsed() < QUICK_PASS || passes >= PASSES_UNTIL_CAUGHT_UP {
+                send_command(CAUGHT_UP, out)?;
+                let pause_start = Instant::now();
+                while pause_start.elapsed() < PASS_PAUSE && !is_stopping()? {
                     std::thread::sleep(POLL_INTERVAL);
                 }
             }
@@ -126,9 +125,8 @@ impl Outgoing {
     fn pass(&self, senders: &mut [Sender], command: u8, out: &mut impl Write) -> io::Result<()> {
         out.write_all(&[command])?;
         for (sender, path) in senders.iter_mut().zip(self.paths()) {
-            let now_secs = (Timestamp::now().0 / 1_000_000_000).cast_signed();
-            // Only later passes need the time, so the last one has none.
-            sender.pass(&path, (command == PASS).then_some(now_secs), out)?;
+            // The time serves to detect changes in the next pass, so the last one needs none.
+            sender.pass(&path, (command == PASS).then(now_secs), out)?;
         }
         out.flush()
     }
@@ -153,17 +151,19 @@ impl Outgoing {
         let fence = Fence { id: self.id, is_incoming: false };
         let _writing = shared.begin_write();
         for Volume { name, .. } in &self.volumes {
-            // The fence is set in memory first, so that a cancellation also removes a file whose
-            // sync has failed.
+            // The fence is set in memory first, so that a cancellation also removes the fence's
+            // file if syncing it has failed.
             if let Some(volume) = shared.lock().volumes.get_mut(name) {
                 volume.fence = Some(fence);
             }
             shared.directory.set_fence(name, fence)?;
+            // A local container may have started since `begin_send`.
             check_no_local_user(&shared.lock(), name)?;
         }
         Ok(())
     }
 
+    /// Fails if a container can write to one of the volumes.
     fn check_idle(&self) -> Result<(), Error> {
         let state = self.store.shared.lock();
         self.volumes.iter().try_for_each(|volume| state.check_idle(&volume.name))
@@ -183,12 +183,12 @@ impl Outgoing {
     }
 }
 
+fn send_command(command: u8, out: &mut impl Write) -> io::Result<()> {
+    out.write_all(&[command])?;
+    out.flush()
+}
+
 /// Fails if a local container uses the volume: it stays on this node, and would get an empty one.
 fn check_no_local_user(state: &State, name: &str) -> Result<(), Error> {
-    match state.users_of(name).find(|user| user.is_local) {
-        Some(user) => {
-            Err(Error::InUse { volume: name.to_owned(), user: user.name.clone(), is_local: true })
-        }
-        None => Ok(()),
-    }
+    state.users_of(name).find(|user| user.is_local).map_or(Ok(()), |user| Err(user.in_use(name)))
 }

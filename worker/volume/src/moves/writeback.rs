@@ -1,5 +1,5 @@
-//! Writes the copy of a moving volume to disk while it arrives. On its own, Linux would begin the
-//! writeback only after half a minute, or when gigabytes are dirty.
+//! Syncs the copy of a moving volume while it arrives, because the service is stopped during the
+//! last sync. On its own, Linux only writes after half a minute, or when gigabytes are dirty.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -14,7 +14,7 @@ const UNSYNCED_BYTES_MAX: usize = 32 << 20;
 pub(super) struct Writeback<R> {
     input: R,
     unsynced_bytes: usize,
-    requests: SyncSender<()>,
+    sync_requests: SyncSender<()>,
 }
 
 impl<R> Writeback<R> {
@@ -25,13 +25,13 @@ impl<R> Writeback<R> {
         disk: &'s File,
         input: R,
     ) -> io::Result<(Self, ScopedJoinHandle<'s, io::Result<()>>)> {
-        let (requests, requested) = sync_channel(1);
+        let (sync_requests, receiver) = sync_channel(1);
         let builder = Builder::new().name("volume sync".to_owned());
         let thread = builder.spawn_scoped(scope, move || {
-            requested.iter().try_for_each(|()| sync(disk))?;
-            sync(disk)
+            receiver.iter().try_for_each(|()| sync(disk))?;
+            sync(disk) // The last one, after the reader was dropped.
         })?;
-        let writeback = Self { input, unsynced_bytes: 0, requests };
+        let writeback = Self { input, unsynced_bytes: 0, sync_requests };
         Ok((writeback, thread))
     }
 }
@@ -42,14 +42,15 @@ impl<R: Read> Read for Writeback<R> {
         self.unsynced_bytes += length;
         if self.unsynced_bytes >= UNSYNCED_BYTES_MAX {
             self.unsynced_bytes = 0;
-            // Fails if a request already waits, or if the thread ended with an error for `join`.
-            let _ = self.requests.try_send(());
+            // Fails if a request already waits, or if the thread has failed, which `join` reports.
+            let _ = self.sync_requests.try_send(());
         }
         Ok(length)
     }
 }
 
-/// Syncs the file system of `disk`. Reports each write error since `disk` was opened only once.
+/// Syncs the file system of `disk`. Linux reports a write error only to the first sync after it,
+/// so no result may be dropped.
 pub(super) fn sync(disk: &File) -> io::Result<()> {
     Ok(rustix::fs::syncfs(disk)?)
 }

@@ -13,36 +13,34 @@ use super::{PluginOptions, Plugins, lenient};
 use crate::Error;
 
 /// Time limit for querying a plugin's volumes. Short, because each new local volume waits for it.
-const SEARCH_MAX: Duration = Duration::from_secs(3);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Plugins {
     /// The enabled plugins that run in containers (`managed`), and those installed on the machine.
     pub(crate) fn names(&self) -> Vec<String> {
-        let mut drivers = self.managed.enabled();
-        drivers.extend(installed_names(&self.options));
-        drivers
+        let mut names = self.managed.enabled_names();
+        names.extend(installed_names(&self.options));
+        names
     }
 
     /// The first plugin that has a volume with this name.
-    pub(crate) async fn owner_of(&self, name: &str) -> Option<String> {
-        let mut answers = self
-            .request_all(|driver| async move {
-                let plugin = self.plugin(&driver, "find a volume").await?;
-                plugin.has_volume(name, SEARCH_MAX).await
-            })
-            .await
-            .into_iter();
-        answers.find_map(|(driver, has_volume)| has_volume.then_some(driver))
+    pub(crate) async fn driver_of(&self, name: &str) -> Option<String> {
+        let has_volume = |driver: String| async move {
+            let plugin = self.plugin(&driver, "find a volume").await?;
+            plugin.has_volume(name, SEARCH_TIMEOUT).await
+        };
+        let answers = self.request_all(has_volume).await;
+        answers.into_iter().find_map(|(driver, is_found)| is_found.then_some(driver))
     }
 
     /// The names of the volumes of each plugin.
     pub(crate) async fn volumes(&self) -> Vec<(String, Vec<String>)> {
-        let operation = "list its volumes";
+        let operation = "list its volumes"; // Follows "failed to" in errors.
         self.request_all(|driver| async move {
             let plugin = self.plugin(&driver, operation).await?;
-            let no_args = Labels::new();
+            let empty_object = Labels::new();
             let response =
-                plugin.call("VolumeDriver.List", &no_args, operation, SEARCH_MAX).await?;
+                plugin.call("VolumeDriver.List", &empty_object, operation, SEARCH_TIMEOUT).await?;
             let names = response.volumes.into_iter().map(|volume| volume.name);
             Ok(names.filter(|name| is_valid_volume_name(name)).collect())
         })
@@ -56,17 +54,20 @@ impl Plugins {
         F: Future<Output = Result<T, Error>>,
     {
         let drivers = self.names();
-        let answers = join_all(drivers.clone().into_iter().map(request)).await;
-        let answers = drivers.into_iter().zip(answers).filter_map(|(driver, answer)| {
-            let answer = answer
-                .inspect_err(|error| tracing::debug!(%error, "skipped the volumes of a plugin"));
-            Some((driver, answer.ok()?))
-        });
-        answers.collect()
+        let results = join_all(drivers.clone().into_iter().map(request)).await;
+        let mut answers = vec![];
+        for (driver, result) in drivers.into_iter().zip(results) {
+            match result {
+                Ok(answer) => answers.push((driver, answer)),
+                Err(error) => tracing::debug!(%error, "skipped the volumes of a plugin"),
+            }
+        }
+        answers
     }
 }
 
-/// The names of all plugins of the machine, including those that are not volume drivers.
+/// The names of all plugins of the machine, including those that are not volume drivers. Most of
+/// the directories usually do not exist. An entry without an extension is a plugin's directory.
 fn installed_names(options: &PluginOptions) -> BTreeSet<String> {
     let dirs = options.spec_dirs.iter().chain([&options.dir]);
     let entries = dirs.filter_map(|dir| std::fs::read_dir(dir).ok()).flatten();
@@ -75,7 +76,7 @@ fn installed_names(options: &PluginOptions) -> BTreeSet<String> {
         let name = [".sock", ".spec", ".json"].iter().find_map(|end| file.strip_suffix(end));
         Some(name.unwrap_or(&file).to_owned())
     });
-    // The names of these plugins follow the same rules as those of volumes.
+    // The names of installed plugins follow the same rules as those of volumes.
     names.filter(|name| is_valid_volume_name(name) && socket(options, name).is_ok()).collect()
 }
 
@@ -94,16 +95,18 @@ pub(super) fn socket(options: &PluginOptions, name: &str) -> Result<PathBuf, Str
         .iter()
         .flat_map(|dir| [candidates(dir, "spec"), candidates(dir, "json")])
         .flatten();
-    let spec = specs
+    let spec_path = specs
         .find(|path| path.is_file())
         .ok_or_else(|| format!("it is not installed: no {}", usual.display()))?;
-    let bytes = std::fs::read(&spec).map_err(|error| error.to_string());
-    let socket = bytes.and_then(|bytes| socket_in(&types::text_file::decode(&bytes)?));
-    socket.map_err(|problem| format!("{}: {problem}", spec.display()))
+    std::fs::read(&spec_path)
+        .map_err(|error| error.to_string())
+        .and_then(|bytes| socket_in(&types::text_file::decode(&bytes)?))
+        .map_err(|problem| format!("{}: {problem}", spec_path.display()))
 }
 
 /// The socket that a spec file names: the file is a URL, or a JSON object with the URL as `Addr`.
 fn socket_in(spec: &str) -> Result<PathBuf, String> {
+    // `lenient` converts the keys to lower case. A plain URL is not JSON, and gives `null`.
     let json = serde_json::from_str(spec).map(lenient).unwrap_or_default();
     let url = json["addr"].as_str().unwrap_or(spec).trim();
     let path = url.strip_prefix("unix://").map(PathBuf::from);

@@ -1,7 +1,4 @@
 //! *Managed* volume plugins, which run in containers of this node: their sockets and states.
-//!
-//! Their names always have a tag (`nas:latest`), so unlike the names of plugins that are installed
-//! on the machine, they are never valid volume names. This tells the two kinds of driver apart.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,13 +12,18 @@ use types::volume::{is_valid_volume_name, plugin_name};
 /// How long a request waits for a plugin that is starting.
 const START_WAIT_MAX: Duration = Duration::from_secs(40);
 
-/// A plugin that runs in a container.
+/// Managed plugins always have a tag (`nas:latest`), so unlike the plugins that are installed on
+/// the machine, their names are never valid volume names.
+fn is_managed(driver: &str) -> bool {
+    !is_valid_volume_name(driver)
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ManagedPlugin {
     pub socket: PathBuf,
-    /// The directory in which the plugin mounts volumes, in its container.
+    /// The directory in which the plugin mounts volumes in its container: its `PropagatedMount`.
     pub inner_dir: PathBuf,
-    /// The same directory on the node, without links.
+    /// The same directory on the node, without symbolic links.
     pub outer_dir: PathBuf,
     pub state: PluginState,
 }
@@ -35,38 +37,38 @@ pub enum PluginState {
     Ready,
 }
 
-/// The managed plugins by name.
 #[derive(Debug, Default)]
-pub(crate) struct Managed {
+pub(crate) struct ManagedPlugins {
     pub(crate) by_name: watch::Sender<BTreeMap<String, ManagedPlugin>>,
 }
 
-impl Managed {
+impl ManagedPlugins {
     /// The driver of a new volume. As in Docker, `nas` means the managed `nas:latest` if it exists.
-    pub(crate) fn driver(&self, requested: &str) -> String {
+    pub(crate) fn resolve_driver(&self, requested: &str) -> String {
         let name = plugin_name(requested).filter(|name| self.by_name.borrow().contains_key(name));
         name.unwrap_or_else(|| requested.to_owned())
     }
 
     /// Whether `driver` names a managed plugin that is not installed.
     pub(crate) fn is_missing(&self, driver: &str) -> bool {
-        !is_valid_volume_name(driver) && !self.by_name.borrow().contains_key(driver)
+        is_managed(driver) && !self.by_name.borrow().contains_key(driver)
     }
 
-    pub(super) fn enabled(&self) -> Vec<String> {
-        let all = self.by_name.borrow();
-        let enabled = all.iter().filter(|(_, plugin)| plugin.state != PluginState::Disabled);
+    pub(super) fn enabled_names(&self) -> Vec<String> {
+        let plugins = self.by_name.borrow();
+        let enabled = plugins.iter().filter(|(_, plugin)| plugin.state != PluginState::Disabled);
         enabled.map(|(name, _)| name.clone()).collect()
     }
 
     pub(super) fn is_ready(&self, driver: &str) -> bool {
-        let all = self.by_name.borrow();
-        all.get(driver).is_some_and(|plugin| plugin.state == PluginState::Ready)
+        let plugins = self.by_name.borrow();
+        plugins.get(driver).is_some_and(|plugin| plugin.state == PluginState::Ready)
     }
 
-    /// Waits until a plugin accepts requests. Returns `None` for a plugin of the machine.
-    pub(super) async fn ready(&self, driver: &str) -> Result<Option<ManagedPlugin>, String> {
-        if is_valid_volume_name(driver) {
+    /// Waits until a plugin accepts requests. Returns `None` for a plugin of the machine. An error
+    /// is the `reason` of an [`crate::Error::Plugin`].
+    pub(super) async fn wait_ready(&self, driver: &str) -> Result<Option<ManagedPlugin>, String> {
+        if !is_managed(driver) {
             return Ok(None);
         }
         let mut plugins = self.by_name.subscribe();
@@ -88,14 +90,14 @@ impl Managed {
 }
 
 impl ManagedPlugin {
-    /// Translates a mount point in the plugin's container to its path on the node.
-    pub(super) async fn on_node(&self, path: &Path, limit: Duration) -> Result<PathBuf, String> {
+    /// Translates a mount point in the plugin's container to the node. An error follows that path.
+    pub(super) async fn node_path(&self, path: &Path, limit: Duration) -> Result<PathBuf, String> {
         let outside_error = || format!("is not in its PropagatedMount {:?}", self.inner_dir);
         let rest = path.strip_prefix(&self.inner_dir).map_err(|_| outside_error())?;
-        let path = self.outer_dir.join(rest);
+        let unresolved = self.outer_dir.join(rest);
         // A symbolic link could lead to other files of the node, so the path is resolved. That has
         // its own thread and a time limit, because the plugin's file system can hang.
-        match timeout(limit, on_thread(move || path.canonicalize())).await {
+        match timeout(limit, on_thread(move || unresolved.canonicalize())).await {
             Ok(Ok(found)) if found.starts_with(&self.outer_dir) => Ok(found),
             Ok(Ok(_)) => Err(outside_error()),
             Ok(Err(error)) => Err(format!("cannot be opened: {error}")),
@@ -108,7 +110,7 @@ impl ManagedPlugin {
 mod tests {
     use super::*;
 
-    fn plugin(dir: &Path, state: PluginState) -> ManagedPlugin {
+    fn new_plugin(dir: &Path, state: PluginState) -> ManagedPlugin {
         ManagedPlugin {
             socket: PathBuf::new(),
             inner_dir: "/mnt".into(),
@@ -120,10 +122,10 @@ mod tests {
     #[tokio::test]
     async fn mountpoints_stay_in_the_directory_of_the_plugin() {
         let dir = tempfile::tempdir().unwrap();
-        let plugin = plugin(dir.path(), PluginState::Ready);
+        let plugin = new_plugin(dir.path(), PluginState::Ready);
         std::fs::create_dir(dir.path().join("db")).unwrap();
         std::os::unix::fs::symlink("..", dir.path().join("link")).unwrap();
-        let find = |path| plugin.on_node(Path::new(path), START_WAIT_MAX);
+        let find = |path| plugin.node_path(Path::new(path), Duration::from_secs(40));
         assert_eq!(find("/mnt/db").await, Ok(plugin.outer_dir.join("db")));
         for path in ["/mntdb", "/db", "/mnt/link"] {
             assert!(find(path).await.unwrap_err().contains("is not in"), "{path}");
@@ -131,23 +133,23 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn requests_wait_for_a_plugin_that_is_starting() {
-        let managed = Managed::default();
+    async fn requests_depend_on_the_state_of_a_plugin_and_wait_for_its_start() {
+        let managed = ManagedPlugins::default();
         let set = |state| {
-            let all = [("nas:latest".to_owned(), plugin(Path::new("/"), state))];
+            let all = [("nas:latest".to_owned(), new_plugin(Path::new("/"), state))];
             managed.by_name.send_replace(all.into());
         };
-        assert_eq!(managed.driver("nas"), "nas");
-        assert_eq!(managed.ready("nas").await, Ok(None));
-        let error = async || managed.ready("nas:latest").await.unwrap_err();
+        assert_eq!(managed.resolve_driver("nas"), "nas");
+        assert_eq!(managed.wait_ready("nas").await, Ok(None));
+        let error = async || managed.wait_ready("nas:latest").await.unwrap_err();
         assert!(error().await.contains("not installed"));
         set(PluginState::Disabled);
-        assert_eq!(managed.driver("nas"), "nas:latest");
+        assert_eq!(managed.resolve_driver("nas"), "nas:latest");
         assert!(error().await.contains("disabled"));
         set(PluginState::Starting);
         assert!(error().await.contains("does not start"));
         let start = async { set(PluginState::Ready) };
-        let (ready, ()) = tokio::join!(biased; managed.ready("nas:latest"), start);
+        let (ready, ()) = tokio::join!(biased; managed.wait_ready("nas:latest"), start);
         assert!(ready.unwrap().is_some());
     }
 }

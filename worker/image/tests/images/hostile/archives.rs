@@ -1,7 +1,13 @@
 //! Archives that are truncated, too large, or have contradictory or escaping entries. Each table
 //! pairs an input with a part of the expected error. `.wh.NAME` is a whiteout, which hides `NAME`.
 
-use super::*;
+use image::{Error, ImageStore, Limits, Options};
+
+use super::{assert_layers_rejected, rejection_message, web_layer};
+use crate::archives::{GZIP_LAYER, Tar, config, docker_save, gzip, oci_layout, web_layout, zstd};
+use crate::{Fixture, ignore_progress};
+
+const BLOCK_BYTES: usize = 512;
 
 #[test]
 fn entries_that_contradict_each_other_are_refused() {
@@ -13,7 +19,7 @@ fn entries_that_contradict_each_other_are_refused() {
         (Tar::new().file(".wh.a/b", ""), "lies below a whiteout"),
         (Tar::new().symlink("s", ""), "is a symbolic link without a target"),
     ];
-    assert_layers_refused(&Fixture::new(), table);
+    assert_layers_rejected(&Fixture::new(), table);
 }
 
 #[test]
@@ -26,30 +32,31 @@ fn archives_cannot_write_outside_their_directory() {
         (Tar::new().hardlink("index.json", "/etc/passwd"), "contains no image: index.json"),
     ];
     for (archive, expected) in table {
-        let message = assert_refused(&fixture, &archive.build());
+        let message = rejection_message(&fixture, &archive.build());
         assert!(message.contains(expected), "{message}");
     }
     // A loop of links counts as a missing file.
     let looped = Tar::new().symlink("manifest.json", "b").symlink("b", "manifest.json").build();
-    assert!(assert_refused(&fixture, &looped).contains("contains no image: index.json"));
+    assert!(rejection_message(&fixture, &looped).contains("contains no image: index.json"));
 }
 
 #[test]
 fn truncated_archives_are_rejected() {
     let fixture = Fixture::new();
     let archive = oci_layout("web", &[&web_layer()]);
-    for whole in
-        [archive.clone(), gzip(&archive), zstd(&archive), docker_save(&["web"], &[&web_layer()])]
-    {
-        // An uncompressed archive consists of 512-byte blocks and ends with two zero blocks, of
-        // which the second is not required. A compressed archive needs all its bytes.
-        let is_uncompressed = whole.len() % 512 == 0;
-        let needed = if is_uncompressed { whole.len() - 512 } else { whole.len() };
-        // Truncates at 20 or more positions within blocks, and at each boundary between them.
+    let saved = docker_save(&["web"], &[&web_layer()]);
+    // A compressed archive needs all its bytes. A plain one ends with two blocks of zeros, of which
+    // the second is optional.
+    let formats =
+        [(gzip(&archive), 0), (zstd(&archive), 0), (archive, BLOCK_BYTES), (saved, BLOCK_BYTES)];
+    for (whole, optional_bytes) in formats {
+        let needed = whole.len() - optional_bytes;
+        // Truncates at 20 or more positions, which a prime step spreads within the blocks, and at
+        // each boundary between blocks.
         let within = (0..needed).step_by(97.min(needed / 20));
-        let between = (512..needed).step_by(512);
+        let between = (BLOCK_BYTES..needed).step_by(BLOCK_BYTES);
         for cut in within.chain(between).chain([needed - 1]) {
-            let message = assert_refused(&fixture, &whole[..cut]);
+            let message = rejection_message(&fixture, &whole[..cut]);
             assert!(message.contains("truncated"), "cut at {cut} of {}: {message}", whole.len());
         }
     }
@@ -57,43 +64,40 @@ fn truncated_archives_are_rejected() {
 
 #[test]
 fn archives_beyond_the_limits_are_refused() {
-    let with = |change: fn(&mut Limits)| {
+    let limits_with = |change: fn(&mut Limits)| {
         let mut limits = Limits::default();
         change(&mut limits);
         limits
     };
     let zeroes = Tar::new().file("zeroes", &"\0".repeat(1_000_000)).build();
-    let small: Vec<Vec<u8>> = (0..5).map(|n| Tar::new().file(&n.to_string(), "").build()).collect();
-    let small: Vec<&[u8]> = small.iter().map(Vec::as_slice).collect();
+    let layers = ["0", "1", "2", "3", "4"].map(|name| Tar::new().file(name, "").build());
+    let five_layers = oci_layout("web", &layers.each_ref().map(Vec::as_slice));
     // A small archive whose layer decompresses to a megabyte.
-    let mut bomb = Layout::default();
-    let manifest = bomb.manifest(&config(&[&zeroes]), &[(GZIP_LAYER, gzip(&zeroes))]);
-    bomb.named("web", manifest);
-    let bomb = bomb.build();
+    let bomb = web_layout(&config(&[&zeroes]), &[(GZIP_LAYER, gzip(&zeroes))]);
     let table = [
         (
-            with(|limits| limits.archive_bytes_max = 5_000),
+            limits_with(|limits| limits.archive_bytes_max = 5_000),
             bomb.clone(),
             "the archive is too large: more than 5000 bytes",
         ),
         (
-            with(|limits| limits.layer_bytes_max = 10_000),
+            limits_with(|limits| limits.layer_bytes_max = 10_000),
             bomb.clone(),
             "is too large: more than 10000 bytes",
         ),
         (
-            with(|limits| limits.entries_max = 5),
+            limits_with(|limits| limits.entries_max = 5),
             bomb.clone(),
             "the archive is too large: more than 5 entries",
         ),
-        (with(|limits| limits.layers_max = 4), oci_layout("web", &small), "more than 4 layers"),
-        (with(|limits| limits.document_bytes_max = 100), bomb, "index.json is too large"),
+        (limits_with(|limits| limits.layers_max = 4), five_layers, "more than 4 layers"),
+        (limits_with(|limits| limits.document_bytes_max = 100), bomb, "index.json is too large"),
     ];
     for (limits, archive, expected) in table {
         let dir = tempfile::tempdir().unwrap();
         let options = Options { limits, ..Options::default() };
         let store = ImageStore::open(dir.path(), options).unwrap();
-        let error = store.load(&archive[..], &mut |_| {}).unwrap_err();
+        let error = store.load(&archive[..], &mut ignore_progress).unwrap_err();
         assert!(matches!(error, Error::TooLarge { .. }), "{error:?}");
         assert!(error.to_string().contains(expected), "{error}");
     }

@@ -1,31 +1,37 @@
-//! Layouts and saved archives whose parts do not fit together.
+//! OCI image layouts and `docker save` archives whose parts do not fit together.
 
-use super::*;
+use image::Digest;
+use serde_json::{Value, json};
+
+use super::{rejection_message, web_layer};
+use crate::Fixture;
+use crate::archives::{CONFIG, LAYER, Layout, MANIFEST, Tar, config, docker_save};
+
+/// The part of an error that follows the expected digest and introduces the actual one.
+const GOT: &str = ", got sha256:";
 
 /// A layout with one image. `change` can alter its manifest and blobs before they are packed.
-fn altered(change: impl FnOnce(&mut Value, &mut Layout)) -> Vec<u8> {
+fn altered_layout(change: impl FnOnce(&mut Value, &mut Layout)) -> Vec<u8> {
     let layer = web_layer();
-    let mut archive = Layout::default();
-    let config = archive.blob(CONFIG, config(&[&layer]).to_string().into_bytes());
-    let layer = archive.blob(LAYER, layer);
-    let mut manifest = json!({"config": config, "layers": [layer]});
-    change(&mut manifest, &mut archive);
-    let manifest = archive.blob(MANIFEST, manifest.to_string().into_bytes());
-    archive.named("web", manifest);
-    archive.build()
+    let mut layout = Layout::default();
+    let config_descriptor = layout.blob(CONFIG, config(&[&layer]).to_string().into_bytes());
+    let mut manifest = json!({"config": config_descriptor, "layers": [layout.blob(LAYER, layer)]});
+    change(&mut manifest, &mut layout);
+    let descriptor = layout.blob(MANIFEST, manifest.to_string().into_bytes());
+    layout.add_named("web", descriptor);
+    layout.build()
 }
 
 fn hex_of(descriptor: &Value) -> String {
     descriptor["digest"].as_str().unwrap()["sha256:".len()..].to_owned()
 }
 
-/// Loads each archive, and expects an error that contains both texts of its row.
-fn assert_archives_refused(table: Vec<(Vec<u8>, &str, &str)>) {
+/// Each row has an archive, and two parts of the expected error: the problem and a detail.
+fn assert_archives_rejected(table: Vec<(Vec<u8>, &str, &str)>) {
     let fixture = Fixture::new();
-    for (archive, what, detail) in table {
-        let message = assert_refused(&fixture, &archive);
-        let has_both = message.contains(what) && message.contains(detail);
-        assert!(has_both, "{what}: {message}");
+    for (archive, problem, detail) in table {
+        let message = rejection_message(&fixture, &archive);
+        assert!(message.contains(problem) && message.contains(detail), "{problem}: {message}");
     }
 }
 
@@ -33,14 +39,14 @@ fn assert_archives_refused(table: Vec<(Vec<u8>, &str, &str)>) {
 fn inconsistent_layouts_are_rejected() {
     // Appends a byte to the blob whose descriptor `part` selects in the manifest.
     let damage = |part: fn(&Value) -> &Value| {
-        altered(|manifest, archive| {
+        altered_layout(|manifest, layout| {
             let hex = hex_of(part(manifest));
-            archive.blobs.get_mut(&hex).unwrap().push(b' ');
+            layout.blobs.get_mut(&hex).unwrap().push(b' ');
         })
     };
-    let wrong_diff_id = altered(|manifest, archive| {
+    let wrong_diff_id = altered_layout(|manifest, layout| {
         let wrong = config(&[b"something else"]).to_string().into_bytes();
-        manifest["config"] = archive.blob(CONFIG, wrong);
+        manifest["config"] = layout.blob(CONFIG, wrong);
     });
     let mut changed_manifest = Layout::default();
     changed_manifest.image("web", &[&web_layer()]);
@@ -50,21 +56,20 @@ fn inconsistent_layouts_are_rejected() {
     wrong_size.image("web", &[&web_layer()]);
     wrong_size.index[0]["size"] = json!(7);
     let layer_digest = |digest: String| {
-        altered(move |manifest, _| manifest["layers"][0]["digest"] = json!(digest))
+        altered_layout(move |manifest, _| manifest["layers"][0]["digest"] = json!(digest))
     };
-    let absent = Digest::of(b"other").to_string();
-    let got = ", got sha256:";
-    assert_archives_refused(vec![
-        (damage(|manifest| &manifest["layers"][0]), "the layer has the wrong digest", got),
-        (damage(|manifest| &manifest["config"]), "the configuration has the wrong digest", got),
-        (wrong_diff_id, "the uncompressed layer has the wrong digest", got),
-        (changed_manifest.build(), "the manifest has the wrong digest", got),
+    let absent_digest = Digest::of(b"other").to_string();
+    assert_archives_rejected(vec![
+        (damage(|manifest| &manifest["layers"][0]), "the layer has the wrong digest", GOT),
+        (damage(|manifest| &manifest["config"]), "the configuration has the wrong digest", GOT),
+        (wrong_diff_id, "the uncompressed layer has the wrong digest", GOT),
+        (changed_manifest.build(), "the manifest has the wrong digest", GOT),
         (wrong_size.build(), "has the wrong size", "expected 7 bytes"),
-        (layer_digest(absent), "refers to the layer sha256:", "does not contain it"),
+        (layer_digest(absent_digest), "refers to the layer sha256:", "does not contain it"),
         (layer_digest("md5:0123".to_owned()), "`md5:0123` is not a digest", "sha256"),
         (layer_digest("sha256:../../etc".to_owned()), "is not a digest", "sha256"),
         (
-            altered(|manifest, _| manifest["layers"] = json!([])),
+            altered_layout(|manifest, _| manifest["layers"] = json!([])),
             "is inconsistent",
             "1 layers and its manifest 0",
         ),
@@ -74,10 +79,11 @@ fn inconsistent_layouts_are_rejected() {
 #[test]
 fn inconsistent_saved_archives_are_rejected() {
     let mut saved = docker_save(&["web"], &[&web_layer()]);
-    // Flips a bit in the content of the layer's only file, which is "program".
-    let at = saved.windows(7).position(|w| w == b"program").unwrap();
-    saved[at] ^= 1;
-    // The configuration has the file name of another one. It is checked before the absent layer.
+    let content = b"program";
+    let position = saved.windows(content.len()).position(|bytes| bytes == content).unwrap();
+    saved[position] ^= 1;
+    // This configuration is named after the digest of a different one. That is noticed before the
+    // missing layer.
     let other_config = config(&[&web_layer()]).to_string();
     let name = format!("{}.json", Digest::of(other_config.as_bytes()).hex());
     let manifest = json!([{"Config": name, "Layers": ["l"]}]).to_string();
@@ -85,9 +91,8 @@ fn inconsistent_saved_archives_are_rejected() {
         .file(&name, &config(&[b"x"]).to_string())
         .file("manifest.json", &manifest)
         .build();
-    let got = ", got sha256:";
-    assert_archives_refused(vec![
-        (saved, "the uncompressed layer has the wrong digest", got),
-        (misnamed, "the configuration has the wrong digest", got),
+    assert_archives_rejected(vec![
+        (saved, "the uncompressed layer has the wrong digest", GOT),
+        (misnamed, "the configuration has the wrong digest", GOT),
     ]);
 }

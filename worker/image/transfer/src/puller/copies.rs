@@ -1,6 +1,6 @@
-//! Keeps the copies of images that the managers want on this node.
+//! Keeps the copies of images that the managers want on this node, because no registry has them.
 //!
-//! The list from the managers is the only state. It names sources for an image until this node has
+//! The managers send a list. It names sources (nodes that have an image) until this node has
 //! reported the image with all its signatures. The node protects every listed image from removal,
 //! and downloads those that have sources, one at a time:
 //!
@@ -28,28 +28,36 @@ use crate::pull_error::{PullError, with_causes};
 /// Pause between the attempts for an image. It doubles each time, up to `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// Interval for checking the disk during a download.
+/// Pause after the list could not be written to disk.
+const WRITE_PAUSE: Duration = Duration::from_secs(60);
 const DISK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The next attempt to download a copy.
+#[derive(Clone, Copy)]
+struct Retry {
+    due_at: Instant,
+    pause: Duration,
+}
 
 impl ImagePuller {
     /// Sets the images that this node must keep.
     pub fn keep(&self, copies: Vec<ImageCopy>) {
-        let copies = Some(copies);
+        let received = Some(copies);
         self.shared.copies.send_if_modified(|known| {
-            let is_new = *known != copies;
-            *known = copies;
+            let is_new = *known != received;
+            *known = received;
             is_new
         });
     }
 
     /// Protects the images of [`Self::keep`] and downloads the missing ones, until dropped.
-    /// `shortage` returns a description if the disk is nearly full, which aborts the download.
-    pub async fn keep_copies(self, shortage: impl Fn() -> Option<String> + Send + Sync) {
-        let downloading = Box::pin(self.download_copies(&shortage));
+    /// `disk_shortage` returns a description if the disk is nearly full, which aborts the download.
+    pub async fn keep_copies(self, disk_shortage: impl Fn() -> Option<String> + Send + Sync) {
+        let downloading = Box::pin(self.download_copies(&disk_shortage)); // A large future.
         tokio::join!(self.protect_copies(), downloading);
     }
 
-    /// Gives the tag of a task to an image that has arrived as a copy. An error is only logged,
+    /// Gives an image that arrived as a copy the tag in a task's `name`. An error is only logged,
     /// because the task finds the image by its digest.
     pub(super) async fn tag_copy(&self, name: &Reference) {
         let images = self.shared.images.clone();
@@ -60,15 +68,15 @@ impl ImagePuller {
         }
     }
 
-    /// Writes each new list to the store, which protects its images from removal.
+    /// Writes each new list to the image store, which protects its images from removal.
     async fn protect_copies(&self) {
-        let mut copies = self.shared.copies.subscribe();
+        let mut list = self.shared.copies.subscribe();
         loop {
-            let digests = copies.borrow_and_update().as_deref().map(digests_of);
+            let digests = list.borrow_and_update().as_deref().map(digests_of);
             let images = self.shared.images.clone();
-            // Until the managers have sent a list, the one in the store stays in effect.
+            // Until the managers have sent a list, the one on disk stays in effect.
             let stored = match digests {
-                Some(digests) => blocking(move || images.keep(&digests)).await,
+                Some(digests) => blocking(move || images.set_kept(&digests)).await,
                 None => Ok(()),
             };
             if let Err(error) = &stored {
@@ -76,8 +84,8 @@ impl ImagePuller {
                 tracing::error!(%error, "failed to store the list of kept images");
             }
             tokio::select! {
-                Ok(()) = copies.changed() => {}
-                () = sleep(PAUSE_MAX), if stored.is_err() => {}
+                Ok(()) = list.changed() => {}
+                () = sleep(WRITE_PAUSE), if stored.is_err() => {}
                 else => return,
             }
         }
@@ -85,26 +93,24 @@ impl ImagePuller {
 
     /// Downloads one image at a time, which leaves most of the disk and the network to tasks.
     async fn download_copies(&self, shortage: &(dyn Fn() -> Option<String> + Sync)) {
-        let mut copies = self.shared.copies.subscribe();
-        // For each copy, the time of the next attempt and the pause before it. The sources are part
-        // of the key, so a copy with new sources is tried immediately.
-        let mut retries: BTreeMap<ImageCopy, (Instant, Duration)> = BTreeMap::new();
+        let mut list = self.shared.copies.subscribe();
+        // The sources are part of the key, so a copy with new sources is tried immediately.
+        let mut retries: BTreeMap<ImageCopy, Retry> = BTreeMap::new();
         loop {
-            let mut missing = copies.borrow_and_update().clone().unwrap_or_default();
+            let mut missing = list.borrow_and_update().clone().unwrap_or_default();
             missing.retain(|copy| !copy.sources.is_empty());
             retries.retain(|copy, _| missing.contains(copy));
             // `None` is the smallest key, so copies that were never tried come first.
-            let due_at = |copy: &ImageCopy| retries.get(copy).map(|(time, _)| *time);
+            let due_at = |copy: &ImageCopy| retries.get(copy).map(|retry| retry.due_at);
             let Some(copy) = missing.into_iter().min_by_key(due_at) else {
-                // This cannot fail, because the puller owns the sender.
-                copies.changed().await.ok();
+                list.changed().await.expect("the puller owns the sender");
                 continue;
             };
             let retry = retries.get(&copy).copied();
-            if let Some((time, _)) = retry {
+            if let Some(retry) = retry {
                 tokio::select! {
-                    () = sleep_until(time) => {}
-                    Ok(()) = copies.changed() => continue,
+                    () = sleep_until(retry.due_at) => {}
+                    Ok(()) = list.changed() => continue,
                 }
             }
             let result = tokio::select! {
@@ -120,18 +126,20 @@ impl ImagePuller {
             }
             // The pause also follows a success: the image stays in the list with its sources until
             // the managers have received this node's report.
-            let pause = retry.map_or(PAUSE_MIN, |(_, pause)| PAUSE_MAX.min(pause * 2));
-            retries.insert(copy, (Instant::now() + pause, pause));
+            let pause = retry.map_or(PAUSE_MIN, |last| PAUSE_MAX.min(last.pause * 2));
+            retries.insert(copy, Retry { due_at: Instant::now() + pause, pause });
         }
     }
 
     /// Waits until this node no longer needs to download an image.
     async fn wait_until_withdrawn(&self, name: &Reference) {
         let is_missing = |copy: &ImageCopy| copy.name == *name && !copy.sources.is_empty();
-        let mut copies = self.shared.copies.subscribe();
-        drop(copies.wait_for(|all| !all.iter().flatten().any(is_missing)).await);
+        let is_withdrawn = |list: &Option<Vec<ImageCopy>>| !list.iter().flatten().any(is_missing);
+        // This cannot fail, because the puller owns the sender.
+        drop(self.shared.copies.subscribe().wait_for(is_withdrawn).await);
     }
 
+    /// Tries the sources in order. If all fail, the error of the last one is returned.
     async fn copy_from_any_source(&self, copy: &ImageCopy) -> Result<(), PullError> {
         let mut result = Ok(());
         for &(node, addr) in &copy.sources {
@@ -153,8 +161,8 @@ impl ImagePuller {
             Some(id) => id,
             None => Box::pin(self.pull_from_node(name, node, addr)).await?,
         };
-        let signatures = timeout(NODE_TIMEOUT, self.signatures_of_node(name, node, addr)).await;
-        let Ok(Some(signatures)) = signatures else {
+        let response = timeout(NODE_TIMEOUT, self.signatures_of_node(name, node, addr)).await;
+        let Ok(Some(signatures)) = response else {
             let reason = "it did not send the signatures".to_owned();
             return Err(PullError::Node { node, reason });
         };
@@ -164,6 +172,7 @@ impl ImagePuller {
     }
 }
 
+/// The managers list each copy with a digest, so no copy is left out.
 fn digests_of(copies: &[ImageCopy]) -> BTreeSet<Digest> {
     let digests = copies.iter().filter_map(|copy| copy.name.digest());
     digests.filter_map(|digest| digest.parse().ok()).collect()
@@ -173,8 +182,8 @@ fn digests_of(copies: &[ImageCopy]) -> BTreeSet<Digest> {
 /// log.
 async fn wait_for_shortage(shortage: &(dyn Fn() -> Option<String> + Sync)) -> String {
     loop {
-        if let Some(what) = shortage() {
-            return format!("the node's disk is nearly full: {what}");
+        if let Some(description) = shortage() {
+            return format!("the node's disk is nearly full: {description}");
         }
         sleep(DISK_INTERVAL).await;
     }

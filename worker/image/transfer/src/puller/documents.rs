@@ -9,10 +9,10 @@ use types::image::Reference;
 use crate::pull_error::PullError;
 
 /// Maximum number of nested indexes and manifests. Real images have two.
-const DOCUMENTS_MAX: usize = 4;
+const MANIFESTS_MAX: usize = 4;
 
 /// Downloads the manifest and configuration of an image for this platform.
-pub(super) async fn documents(
+pub(super) async fn download_documents(
     client: &Client,
     name: &Reference,
     descriptor: Descriptor,
@@ -20,8 +20,7 @@ pub(super) async fn documents(
 ) -> Result<Documents, PullError> {
     let (manifest, manifests) = download_manifests(client, name, descriptor, credentials).await?;
     // Artifacts that are not images are rejected first, because their configuration may not exist.
-    let checked = manifest.check(&name.to_string());
-    checked.map_err(|error| invalid(name, error))?;
+    manifest.check(&name.to_string()).map_err(|error| invalid(name, error))?;
     let config = client.document(name, &manifest.config, credentials).await?;
     Ok(Documents { manifests, config })
 }
@@ -34,18 +33,18 @@ pub(super) async fn download_manifests(
     mut descriptor: Descriptor,
     credentials: Option<&Credentials>,
 ) -> Result<(Manifest, Vec<Vec<u8>>), PullError> {
-    let mut manifests = Vec::new();
-    while manifests.len() < DOCUMENTS_MAX {
+    let to_pull_error = |error| invalid(name, error);
+    let mut raw_manifests = Vec::new();
+    while raw_manifests.len() < MANIFESTS_MAX {
         let bytes = client.manifest(name, &descriptor, credentials).await?;
-        let document = Document::parse(&bytes, &descriptor.media_type, &name.to_string());
-        let invalid = |error| invalid(name, error);
-        manifests.push(bytes);
-        match document.map_err(invalid)? {
+        let document = Document::parse(&bytes, &descriptor.media_type, &name.to_string())
+            .map_err(to_pull_error)?;
+        raw_manifests.push(bytes);
+        match document {
             Document::Index(index) => {
-                let best = index.best(&Platform::current()).map_err(invalid)?;
-                descriptor = best.clone();
+                descriptor = index.best(&Platform::current()).map_err(to_pull_error)?.clone();
             }
-            Document::Manifest(manifest) => return Ok((manifest, manifests)),
+            Document::Manifest(manifest) => return Ok((manifest, raw_manifests)),
         }
     }
     Err(PullError::Image {

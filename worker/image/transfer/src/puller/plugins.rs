@@ -12,9 +12,9 @@ use super::documents::download_manifests;
 use super::{Archive, ImagePuller, store_with};
 use crate::pull_error::PullError;
 
-const PLUGIN_CONFIG: &str = "application/vnd.docker.plugin.v1+json";
+/// Media type of the configuration of a plugin.
+const CONFIG_TYPE: &str = "application/vnd.docker.plugin.v1+json";
 
-/// A plugin in a registry.
 pub struct RemotePlugin {
     /// The digest to which its name resolves: that of its manifest or index.
     pub digest: Digest,
@@ -34,24 +34,22 @@ impl ImagePuller {
         let client = &self.shared.registry;
         let descriptor = client.resolve(name, credentials).await?;
         let digest = descriptor.digest;
-        let (manifest, _) = download_manifests(client, name, descriptor, credentials).await?;
-        let config_type = &manifest.config.media_type;
-        let count = manifest.layers.len();
-        let count_max = image::Limits::default().layers_max;
-        let reason = if config_type != PLUGIN_CONFIG {
-            format!("its configuration has the type {config_type:?} instead of {PLUGIN_CONFIG}")
-        } else if !(1..=count_max).contains(&count) {
-            format!("it has {count} layers instead of 1 to {count_max}")
-        } else {
-            return Ok(RemotePlugin {
-                digest,
-                config: client.document(name, &manifest.config, credentials).await?,
-                name: name.clone(),
-                layers: manifest.layers,
-            });
-        };
-        let name = name.clone();
-        Err(PullError::NoPlugin { name, reason })
+        let (manifest, _raw_manifests) =
+            download_manifests(client, name, descriptor, credentials).await?;
+        let reject = |reason| Err(PullError::NoPlugin { name: name.clone(), reason });
+        let found_type = &manifest.config.media_type;
+        if found_type != CONFIG_TYPE {
+            return reject(format!(
+                "its configuration has the type {found_type:?} instead of {CONFIG_TYPE}"
+            ));
+        }
+        let layer_count = manifest.layers.len();
+        let layers_max = image::Limits::default().layers_max;
+        if !(1..=layers_max).contains(&layer_count) {
+            return reject(format!("it has {layer_count} layers instead of 1 to {layers_max}"));
+        }
+        let config = client.document(name, &manifest.config, credentials).await?;
+        Ok(RemotePlugin { digest, config, name: name.clone(), layers: manifest.layers })
     }
 
     /// Unpacks the layers of a plugin to subdirectories of `dir`. Returns their names, the topmost
@@ -62,21 +60,21 @@ impl ImagePuller {
         credentials: Option<&Credentials>,
         dir: &Path,
     ) -> Result<Vec<String>, PullError> {
-        let mut names = vec![];
+        let mut dir_names = vec![];
         for (index, layer) in plugin.layers.iter().enumerate().rev() {
-            let name = format!("layer-{index}");
-            names.push(name.clone());
+            let dir_name = format!("layer-{index}");
+            dir_names.push(dir_name.clone());
             let download = self.shared.registry.download(&plugin.name, layer, credentials);
             let mut archive = Archive::Registry(Box::new(download));
             let images = self.shared.images.clone();
             let layer = layer.clone();
             let dir = dir.to_owned();
-            let unpack = move |reader| images.unpack_to(&layer, reader, &dir, &name);
+            let unpack = move |reader| images.unpack_to(&layer, reader, &dir, &dir_name);
             let is_opaque = store_with(&plugin.name, &mut archive, unpack).await?;
             if is_opaque {
                 break;
             }
         }
-        Ok(names)
+        Ok(dir_names)
     }
 }

@@ -1,5 +1,5 @@
-//! Verifies images with the trusted keys of the swarm. A signature comes from the store, another
-//! node or the registry, and is then stored with the image.
+//! Verifies images with the trusted keys of the swarm. A signature comes from the image store,
+//! another node or the registry, and is then stored with the image.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -20,22 +20,22 @@ use super::{ImagePuller, LOOKUP_PAUSE};
 use crate::RegistrySignatures;
 use crate::pull_error::with_causes;
 
-/// Time limit for the signatures of another node.
+/// Time limit for the request for signatures to another node.
 pub(super) const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for all requests to the registry.
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of keys that an error names.
 const NAMED_KEYS_MAX: usize = 3;
 
-/// The swarm does not permit an image. The reason comes first, because tables cut off messages.
+/// The swarm does not permit an image. The reason comes first: `service ps` cuts off long errors.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("image {reason}: {image} needs a signature of key {keys}{problem}")]
+#[error("image {reason}: {image} needs a signature of key {key_ids}{details}")]
 pub struct Untrusted {
     reason: Unverified,
     image: String,
-    keys: String,
+    key_ids: String,
     /// End of the message, or empty: a hint, or why the search may have missed a signature.
-    problem: String,
+    details: String,
 }
 
 impl Untrusted {
@@ -44,17 +44,17 @@ impl Untrusted {
         if keys.len() > NAMED_KEYS_MAX {
             ids.push("another trusted one".to_owned());
         }
-        Self { reason, image: image.to_owned(), keys: ids.join(" or "), problem: String::new() }
+        let key_ids = ids.join(" or ");
+        Self { reason, image: image.to_owned(), key_ids, details: String::new() }
     }
 
-    /// Adds a failed step of the search to the message.
     fn with_failure(mut self, action: &str, error: impl std::fmt::Display) -> Self {
-        self.problem = format!("{}; failed to {action}: {error}", self.problem);
+        self.details = format!("{}; failed to {action}: {error}", self.details);
         self
     }
 }
 
-/// An image that needs a signature of one of its digests.
+/// A search for a signature of one of the `digests` of an image, by one of the `keys`.
 struct SignatureSearch<'a> {
     image: &'a Reference,
     id: ImageId,
@@ -64,20 +64,19 @@ struct SignatureSearch<'a> {
 
 /// The keys, one of which must have signed the image `name`. `None` if it needs no signature.
 fn required_keys(keys: &[TrustedKey], name: &str) -> Option<Vec<PublicKey>> {
-    let keys: Vec<_> = keys.iter().filter(|key| key.applies_to(name)).collect();
-    if keys.is_empty() {
+    let applicable: Vec<_> = keys.iter().filter(|key| key.applies_to(name)).collect();
+    if applicable.is_empty() {
         return None;
     }
     // A key of a kind that only newer daemons know is skipped, but a signature is still required.
-    Some(keys.iter().filter_map(|key| key.public_key.parse().ok()).collect())
+    Some(applicable.iter().filter_map(|key| key.public_key.parse().ok()).collect())
 }
 
 impl ImagePuller {
     /// Checks that an image may run under this name, with the signatures on this node.
     pub async fn check_trust(&self, name: &str, id: ImageId) -> Result<(), Untrusted> {
         let Some(keys) = self.required_task_keys(name).await else { return Ok(()) };
-        let verified = self.verify_stored(id, &keys);
-        verified.map_err(|reason| Untrusted::new(reason, name, &keys))
+        self.verify_stored(id, &keys).map_err(|reason| Untrusted::new(reason, name, &keys))
     }
 
     /// Makes sure that the node has a trusted signature of an image that a task uses, if it needs
@@ -86,23 +85,25 @@ impl ImagePuller {
         let Some(keys) = self.required_task_keys(name).await else { return Ok(()) };
         // A search needs an image on this node and a name that is a reference. Otherwise, later
         // steps report the missing image, or verify it with its stored signatures.
-        let (Ok(id), Ok(image)) = (self.shared.images.resolve(name), name.parse()) else {
-            return Ok(());
-        };
+        let Ok(id) = self.shared.images.resolve(name) else { return Ok(()) };
+        let Ok(image) = name.parse::<Reference>() else { return Ok(()) };
         let start = Instant::now();
-        let _search = self.shared.pulls.acquire(&image).await;
+        // The tasks of a service start at the same time, but only one of them needs to search.
+        let _permit = self.shared.pulls.acquire(&image).await;
         let Err(reason) = self.verify_stored(id, &keys) else { return Ok(()) };
-        let refusals = || self.shared.refusals.lock();
+        let lock_refusals = || self.shared.refusals.lock();
         // If another task's search failed while this task waited, its error is reused.
-        if let Some((_, error)) = refusals().get(&image).filter(|(end, _)| *end > start) {
+        if let Some((_, error)) = lock_refusals().get(&image).filter(|(time, _)| *time > start) {
             return Err(error.clone());
         }
-        let mut sources = SignatureSources::default();
         // The managers know sources only for the task's own image, not for images that it mounts.
-        if *task.spec.container.image == *name {
-            sources = self.sources().await.signature_sources(task.id).await;
-        }
+        let sources = if *task.spec.container.image == *name {
+            self.sources().await.signature_sources(task.id).await
+        } else {
+            SignatureSources::default()
+        };
         let untrusted = Untrusted::new(reason, name, &keys);
+        // With unreadable credentials, the search is anonymous.
         let credentials = sources.credentials.and_then(|json| serde_json::from_slice(&json).ok());
         let search = SignatureSearch {
             image: &image,
@@ -110,11 +111,13 @@ impl ImagePuller {
             digests: self.shared.images.signed(&id).digests,
             keys: &keys,
         };
+        // The future is boxed because it is large.
         let found =
             Box::pin(self.search(search, &sources.nodes, credentials.as_ref(), untrusted)).await;
         found.inspect_err(|error| {
-            let mut refusals = refusals();
-            refusals.retain(|_, (end, _)| end.elapsed() < LOOKUP_PAUSE);
+            let mut refusals = lock_refusals();
+            // Old failures are forgotten, so that the map stays small.
+            refusals.retain(|_, (time, _)| time.elapsed() < LOOKUP_PAUSE);
             refusals.insert(image, (Instant::now(), error.clone()));
         })
     }
@@ -140,12 +143,12 @@ impl ImagePuller {
         };
         let mut signed = self.shared.images.signed(&id);
         if let Some(index) = index {
-            signed.digests.insert(0, index);
+            signed.digests.insert(0, index); // The digests start with the outermost one.
         }
         let Err(reason) = verify(&signed.digests, &signed.signatures, &keys) else { return Ok(()) };
         let mut untrusted = Untrusted::new(reason, name, &keys);
-        untrusted.problem = " (add one with `swarmctl image sign`)".to_owned();
-        // The registry can only be searched with a repository, which an ID lacks, and a digest.
+        untrusted.details = " (add one with `swarmctl image sign`)".to_owned();
+        // A search in the registry needs a repository and a digest. An ID has no repository.
         let Ok(ImageName::Reference(image)) = name.parse() else { return Err(untrusted) };
         if signed.digests.is_empty() {
             return Err(untrusted);
@@ -170,7 +173,7 @@ impl ImagePuller {
     }
 
     /// Looks for a trusted signature on other nodes and then in the registry, and stores it. On
-    /// failure, returns `untrusted` with the most specific reason, which is last in their order.
+    /// failure, returns `untrusted` with the most specific reason, which is the greatest one.
     async fn search(
         &self,
         SignatureSearch { image, id, digests, keys }: SignatureSearch<'_>,
@@ -179,9 +182,9 @@ impl ImagePuller {
         mut untrusted: Untrusted,
     ) -> Result<(), Untrusted> {
         let requests = nodes.iter().map(|&(node, addr)| async move {
-            let signatures = timeout(NODE_TIMEOUT, self.signatures_of_node(image, node, addr));
+            let response = timeout(NODE_TIMEOUT, self.signatures_of_node(image, node, addr)).await;
             // A node that fails or is too slow contributes no signatures.
-            signatures.await.ok().flatten().unwrap_or_default()
+            response.ok().flatten().unwrap_or_default()
         });
         let mut found = verify(&digests, &join_all(requests).await.concat(), keys);
         if let Err(reason) = &found {
@@ -193,7 +196,7 @@ impl ImagePuller {
             };
             let action = "look for one in the registry";
             found = match timeout(REGISTRY_TIMEOUT, registry.find(&digests, keys)).await {
-                Ok(Ok(found)) => found,
+                Ok(Ok(in_registry)) => in_registry,
                 Ok(Err(error)) => {
                     return Err(untrusted.with_failure(action, with_causes(&error)));
                 }
@@ -213,6 +216,7 @@ impl ImagePuller {
         }
     }
 
+    /// Requests the signatures that another node has. `None` after any failure.
     pub(super) async fn signatures_of_node(
         &self,
         image: &Reference,

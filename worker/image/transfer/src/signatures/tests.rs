@@ -1,18 +1,19 @@
-//! Signatures in a registry that also has other artifacts.
+//! Signatures in a registry that also has other artifacts. A bundle is a signature of Sigstore in
+//! an artifact that refers to the image. Large futures are boxed.
 
 use signature::{KeyFile, PrivateKey};
 use test_registry::{Registry, Settings, TestImage};
 
 use super::*;
 
-fn key() -> PrivateKey {
+fn signing_key() -> PrivateKey {
     let file = include_str!("../../../../../base/image/signature/src/tests/openssl.key");
     let password = "secret";
     file.parse::<KeyFile>().unwrap().open(password).unwrap()
 }
 
-/// Pushes an image and a signature bundle, calls `meanwhile`, and expects to find the signature.
-async fn bundle_is_found(registry: &Registry, meanwhile: impl FnOnce(Digest)) {
+/// Pushes an image, signs it twice with one key, calls `meanwhile`, and expects the first bundle.
+async fn assert_bundle_is_found(registry: &Registry, meanwhile: impl FnOnce(Digest)) {
     let digest = registry.push("web", "1", &TestImage::new());
     let repository: Reference = format!("{}/web", registry.host()).parse().unwrap();
     let signatures = RegistrySignatures {
@@ -20,7 +21,7 @@ async fn bundle_is_found(registry: &Registry, meanwhile: impl FnOnce(Digest)) {
         repository: &repository,
         credentials: None,
     };
-    let key = key();
+    let key = signing_key();
     let sign = || Verified { signature: key.sign_statement(digest), key: key.public_key(), digest };
     let first = sign();
     Box::pin(signatures.add(&first)).await.unwrap();
@@ -29,15 +30,15 @@ async fn bundle_is_found(registry: &Registry, meanwhile: impl FnOnce(Digest)) {
     assert_eq!(layers.len(), 1, "the second signature of the same key is not added");
     meanwhile(digest);
     let found = Box::pin(signatures.find(&[digest], &[key.public_key()])).await;
-    assert_eq!(found.unwrap(), Ok(first));
+    assert_eq!(found.expect("the registry responds"), Ok(first));
 }
 
 #[tokio::test]
 async fn bundle_is_found_among_many_reports() {
     let registry = Registry::start(Settings::default()).await.unwrap();
     let attach_reports = |image: Digest| {
-        // Far more artifacts refer to the image than a search reads, and all are newer.
-        for number in 0..20 * READ_MAX {
+        // Far more scan reports refer to the image than a search reads, and all are newer.
+        for number in 0..20 * SIGNATURES_MAX {
             let report = json!({
                 "artifactType": "application/sarif+json",
                 "subject": {"digest": image},
@@ -47,18 +48,18 @@ async fn bundle_is_found_among_many_reports() {
             registry.push_manifest("web", &tag, OCI_MANIFEST, report.to_string());
         }
     };
-    Box::pin(bundle_is_found(&registry, attach_reports)).await;
+    Box::pin(assert_bundle_is_found(&registry, attach_reports)).await;
 }
 
 #[tokio::test]
 async fn bundle_is_listed_under_a_tag_if_the_registry_has_no_referrers() {
     let registry = Registry::start(Settings::default()).await.unwrap();
-    // The registry responds to the referrers API with "not found".
+    // Without the referrers API, OCI prescribes an index under a tag that contains the digest.
     registry.add_fault("missing on=referrers");
     let assert_index_tag = |image: Digest| {
         let tag = format!("sha256-{}", image.hex());
         let (media_type, ..) = registry.manifest("web", &tag).unwrap();
         assert_eq!(media_type, OCI_INDEX);
     };
-    Box::pin(bundle_is_found(&registry, assert_index_tag)).await;
+    Box::pin(assert_bundle_is_found(&registry, assert_index_tag)).await;
 }

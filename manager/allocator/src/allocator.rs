@@ -268,7 +268,7 @@ impl<'a> AllocationPass<'a> {
             NetworkTarget::Unresolved(_) => None,
         };
         let missing = || AllocationError::Unavailable(format!("network {target} does not exist"));
-        network.ok_or_else(missing).map(Some)
+        Ok(Some(network.ok_or_else(missing)?))
     }
 }
 

@@ -61,7 +61,7 @@ impl Planner for Results {
     fn observe(&mut self, change: &Change) {
         match change.object() {
             Object::Service(service) if change.new.is_none() => {
-                drop(self.unfinished.remove(&service.id))
+                self.unfinished.remove(&service.id);
             }
             Object::Service(service) => self.track(service),
             Object::Task(task) => {

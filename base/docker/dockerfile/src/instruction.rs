@@ -8,7 +8,7 @@ use types::container_spec::Healthcheck;
 use types::similar::proposal;
 
 use crate::Heredoc;
-use crate::flags::{FlagKind, Flags};
+use crate::flags::Flags;
 use crate::scanner::RawInstruction;
 use crate::words::{Pairs, pairs, split_words};
 

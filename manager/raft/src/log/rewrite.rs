@@ -127,7 +127,8 @@ impl Backend for LogFiles {
     }
 
     fn value_bytes_max(&self) -> usize {
-        self.log.as_ref().map_or(0, Backend::value_bytes_max)
+        // Without a log, any size will do, because the commit that follows reports the failure.
+        self.log.as_ref().map_or(usize::MAX, Backend::value_bytes_max)
     }
 }
 

@@ -26,16 +26,17 @@ pub(crate) struct Attach {
     #[arg(long)]
     no_stdin: bool,
     /// Proxy all received signals to the process
-    #[arg(long, num_args = 0..=1, require_equals = true, default_value = "true", default_missing_value = "true", value_name = "true|false", hide_possible_values = true)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_value = "true")]
+    #[arg(default_missing_value = "true", value_name = "true|false", hide_possible_values = true)]
     sig_proxy: bool,
 }
 
 impl Attach {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let containers = host.connect().await?.container(&self.task)?;
-        let document = described(&containers).await?;
+        let client = host.connect().await?.container(&self.task)?;
+        let inspected = described(&client).await?;
         // For a stopped container the daemon would wait until its next start, so this fails early.
-        let problem = match document.state.status {
+        let problem = match inspected.state.status {
             Status::Running => None,
             Status::Paused => Some("is paused: unpause it first"),
             _ => Some("is not running"),
@@ -43,16 +44,17 @@ impl Attach {
         if let Some(problem) = problem {
             return Err(Error::Failed(format!("container {} {problem}", self.task)));
         }
-        let has_terminal = document.config.tty;
+        let has_terminal = inspected.config.tty;
         let options = SessionOptions {
-            has_input: document.config.open_stdin && !self.no_stdin,
+            has_input: inspected.config.open_stdin && !self.no_stdin,
             has_terminal,
             detach_keys: self.detach_keys,
             // With a terminal, keys such as Ctrl-C reach the container as input, not as signals.
             forwards_signals: self.sig_proxy && !has_terminal,
         };
-        options.check("use --no-stdin")?;
-        let mut session = Session::attach(&containers, options).await?;
+        let advice_without_terminal = "use --no-stdin";
+        options.check(advice_without_terminal)?;
+        let mut session = Session::attach(&client, options).await?;
         // A full-screen program has drawn its screen before this client attached.
         session.redraw();
         session.run().await?.into_exit()

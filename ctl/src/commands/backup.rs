@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use proto::daemon::{BackupHeader, BackupRequest, BackupResponse, backup_response};
+use proto::daemon::{BackupHeader, BackupRequest, BackupResponse, backup_response::Part};
 use proto::rpc::Streaming;
 use types::Timestamp;
 use types::duration;
@@ -21,6 +21,7 @@ use crate::flags::secret_input::{self, KeyUse};
 use crate::output;
 use crate::output::human;
 
+/// The file names of repeated backups only differ by their time in seconds.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Delay before a failed backup is repeated, unless the next one is due earlier.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
@@ -82,22 +83,22 @@ impl Backup {
 
 impl Create {
     async fn run(self, host: &Host) -> Result<(), Error> {
-        // Clap requires the file unless a subcommand is given.
-        let file = self.file.clone().unwrap_or_default();
+        let base = self.file.clone().expect("clap requires a file if there is no subcommand");
         if self.every.is_some_and(|every| every < INTERVAL_MIN) {
             let problem = format!("--every must be at least {INTERVAL_MIN:?}");
             return Err(Error::Usage(problem));
         }
         let key = secret_input::backup_key(self.key_file.as_deref(), KeyUse::Encrypt)?;
         let Some(every) = self.every else {
-            return images::check_complete(&self.write(host, &file, &key).await?);
+            let header = self.write(host, &base, &key).await?;
+            return images::check_none_missing(&header);
         };
         loop {
-            let pause = match self.write(host, &file, &key).await {
+            let pause = match self.write(host, &base, &key).await {
                 Ok(header) => {
                     // A backup that lacks images is not repeated early: the repetitions would
                     // replace older backups, which can still have these images.
-                    if let Err(error) = images::check_complete(&header) {
+                    if let Err(error) = images::check_none_missing(&header) {
                         error.print();
                     }
                     every
@@ -115,30 +116,30 @@ impl Create {
     async fn write(
         &self,
         host: &Host,
-        file: &Path,
+        base: &Path,
         key: &Zeroizing<Vec<u8>>,
     ) -> Result<BackupHeader, Error> {
         let is_series = self.every.is_some() || self.keep.is_some();
         let path =
-            if is_series { file::with_time(file, Timestamp::now()) } else { file.to_owned() };
-        let (header, state, parts) = download(host, self.images).await?;
+            if is_series { file::with_time(base, Timestamp::now()) } else { base.to_owned() };
+        let (header, state, image_parts) = download(host, self.images).await?;
         file::check_replaceable(&path, &header.cluster_id)?;
-        let content = file::encode(&header, &state);
-        // `content` has a copy, so the memory of the state is freed before the encryption.
+        let plaintext = file::encode(&header, &state);
+        // `plaintext` has a copy, so the memory of the state is freed before the encryption.
         drop(state);
-        let size = if self.images {
-            Box::pin(images::write(&path, &content, &header.cluster_id, key, parts)).await?
+        let size_bytes = if self.images {
+            Box::pin(images::write(&path, &plaintext, &header.cluster_id, key, image_parts)).await?
         } else {
-            let encrypted = seal::backup::encrypt(&content, &header.cluster_id, key)
+            let encrypted = seal::backup::encrypt(&plaintext, &header.cluster_id, key)
                 .map_err(|error| file::unusable(&path, &error))?;
-            let written = files::replace(&path, &encrypted);
-            written.map_err(|source| Error::File { path: path.clone(), source })?;
+            files::replace(&path, &encrypted)
+                .map_err(|source| Error::File { path: path.clone(), source })?;
             encrypted.len() as u64
         };
-        let size = human::size(size);
+        let size = human::size(size_bytes);
         output::line(format!("{}: {size}, {}", path.display(), summary(&header)))?;
         if let Some(keep) = self.keep {
-            file::delete_old(file, &path, &header.cluster_id, keep)?;
+            file::delete_old(base, &path, &header.cluster_id, keep)?;
         }
         Ok(header)
     }
@@ -149,7 +150,6 @@ async fn download(
     host: &Host,
     with_images: bool,
 ) -> Result<(BackupHeader, Zeroizing<Vec<u8>>, Streaming<BackupResponse>), Error> {
-    use backup_response::Part;
     let daemon = host.connect().await?.daemon()?;
     let mut parts = daemon.backup(BackupRequest { with_images }).await?;
     let first = parts.message().await?.and_then(|response| response.part);
@@ -172,16 +172,11 @@ async fn download(
 
 /// Counts the objects of a backup in one line.
 fn summary(header: &BackupHeader) -> String {
-    let images = header.images.as_ref();
-    let images =
-        images.map_or_else(String::new, |images| human::count(images.count, "image") + ", ");
-    format!(
-        "swarm {} with {}, {images}{}, {}, {} and {}",
-        header.cluster_id,
-        human::count(header.services, "service"),
-        human::count(header.networks, "network"),
-        human::count(header.secrets, "secret"),
-        human::count(header.configs, "config"),
-        human::count(header.nodes, "node")
-    )
+    let mut counts = vec![human::count(header.services, "service")];
+    counts.extend(header.images.as_ref().map(|images| human::count(images.count, "image")));
+    counts.push(human::count(header.networks, "network"));
+    counts.push(human::count(header.secrets, "secret"));
+    counts.push(human::count(header.configs, "config"));
+    let nodes = human::count(header.nodes, "node");
+    format!("swarm {} with {} and {nodes}", header.cluster_id, counts.join(", "))
 }

@@ -44,7 +44,7 @@ use crate::connection::connect::{Connection, Host};
 use crate::connection::session::{DetachKeys, Session, SessionOptions};
 use crate::error::Error;
 use crate::output;
-use agents::Agents;
+use agents::SshAgents;
 use answers::Answers;
 use context::BuildFiles;
 use exports::Exports;
@@ -58,11 +58,13 @@ const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 impl Build {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let files = self.files()?;
+        // These flags of Docker's builder before BuildKit are only accepted for compatibility.
         if !self.classic_limits.is_empty() {
             output::note("warning: limits of CPUs and swap have no effect on builds");
         }
         let connection = host.connect().await?;
         let built = Box::pin(self.build(&connection, &files)).await?;
+        // `--check` builds no image, so there is no result to report.
         if self.check { Ok(()) } else { self.report_result(&built) }
     }
 
@@ -73,24 +75,26 @@ impl Build {
     ) -> Result<wire::Built, Error> {
         let mut exports = Exports::new(&self.output, self.cache_to.as_ref())?;
         let start = self.start_message(files);
-        let (requests, stream) = mpsc::channel(QUEUE_MAX);
-        let mut ssh_agents = Agents::start(&self.ssh, requests.clone()).await?;
+        let (requests, request_receiver) = mpsc::channel(QUEUE_MAX);
+        let mut ssh_agents = SshAgents::start(&self.ssh, requests.clone()).await?;
         let node = node::select(connection, self).await?;
         let builds = connection.builds(node.as_deref())?;
-        // The call has not begun to read yet, but the queue is empty, so this cannot block.
+        // This cannot block: the queue is empty, because SSH agents only respond to the node.
         send(&requests, Request::Start(start)).await;
-        let mut responses = builds.build(ReceiverStream::new(stream)).await?;
+        let mut responses = builds.build(ReceiverStream::new(request_receiver)).await?;
         let mode = if self.quiet { ProgressMode::Quiet } else { self.progress };
         let mut progress = Progress::new(mode, files, self.check);
-        let (questions, inbox) = mpsc::channel(QUEUE_MAX);
-        let mut answering = Box::pin(Answers::new(requests, connection, files, self)?.run(inbox));
+        let (questions, receiver) = mpsc::channel(QUEUE_MAX);
+        let mut answering =
+            Box::pin(Answers::new(requests, connection, files, self)?.run(receiver));
         let mut redraws = tokio::time::interval(REDRAW_INTERVAL);
         let mut shell_session: Option<LocalBoxFuture<Result<(), Error>>> = None;
         let built = loop {
             let response = tokio::select! {
                 response = responses.message() => response?,
+                // This future never ends. It is only polled here so that it answers the questions.
                 never = &mut answering => match never {},
-                Some(ended) = OptionFuture::from(shell_session.as_mut()), if shell_session.is_some() => {
+                Some(ended) = OptionFuture::from(shell_session.as_mut()) => {
                     shell_session = None;
                     ended?;
                     continue;
@@ -104,9 +108,9 @@ impl Build {
             match response.ok_or_else(ended_early)?.response {
                 Some(Response::Built(built)) => break built,
                 Some(Response::Failure(failure)) => {
-                    // A shell has its own stream, so wait until its last output is shown.
+                    // Wait for the last output of a shell. The build's failure replaces its result.
                     drop(OptionFuture::from(shell_session).await);
-                    return Err(progress.failure(&failure));
+                    return Err(progress.show_failure(&failure));
                 }
                 Some(
                     question @ (Response::List(_)
@@ -120,13 +124,14 @@ impl Build {
                 Some(Response::Agent(data)) => ssh_agents.receive(data),
                 Some(Response::Export(export)) => exports.write(export).await?,
                 Some(Response::Shell(key)) => {
-                    progress.clear_running();
+                    progress.erase_running_steps();
                     shell_session = Some(Box::pin(attach_shell(builds.clone(), key)));
                 }
                 Some(Response::Dockerfile(text)) => progress.set_dockerfile(&text),
-                Some(Response::Step(step)) => progress.step(&step),
-                Some(Response::Output(output)) => progress.output(&output),
-                Some(Response::Warning(warning)) => progress.warning(warning),
+                Some(Response::Step(step)) => progress.show_step(&step),
+                Some(Response::Output(printed)) => progress.show_output(&printed),
+                Some(Response::Warning(warning)) => progress.add_warning(warning),
+                // A newer daemon can send a kind of response that this version does not know.
                 None => {}
             }
         };

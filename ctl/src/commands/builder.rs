@@ -1,7 +1,7 @@
 //! `swarmctl builder`, which is also called `buildx`.
 //!
 //! Each node has one builder. Scripts for buildx create and select builders first, so these
-//! commands accept every name for it.
+//! commands accept any builder name, which always means the builder of the node.
 
 use clap::{Args, Subcommand};
 use proto::builds::{GetUsageRequest, PruneRequest};
@@ -12,14 +12,15 @@ use crate::commands::version::{self, RELEASE};
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::node::NodeFlag;
-use crate::flags::prune::{PruneFlags, help, print_reclaimed};
+use crate::flags::prune::{PruneFlags, help as filter_help, print_reclaimed};
 use crate::output;
 use crate::output::format::{Column, Format, print_rows, row, shown};
 
 /// Name of the builder of a node, as in Docker.
-const NAME: &str = "default";
+const DEFAULT_BUILDER: &str = "default";
 /// The driver that builds in the daemon and stores images there.
-const DRIVER: &str = "docker";
+const DRIVER_NAME: &str = "docker";
+const STATUS: &str = "running";
 
 const COLUMNS: [Column; 3] =
     [shown("Name", "NAME"), shown("DriverEndpoint", "DRIVER"), shown("Status", "STATUS")];
@@ -33,18 +34,18 @@ pub(crate) enum Command {
     Create(Create),
     /// Display the builder of the node
     #[command(hide = true, after_help = "Examples:\n  swarmctl buildx inspect")]
-    Inspect(Selection),
+    Inspect(BuilderArguments),
     #[command(hide = true)]
     Ls(Ls),
     /// Keep the builder of the node, which cannot be removed
     #[command(hide = true, after_help = "Examples:\n  swarmctl buildx rm ci")]
-    Rm(Selection),
+    Rm(BuilderArguments),
     /// Keep the builder of the node, which runs with the daemon
     #[command(hide = true, after_help = "Examples:\n  swarmctl buildx stop ci")]
-    Stop(Selection),
+    Stop(BuilderArguments),
     /// Keep using the builder of the node
     #[command(hide = true, after_help = "Examples:\n  swarmctl buildx use ci")]
-    Use(Selection),
+    Use(BuilderArguments),
     /// Display the version of this program
     #[command(hide = true, after_help = "Examples:\n  swarmctl buildx version")]
     Version,
@@ -56,10 +57,10 @@ impl Command {
             Self::Build(command) => Box::pin(command.run(host)).await,
             Self::Prune(command) => command.run(host).await,
             Self::Create(command) => command.run(),
-            Self::Inspect(selection) => selection.inspect(host).await,
+            Self::Inspect(arguments) => arguments.inspect(host).await,
             Self::Ls(command) => command.run(host).await,
-            Self::Rm(selection) | Self::Stop(selection) | Self::Use(selection) => {
-                note_no_change(selection.name());
+            Self::Rm(arguments) | Self::Stop(arguments) | Self::Use(arguments) => {
+                note_no_change(arguments.name());
                 Ok(())
             }
             Self::Version => Ok(output::line(format!("swarmctl {RELEASE}"))?),
@@ -75,7 +76,7 @@ fn note_no_change(name: &str) {
 
 /// Remove the build cache: results of steps, cache mounts and copies of contexts
 #[derive(Args, Debug)]
-#[command(mut_args(help("until")))]
+#[command(mut_args(filter_help("until")))]
 #[command(after_help = "Examples:
   swarmctl builder prune
   swarmctl builder prune --filter until=24h --keep-storage 10g")]
@@ -85,7 +86,8 @@ pub(crate) struct Prune {
     #[command(flatten)]
     node: NodeFlag,
     /// Amount of disk space to keep for cache
-    #[arg(long, aliases = ["max-used-space", "reserved-space"], value_name = "BYTES", value_parser = types::size::bytes)]
+    #[arg(long, aliases = ["max-used-space", "reserved-space"], value_name = "BYTES")]
+    #[arg(value_parser = types::size::bytes)]
     keep_storage: Vec<u64>,
     /// Has no effect, because no part of the cache is protected
     #[arg(short = 'a', long = "all", hide = true)]
@@ -100,25 +102,27 @@ impl Prune {
         // `unused-for` is Docker's earlier name for `until`.
         let filters = self.flags.filters(&["until", "unused-for"])?;
         let times = filters.values("until").chain(filters.values("unused-for"));
-        let since = selection::prune::until(times, Timestamp::now())?;
+        let kept_since = selection::prune::until(times, Timestamp::now())?;
         let request = PruneRequest {
-            kept_since: since.map(|time| time.0),
+            kept_since: kept_since.map(|time| time.0),
+            // The aliases are separate flags in buildx, so there can be several. 0 is no limit.
             kept_bytes: self.keep_storage.iter().copied().max().filter(|bytes| *bytes > 0),
         };
         if !self.flags.confirm("This will remove the build cache.")? {
             return Ok(());
         }
-        let builds = self.node.connect(host).await?.build_cache()?;
+        let cache = self.node.connect(host).await?.build_cache()?;
         // A daemon without `keeps_parts` ignores the limits, and would remove the whole cache.
-        if request != PruneRequest::default() {
-            let usage = builds.get_usage(GetUsageRequest {}).await?;
+        let has_limits = request != PruneRequest::default();
+        if has_limits {
+            let usage = cache.get_usage(GetUsageRequest {}).await?;
             if !usage.keeps_parts {
                 let problem = "this daemon can only remove the whole cache: upgrade it, or omit \
                                --filter and --keep-storage";
                 return Err(Error::Failed(problem.to_owned()));
             }
         }
-        let pruned = builds.prune(request).await?;
+        let pruned = cache.prune(request).await?;
         print_reclaimed(pruned.reclaimed_bytes)
     }
 }
@@ -129,7 +133,7 @@ impl Prune {
   swarmctl buildx create --use --name ci")]
 pub(crate) struct Create {
     /// Builder instance name
-    #[arg(long, value_name = "BUILDER", default_value = NAME)]
+    #[arg(long, value_name = "BUILDER", default_value = DEFAULT_BUILDER)]
     name: String,
     /// Has no effect: `swarmctl build --node` selects a node
     #[arg(value_name = "ENDPOINT", hide = true)]
@@ -140,7 +144,8 @@ pub(crate) struct Create {
     /// Has no effect
     #[arg(
         long = "driver",
-        aliases = ["buildkitd-config", "buildkitd-flags", "config", "driver-opt", "node", "platform", "timeout"],
+        aliases = ["buildkitd-config", "buildkitd-flags", "config", "driver-opt", "node",
+            "platform", "timeout"],
         value_name = "VALUE",
         allow_hyphen_values = true,
         hide = true
@@ -157,12 +162,12 @@ impl Create {
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct Selection {
+pub(crate) struct BuilderArguments {
     /// Any name
     #[arg(value_name = "BUILDER")]
     names: Vec<String>,
     /// Any name
-    #[arg(long, value_name = "BUILDER", default_value = NAME)]
+    #[arg(long, value_name = "BUILDER", default_value = DEFAULT_BUILDER)]
     builder: String,
     /// Has no effect
     #[arg(
@@ -174,7 +179,7 @@ pub(crate) struct Selection {
     _force: bool,
 }
 
-impl Selection {
+impl BuilderArguments {
     fn name(&self) -> &str {
         self.names.first().unwrap_or(&self.builder)
     }
@@ -183,8 +188,8 @@ impl Selection {
         let release = version::of_server(&host.connect().await?).await?;
         let mut page = String::new();
         output::push_line(&mut page, format!("Name:    {}", self.name()));
-        output::push_line(&mut page, format!("Driver:  {DRIVER}"));
-        output::push_line(&mut page, "Status:  running");
+        output::push_line(&mut page, format!("Driver:  {DRIVER_NAME}"));
+        output::push_line(&mut page, format!("Status:  {STATUS}"));
         output::push_line(&mut page, format!("Version: {release}"));
         Ok(output::write(&page)?)
     }
@@ -207,7 +212,7 @@ impl Ls {
     async fn run(self, host: &Host) -> Result<(), Error> {
         // The builder runs whenever its daemon responds.
         version::of_server(&host.connect().await?).await?;
-        let cells = [NAME.into(), DRIVER.into(), "running".into()];
+        let cells = [DEFAULT_BUILDER.into(), DRIVER_NAME.into(), STATUS.into()];
         print_rows(&COLUMNS, vec![row(&COLUMNS, cells)], self.format.as_ref())
     }
 }

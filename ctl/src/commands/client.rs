@@ -38,7 +38,7 @@ impl Command {
     }
 }
 
-/// Permissions of a client.
+/// Permissions of a client. The variants have no doc comments, which clap would add to the help.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum RoleFlag {
     // Read access, except for secrets and join tokens
@@ -86,38 +86,18 @@ pub(crate) struct Create {
     docker_certs: Option<PathBuf>,
 }
 
-/// The files that Docker's clients read from `DOCKER_CERT_PATH`: root CA, certificate and key.
-const DOCKER_FILES: [&str; 3] = ["ca.pem", "cert.pem", "key.pem"];
-
-/// Writes all of [`DOCKER_FILES`], or none. `contents` has the same order.
-fn save_for_docker(dir: &Path, contents: [&str; 3]) -> Result<(), Error> {
-    let mut builder = std::fs::DirBuilder::new();
-    let created = builder.recursive(true).mode(0o700).create(dir);
-    created.map_err(|source| Error::File { path: dir.to_owned(), source })?;
-    for (index, content) in contents.into_iter().enumerate() {
-        let path = dir.join(DOCKER_FILES[index]);
-        if let Err(source) = write_new(&path, content.as_bytes()) {
-            for written in &DOCKER_FILES[..index] {
-                drop(std::fs::remove_file(dir.join(written)));
-            }
-            return Err(Error::File { path, source });
-        }
-    }
-    output::note(format!("Written to {}. The file key.pem contains a private key.", dir.display()));
-    Ok(())
-}
-
 impl Create {
     async fn run(self, host: &Host) -> Result<(), Error> {
-        let file = self.output.unwrap_or_else(|| PathBuf::from(format!("{}.context", self.name)));
-        let (files, advice) = match &self.docker_certs {
+        let context =
+            self.output.unwrap_or_else(|| PathBuf::from(format!("{}.context", self.name)));
+        let (outputs, advice) = match &self.docker_certs {
             Some(dir) => {
                 (DOCKER_FILES.map(|name| dir.join(name)).to_vec(), "use another directory")
             }
-            None => (vec![file.clone()], "use --output to write another file"),
+            None => (vec![context.clone()], "use --output to write another file"),
         };
-        if let Some(file) = files.iter().find(|file| file.exists()) {
-            let text = format!("{} already exists: {advice}", file.display());
+        if let Some(existing) = outputs.iter().find(|path| path.exists()) {
+            let text = format!("{} already exists: {advice}", existing.display());
             return Err(Error::Failed(text));
         }
         let key_error = |error: identity::Error| Error::Failed(error.to_string());
@@ -149,15 +129,38 @@ impl Create {
                     key: private_key.to_pem().to_string(),
                 },
             };
-            save(&document, &file)
+            save(&document, &context)
         };
         if saved.is_err() {
-            // The private key was not saved, so the certificate is useless and is revoked.
+            // The private key was not saved, so the certificate is useless and is revoked. If that
+            // fails too, the user still needs the first error.
             let request = RemoveClientRequest { key: self.name };
             drop(control.remove_client(request).await);
         }
         saved
     }
+}
+
+/// The files that Docker's clients read from `DOCKER_CERT_PATH`: root CA, certificate and key.
+const DOCKER_FILES: [&str; 3] = ["ca.pem", "cert.pem", "key.pem"];
+
+/// Writes all of [`DOCKER_FILES`], or none. `contents` has the same order.
+fn save_for_docker(dir: &Path, contents: [&str; 3]) -> Result<(), Error> {
+    let mut builder = std::fs::DirBuilder::new();
+    let created = builder.recursive(true).mode(0o700).create(dir);
+    created.map_err(|source| Error::File { path: dir.to_owned(), source })?;
+    for (index, content) in contents.into_iter().enumerate() {
+        let path = dir.join(DOCKER_FILES[index]);
+        if let Err(source) = write_new(&path, content.as_bytes()) {
+            // Errors of the cleanup are ignored, so that they do not hide the cause.
+            for written in &DOCKER_FILES[..index] {
+                drop(std::fs::remove_file(dir.join(written)));
+            }
+            return Err(Error::File { path, source });
+        }
+    }
+    output::note(format!("Written to {}. The file key.pem contains a private key.", dir.display()));
+    Ok(())
 }
 
 const COLUMNS: [Column; 5] = [

@@ -34,6 +34,7 @@ pub(crate) struct Commit {
     no_pause: bool,
     /// Pause container during commit
     #[arg(short, long, default_value = "true", hide = true)]
+    // Docker's deprecated flag: `--pause=false` means the same as `--no-pause`.
     pause: bool,
 }
 
@@ -45,14 +46,15 @@ impl Commit {
             image: self.image,
             author: self.author,
             message: self.changes.message,
+            // Without a replacement, the image keeps the health check of the container.
             healthcheck: None,
             changes: self.changes.change,
             pause: self.pause && !self.no_pause,
         };
-        let commit = async |client: LocalContainersClient| client.commit(request.clone()).await;
+        let send = async |client: LocalContainersClient| client.commit(request.clone()).await;
         // The request goes to this node, or else to the node of the task with this name or ID.
-        let (committed, is_local) = on_its_node(&connection, &self.container, commit).await?;
-        if !is_local {
+        let (committed, is_here) = on_its_node(&connection, &self.container, send).await?;
+        if !is_here {
             output::note("the image is on the node of the task: see `swarmctl images --all-nodes`");
         }
         Ok(output::line(committed.image_id)?)

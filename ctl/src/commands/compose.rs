@@ -1,4 +1,4 @@
-//! `swarmctl compose`: applications of compose files as containers of this node, without a swarm.
+//! `swarmctl compose`: runs compose files as containers of this node. It needs no swarm.
 
 mod application;
 mod build;
@@ -48,6 +48,7 @@ pub(crate) struct Compose {
     command: Command,
 }
 
+// Commands with many flags are boxed to keep the enum small.
 #[derive(Debug, Subcommand)]
 enum Command {
     Up(Box<up::Up>),
@@ -76,6 +77,7 @@ enum Command {
 impl Compose {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let project = &self.project;
+        // The futures are boxed, because this one would otherwise be as large as the largest.
         match self.command {
             Command::Up(command) => Box::pin(command.run(host, project)).await,
             Command::Build(command) => Box::pin(command.run(host, project)).await,

@@ -34,7 +34,7 @@ use crate::error::Error;
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     #[command(flatten)]
-    Short(ShortCommand),
+    Shared(SharedCommand),
     #[command(aliases = ["list", "ps"])]
     Ls(ls::Ps),
     Inspect(inspect::Inspect),
@@ -42,9 +42,9 @@ pub(crate) enum Command {
     Update(update::Update),
 }
 
-/// Subcommands that also exist at the top level.
+/// Subcommands that also exist at the top level. Large flags and futures are boxed.
 #[derive(Debug, Subcommand)]
-pub(crate) enum ShortCommand {
+pub(crate) enum SharedCommand {
     Attach(attach::Attach),
     Commit(commit::Commit),
     Cp(cp::Cp),
@@ -69,18 +69,18 @@ pub(crate) enum ShortCommand {
     Wait(wait::Wait),
 }
 
-/// Commands of the top level that are only there.
+/// The container commands at the top level: the shared ones, and `ps`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopCommand {
     #[command(flatten)]
-    Short(ShortCommand),
+    Shared(SharedCommand),
     Ps(ls::Ps),
 }
 
 impl Command {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         match self {
-            Self::Short(command) => command.run(host).await,
+            Self::Shared(command) => command.run(host).await,
             Self::Ls(command) => command.run(host).await,
             Self::Inspect(command) => command.run(host).await,
             Self::Prune(command) => command.run(host).await,
@@ -89,7 +89,7 @@ impl Command {
     }
 }
 
-impl ShortCommand {
+impl SharedCommand {
     async fn run(self, host: &Host) -> Result<(), Error> {
         match self {
             Self::Attach(command) => command.run(host).await,
@@ -120,7 +120,7 @@ impl ShortCommand {
 impl TopCommand {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         match self {
-            Self::Short(command) => command.run(host).await,
+            Self::Shared(command) => command.run(host).await,
             Self::Ps(command) => command.run(host).await,
         }
     }

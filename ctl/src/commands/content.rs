@@ -64,13 +64,16 @@ impl RestartFlags {
         is_limited.then(|| ServiceSelection { keys: self.services.clone() })
     }
 
-    /// Lists the services that an update restarts. Prompts for confirmation on a terminal.
+    /// Lists the services that an update restarts, and prompts on a terminal. False if declined.
     async fn confirm(&self, connection: &Connection, id: ContentId) -> Result<bool, Error> {
         if self.no_restart {
             return Ok(true);
         }
-        let names =
-            if self.has_services() { self.services.clone() } else { users(connection, id).await? };
+        let names = if self.has_services() {
+            self.services.clone()
+        } else {
+            used_by(connection, id).await?
+        };
         if names.is_empty() {
             return Ok(true);
         }
@@ -84,7 +87,7 @@ impl RestartFlags {
 }
 
 /// Names of the services that use a secret or config.
-pub(crate) async fn users(connection: &Connection, id: ContentId) -> Result<Vec<String>, Error> {
+pub(crate) async fn used_by(connection: &Connection, id: ContentId) -> Result<Vec<String>, Error> {
     let list = connection.control().list_services(ListServicesRequest::default()).await?;
     let mut names = vec![];
     for view in list.into_views()? {
@@ -93,7 +96,7 @@ pub(crate) async fn users(connection: &Connection, id: ContentId) -> Result<Vec<
             names.push(spec.name);
         }
     }
-    names.sort_by(|a, b| natural::order(a, b));
+    names.sort_by(|left, right| natural::order(left, right));
     Ok(names)
 }
 
@@ -108,28 +111,28 @@ pub(crate) fn template_driver(text: &str) -> Result<bool, String> {
 
 /// Reads a file, or standard input for `-`.
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Error> {
-    let mut content = vec![];
+    let mut data = vec![];
     let read = if path == Path::new("-") {
-        std::io::stdin().take(FILE_BYTES_MAX).read_to_end(&mut content)
+        std::io::stdin().take(FILE_BYTES_MAX).read_to_end(&mut data)
     } else {
         let file = std::fs::File::open(path);
-        file.and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut content))
+        file.and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut data))
     };
     match read {
-        Ok(_) => Ok(content),
+        Ok(_) => Ok(data),
         Err(source) => Err(Error::File { path: path.to_owned(), source }),
     }
 }
 
-pub(crate) async fn find<Id: ContentKind>(
+pub(crate) async fn inspect_json<Id: ContentKind>(
     connection: &Connection,
     key: &str,
 ) -> Result<Value, Error> {
-    Ok(object(&Id::get(connection, key).await?))
+    Ok(docker_json(&Id::get(connection, key).await?))
 }
 
 /// The object in the format of Docker's API, with its versions. Includes the data of configs.
-fn object<Id: ContentKind>(content: &Content<Id>) -> Value {
+fn docker_json<Id: ContentKind>(content: &Content<Id>) -> Value {
     let mut spec = format::json(&content.spec);
     reshape_for_docker(&mut spec, content.spec.templated);
     if let ContentId::Config(_) = content.id.into() {
@@ -163,8 +166,8 @@ fn pretty<Id: ContentKind>(content: &Content<Id>) -> String {
     for (key, value) in &spec.labels {
         add_line(format!(" - {key}={value}"));
     }
-    if !driver(spec).is_empty() {
-        add_line(format!("Driver:\t\t\t{}", driver(spec)));
+    if let Some(name) = driver_name(spec) {
+        add_line(format!("Driver:\t\t\t{name}"));
     }
     add_line(format!("Created at:\t\t{}", content.meta.created_at));
     add_line(format!("Updated at:\t\t{}", content.meta.updated_at));
@@ -174,6 +177,7 @@ fn pretty<Id: ContentKind>(content: &Content<Id>) -> String {
     for version in &content.versions {
         add_line(format!(" {}\t\t\t{}", version.number, version.created_at));
     }
+    // The managers omit the data of secrets.
     if let Some(newest) = content.versions.last().filter(|version| !version.data.is_empty()) {
         let data = String::from_utf8_lossy(newest.data.bytes());
         text.push_str(&format!("Data:\n{data}\n"));
@@ -181,8 +185,8 @@ fn pretty<Id: ContentKind>(content: &Content<Id>) -> String {
     text
 }
 
-fn driver(spec: &ContentSpec) -> &str {
-    spec.driver.as_ref().map_or("", |driver| &driver.name)
+fn driver_name(spec: &ContentSpec) -> Option<&str> {
+    spec.driver.as_ref().map(|driver| &*driver.name).filter(|name| !name.is_empty())
 }
 
 /// Prints secrets or configs in a human-friendly format or as objects.
@@ -195,29 +199,27 @@ fn show<Id: ContentKind>(
         let texts: Vec<_> = contents.iter().map(pretty).collect();
         return Ok(output::write(&texts.join("\n"))?);
     }
-    let objects: Vec<_> = contents.iter().map(object).collect();
+    let objects: Vec<_> = contents.iter().map(docker_json).collect();
     print_objects(&objects, format)
 }
 
 /// Rows for secrets or configs, sorted by name.
 fn rows<Id: ContentKind>(mut contents: Vec<Content<Id>>, now: Timestamp) -> Vec<Row> {
-    contents.sort_by(|a, b| natural::order(&a.spec.name, &b.spec.name));
+    contents.sort_by(|left, right| natural::order(&left.spec.name, &right.spec.name));
     let to_row = |content: &Content<Id>| {
         let numbers: Vec<String> =
             content.versions.iter().map(|version| version.number.to_string()).collect();
-        row(
-            &COLUMNS,
-            [
-                content.id.to_string().into(),
-                content.spec.name.as_str().into(),
-                driver(&content.spec).into(),
-                content.newest().into(),
-                human::ago(now, content.meta.created_at).into(),
-                human::ago(now, content.meta.updated_at).into(),
-                labels(&content.spec.labels),
-                numbers.join(",").into(),
-            ],
-        )
+        let cells = [
+            content.id.to_string().into(),
+            content.spec.name.as_str().into(),
+            driver_name(&content.spec).unwrap_or_default().into(),
+            content.newest().into(),
+            human::ago(now, content.meta.created_at).into(),
+            human::ago(now, content.meta.updated_at).into(),
+            labels(&content.spec.labels),
+            numbers.join(",").into(),
+        ];
+        row(&COLUMNS, cells)
     };
     contents.iter().map(to_row).collect()
 }
@@ -261,7 +263,7 @@ async fn wait_for_services(
     Error::join(errors)
 }
 
-/// Replaces the `Templated` field by the `Templating` object of Docker's API.
+/// Replaces the field `Templated` by Docker's object `Templating`, and removes a null `Driver`.
 fn reshape_for_docker(spec: &mut Value, is_templated: bool) {
     if let Value::Object(fields) = spec {
         fields.shift_remove("Templated");
@@ -282,7 +284,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unknown_labels_cannot_be_removed() {
+    fn labels_are_added_and_only_existing_ones_removed() {
         let mut labels = Labels::from([("a".to_owned(), "1".to_owned())]);
         let added = [("b".to_owned(), "2".to_owned())];
         change_labels(&mut labels, &["a".to_owned()], &added).unwrap();
@@ -300,7 +302,7 @@ mod tests {
             spec: SecretSpec { name: "db".into(), templated: true, ..SecretSpec::default() },
             versions: vec![version],
         };
-        let object = object(&secret);
+        let object = docker_json(&secret);
         assert_eq!(object["Spec"]["Name"], "db");
         assert_eq!(object["Spec"]["Templating"]["Name"], "golang");
         assert_eq!(object["Versions"][0]["Number"], 3);

@@ -64,7 +64,8 @@ pub(crate) struct Create {
     #[arg(long, default_value = "", hide_default_value = true)]
     description: String,
     /// Daemon to connect to: unix:///PATH or ssh://[USER@]HOST
-    #[arg(long, alias = "docker", value_name = "HOST", value_parser = address, required_unless_present_any = ["managers", "from"])]
+    #[arg(long, alias = "docker", value_name = "HOST", value_parser = parse_address)]
+    #[arg(required_unless_present_any = ["managers", "from"])]
     host: Option<String>,
     /// Copy the address and the keys of this context
     #[arg(long, value_name = "NAME", conflicts_with_all = ["host", "managers"])]
@@ -118,7 +119,7 @@ pub(crate) struct Update {
     #[arg(long)]
     description: Option<String>,
     /// Daemon to connect to: unix:///PATH or ssh://[USER@]HOST
-    #[arg(long, alias = "docker", value_name = "HOST", value_parser = address)]
+    #[arg(long, alias = "docker", value_name = "HOST", value_parser = parse_address)]
     host: Option<String>,
 }
 
@@ -145,18 +146,19 @@ impl Update {
 }
 
 /// Reads the address of a daemon, also in the form of Docker's flag: `--docker host=ADDRESS`.
-fn address(text: &str) -> Result<String, String> {
+fn parse_address(text: &str) -> Result<String, String> {
     match text.strip_prefix("host=") {
         Some(host) if host.contains(',') => {
             Err("only host=ADDRESS is supported: use --manager for certificates".to_owned())
         }
-        host => Ok(host.unwrap_or(text).to_owned()),
+        Some(host) => Ok(host.to_owned()),
+        None => Ok(text.to_owned()),
     }
 }
 
-/// Reads `--root`, `--cert` or `--key`. Clap requires them with `--manager`, so `path` is set.
+/// Reads the file of `--root`, `--cert` or `--key`.
 fn read_pem(path: Option<&Path>) -> Result<String, Error> {
-    let path = path.unwrap_or(Path::new(""));
+    let path = path.expect("clap requires it with --manager");
     read_bounded(path).map_err(|source| Error::File { path: path.to_owned(), source })
 }
 
@@ -350,14 +352,14 @@ pub(crate) struct Import {
 
 impl Import {
     fn run(self, store: &ContextStore) -> Result<(), Error> {
-        let read = if self.file == Path::new("-") {
+        let text_or_error = if self.file == Path::new("-") {
             let mut text = String::new();
             let mut input = std::io::stdin().take(LEN_MAX);
             input.read_to_string(&mut text).map(|_| text)
         } else {
             read_bounded(&self.file)
         };
-        let text = read.map_err(|source| Error::File { path: self.file, source })?;
+        let text = text_or_error.map_err(|source| Error::File { path: self.file, source })?;
         let mut document = Document::parse(&text)?;
         document.name = self.name;
         store.create(&document)?;

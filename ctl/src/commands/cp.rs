@@ -25,10 +25,12 @@ use crate::output;
 use crate::output::human;
 use chunks::channel;
 use location::Location;
-use plan::{Copied, Destination, Existing};
+use plan::{Destination, Existing, SourceKind};
 use transfer::{Sink, Source};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+/// The progress line is short, so it is never cut to the width of the terminal.
+const UNLIMITED_WIDTH: usize = usize::MAX;
 
 /// Copy files/folders between a container and the local filesystem
 #[derive(Args, Clone, Debug)]
@@ -68,7 +70,7 @@ impl Cp {
             return Err(Error::Usage(problem.to_owned()));
         }
         // As in Docker, a local destination is checked before the daemon is contacted.
-        let local_destination = match &destination {
+        let local_status = match &destination {
             Location::Local(path) => Some(local::destination(path)?),
             Location::Stream if std::io::stdout().is_terminal() => {
                 let problem = "the archive is not shown on a terminal: redirect it";
@@ -77,18 +79,18 @@ impl Cp {
             Location::Container { .. } | Location::Stream => None,
         };
         let connection = host.connect().await?;
-        let source_kind = self.describe(&connection, &source).await?;
-        let existing = match (local_destination, &destination) {
-            (Some(existing), _) => existing,
+        let source_kind = self.examine(&connection, &source).await?;
+        let destination_status = match (local_status, &destination) {
+            (Some(destination_status), _) => destination_status,
             (None, Location::Container { key, path }) => {
                 stat_destination(&connection.container(key)?, key, path).await?
             }
-            (None, _) => Destination::stream(),
+            (None, _) => Destination::stdout(),
         };
         // The directory that receives the copy, and the name that the copy gets there.
-        let target = plan::plan(&source_kind, &existing)
+        let target = plan::plan(&source_kind, &destination_status)
             .map_err(|problem| Error::Failed(format!("{destination}: {problem}")))?;
-        let source = match &source {
+        let opened_source = match &source {
             Location::Stream => Source::Stdin,
             Location::Local(path) => {
                 Source::Local { file: local::open(path, self.follow_link)?, name: target.name }
@@ -112,7 +114,7 @@ impl Cp {
             },
         };
         let shows_progress = !self.quiet && std::io::stderr().is_terminal();
-        let bytes = copy(source, sink, shows_progress)
+        let bytes = copy(opened_source, sink, shows_progress)
             .await
             .map_err(|error| with_container_key(error, &destination))?;
         if shows_progress {
@@ -123,25 +125,29 @@ impl Cp {
     }
 
     /// Finds out what [`plan::plan`] needs to know about the source: its kind and its name.
-    async fn describe(&self, connection: &Connection, source: &Location) -> Result<Copied, Error> {
+    async fn examine(
+        &self,
+        connection: &Connection,
+        source: &Location,
+    ) -> Result<SourceKind, Error> {
         Ok(match source {
-            Location::Stream => Copied::Archive,
+            Location::Stream => SourceKind::Archive,
             Location::Local(path) => {
                 let file = local::open(path, self.follow_link)?;
-                Copied::new(file.is_directory(), &local::name(path)?)
+                SourceKind::new(file.is_directory(), &local::source_text(path)?)
             }
             Location::Container { key, path } => {
                 let client = connection.container(key)?;
-                let get = |path: String| GetFileRequest { path };
+                let request_for = |path: String| GetFileRequest { path };
                 let mut file = client
-                    .get_file(get(path.clone()))
+                    .get_file(request_for(path.clone()))
                     .await
                     .map_err(|status| with_container_key(status.into(), source))?;
                 if self.follow_link && !file.link_target.is_empty() {
-                    file = client.get_file(get(file.link_target)).await?;
+                    file = client.get_file(request_for(file.link_target)).await?;
                 }
                 let is_directory = FileType::from_raw_mode(file.mode) == FileType::Directory;
-                Copied::new(is_directory, path)
+                SourceKind::new(is_directory, path)
             }
         })
     }
@@ -166,7 +172,7 @@ async fn stat_destination(
     path: &str,
 ) -> Result<Destination, Error> {
     let mut resolved_path = path.to_owned();
-    // A symbolic link is followed once, with a second request for its target.
+    // A link is followed once, with a second request. A link to a link counts as missing.
     for _ in 0..2 {
         let request = GetFileRequest { path: resolved_path.clone() };
         let file = match client.get_file(request).await.map_err(Error::from) {
@@ -201,17 +207,17 @@ async fn copy(source: Source, sink: Sink, shows_progress: bool) -> Result<u64, E
         Sink::Container { .. } => "Copying to container",
         Sink::Local { .. } | Sink::Stdout => "Copying from container",
     };
-    let (feed, chunks) = channel();
-    let counter = feed.copied();
-    let interrupted = Notify::new();
+    let (sender, receiver) = channel();
+    let counter = sender.counter();
+    let cancellation = Notify::new();
     let copying = async {
-        let reading = transfer::read(source, feed, &interrupted);
-        let (read, written) = tokio::join!(reading, sink.write(chunks));
+        let reading = transfer::read(source, sender, &cancellation);
+        let (read, written) = tokio::join!(reading, sink.write(receiver));
         // A failed source truncates the archive, so the sink fails too. Report the source's error.
         read.and(written)
     };
     tokio::pin!(copying);
-    let mut interrupts =
+    let mut ctrl_c =
         signal(SignalKind::interrupt()).map_err(|error| Error::Failed(error.to_string()))?;
     let mut ticks = tokio::time::interval(PROGRESS_INTERVAL);
     let mut drawn_lines = 0;
@@ -221,22 +227,22 @@ async fn copy(source: Source, sink: Sink, shows_progress: bool) -> Result<u64, E
             result = &mut copying => break result,
             // After the first Ctrl-C, the destination removes incomplete files. A second Ctrl-C
             // does not wait for that.
-            _ = interrupts.recv() => {
+            _ = ctrl_c.recv() => {
                 if is_interrupted {
                     break Err(transfer::interrupted());
                 }
                 is_interrupted = true;
-                interrupted.notify_one();
+                cancellation.notify_one();
             }
             _ = ticks.tick(), if shows_progress => {
                 let line = format!("{header} - {}", human::size(counter.bytes()));
-                output::redraw(output::Stream::Stderr, drawn_lines, &[line], usize::MAX);
+                output::redraw(output::Stream::Stderr, drawn_lines, &[line], UNLIMITED_WIDTH);
                 drawn_lines = 1;
             }
         }
     };
     if drawn_lines > 0 {
-        output::redraw(output::Stream::Stderr, drawn_lines, &[], usize::MAX);
+        output::redraw(output::Stream::Stderr, drawn_lines, &[], UNLIMITED_WIDTH);
     }
     result.map(|()| counter.bytes())
 }

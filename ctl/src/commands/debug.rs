@@ -1,4 +1,4 @@
-//! `swarmctl debug`: details of the daemon, for people who look for the cause of a problem.
+//! `swarmctl debug`: details of the daemon, in topics such as Raft, to find the cause of a problem.
 
 mod bundle;
 
@@ -20,24 +20,24 @@ pub(crate) enum Command {
     #[command(after_help = "Examples:
   swarmctl debug raft
   swarmctl debug raft --format '{{.State}} {{.Term}}'")]
-    Raft(Topic),
+    Raft(TopicOptions),
     /// Display the loops of the leader, with their errors and restarts
     #[command(after_help = "Examples:
   swarmctl debug loops
   swarmctl debug loops --format json")]
-    Loops(Topic),
+    Loops(TopicOptions),
     /// Display the number of stored objects
     #[command(after_help = "Examples:
   swarmctl debug store
   swarmctl debug store --format '{{.Tasks}}'")]
-    Store(Topic),
+    Store(TopicOptions),
     /// Display repairs of this node's networks, and free addresses
     #[command(after_help = "Examples:
   swarmctl debug network
   swarmctl debug network --format '{{.FailedChanges}}'
 
 `swarmctl network verify` checks the networks of all nodes.")]
-    Network(Topic),
+    Network(TopicOptions),
     Log(Log),
     Bundle(bundle::Bundle),
 }
@@ -45,34 +45,33 @@ pub(crate) enum Command {
 impl Command {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         match self {
-            Self::Raft(topic) => topic.run(host, "Raft").await,
-            Self::Loops(topic) => topic.run(host, "Loops").await,
-            Self::Store(topic) => topic.run(host, "Store").await,
-            Self::Network(topic) => topic.run(host, "Network").await,
+            Self::Raft(options) => options.run(host, "Raft").await,
+            Self::Loops(options) => options.run(host, "Loops").await,
+            Self::Store(options) => options.run(host, "Store").await,
+            Self::Network(options) => options.run(host, "Network").await,
             Self::Log(command) => command.run(host).await,
             Self::Bundle(command) => command.run(host).await,
         }
     }
 }
 
-/// Output options of a topic.
 #[derive(Args, Debug)]
-pub(crate) struct Topic {
+pub(crate) struct TopicOptions {
     /// Format output as json or a Go template
     #[arg(short, long)]
     format: Option<Format>,
 }
 
-impl Topic {
+impl TopicOptions {
     async fn run(self, host: &Host, json_key: &str) -> Result<(), Error> {
-        let (mut topics, _) = fetch(&host.connect().await?).await?;
+        let (mut topics, _response) = fetch(&host.connect().await?).await?;
         let topic = topics[json_key].take();
         if topic.is_null() {
             let problem = "this node is not a manager: run the command on a manager";
             return Err(Error::Failed(problem.to_owned()));
         }
         match &self.format {
-            None => Ok(output::write(&page(&topic))?),
+            None => Ok(output::write(&format_topic(&topic))?),
             Some(format) => print_objects(&[topic], Some(format)),
         }
     }
@@ -118,21 +117,22 @@ impl Log {
 }
 
 /// Formats the scalar fields of a topic as lines, followed by its arrays as tables.
-fn page(topic: &Value) -> String {
+fn format_topic(topic: &Value) -> String {
     let fields = || topic.as_object().into_iter().flatten();
     let mut page = String::new();
     for (name, value) in fields().filter(|(_, value)| !value.is_array()) {
         output::push_line(&mut page, format!("{}: {}", split_camel_case(name), cell(value)));
     }
-    for rows in fields().filter_map(|(_, value)| value.as_array()) {
-        let Some(Value::Object(first_row)) = rows.first() else { continue };
+    for items in fields().filter_map(|(_, value)| value.as_array()) {
+        let Some(Value::Object(first_row)) = items.first() else { continue };
         let header = first_row.keys().map(|name| split_camel_case(name).to_uppercase()).collect();
         let cells = |row: &Value| -> Vec<String> {
             row.as_object().into_iter().flatten().map(|(_, value)| cell(value)).collect()
         };
-        let rows = rows.iter().map(cells);
+        let rows: Vec<Vec<String>> =
+            std::iter::once(header).chain(items.iter().map(cells)).collect();
         page.push('\n');
-        page += &table(&[header].into_iter().chain(rows).collect::<Vec<Vec<String>>>());
+        page += &table(&rows);
     }
     page
 }
@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_are_tables() {
+    fn scalars_are_lines_and_lists_are_escaped_tables() {
         let topic = json!({
             "Members": [{ "Address": "a\n", "IsLeader": true }, { "Address": "b", "IsLeader": null }],
             "Empty": [],
@@ -184,6 +184,6 @@ ADDRESS   IS LEADER
 a\\n       yes
 b         -
 ";
-        assert_eq!(page(&topic), expected);
+        assert_eq!(format_topic(&topic), expected);
     }
 }

@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::error::Error;
 use crate::output;
 use crate::output::format::{Column, Format, print_rows, row, shown};
-use finding::{Finding, Verdict};
+use finding::Verdict;
 
 const CONFIG_DEFAULT: &str = "/etc/docker/daemon.json";
 const SOCKET_DEFAULT: &str = "/var/run/docker.sock";
@@ -61,22 +61,19 @@ impl DockerCheck {
             findings.extend(settings::check_file(&path)?);
         }
         if let Some(path) = socket {
-            findings.extend(objects::check(&dockerd::read(&path).await?).await?);
+            let docker_objects = dockerd::read(&path).await?;
+            findings.extend(objects::check(&docker_objects).await?);
         }
         let is_refused = findings.iter().any(|finding| finding.verdict == Verdict::Refused);
-        let rows = findings.into_iter().map(|finding: Finding| {
+        let rows = findings.into_iter().map(|finding| {
             let kind = finding.kind.to_owned();
             let verdict = finding.verdict.as_str().to_owned();
             let values = [kind, finding.name, verdict, finding.details];
             row(&COLUMNS, values.map(Value::from))
         });
         print_rows(&COLUMNS, rows.collect(), self.format.as_ref())?;
-        if is_refused {
-            // The output already shows the reasons, so only the exit code remains.
-            Err(Error::Several(vec![]))
-        } else {
-            Ok(())
-        }
+        // The output already shows the reasons, so an error only sets the exit code.
+        if is_refused { Err(Error::Several(vec![])) } else { Ok(()) }
     }
 }
 

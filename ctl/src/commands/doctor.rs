@@ -21,7 +21,7 @@ use crate::connection::connect::{Connection, Host};
 use crate::connection::daemon_address::DaemonAddress;
 use crate::error::Error;
 use crate::output;
-use crate::output::format::{Column, Format, print_rows, row, shown};
+use crate::output::format::{Column, Format, Row, print_rows, row, shown};
 use crate::output::human::count;
 
 /// The state directory to check if no daemon runs that could report its own.
@@ -52,15 +52,16 @@ pub(crate) struct Doctor {
     format: Option<String>,
 }
 
-/// A finding (a problem with its remedy), after the name of its node, service or route host.
+/// The name of a node, service or route host, and a finding (a problem with its remedy) about it.
 pub(crate) type NamedFinding = (String, Finding);
 
 impl Doctor {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        // The flag is kept as a text, because it can be passed on over SSH.
         let format = self.format.as_deref().map(str::parse::<Format>).transpose()?;
         if let Some(DaemonAddress::Ssh(remote)) = host.daemon()? {
             // The checks read files of the machine, so `swarmctl` has to run there.
-            let quoted_format = self.format.map(|format| quote(&format));
+            let quoted_format = self.format.map(|format| shell_quote(&format));
             let mut arguments = vec!["doctor"];
             if let Some(format) = &quoted_format {
                 arguments.extend(["--format", format.as_str()]);
@@ -80,17 +81,14 @@ impl Doctor {
         };
         match format {
             Some(format) => {
-                let rows = findings.iter().map(as_row).collect();
+                let rows = findings.iter().map(to_row).collect();
                 print_rows(&COLUMNS, rows, Some(&format))?;
             }
             None => output::write(&page(node_count, &findings))?,
         }
-        if findings.iter().any(|(_, finding)| finding.is_error) {
-            // The output already shows the errors, so only the exit code remains.
-            Err(Error::Several(vec![]))
-        } else {
-            Ok(())
-        }
+        // The output already shows the errors, so an error only sets the exit code.
+        let has_errors = findings.iter().any(|(_, finding)| finding.is_error);
+        if has_errors { Err(Error::Several(vec![])) } else { Ok(()) }
     }
 }
 
@@ -101,7 +99,7 @@ fn is_denied(socket: &Path) -> bool {
 }
 
 /// Quotes an argument for the shell of another machine.
-fn quote(text: &str) -> String {
+fn shell_quote(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
 
@@ -143,8 +141,8 @@ fn with_hostname(findings: Vec<Finding>) -> Vec<NamedFinding> {
     findings.into_iter().map(|finding| (hostname.clone(), finding)).collect()
 }
 
-/// Checks the swarm through a manager, and otherwise only this node. Returns the number of checked
-/// nodes, and the findings.
+/// Checks the swarm through a manager, which includes its own machine, and otherwise only this
+/// node. Returns the number of checked nodes, and the findings.
 async fn check(connection: &Connection) -> Result<(usize, Vec<NamedFinding>), Error> {
     if connection.is_remote() {
         return cluster::check(connection).await;
@@ -176,7 +174,7 @@ fn level(finding: &Finding) -> &'static str {
     if finding.is_error { "error" } else { "warning" }
 }
 
-fn as_row((subject, finding): &NamedFinding) -> crate::output::format::Row {
+fn to_row((subject, finding): &NamedFinding) -> Row {
     let values = [
         subject.as_str(),
         level(finding),
@@ -207,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn problems_are_followed_by_their_solution() {
+    fn problems_are_followed_by_their_remedy() {
         let finding = Finding::warning("disk", "full", "clean\nup");
         let findings = [("n1".to_owned(), finding)];
         assert_eq!(
@@ -219,6 +217,6 @@ mod tests {
 
     #[test]
     fn templates_are_quoted_for_remote_shells() {
-        assert_eq!(quote("{{.Node}} it's"), r"'{{.Node}} it'\''s'");
+        assert_eq!(shell_quote("{{.Node}} it's"), r"'{{.Node}} it'\''s'");
     }
 }

@@ -45,7 +45,7 @@ impl Events {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let filter = EventFilter::new(self.filters.clone())?;
         let filter_texts =
-            self.filters.iter().map(|filter| format!("{}={}", filter.key, filter.value));
+            self.filters.iter().map(|given| format!("{}={}", given.key, given.value));
         let now = Timestamp::now();
         let request = WatchRequest {
             filters: filter_texts.collect(),
@@ -73,10 +73,10 @@ impl Events {
             }
             output::write(&text)?;
         }
-        // Without `--until`, the stream is endless, so its end is an error.
         if self.until.is_some() {
             return Ok(());
         }
+        // Without `--until`, the stream is endless, so its end is an error.
         let problem = "the manager has stopped".to_owned();
         Err(Error::Failed(match last_index {
             Some(last_index) => format!("{problem}: continue with --after {last_index}"),
@@ -86,7 +86,7 @@ impl Events {
 
     /// The text for an event: Docker's line, or the output of `--format`.
     fn describe(&self, event: &Event) -> Result<String, Error> {
-        let Some(format) = &self.format else { return Ok(line(event) + "\n") };
+        let Some(format) = &self.format else { return Ok(event_line(event) + "\n") };
         objects(&[document(event)], Some(format))
     }
 }
@@ -106,18 +106,13 @@ fn document(event: &Event) -> Value {
     document
 }
 
-/// `TIME TYPE ACTION ID (NAME=VALUE, …)`, as in Docker.
-fn line(event: &Event) -> String {
+/// `TIME TYPE ACTION ID (NAME=VALUE, …)`, as in Docker. Texts from containers are escaped.
+fn event_line(event: &Event) -> String {
     let time = fixed_width(event.time);
-    let kind = event.kind;
-    let action = &event.action;
-    let id = &event.id;
-    let attributes = event
-        .attributes
-        .iter()
-        .map(|(name, value)| format!("{name}={value}"))
-        .collect::<Vec<_>>()
-        .join(", ");
+    let Event { kind, action, id, .. } = event;
+    let pairs: Vec<_> =
+        event.attributes.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    let attributes = pairs.join(", ");
     let space = if id.is_empty() { "" } else { " " };
     let line = format!("{time} {kind} {action}{space}{id} ({attributes})");
     types::escape::value(&line).into_owned()
@@ -127,10 +122,10 @@ fn line(event: &Event) -> String {
 /// the epoch itself becomes 1.
 fn time_flag_nanos(flag: &str, text: Option<&str>, now: Timestamp) -> Result<u64, Error> {
     let Some(text) = text else { return Ok(0) };
-    let point = timestamp::point(text, now).map_err(|problem| {
+    let Timestamp(nanos) = timestamp::point(text, now).map_err(|problem| {
         Error::Usage(format!("invalid value {text:?} for --{flag}: {problem}"))
     })?;
-    Ok(point.0.max(1))
+    Ok(nanos.max(1))
 }
 
 #[cfg(test)]
@@ -148,7 +143,7 @@ mod tests {
         .with("name", "web\n")
         .with("image", "nginx:1");
         assert_eq!(
-            line(&event),
+            event_line(&event),
             "2023-11-14T22:13:20.120000000Z container exec_start: echo \\u001b[2J 5a (image=nginx:1, \
              name=web\\n)"
         );

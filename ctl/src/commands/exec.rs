@@ -78,10 +78,10 @@ impl ExecOptions {
 
     /// The request that starts the command, without standard input and without a terminal.
     pub(crate) fn start(&self) -> Result<StartExec, Error> {
-        let env = env::all(&self.env_file, &self.env, |name| std::env::var(name).ok())?;
+        let variables = env::all(&self.env_file, &self.env, |name| std::env::var(name).ok())?;
         Ok(StartExec {
             args: self.command.clone(),
-            env,
+            env: variables,
             cwd: self.workdir.clone().unwrap_or_default(),
             user: self.user.clone().unwrap_or_default(),
             privileged: self.privileged,
@@ -106,8 +106,8 @@ impl ExecOptions {
             has_input: options.has_input,
             ..self.start()?
         };
-        let containers = host.connect().await?.container(task)?;
-        let session = Session::exec(&containers, start, options).await?;
+        let client = host.connect().await?.container(task)?;
+        let session = Session::exec(&client, start, options).await?;
         session.run().await?.into_exit()
     }
 }

@@ -32,9 +32,10 @@ impl Export {
         let output = ArchiveOutput::new(self.output)?;
         let connection = host.connect().await?;
         let key = self.container;
-        let request = ExportRequest { key: key.clone() };
-        let export = async |client: LocalContainersClient| client.export(request.clone()).await;
-        // If this node lacks the container, the request is repeated on the node of that task.
+        let export = async |client: LocalContainersClient| {
+            client.export(ExportRequest { key: key.clone() }).await
+        };
+        // If `key` names a task of another node, the request is repeated on that node.
         let (mut chunks, _is_on_this_node) = on_its_node(&connection, &key, export).await?;
         output.write(async || Ok(chunks.message().await?.map(|message| message.data))).await
     }

@@ -46,12 +46,12 @@ impl HistoryFlags {
         self.diff.is_none() && is_default_table(self.format.as_ref())
     }
 
-    pub(crate) async fn run(&self, connection: &Connection, of: Of) -> Result<(), Error> {
-        let is_service = matches!(of, Of::Service(_));
-        let views = deployments(connection, of).await?;
+    pub(crate) async fn run(&self, connection: &Connection, subject: Of) -> Result<(), Error> {
+        let is_service = matches!(subject, Of::Service(_));
+        let views = deployments(connection, subject).await?;
         let format = self.format.as_ref();
         let Some(number) = self.diff else {
-            let rows = rows(&views, is_service, Timestamp::now());
+            let rows = deployment_rows(&views, is_service, Timestamp::now());
             return print_rows(&COLUMNS, rows, format);
         };
         let Some(view) = views.iter().find(|view| view.number == number) else {
@@ -75,9 +75,9 @@ impl HistoryFlags {
 /// rollbacks: such a daemon would ignore the requested deployment number.
 pub(crate) async fn deployments(
     connection: &Connection,
-    of: Of,
+    subject: Of,
 ) -> Result<Vec<DeploymentView>, Error> {
-    let request = ListDeploymentsRequest { of: Some(of) };
+    let request = ListDeploymentsRequest { of: Some(subject) };
     let response = match connection.control().list_deployments(request).await {
         // Every role may read histories, but an older daemon denies RPCs that it does not know.
         Err(status) if matches!(status.code(), Code::PermissionDenied | Code::Unimplemented) => {
@@ -88,14 +88,10 @@ pub(crate) async fn deployments(
         }
         response => response?,
     };
-    let mut views = vec![];
-    for message in response.deployments {
-        views.push(DeploymentView::try_from(message)?);
-    }
-    Ok(views)
+    Ok(response.deployments.into_iter().map(DeploymentView::try_from).collect::<Result<_, _>>()?)
 }
 
-fn rows(views: &[DeploymentView], is_service: bool, now: Timestamp) -> Vec<Row> {
+fn deployment_rows(views: &[DeploymentView], is_service: bool, now: Timestamp) -> Vec<Row> {
     let current_number = views.last().map(|view| view.number);
     let rows = views.iter().map(|view| {
         let result = match view.outcome {
@@ -105,17 +101,16 @@ fn rows(views: &[DeploymentView], is_service: bool, now: Timestamp) -> Vec<Row> 
             Outcome::Unfinished if Some(view.number) == current_number => "in progress",
             Outcome::Unfinished => "unfinished",
         };
-        let created_at = view.created_at.is_set().then(|| view.created_at.to_string());
+        let created_at =
+            if view.created_at.is_set() { view.created_at.to_string() } else { String::new() };
+        let changes = summary(view, is_service);
         let values = [
             view.number.to_string(),
             human::ago(now, view.created_at),
-            created_at.unwrap_or_default(),
+            created_at,
             view.user.clone(),
             result.to_owned(),
-            match view.trial.as_str() {
-                "" => summary(view, is_service),
-                trial => format!("{} ({trial})", summary(view, is_service)),
-            },
+            if view.trial.is_empty() { changes } else { format!("{changes} ({})", view.trial) },
         ];
         row(&COLUMNS, values.map(Into::into))
     });
@@ -124,17 +119,19 @@ fn rows(views: &[DeploymentView], is_service: bool, now: Timestamp) -> Vec<Row> 
 
 /// Describes a deployment by its changed fields for a service, and its changed objects for a stack.
 pub(crate) fn summary(view: &DeploymentView, is_service: bool) -> String {
+    if view.is_automatic {
+        return "automatic rollback".to_owned();
+    }
     let objects = &view.changes.objects;
     match (view.restores, objects.first()) {
-        _ if view.is_automatic => "automatic rollback".to_owned(),
         (Some(number), _) => format!("rollback to {number}"),
         (None, Some(service)) if is_service => {
             // For a new service, or with a warning that the previous spec is unknown, all fields
             // look new. The summary then names only the image.
-            let shows_all =
-                service.effect == ObjectEffect::Update && view.changes.warnings.is_empty();
-            let fields =
-                service.fields.iter().filter(|change| shows_all || change.field == IMAGE_FIELD);
+            let looks_new =
+                service.effect != ObjectEffect::Update || !view.changes.warnings.is_empty();
+            let is_shown = |change: &&FieldChange| !looks_new || change.field == IMAGE_FIELD;
+            let fields = service.fields.iter().filter(is_shown);
             abbreviated_list(fields.map(describe_field).collect())
         }
         (None, _) => {
@@ -154,9 +151,7 @@ fn describe_field(change: &FieldChange) -> String {
             let (name, digest) = split_image(image);
             let old_name = change.old.as_deref().map(|old| split_image(old).0);
             match digest.get(..SHORT_ID_LEN) {
-                Some(digits) if old_name == Some(name) => {
-                    format!("image {name} ({digits})")
-                }
+                Some(digits) if old_name == Some(name) => format!("image {name} ({digits})"),
                 Some(_) | None => format!("image {name}"),
             }
         }
@@ -182,7 +177,7 @@ fn describe_object(object: &ObjectPlan) -> String {
     format!("{sign}{}", object.name)
 }
 
-/// Joins up to `NAMES_MAX` names without adjacent duplicates, and counts the rest.
+/// Joins up to `NAMES_MAX` names, and counts the rest. Consecutive changes of a field count once.
 fn abbreviated_list(mut names: Vec<String>) -> String {
     names.dedup();
     let more = names.len().saturating_sub(NAMES_MAX);

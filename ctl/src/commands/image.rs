@@ -26,11 +26,11 @@ use crate::error::Error;
 pub(crate) use pull::{pull, user_credentials};
 pub(crate) use push::Push;
 
-/// The subcommands of `swarmctl image`.
+/// The subcommands of `swarmctl image`. `Build` is boxed, because its flags and future are large.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     #[command(flatten)]
-    Short(ShortCommand),
+    Shared(SharedCommand),
     Build(Box<Build>),
     Inspect(inspect::Inspect),
     #[command(alias = "list")]
@@ -44,7 +44,7 @@ pub(crate) enum Command {
 
 /// Subcommands that also exist at the top level.
 #[derive(Debug, Subcommand)]
-pub(crate) enum ShortCommand {
+pub(crate) enum SharedCommand {
     History(history::History),
     Import(import::Import),
     Load(load::Load),
@@ -54,11 +54,11 @@ pub(crate) enum ShortCommand {
     Tag(tag::Tag),
 }
 
-/// Commands of the top level.
+/// The image commands that work without the word `image`, such as `swarmctl rmi`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopCommand {
     #[command(flatten)]
-    Short(ShortCommand),
+    Shared(SharedCommand),
     Images(ls::Ls),
     Rmi(rm::Rm),
 }
@@ -66,7 +66,7 @@ pub(crate) enum TopCommand {
 impl Command {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         match self {
-            Self::Short(command) => command.run(host).await,
+            Self::Shared(command) => command.run(host).await,
             Self::Build(command) => Box::pin(command.run(host)).await,
             Self::Inspect(command) => command.run(host).await,
             Self::Ls(command) => command.run(host).await,
@@ -78,7 +78,7 @@ impl Command {
     }
 }
 
-impl ShortCommand {
+impl SharedCommand {
     async fn run(self, host: &Host) -> Result<(), Error> {
         match self {
             Self::History(command) => command.run(host).await,
@@ -95,7 +95,7 @@ impl ShortCommand {
 impl TopCommand {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         match self {
-            Self::Short(command) => command.run(host).await,
+            Self::Shared(command) => command.run(host).await,
             Self::Images(command) => command.run(host).await,
             Self::Rmi(command) => command.run(host).await,
         }

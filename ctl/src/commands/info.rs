@@ -33,7 +33,7 @@ pub(crate) struct Info {
 /// Cluster information that only managers provide.
 #[derive(Default)]
 struct ClusterSummary {
-    /// Problems of nodes and services.
+    /// Problems of nodes, services and networks.
     problems: Vec<Finding>,
     nodes: usize,
     managers: usize,
@@ -45,7 +45,7 @@ struct ClusterSummary {
     disconnect_grace: Duration,
     /// The multiplier of the Raft timeouts.
     timeout_factor: u32,
-    routes: Option<types::route::RouteSettings>,
+    route_settings: Option<types::route::RouteSettings>,
     trusted_keys: Vec<types::trust::TrustedKey>,
     verifies_local_images: bool,
 }
@@ -58,15 +58,15 @@ impl Info {
         } else {
             connection.daemon()?.get_status(GetStatusRequest {}).await?
         };
-        let summary =
-            if is_active_manager(&status) { Some(summary(&connection).await) } else { None };
-        let health = health::line(&status, summary.as_ref());
-        let summary = summary.and_then(Result::ok);
+        let summary_result =
+            if is_active_manager(&status) { Some(read_summary(&connection).await) } else { None };
+        // The health line reports the error of a failed summary.
+        let health = health::line(&status, summary_result.as_ref());
+        let summary = summary_result.and_then(Result::ok);
         match &self.format {
-            None => Ok(output::write(&page(&status, summary.as_ref(), &health))?),
+            None => Ok(output::write(&text_page(&status, summary.as_ref(), &health))?),
             Some(format) => {
-                let object = object(&status, summary.as_ref(), &health);
-                print_objects(&[object], Some(format))
+                print_objects(&[to_json(&status, summary.as_ref(), &health)], Some(format))
             }
         }
     }
@@ -76,8 +76,8 @@ impl Info {
 pub(crate) async fn remote_status(connection: &Connection) -> Result<GetStatusResponse, Error> {
     let control = connection.control();
     let key = "self".to_owned();
-    let node = control.get_node(GetNodeRequest { key }).await?;
-    let node = node.node.and_then(|view| view.node).unwrap_or_default();
+    let response = control.get_node(GetNodeRequest { key }).await?;
+    let node = response.node.and_then(|view| view.node).unwrap_or_default();
     let cluster = control.get_cluster(GetClusterRequest {}).await?.cluster.unwrap_or_default();
     Ok(GetStatusResponse {
         state: State::Active.into(),
@@ -92,10 +92,10 @@ pub(crate) async fn remote_status(connection: &Connection) -> Result<GetStatusRe
 }
 
 /// Reads the cluster information. Fails if the swarm has no leader.
-async fn summary(connection: &Connection) -> Result<ClusterSummary, Error> {
+async fn read_summary(connection: &Connection) -> Result<ClusterSummary, Error> {
     let control = connection.control();
     let nodes = control.list_nodes(ListNodesRequest::default()).await?.nodes;
-    let services = control.list_services(ListServicesRequest::default()).await?;
+    let services = control.list_services(ListServicesRequest::default()).await?.services;
     let networks = control.list_networks(ListNetworksRequest::default()).await?.networks;
     let cluster = control.get_cluster(GetClusterRequest {}).await?.cluster.unwrap_or_default();
     let spec = cluster.spec.unwrap_or_default();
@@ -103,22 +103,21 @@ async fn summary(connection: &Connection) -> Result<ClusterSummary, Error> {
     let is_manager = |view: &&proto::control::NodeView| {
         view.node.as_ref().is_some_and(|node| node.manager_status.is_some())
     };
+    let trusted_keys = spec.trusted_keys.into_iter().map(TryInto::try_into);
     Ok(ClusterSummary {
-        problems: health::problems(&nodes, &services.services, &networks),
+        problems: health::problems(&nodes, &services, &networks),
         nodes: nodes.len(),
         managers: nodes.iter().filter(is_manager).count(),
         task_history_limit: spec.task_history_limit,
         heartbeat_period: Duration::from_nanos(spec.heartbeat_period),
+        // The tasks of a node are replaced at the latest when it is marked down.
         replace_after: Duration::from_nanos(spec.replace_after.unwrap_or(grace).min(grace)),
         disconnect_grace: Duration::from_nanos(grace),
+        // An unset factor is 0, and means 1.
         timeout_factor: cluster.timeout_factor.max(1),
-        routes: spec.routes.and_then(|routes| routes.try_into().ok()),
+        route_settings: spec.routes.and_then(|routes| routes.try_into().ok()),
         verifies_local_images: spec.verify_local_images.unwrap_or_default(),
-        trusted_keys: spec
-            .trusted_keys
-            .into_iter()
-            .map(TryInto::try_into)
-            .collect::<Result<_, _>>()?,
+        trusted_keys: trusted_keys.collect::<Result<_, _>>()?,
     })
 }
 
@@ -126,7 +125,7 @@ fn is_active_manager(status: &GetStatusResponse) -> bool {
     status.state() == State::Active && status.role() == NodeRole::Manager
 }
 
-fn state(status: &GetStatusResponse) -> &'static str {
+fn state_name(status: &GetStatusResponse) -> &'static str {
     match status.state() {
         State::Inactive => "inactive",
         State::Pending => "pending",
@@ -136,13 +135,13 @@ fn state(status: &GetStatusResponse) -> &'static str {
     }
 }
 
-fn page(status: &GetStatusResponse, summary: Option<&ClusterSummary>, health: &str) -> String {
-    let mut lines =
-        vec![format!("Server Version: {}", status.version), format!("Swarm: {}", state(status))];
+fn text_page(status: &GetStatusResponse, summary: Option<&ClusterSummary>, health: &str) -> String {
+    let mut lines = vec![format!("Server Version: {}", status.version)];
     // The status of a remote manager has no process ID.
     if status.pid != 0 {
-        lines.insert(1, format!("Server PID: {}", status.pid));
+        lines.push(format!("Server PID: {}", status.pid));
     }
+    lines.push(format!("Swarm: {}", state_name(status)));
     if !health.is_empty() {
         lines.push(format!(" Health: {health}"));
     }
@@ -182,7 +181,7 @@ fn cluster_lines(summary: &ClusterSummary) -> Vec<String> {
         " Orchestration:".to_owned(),
         format!("  Task History Retention Limit: {}", summary.task_history_limit),
     ];
-    lines.extend(summary.routes.iter().flat_map(super::route::settings));
+    lines.extend(summary.route_settings.iter().flat_map(super::route::settings));
     lines.push(" Raft:".to_owned());
     lines.push(format!("  Timeout Factor: {}", summary.timeout_factor));
     lines.push(" Dispatcher:".to_owned());
@@ -191,7 +190,7 @@ fn cluster_lines(summary: &ClusterSummary) -> Vec<String> {
         ("Replace After", summary.replace_after),
         ("Disconnect Grace", summary.disconnect_grace),
     ] {
-        lines.push(format!("  {name}: {}", crate::output::human::go_duration(time)));
+        lines.push(format!("  {name}: {}", output::human::go_duration(time)));
     }
     if !summary.trusted_keys.is_empty() {
         lines.push(" Trusted Keys:".to_owned());
@@ -205,13 +204,14 @@ fn cluster_lines(summary: &ClusterSummary) -> Vec<String> {
 }
 
 /// The status in the format of Docker's API.
-fn object(status: &GetStatusResponse, summary: Option<&ClusterSummary>, health: &str) -> Value {
-    // Docker reports the architecture as `uname -m` does, not by its OCI name.
+fn to_json(status: &GetStatusResponse, summary: Option<&ClusterSummary>, health: &str) -> Value {
+    // Docker reports the architecture as `uname -m` does, and not as in `linux/amd64`.
     let architecture = match status.platform.split('/').nth(1).unwrap_or_default() {
         "amd64" => "x86_64",
         "arm64" => "aarch64",
         other => other,
     };
+    let managers: Vec<_> = status.managers.iter().map(|addr| json!({ "Addr": addr })).collect();
     json!({
         "Architecture": architecture,
         "OSType": "linux",
@@ -221,12 +221,11 @@ fn object(status: &GetStatusResponse, summary: Option<&ClusterSummary>, health: 
         "Swarm": {
             "NodeID": status.node_id,
             "NodeAddr": status.advertise_addr,
-            "LocalNodeState": state(status),
+            "LocalNodeState": state_name(status),
             "ControlAvailable": is_active_manager(status),
             "Error": status.error,
             "Health": health,
-            "RemoteManagers": status.managers.iter().map(|addr| json!({ "Addr": addr }))
-                .collect::<Vec<_>>(),
+            "RemoteManagers": managers,
             "Nodes": summary.map_or(0, |summary| summary.nodes),
             "Managers": summary.map_or(0, |summary| summary.managers),
             "RaftTimeoutFactor": summary.map_or(0, |summary| summary.timeout_factor),
@@ -240,10 +239,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn managers_show_cluster_information() {
+    fn only_managers_show_cluster_information() {
         let inactive = GetStatusResponse { version: "0.1.0".into(), pid: 7, ..Default::default() };
         assert_eq!(
-            page(&inactive, None, ""),
+            text_page(&inactive, None, ""),
             "Server Version: 0.1.0\nServer PID: 7\nSwarm: inactive\n"
         );
         let manager = GetStatusResponse {
@@ -263,7 +262,7 @@ mod tests {
             heartbeat_period: Duration::from_secs(1),
             ..ClusterSummary::default()
         };
-        let page = page(&manager, Some(&summary), "healthy");
+        let page = text_page(&manager, Some(&summary), "healthy");
         for line in [
             " Health: healthy",
             " Is Manager: true",
@@ -274,7 +273,7 @@ mod tests {
         ] {
             assert!(page.lines().any(|shown| shown == line), "{line}: {page}");
         }
-        let object = object(&manager, Some(&summary), "healthy");
+        let object = to_json(&manager, Some(&summary), "healthy");
         assert_eq!(object["Swarm"]["ControlAvailable"], true);
     }
 }

@@ -11,7 +11,7 @@ use crate::commands::{content, image, network, node, service, volume};
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::output::format::{Format, json};
-use crate::output::object::{container, print_each};
+use crate::output::object::{container as container_json, print_each};
 
 /// Return low-level information on objects of any type
 #[derive(Args, Debug)]
@@ -36,7 +36,7 @@ pub(crate) struct Inspect {
     kind: Option<Kind>,
 }
 
-/// Types of objects, in the order of Docker.
+/// Types of objects, in the order in which they are looked up, as in Docker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Kind {
     Container,
@@ -53,20 +53,20 @@ enum Kind {
 impl Inspect {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        let kind = self.kind;
+        let only_kind = self.kind;
         let with_size = self.size;
-        print_each(self.keys, self.format.as_ref(), async |key| match kind {
+        print_each(self.keys, self.format.as_ref(), async |key| match only_kind {
             Some(kind) => kind.find(&connection, key, with_size).await,
-            None => find(&connection, key, with_size).await,
+            None => find_any(&connection, key, with_size).await,
         })
         .await
     }
 }
 
 /// Finds the only object of any type that has `key` as its name, ID or ID prefix.
-async fn find(connection: &Connection, key: String, with_size: bool) -> Result<Value, Error> {
+async fn find_any(connection: &Connection, key: String, with_size: bool) -> Result<Value, Error> {
     let mut found = vec![];
-    let mut ambiguous = None;
+    let mut ambiguity = None;
     for kind in Kind::value_variants() {
         match kind.find(connection, key.clone(), with_size).await {
             // A service's name also selects its only container, but here it means the service.
@@ -78,7 +78,7 @@ async fn find(connection: &Connection, key: String, with_size: bool) -> Result<V
             Err(Error::Usage(_)) if connection.is_remote() => {}
             // The key matches several objects of this type, which matters if no other type has it.
             Err(Error::Refused(status)) if status.code() == Code::FailedPrecondition => {
-                ambiguous.get_or_insert(Error::Refused(status));
+                ambiguity.get_or_insert(Error::Refused(status));
             }
             // A failed lookup is ignored if an earlier type has already matched.
             Err(_) if !found.is_empty() => {}
@@ -87,34 +87,35 @@ async fn find(connection: &Connection, key: String, with_size: bool) -> Result<V
     }
     match select(&key, found)? {
         Some(object) => Ok(object),
-        None => Err(ambiguous.unwrap_or_else(|| Error::Failed(format!("No such object: {key}")))),
+        None => Err(ambiguity.unwrap_or_else(|| Error::Failed(format!("No such object: {key}")))),
     }
 }
 
-/// Selects the only object, or the only one with this complete name or ID.
+/// Selects the only object, or the only one with this complete name or ID. `None` if there is none.
 fn select(key: &str, mut found: Vec<(Kind, Value)>) -> Result<Option<Value>, Error> {
     // A task and its container have the same names.
     if found.iter().any(|(kind, _)| *kind == Kind::Container) {
         found.retain(|(kind, _)| *kind != Kind::Task);
     }
+    // An exact name or ID wins over ID prefixes.
     if found.iter().any(|(_, object)| !is_id_prefix(object, key)) {
         found.retain(|(_, object)| !is_id_prefix(object, key));
     }
     if found.len() < 2 {
         return Ok(found.pop().map(|(_, object)| object));
     }
-    let kinds: Vec<String> = found
+    let kind_names: Vec<String> = found
         .iter()
         .filter_map(|(kind, _)| kind.to_possible_value())
-        .map(|kind| kind.get_name().to_owned())
+        .map(|value| value.get_name().to_owned())
         .collect();
     Err(Error::Failed(format!(
         "{key} is ambiguous, because several objects have this name: use --type with one of {}",
-        kinds.join(", ")
+        kind_names.join(", ")
     )))
 }
 
-/// Whether the key is only the start of the object's ID.
+/// Whether the key is only the start of the object's ID, which Docker calls `Id` or `ID` by type.
 fn is_id_prefix(object: &Value, key: &str) -> bool {
     let id = object["Id"]
         .as_str()
@@ -124,8 +125,8 @@ fn is_id_prefix(object: &Value, key: &str) -> bool {
     id.is_some_and(|id| id != key && id.starts_with(key))
 }
 
-fn is_of_service(container: &Value, key: &str) -> bool {
-    container["Config"]["Labels"][SERVICE_NAME_LABEL] == key
+fn is_of_service(container: &Value, service_name: &str) -> bool {
+    container["Config"]["Labels"][SERVICE_NAME_LABEL] == service_name
 }
 
 impl Kind {
@@ -136,7 +137,7 @@ impl Kind {
         with_size: bool,
     ) -> Result<Value, Error> {
         match self {
-            Self::Container => container(&connection.container(&key)?, with_size).await,
+            Self::Container => container_json(&connection.container(&key)?, with_size).await,
             Self::Image => image::inspect::find(connection, key).await,
             Self::Network => {
                 let verbose = false;
@@ -145,11 +146,12 @@ impl Kind {
             Self::Volume => volume::inspect::find(connection, key).await,
             Self::Service => service::inspect::find(connection, key).await,
             Self::Task => {
-                Ok(json(connection.control().get_task(GetTaskRequest { key }).await?.into_task()?))
+                let response = connection.control().get_task(GetTaskRequest { key }).await?;
+                Ok(json(response.into_task()?))
             }
             Self::Node => node::inspect::find(connection, key).await,
-            Self::Secret => content::find::<SecretId>(connection, &key).await,
-            Self::Config => content::find::<ConfigId>(connection, &key).await,
+            Self::Secret => content::inspect_json::<SecretId>(connection, &key).await,
+            Self::Config => content::inspect_json::<ConfigId>(connection, &key).await,
         }
     }
 }
@@ -175,12 +177,13 @@ mod tests {
             ("web", vec![container, network], Err("one of container, network")),
         ] {
             match (select(key, found), expected) {
-                (Ok(found), Ok(id)) => {
-                    let found = found.map(|object| object["Id"].as_str().unwrap().to_owned());
-                    assert_eq!(found.as_deref(), id, "{key}");
+                (Ok(selected), Ok(id)) => {
+                    let selected_id =
+                        selected.as_ref().map(|object| object["Id"].as_str().unwrap());
+                    assert_eq!(selected_id, id, "{key}");
                 }
                 (Err(error), Err(words)) => assert!(error.to_string().contains(words), "{error}"),
-                (found, _) => panic!("{key}: {found:?}"),
+                (result, _) => panic!("{key}: {result:?}"),
             }
         }
     }

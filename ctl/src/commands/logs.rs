@@ -34,28 +34,27 @@ impl Logs {
             }
             // If the managers refuse, for example without a leader, this node still has the logs of
             // its own containers. They are read in turn, so only one can be followed.
-            Err(error @ Error::Refused(_)) if !options.follow || self.logs.keys().len() == 1 => {
-                let result = self.print_from_node(&connection, options).await;
-                result.map_err(|node_error| {
-                    // If the node lacks the container too, the managers' error says more.
-                    if node_error.is_missing() && !error.needs_manager() {
-                        error
-                    } else {
-                        node_error
-                    }
+            Err(manager_error @ Error::Refused(_))
+                if !options.follow || self.logs.keys().len() == 1 =>
+            {
+                self.print_from_node(&connection, options).await.map_err(|node_error| {
+                    // If the node lacks the container too, the managers' error says more, unless it
+                    // only says that this node is not a manager.
+                    let prefers_manager = node_error.is_missing() && !manager_error.needs_manager();
+                    if prefers_manager { manager_error } else { node_error }
                 })
             }
             Err(error) => Err(error),
         }
     }
 
-    /// Fails if a requested service or task has the same name as a local container.
+    /// Fails if a local container has the name of a service or task that the managers have found.
     async fn reject_ambiguous_names(&self, connection: &Connection) -> Result<(), Error> {
         if connection.is_remote() {
             return Ok(());
         }
         let request = ListRequest { all: true, ..ListRequest::default() };
-        // An older daemon fails here, because it has no local containers.
+        // An older daemon fails here, as it has no local containers. No error may prevent the logs.
         let Ok(list) = connection.local_containers()?.list(request).await else { return Ok(()) };
         let has_same_name = |container: &&Container| {
             !container.is_task && self.logs.keys().contains(&container.name)
@@ -78,12 +77,11 @@ impl Logs {
     ) -> Result<(), Error> {
         for key in self.logs.keys() {
             let request = ReadLogsRequest { options: Some(options) };
-            let containers = connection.container(key)?;
-            let mut batches = containers.read_logs(request).await?;
+            let mut batches = connection.container(key)?.read_logs(request).await?;
             while let Some(batch) = batches.message().await? {
                 for line in batch.lines {
-                    let no_origin = "";
-                    self.logs.print(no_origin, &line)?;
+                    let no_prefix = "";
+                    self.logs.print(no_prefix, &line)?;
                 }
             }
         }

@@ -34,12 +34,13 @@ impl Command {
 }
 
 /// Parses an image name, and adds the default tag if it needs one.
-fn reference(text: &str) -> Result<Reference, Error> {
+fn parse_reference(text: &str) -> Result<Reference, Error> {
     let invalid = |error| Error::Usage(format!("{text:?} is not an image: {error}"));
     let image: Reference = text.parse().map_err(invalid)?;
     Ok(image.with_default_tag())
 }
 
-fn failed(error: impl std::fmt::Display) -> Error {
+/// Converts the errors of registries for the submodules.
+fn registry_error(error: impl std::fmt::Display) -> Error {
     Error::Failed(error.to_string())
 }

@@ -43,8 +43,3 @@ impl Command {
         }
     }
 }
-
-/// `swarm` for cluster networks, `local` for networks of a single node and predefined ones.
-fn scope(is_local: bool) -> &'static str {
-    if is_local { "local" } else { "swarm" }
-}

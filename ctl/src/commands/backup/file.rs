@@ -15,14 +15,14 @@ use zeroize::Zeroizing;
 
 use crate::error::Error;
 
-/// Length of the time in a file name, such as `2026-12-23T16-45-09`.
-const TIME_LEN: usize = 19;
+/// The form of the time in a file name, such as `2026-12-23T16-45-09`. Each `0` stands for a digit.
+const TIME_PATTERN: &str = "0000-00-00T00-00-00";
 
 /// The plaintext of a backup file: the length-delimited header, followed by the state.
 pub(super) fn encode(header: &BackupHeader, state: &[u8]) -> Zeroizing<Vec<u8>> {
-    // The prefix with the length of the header has at most 10 bytes.
-    let length = header.encoded_len() + 10;
-    let mut content = Zeroizing::new(Vec::with_capacity(length + state.len()));
+    // The length prefix has at most 10 bytes. A reallocation would leave a copy that is not erased.
+    let header_bytes_max = header.encoded_len() + 10;
+    let mut content = Zeroizing::new(Vec::with_capacity(header_bytes_max + state.len()));
     content.extend(header.encode_length_delimited_to_vec());
     content.extend_from_slice(state);
     content
@@ -39,30 +39,26 @@ pub(super) struct Content {
     pub(super) images: Option<Images>,
 }
 
-/// Reads and decrypts a backup. The state is not validated here, but by [`check`] or the daemon.
+/// Reads and decrypts a backup. The state is left to [`check_state`] or the daemon to validate.
 pub(super) fn read(path: &Path, key: &[u8]) -> Result<Content, Error> {
     let opened = seal::backup::open(BufReader::new(open(path)?), key);
     let Opened { content, images, .. } = opened.map_err(|error| unusable(path, &error))?;
-    let mut state = &**content;
-    let header = BackupHeader::decode_length_delimited(&mut state).map_err(|_| invalid(path))?;
-    if state.len() as u64 != header.size_bytes {
+    let mut rest = &**content;
+    let header = BackupHeader::decode_length_delimited(&mut rest).map_err(|_| invalid(path))?;
+    if rest.len() as u64 != header.size_bytes {
         return Err(invalid(path));
     }
-    let state = Zeroizing::new(state.to_vec());
+    let state = Zeroizing::new(rest.to_vec());
     Ok(Content { header, state, images })
-}
-
-pub(super) fn incomplete() -> Error {
-    Error::Failed("the daemon sent an incomplete backup".to_owned())
 }
 
 /// Fails if an object of the state is unreadable, the cluster object is missing, or the state needs
 /// a newer daemon: its feature level is above the one that this release can store and run.
-pub(super) fn check(path: &Path, state: &[u8]) -> Result<(), Error> {
+pub(super) fn check_state(path: &Path, state: &[u8]) -> Result<(), Error> {
     let snapshot = Snapshot::decode(state).map_err(|_| invalid(path))?;
     let mut level = None;
-    for object in snapshot.objects {
-        let object = Object::decode(&*object).map_err(|_| invalid(path))?;
+    for encoded in snapshot.objects {
+        let object = Object::decode(&*encoded).map_err(|_| invalid(path))?;
         if let Some(object::Object::Cluster(cluster)) = object.object {
             level = Some(cluster.feature_level);
         }
@@ -75,10 +71,6 @@ pub(super) fn check(path: &Path, state: &[u8]) -> Result<(), Error> {
         Some(_) => Ok(()),
         None => Err(invalid(path)),
     }
-}
-
-fn invalid(path: &Path) -> Error {
-    Error::Failed(format!("{}: its content is invalid", path.display()))
 }
 
 /// Fails if the file exists and is not a backup of this cluster.
@@ -96,6 +88,10 @@ pub(super) fn check_replaceable(path: &Path, cluster_id: &str) -> Result<(), Err
     Ok(())
 }
 
+fn open(path: &Path) -> Result<File, Error> {
+    File::open(path).map_err(|source| Error::File { path: path.to_owned(), source })
+}
+
 pub(super) fn other_cluster(path: &Path, found: &str, own: &str) -> Error {
     Error::Failed(format!(
         "{}: it is a backup of swarm {found}, and this node is part of swarm {own}",
@@ -103,22 +99,29 @@ pub(super) fn other_cluster(path: &Path, found: &str, own: &str) -> Error {
     ))
 }
 
-fn open(path: &Path) -> Result<File, Error> {
-    File::open(path).map_err(|source| Error::File { path: path.to_owned(), source })
+pub(super) fn incomplete() -> Error {
+    Error::Failed("the daemon sent an incomplete backup".to_owned())
 }
 
+/// The error for a file that was decrypted, but whose plaintext cannot be decoded.
+fn invalid(path: &Path) -> Error {
+    Error::Failed(format!("{}: its content is invalid", path.display()))
+}
+
+/// The error for a file that cannot be encrypted or decrypted.
 pub(super) fn unusable(path: &Path, error: &seal::backup::Error) -> Error {
     Error::Failed(format!("{}: {}", path.display(), failure::chain(error)))
 }
 
-/// Adds the time to a file name, before its extension.
+/// Adds the time to a file name, before its extension, without fractions of a second or a zone.
 pub(super) fn with_time(path: &Path, now: Timestamp) -> PathBuf {
-    let time = now.to_string().replace(':', "-");
+    let mut time = now.to_string().replace(':', "-");
+    time.truncate(TIME_PATTERN.len());
     let (stem, extension) = stem_and_extension(path);
-    let time = &time[..TIME_LEN.min(time.len())];
     path.with_file_name(format!("{stem}-{time}{extension}"))
 }
 
+/// Splits a file name: `swarm` and `.backup` for `swarm.backup`.
 fn stem_and_extension(path: &Path) -> (String, String) {
     let text = |part: Option<&OsStr>| part.map(|part| part.to_string_lossy().into_owned());
     let extension = text(path.extension()).map(|extension| format!(".{extension}"));
@@ -137,11 +140,8 @@ pub(super) fn delete_old(
         Some(parent) if parent != Path::new("") => parent,
         Some(_) | None => Path::new("."),
     };
-    let failed = |path: &Path| {
-        let path = path.to_owned();
-        move |source| Error::File { path, source }
-    };
-    let entries = std::fs::read_dir(directory).map_err(failed(directory))?;
+    let entries = std::fs::read_dir(directory)
+        .map_err(|source| Error::File { path: directory.to_owned(), source })?;
     let (stem, extension) = stem_and_extension(series);
     let is_in_series = |name: &str| {
         let time = name
@@ -151,30 +151,26 @@ pub(super) fn delete_old(
         time.is_some_and(is_time)
     };
     let mut names: Vec<String> = entries
-        .flatten()
-        .map(|entry| entry.file_name())
-        .filter_map(|name| name.into_string().ok())
+        .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
         .filter(|name| is_in_series(name))
         .collect();
     let is_written = |name: &String| written.file_name() == Some(OsStr::new(name));
     // Newest first: the backup just written, then the others by the time in their names.
-    names.sort_unstable_by(|a, b| (is_written(b), b).cmp(&(is_written(a), a)));
-    let paths = names.into_iter().map(|name| directory.join(name));
+    names.sort_by_cached_key(|name| (is_written(name), name.clone()));
+    let paths = names.into_iter().rev().map(|name| directory.join(name));
     let is_own = |path: &PathBuf| {
         let header = open(path).ok().and_then(|mut file| Header::read(&mut file).ok());
         header.is_some_and(|header| header.cluster_id == cluster_id)
     };
     for path in paths.filter(is_own).skip(keep as usize) {
-        std::fs::remove_file(&path).map_err(failed(&path))?;
+        std::fs::remove_file(&path).map_err(|source| Error::File { path, source })?;
     }
     Ok(())
 }
 
-/// Whether a text has the form `2026-12-23T16-45-09`.
 fn is_time(text: &str) -> bool {
-    let pattern = "0000-00-00T00-00-00";
-    text.len() == TIME_LEN
-        && text.chars().zip(pattern.chars()).all(|(found, expected)| match expected {
+    text.len() == TIME_PATTERN.len()
+        && text.chars().zip(TIME_PATTERN.chars()).all(|(found, expected)| match expected {
             '0' => found.is_ascii_digit(),
             other => found == other,
         })
@@ -205,7 +201,7 @@ mod tests {
             let object = Object { object: Some(object::Object::Cluster(Box::new(cluster))) };
             let snapshot =
                 Snapshot { objects: vec![object.encode_to_vec()], ..Snapshot::default() };
-            check(Path::new("b"), &snapshot.encode_to_vec())
+            check_state(Path::new("b"), &snapshot.encode_to_vec())
         };
         check_level(FEATURE_LEVEL).unwrap();
         let error = check_level(FEATURE_LEVEL + 1).unwrap_err().to_string();

@@ -16,21 +16,21 @@ use crate::output;
 
 const QUEUED_CHUNKS_MAX: usize = 4;
 
-/// Encrypts `content`, the header and state of a backup, and the images that arrive in `parts` into
-/// a file. It replaces `path` only when it is complete. Returns its size in bytes.
+/// Encrypts `plaintext`, which has the header and the state, and then the images in `parts`. The
+/// file replaces `path` only when it is complete. Returns its size in bytes.
 pub(super) async fn write(
     path: &Path,
-    content: &[u8],
+    plaintext: &[u8],
     cluster_id: &str,
-    key: &[u8],
+    backup_key: &[u8],
     mut parts: Streaming<BackupResponse>,
 ) -> Result<u64, Error> {
     let unusable = |error: seal::backup::Error| file::unusable(path, &error);
     let write_error = |source: std::io::Error| Error::File { path: path.to_owned(), source };
-    let started = seal::backup::encrypt_before_images(content, cluster_id, key);
-    let (start, mut encryptor) = started.map_err(unusable)?;
+    let (encrypted_start, mut encryptor) =
+        seal::backup::encrypt_before_images(plaintext, cluster_id, backup_key).map_err(unusable)?;
     let mut replacement = files::Replacement::new(path).map_err(write_error)?;
-    replacement.append(&start).map_err(write_error)?;
+    replacement.append(&encrypted_start).map_err(write_error)?;
     loop {
         match parts.message().await?.and_then(|response| response.part) {
             Some(Part::ImageData(data)) => {
@@ -41,8 +41,8 @@ pub(super) async fn write(
             Some(Part::Header(_) | Part::Data(_)) | None => return Err(file::incomplete()),
         }
     }
-    let end = encryptor.finish().map_err(unusable)?;
-    replacement.append(&end).map_err(write_error)?;
+    let encrypted_end = encryptor.finish().map_err(unusable)?;
+    replacement.append(&encrypted_end).map_err(write_error)?;
     replacement.finish().map_err(write_error)
 }
 
@@ -64,6 +64,7 @@ pub(super) async fn load(
     };
     let client = connection.images()?;
     let loading = async { Ok::<_, Error>(client.load(ReceiverStream::new(receiver)).await?) };
+    // If the file is damaged, `try_join!` drops `loading`, which cancels the call.
     let ((), loaded) = tokio::try_join!(sending, loading).map_err(|error| {
         Error::Failed(format!(
             "failed to restore the images: {error}; restore only the state with --no-images"
@@ -76,7 +77,7 @@ pub(super) async fn load(
 }
 
 /// Fails if a backup lacks images that it should contain.
-pub(super) fn check_complete(header: &BackupHeader) -> Result<(), Error> {
+pub(super) fn check_none_missing(header: &BackupHeader) -> Result<(), Error> {
     let missing = header.images.iter().flat_map(|images| &images.missing);
     let errors = missing.map(|image| {
         Error::Failed(format!(

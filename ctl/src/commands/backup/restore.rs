@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 use proto::daemon::get_status_response::State;
-use proto::daemon::{GetStatusRequest, RestoreOptions, RestoreRequest, restore_request};
+use proto::daemon::restore_request::Part;
+use proto::daemon::{GetStatusRequest, RestoreOptions, RestoreRequest};
 
 use super::{file, images, summary};
 use crate::connection::connect::Host;
@@ -12,7 +13,8 @@ use crate::error::Error;
 use crate::flags::secret_input::{self, KeyUse};
 use crate::output;
 
-const MESSAGE_BYTES: usize = 1 << 20;
+/// Maximum number of bytes of the state in one message.
+const CHUNK_BYTES_MAX: usize = 1 << 20;
 
 /// Restore a swarm from a backup, with this machine as its only manager
 #[derive(Args, Debug)]
@@ -46,7 +48,6 @@ pub(crate) struct Restore {
 
 impl Restore {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        use restore_request::Part;
         let connection = host.connect().await?;
         let daemon = connection.daemon()?;
         let status = daemon.get_status(GetStatusRequest {}).await?;
@@ -57,14 +58,14 @@ impl Restore {
             )));
         }
         let key = secret_input::backup_key(self.key_file.as_deref(), KeyUse::Decrypt)?;
-        let file::Content { mut header, state, images: archive } = file::read(&self.file, &key)?;
+        let file::Content { mut header, state, images: decryptor } = file::read(&self.file, &key)?;
         // Images are loaded before the state, because restored tasks need them at once. If loading
         // fails, the node is still in no swarm, so the user can repeat the command.
         if !self.no_images
-            && let Some(archive) = archive
+            && let Some(decryptor) = decryptor
         {
-            Box::pin(images::load(&connection, &self.file, archive)).await?;
-            for image in header.images.iter().flat_map(|images| &images.missing) {
+            Box::pin(images::load(&connection, &self.file, decryptor)).await?;
+            for image in header.images.iter().flat_map(|listed| &listed.missing) {
                 output::note(format!("warning: the backup lacks image {image}"));
             }
         } else {
@@ -77,9 +78,10 @@ impl Restore {
             data_path_addr: self.data_path_addr.unwrap_or_default(),
             size_bytes: header.size_bytes,
         };
-        let chunks = (0..state.len().div_ceil(MESSAGE_BYTES)).map(move |index| {
-            let start = index * MESSAGE_BYTES;
-            Part::Data(state[start..state.len().min(start + MESSAGE_BYTES)].to_vec())
+        // The stream must own the state, so it cannot borrow it through `chunks`.
+        let chunks = (0..state.len()).step_by(CHUNK_BYTES_MAX).map(move |start| {
+            let end = state.len().min(start + CHUNK_BYTES_MAX);
+            Part::Data(state[start..end].to_vec())
         });
         let parts = std::iter::once(Part::Options(options)).chain(chunks);
         let requests = parts.map(|part| RestoreRequest { part: Some(part) });
@@ -96,9 +98,10 @@ impl Restore {
                  the state from the backup.\n",
             )?;
         }
-        Ok(output::line(
+        output::line(
             "To add managers, run 'swarmctl node promote NODE', or 'swarmctl join-token manager' and \
              follow the instructions.",
-        )?)
+        )?;
+        Ok(())
     }
 }

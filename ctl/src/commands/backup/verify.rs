@@ -31,28 +31,27 @@ pub(super) struct Verify {
 impl Verify {
     pub(super) async fn run(self, host: &Host) -> Result<(), Error> {
         let key = secret_input::backup_key(self.key_file.as_deref(), KeyUse::Decrypt)?;
-        let file::Content { header, state, images: archive } = file::read(&self.file, &key)?;
-        file::check(&self.file, &state)?;
-        if let Some(archive) = archive {
-            archive.verify().map_err(|error| file::unusable(&self.file, &error))?;
+        let file::Content { header, state, images: decryptor } = file::read(&self.file, &key)?;
+        file::check_state(&self.file, &state)?;
+        if let Some(decryptor) = decryptor {
+            decryptor.verify().map_err(|error| file::unusable(&self.file, &error))?;
         }
         if let Some(own_id) = own_cluster_id(host).await
             && own_id != header.cluster_id
         {
             return Err(file::other_cluster(&self.file, &header.cluster_id, &own_id));
         }
-        images::check_complete(&header)?;
+        images::check_none_missing(&header)?;
+        // An age such as "About a minute" stands in the middle of a sentence here.
         let created = human::ago(Timestamp::now(), Timestamp(header.created_at)).to_lowercase();
-        Ok(output::line(format!(
-            "{}: valid, created {created} by version {}, {}",
-            self.file.display(),
-            header.version,
-            summary(&header)
-        ))?)
+        let path = self.file.display();
+        let origin = format!("created {created} by version {}", header.version);
+        Ok(output::line(format!("{path}: valid, {origin}, {}", summary(&header)))?)
     }
 }
 
-/// The swarm of the local node. `None` if there is no daemon, or if it is in no swarm.
+/// The swarm of the local node. `None` if it is in no swarm, or if no local daemon answers for any
+/// reason, because this command must also work on other machines.
 async fn own_cluster_id(host: &Host) -> Option<String> {
     let daemon = host.connect().await.ok()?.daemon().ok()?;
     let status = daemon.get_status(GetStatusRequest {}).await.ok()?;

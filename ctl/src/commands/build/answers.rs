@@ -24,20 +24,25 @@ use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::output;
 
-/// Size of the files in a message in bytes. Larger messages do not stay in the processor's cache.
+/// Maximum size of the files in a message. Larger messages do not stay in the processor's cache.
 const CONTENT_BYTES_MAX: usize = 120 << 10;
 /// Maximum number of files in one message, of a listing or of contents.
 const MESSAGE_FILES_MAX: usize = 2000;
+/// The name of the context that is the argument of `build`, unlike those of `--build-context`.
+const MAIN_CONTEXT: &str = "";
+/// An archive or a cached step is sent as a context with a single file, which has this number.
+const ONLY_FILE: u32 = 0;
 
 /// The files and secrets of the user. The node gets nothing that the command does not name.
 pub(super) struct Answers {
     requests: mpsc::Sender<wire::BuildRequest>,
-    /// This and the next two maps are keyed by the name of a context. The main context is `""`.
+    /// The path and the ignore patterns of each context that is a directory, by the context's name.
     directories: BTreeMap<String, (PathBuf, Ignore)>,
+    /// The main context if it is an archive, and the archives of `--cache-from` by their paths.
     archives: BTreeMap<String, Archive>,
-    listed: BTreeMap<String, Arc<Listed>>,
+    listings_by_context: BTreeMap<String, Arc<Listed>>,
     secrets: Vec<Secret>,
-    /// Other nodes whose cache is used.
+    /// The names and clients of other nodes whose cache is used.
     cache_nodes: Vec<(String, BuildsClient)>,
 }
 
@@ -53,16 +58,16 @@ impl Answers {
         let mut cache_nodes = Vec::new();
         match files.source.clone() {
             Source::Directory(path) => {
-                directories.insert(String::new(), (path, files.ignore.clone()));
+                directories.insert(MAIN_CONTEXT.to_owned(), (path, files.ignore.clone()));
             }
             Source::Archive(archive) => {
-                archives.insert(String::new(), archive);
+                archives.insert(MAIN_CONTEXT.to_owned(), archive);
             }
             Source::Empty | Source::Url(_) => {}
         }
         for named in &build.build_context {
             if let Some(path) = named.directory() {
-                let (ignore, _) = context::read_ignore(&path.join(context::IGNORE))?;
+                let (ignore, _text) = context::read_ignore(&path.join(context::IGNORE_FILE))?;
                 directories.insert(named.name.clone(), (path, ignore));
             }
         }
@@ -81,7 +86,7 @@ impl Answers {
             requests,
             directories,
             archives,
-            listed: BTreeMap::new(),
+            listings_by_context: BTreeMap::new(),
             secrets: build.secret.clone(),
             cache_nodes,
         })
@@ -95,6 +100,7 @@ impl Answers {
                 Response::Read(read) => self.read(read).await,
                 Response::Secret(id) => self.secret(&id).await,
                 Response::FindStep(key) => self.find_step(key).await,
+                // The caller handles all responses that are not questions.
                 _ => Ok(()),
             };
             if let Err(reason) = answered {
@@ -109,19 +115,19 @@ impl Answers {
     }
 
     /// Relays the cached result of the step with this cache key from the first node that has it, as
-    /// file 0. The file is empty if no node has it. A node that fails is not used again.
+    /// one file. The file is empty if no node has it. A node that fails is not used again.
     async fn find_step(&mut self, key: String) -> Result<(), String> {
         let content = |part| Request::Content(wire::Content { parts: vec![part] });
         for index in 0..self.cache_nodes.len() {
-            let (name, node) = self.cache_nodes[index].clone();
+            let (name, client) = self.cache_nodes[index].clone();
             let mut is_found = false;
             let copying = async {
                 let request = wire::ReadStepRequest { key: key.clone() };
-                let mut parts = node.read_step(request).await?;
+                let mut parts = client.read_step(request).await?;
                 while let Some(part) = parts.message().await? {
                     is_found = true;
-                    self.send(content(wire::Part { file: 0, data: part.data, is_last: false }))
-                        .await;
+                    let relayed = wire::Part { file: ONLY_FILE, data: part.data, is_last: false };
+                    self.send(content(relayed)).await;
                 }
                 Ok::<_, tonic::Status>(())
             };
@@ -134,7 +140,7 @@ impl Answers {
                 break;
             }
         }
-        self.send(content(wire::Part { file: 0, data: Vec::new(), is_last: true })).await;
+        self.send(content(wire::Part { file: ONLY_FILE, data: Vec::new(), is_last: true })).await;
         Ok(())
     }
 
@@ -144,15 +150,11 @@ impl Answers {
                 let directory = directory.clone();
                 let ignore = ignore.clone();
                 let listing = move || context::list(&directory, &ignore);
-                let listed = tokio::task::spawn_blocking(listing)
-                    .await
-                    .map_err(|error| error.to_string())?;
-                listed.map_err(|error| error.to_string())?
+                let joined = tokio::task::spawn_blocking(listing).await;
+                joined.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?
             }
             None => Listed::default(),
         };
-        let mut batches = listed.files.chunks(MESSAGE_FILES_MAX).peekable();
-        let mut unlisted = listed.unlisted.chunks(MESSAGE_FILES_MAX).peekable();
         // `unlisted` has the paths that are not UTF-8. Warn here, because an older daemon ignores
         // that field, and so does not report a step that needs such a file.
         if let Some(path) = listed.unlisted.first() {
@@ -160,23 +162,25 @@ impl Answers {
                 "warning: files whose names are not UTF-8 are not sent, such as {path}"
             ));
         }
+        let mut file_batches = listed.files.chunks(MESSAGE_FILES_MAX).peekable();
+        let mut unlisted_batches = listed.unlisted.chunks(MESSAGE_FILES_MAX).peekable();
         loop {
-            let files = batches.next().unwrap_or_default().to_vec();
-            let paths = unlisted.next().unwrap_or_default().to_vec();
-            let is_last = batches.peek().is_none() && unlisted.peek().is_none();
+            let files = file_batches.next().unwrap_or_default().to_vec();
+            let unlisted = unlisted_batches.next().unwrap_or_default().to_vec();
+            let is_last = file_batches.peek().is_none() && unlisted_batches.peek().is_none();
             let part = wire::Listing {
                 origin: listed.origin.clone(),
                 listed_at: listed.listed_at_ns,
                 files,
                 is_last,
-                unlisted: paths,
+                unlisted,
             };
             self.send(Request::Listing(part)).await;
             if is_last {
                 break;
             }
         }
-        self.listed.insert(context.to_owned(), Arc::new(listed));
+        self.listings_by_context.insert(context.to_owned(), Arc::new(listed));
         Ok(())
     }
 
@@ -186,17 +190,16 @@ impl Answers {
             PartSender { requests: self.requests.clone(), parts: Vec::new(), queued_bytes: 0 };
         let archive = self.archives.get(&read.context).cloned();
         let directory = self.directories.get(&read.context).map(|(path, _)| path.clone());
-        let listed = directory.zip(self.listed.get(&read.context).cloned());
+        let listing = self.listings_by_context.get(&read.context).cloned();
         let sending = move || {
             if let Some(archive) = archive {
                 let content = archive.open().map_err(|error| failure::chain(&error))?;
-                // An archive is a context with a single file, number 0.
-                sender.add(0, content).map_err(|error| error.to_string())?;
+                sender.add(ONLY_FILE, content).map_err(|error| error.to_string())?;
             } else {
-                let (directory, listed) = listed.ok_or("unknown context")?;
+                let (directory, listed) = directory.zip(listing).ok_or("unknown context")?;
                 for number in read.files {
-                    let path = directory
-                        .join(&listed.files.get(number as usize).ok_or("unknown file")?.path);
+                    let listed_file = listed.files.get(number as usize).ok_or("unknown file")?;
+                    let path = directory.join(&listed_file.path);
                     let added = open(&path).and_then(|file| sender.add(number, file));
                     added.map_err(|error| format!("{}: {error}", path.display()))?;
                 }

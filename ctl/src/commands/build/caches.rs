@@ -1,21 +1,22 @@
 //! Values of `--cache-from` and `--cache-to`.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use proto::builds::Start;
 use proto::builds::start::CacheTo;
 
-use super::options::fields;
+use super::options::{parse_fields, required};
 
+/// With `type=local`, the flags name a directory, in which the cache is this file.
 const ARCHIVE_NAME: &str = "cache.tar";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum CacheSource {
     Image(String),
     Archive(PathBuf),
-    /// The cache of another node of the swarm, whose steps this client relays.
+    /// Another node. If the building node lacks the result of a step, it requests it from this
+    /// client, which fetches it from there.
     Node(String),
 }
 
@@ -35,7 +36,7 @@ impl FromStr for CacheSource {
         if !text.contains('=') {
             return Ok(Self::Image(text.to_owned()));
         }
-        let fields = fields(text, &["type", "ref", "src", "name"])?;
+        let fields = parse_fields(text, &["type", "ref", "src", "name"])?;
         match required(&fields, "type")? {
             "registry" => Ok(Self::Image(required(&fields, "ref")?.to_owned())),
             "local" => Ok(Self::Archive(Path::new(required(&fields, "src")?).join(ARCHIVE_NAME))),
@@ -46,6 +47,7 @@ impl FromStr for CacheSource {
 }
 
 impl CacheSource {
+    /// Adds this source to the first message of a build.
     pub(super) fn add_to(&self, start: &mut Start) {
         match self {
             Self::Image(name) => start.cache_images.push(name.clone()),
@@ -63,7 +65,7 @@ impl FromStr for CacheTarget {
             return Ok(Self::Image(text.to_owned()));
         }
         // `mode` is accepted and ignored: a cache always has all stages, as with `mode=max`.
-        let fields = fields(text, &["type", "ref", "dest", "mode"])?;
+        let fields = parse_fields(text, &["type", "ref", "dest", "mode"])?;
         match required(&fields, "type")? {
             "inline" => Ok(Self::Inline),
             "registry" => Ok(Self::Image(required(&fields, "ref")?.to_owned())),
@@ -74,6 +76,7 @@ impl FromStr for CacheTarget {
 }
 
 impl CacheTarget {
+    /// The `true` has no meaning of its own: each case of a protobuf `oneof` needs a value.
     pub(super) fn for_daemon(&self) -> CacheTo {
         match self {
             Self::Inline => CacheTo::CacheToImage(true),
@@ -81,9 +84,4 @@ impl CacheTarget {
             Self::Archive(_) => CacheTo::CacheToClient(true),
         }
     }
-}
-
-pub(super) fn required<'a>(fields: &BTreeMap<&str, &'a str>, key: &str) -> Result<&'a str, String> {
-    let value = fields.get(key).filter(|value| !value.is_empty());
-    value.copied().ok_or_else(|| format!("it needs {key}=…"))
 }

@@ -16,23 +16,26 @@ use crate::error::Error;
 const FILE_BYTES_MAX: u64 = (4 << 20) + 1;
 /// Size of the first header of a tar archive.
 const HEADER_BYTES: u64 = 512;
+/// Position of the text `ustar` in that header.
+const TAR_MAGIC_RANGE: std::ops::Range<usize> = 257..262;
 const DOCKERFILE: &str = "Dockerfile";
 /// Name of the file with the patterns that exclude files from a context.
-pub(super) const IGNORE: &str = ".dockerignore";
+pub(super) const IGNORE_FILE: &str = ".dockerignore";
 
 /// First bytes of files of gzip, bzip2, xz and zstd.
-const COMPRESSED: [&[u8]; 4] = [b"\x1f\x8b", b"BZh", b"\xfd7zXZ", b"\x28\xb5\x2f\xfd"];
+const COMPRESSION_MAGICS: [&[u8]; 4] = [b"\x1f\x8b", b"BZh", b"\xfd7zXZ", b"\x28\xb5\x2f\xfd"];
 
 /// The Dockerfile, and the context: the files that a build can copy.
 #[derive(Debug)]
 pub(crate) struct BuildFiles {
     pub(super) source: Source,
     /// Whether the context or the Dockerfile comes from standard input.
-    pub(super) uses_input: bool,
+    pub(super) uses_stdin: bool,
     /// Name of the Dockerfile in messages, and in a context that the node unpacks.
-    pub(super) name: String,
+    pub(super) dockerfile_name: String,
     /// Empty if only the node can find the Dockerfile, in an archive or at a URL.
     pub(super) dockerfile: Vec<u8>,
+    /// The patterns of the ignore file, which this client applies. The node gets their text.
     pub(super) ignore: Ignore,
     pub(super) ignore_text: String,
 }
@@ -50,6 +53,7 @@ pub(super) struct Listed {
 
 #[derive(Clone, Debug)]
 pub(super) enum Source {
+    /// There are no files, because standard input has the Dockerfile instead of a context.
     Empty,
     Directory(PathBuf),
     Archive(Archive),
@@ -61,14 +65,14 @@ pub(super) enum Source {
 pub(super) enum Archive {
     File(PathBuf),
     /// Standard input, with the bytes that have already been read from it.
-    Input(Vec<u8>),
+    Stdin(Vec<u8>),
 }
 
 impl Archive {
     pub(super) fn open(&self) -> Result<Box<dyn Read + '_>, Error> {
         Ok(match self {
             Self::File(path) => Box::new(File::open(path).map_err(|source| failed(path, source))?),
-            Self::Input(start) => Box::new(start.as_slice().chain(std::io::stdin())),
+            Self::Stdin(start) => Box::new(start.as_slice().chain(std::io::stdin())),
         })
     }
 }
@@ -79,22 +83,22 @@ pub(super) fn is_url(text: &str) -> bool {
 
 impl BuildFiles {
     /// Reads the Dockerfile and the `.dockerignore` file, unless only the node can find them.
-    pub(super) fn read(path: &Path, file: Option<&Path>) -> Result<Self, Error> {
-        let text = path.to_string_lossy();
-        let is_context_stdin = path == Path::new("-");
-        let is_dockerfile_stdin = file == Some(Path::new("-"));
+    pub(super) fn read(context: &Path, file_flag: Option<&Path>) -> Result<Self, Error> {
+        let text = context.to_string_lossy();
+        let is_context_stdin = context == Path::new("-");
+        let is_dockerfile_stdin = file_flag == Some(Path::new("-"));
         if is_context_stdin && is_dockerfile_stdin {
             let problem = "standard input cannot be both the context and the Dockerfile";
             return Err(Error::Usage(problem.to_owned()));
         }
-        let dockerfile_path = if is_dockerfile_stdin { None } else { file };
+        let dockerfile_path = if is_dockerfile_stdin { None } else { file_flag };
         let mut dockerfile =
             if is_dockerfile_stdin { Some(read_stdin(FILE_BYTES_MAX)?) } else { None };
         let source = if is_context_stdin {
             let mut start = read_stdin(HEADER_BYTES)?;
             if is_archive(&start) {
-                Source::Archive(Archive::Input(start))
-            } else if file.is_some() {
+                Source::Archive(Archive::Stdin(start))
+            } else if file_flag.is_some() {
                 let problem = "--file cannot be used with a Dockerfile on standard input";
                 return Err(Error::Usage(problem.to_owned()));
             } else {
@@ -104,51 +108,51 @@ impl BuildFiles {
             }
         } else if is_url(&text) {
             Source::Url(text.into_owned())
-        } else if path.is_dir() {
-            return Self::in_directory(path, dockerfile_path, dockerfile);
-        } else if is_archive(&read_start(path, HEADER_BYTES)?) {
-            Source::Archive(Archive::File(path.to_owned()))
+        } else if context.is_dir() {
+            return Self::in_directory(context, dockerfile_path, dockerfile);
+        } else if is_archive(&read_start(context, HEADER_BYTES)?) {
+            Source::Archive(Archive::File(context.to_owned()))
         } else {
             return Err(Error::Usage(format!(
                 "{text} is neither a directory nor an archive: select a Dockerfile with --file"
             )));
         };
-        let name = dockerfile_path.map(Path::to_string_lossy);
+        let given_name = dockerfile_path.map(Path::to_string_lossy);
         Ok(Self {
             source,
-            name: name.unwrap_or(DOCKERFILE.into()).into_owned(),
+            dockerfile_name: given_name.unwrap_or(DOCKERFILE.into()).into_owned(),
             dockerfile: dockerfile.unwrap_or_default(),
             ignore: Ignore::default(),
             ignore_text: String::new(),
-            uses_input: is_context_stdin || is_dockerfile_stdin,
+            uses_stdin: is_context_stdin || is_dockerfile_stdin,
         })
     }
 
     /// Uses a directory as the context. `file` is relative to the working directory, as in Docker.
-    /// `dockerfile_text` replaces its content, and `FILE.dockerignore` overrides `.dockerignore`.
+    /// `dockerfile_text`, as from standard input, replaces it. `FILE.dockerignore` has priority.
     pub(super) fn in_directory(
-        path: &Path,
+        context: &Path,
         file: Option<&Path>,
         dockerfile_text: Option<Vec<u8>>,
     ) -> Result<Self, Error> {
-        let default = default_dockerfile(path);
+        let default = default_dockerfile(context);
         let file = file.unwrap_or(&default);
-        let uses_input = dockerfile_text.is_some();
+        let uses_stdin = dockerfile_text.is_some();
         let dockerfile = dockerfile_text.map_or_else(|| read_start(file, FILE_BYTES_MAX), Ok)?;
         if is_archive(&dockerfile) {
             let problem = "the Dockerfile is an archive: use it as the context, without --file";
             return Err(Error::Usage(problem.to_owned()));
         }
-        let specific = PathBuf::from(format!("{}{IGNORE}", file.display()));
-        let (ignore, ignore_text) =
-            read_ignore(&if specific.is_file() { specific } else { path.join(IGNORE) })?;
+        let specific = PathBuf::from(format!("{}{IGNORE_FILE}", file.display()));
+        let ignore_path = if specific.is_file() { specific } else { context.join(IGNORE_FILE) };
+        let (ignore, ignore_text) = read_ignore(&ignore_path)?;
         Ok(Self {
-            source: Source::Directory(path.to_owned()),
-            name: file.file_name().unwrap_or_default().to_string_lossy().into_owned(),
+            source: Source::Directory(context.to_owned()),
+            dockerfile_name: file.file_name().unwrap_or_default().to_string_lossy().into_owned(),
             dockerfile,
             ignore,
             ignore_text,
-            uses_input,
+            uses_stdin,
         })
     }
 }
@@ -171,7 +175,8 @@ pub(super) fn read_ignore(path: &Path) -> Result<(Ignore, String), Error> {
 
 /// Whether a file is compressed, or has the mark of a tar header at its fixed position.
 fn is_archive(start: &[u8]) -> bool {
-    COMPRESSED.iter().any(|magic| start.starts_with(magic)) || start.get(257..262) == Some(b"ustar")
+    COMPRESSION_MAGICS.iter().any(|magic| start.starts_with(magic))
+        || start.get(TAR_MAGIC_RANGE) == Some(b"ustar")
 }
 
 fn read_start(path: &Path, bytes_max: u64) -> Result<Vec<u8>, Error> {
@@ -195,14 +200,14 @@ fn failed(path: &Path, source: std::io::Error) -> Error {
 /// Lists the files of a context without the ignored ones.
 pub(super) fn list(directory: &Path, ignore: &Ignore) -> Result<Listed, Error> {
     let listed_at_ns = Timestamp::now().0;
-    let full = directory.canonicalize().map_err(|source| failed(directory, source))?;
-    let machine = rustix::system::uname();
+    let absolute_path = directory.canonicalize().map_err(|source| failed(directory, source))?;
+    let uname = rustix::system::uname();
     let mut listed = Listed {
-        origin: format!("{}:{}", machine.nodename().to_string_lossy(), full.display()),
+        origin: format!("{}:{}", uname.nodename().to_string_lossy(), absolute_path.display()),
         listed_at_ns,
         ..Listed::default()
     };
-    list_dir(&full, "", ignore, &mut listed)?;
+    list_dir(&absolute_path, "", ignore, &mut listed)?;
     Ok(listed)
 }
 
@@ -213,13 +218,12 @@ fn list_dir(
     ignore: &Ignore,
     listed: &mut Listed,
 ) -> Result<(), Error> {
-    let entries: Result<Vec<_>, _> = std::fs::read_dir(directory)
-        .map_err(|source| failed(directory, source))?
-        .map(|entry| entry.map(|entry| (entry.file_name(), entry)))
-        .collect();
-    let mut entries = entries.map_err(|source| failed(directory, source))?;
-    entries.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
-    for (name, entry) in entries {
+    let mut entries = std::fs::read_dir(directory)
+        .and_then(Iterator::collect::<std::io::Result<Vec<_>>>)
+        .map_err(|source| failed(directory, source))?;
+    entries.sort_by_cached_key(std::fs::DirEntry::file_name);
+    for entry in entries {
+        let name = entry.file_name();
         let is_utf8 = name.to_str().is_some();
         let name = name.to_string_lossy();
         let path = if parent.is_empty() { name.into_owned() } else { format!("{parent}/{name}") };
@@ -251,8 +255,8 @@ fn list_dir(
             mode: metadata.mode(),
             size: metadata.len(),
             link_target: link_target.to_string_lossy().into_owned(),
-            modified_at: nanoseconds(metadata.mtime(), metadata.mtime_nsec()),
-            changed_at: nanoseconds(metadata.ctime(), metadata.ctime_nsec()),
+            modified_at: unix_nanos(metadata.mtime(), metadata.mtime_nsec()),
+            changed_at: unix_nanos(metadata.ctime(), metadata.ctime_nsec()),
             inode: metadata.ino(),
         });
         if kind.is_dir() {
@@ -266,8 +270,9 @@ fn list_dir(
     Ok(())
 }
 
-fn nanoseconds(seconds: i64, nanoseconds: i64) -> u64 {
-    let total = seconds.saturating_mul(1_000_000_000).saturating_add(nanoseconds);
+/// Joins the two parts of a file's time. A time before 1970 becomes 0.
+fn unix_nanos(seconds: i64, nanos: i64) -> u64 {
+    let total = seconds.saturating_mul(1_000_000_000).saturating_add(nanos);
     u64::try_from(total).unwrap_or_default()
 }
 
@@ -313,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn ignore_file_of_the_dockerfile_comes_first() {
+    fn ignore_file_of_the_dockerfile_overrides_the_general_one() {
         let dir = tempfile::tempdir().unwrap();
         for (name, text) in [
             ("My.Dockerfile", "FROM scratch"),
@@ -324,7 +329,8 @@ mod tests {
         }
         let file = dir.path().join("My.Dockerfile");
         let files = BuildFiles::read(dir.path(), Some(&file)).unwrap();
-        assert_eq!((files.ignore_text.as_str(), files.name.as_str()), ("own", "My.Dockerfile"));
+        assert_eq!(files.ignore_text, "own");
+        assert_eq!(files.dockerfile_name, "My.Dockerfile");
         assert!(BuildFiles::read(dir.path(), None).is_err(), "a default Dockerfile is required");
     }
 }

@@ -9,20 +9,21 @@ use types::image::Reference;
 
 use crate::commands::registry;
 
-/// An expanded word of this length cannot be part of the name of an image.
-const WORD_LEN_LIMIT: usize = 1000;
+/// Longer words are no image names. Without a limit, nested `ARG`s could grow exponentially.
+const WORD_BYTES_LIMIT: usize = 1000;
 
-/// Credentials as JSON, by registry.
+/// Credentials as JSON, by registry, for the build that begins with the message `start`.
 pub(super) fn of_build(start: &Start) -> BTreeMap<String, Vec<u8>> {
-    let found = registries(start).into_iter().filter_map(|registry| {
+    let by_registry = registries(start).into_iter().filter_map(|registry| {
         let credentials = registry::credentials(&registry)?;
         Some((registry, registry::json(&credentials)))
     });
-    found.collect()
+    by_registry.collect()
 }
 
 fn registries(start: &Start) -> BTreeSet<String> {
     let mut images = start.cache_images.clone();
+    // A context of `--build-context` can be an image.
     images.extend(start.contexts.values().cloned());
     if let Some(CacheTo::CacheToRegistry(name)) = &start.cache_to {
         images.push(name.clone());
@@ -36,17 +37,19 @@ fn registries(start: &Start) -> BTreeSet<String> {
     if let Ok(file) = dockerfile::parse(&start.dockerfile) {
         images.extend(possible_images(&file, &start.args));
     }
-    let images = images.iter().filter_map(|name| name.parse::<Reference>().ok());
-    images.map(|image| image.domain().to_owned()).collect()
+    // A name that does not parse is not an image, such as the empty one of a directory context.
+    let references = images.iter().filter_map(|name| name.parse::<Reference>().ok());
+    references.map(|reference| reference.domain().to_owned()).collect()
 }
 
 /// Everything in a file that can be the name of an image.
 fn possible_images(file: &Dockerfile, build_args: &BTreeMap<String, String>) -> Vec<String> {
     let expand = |args: &BTreeMap<String, String>, text: &str| {
         let lookup = |name: &str| args.get(name).cloned();
-        let word = Expander::new(file.escape, &lookup).word(text);
-        word.ok().filter(|word| word.len() < WORD_LEN_LIMIT).unwrap_or_default()
+        let expanded = Expander::new(file.escape, &lookup).word(text);
+        expanded.ok().filter(|word| word.len() < WORD_BYTES_LIMIT).unwrap_or_default()
     };
+    // `FROM` can use the `ARG`s before the first stage. `--build-arg` overrides their defaults.
     let mut args = build_args.clone();
     for instruction in &file.args {
         if let Instruction::Arg(definitions) = &instruction.value {
@@ -76,7 +79,8 @@ mod tests {
 
     #[test]
     fn only_registries_of_the_build_are_selected() {
-        let text = "ARG R=a.example\nARG S=no.example\nFROM $R/x\nFROM ${S}/x\nCOPY --from=c.example/x a b";
+        let text = "ARG R=a.example\nARG S=no.example\nFROM $R/x\nFROM ${S}/x\n\
+                    COPY --from=c.example/x a b";
         let start = Start {
             dockerfile: text.into(),
             args: [("S".to_owned(), "b.example".to_owned())].into(),

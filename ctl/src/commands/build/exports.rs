@@ -11,12 +11,13 @@ use proto::builds::{Export, Start};
 use tokio::io::AsyncWriteExt as _;
 use tokio::task::JoinHandle;
 
-use super::caches::{CacheTarget, required};
-use super::options::fields;
+use super::caches::CacheTarget;
+use super::options::{parse_fields, required};
 use crate::error::Error;
 
 /// The words with which error messages refer to the unpacked files.
 const FILES_LABEL: &str = "the files of the image";
+const STANDARD_OUTPUT: &str = "-";
 
 /// A value of `--output`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +31,6 @@ pub(crate) struct Output {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Destination {
     kind: Kind,
-    /// `-` for standard output.
     path: PathBuf,
     /// Whether `path` is a directory into which the archive is unpacked.
     is_unpacked: bool,
@@ -40,12 +40,14 @@ impl FromStr for Output {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        // `rewrite-timestamp` is accepted and ignored: `SOURCE_DATE_EPOCH` alone has that effect.
         let fields = match text {
-            "-" => [("type", "tar"), ("dest", text)].into(),
+            STANDARD_OUTPUT => [("type", "tar"), ("dest", text)].into(),
             _ if !text.contains('=') => [("type", "local"), ("dest", text)].into(),
-            _ => fields(text, &["type", "dest", "name", "push", "rewrite-timestamp"])?,
+            _ => parse_fields(text, &["type", "dest", "name", "push", "rewrite-timestamp"])?,
         };
         let type_name = required(&fields, "type")?;
+        // Without a kind, nothing is sent to this machine, and the image stays on the node.
         let kind = match type_name {
             "local" | "tar" => Some(Kind::Files),
             "oci" => Some(Kind::Image),
@@ -59,7 +61,7 @@ impl FromStr for Output {
         };
         let path = match type_name {
             "local" => required(&fields, "dest")?,
-            _ => fields.get("dest").unwrap_or(&"-"),
+            _ => fields.get("dest").unwrap_or(&STANDARD_OUTPUT),
         };
         Ok(Self {
             destination: kind.map(|kind| Destination {
@@ -74,6 +76,7 @@ impl FromStr for Output {
 }
 
 impl Output {
+    /// Adds this output to the first message of a build.
     pub(super) fn add_to(&self, start: &mut Start) {
         if let Some(destination) = &self.destination {
             start.exports.push(i32::from(destination.kind));
@@ -122,7 +125,7 @@ impl Exports {
         let mut open = match self.open.take() {
             Some(open) => open,
             None => {
-                let index = self.waiting.iter().position(|waiting| waiting.kind == export.kind());
+                let index = self.waiting.iter().position(|next| next.kind == export.kind());
                 let unexpected =
                     || Error::Failed("the node has sent files that were not requested".to_owned());
                 let destination = self.waiting.remove(index.ok_or_else(unexpected)?);
@@ -149,7 +152,7 @@ impl Exports {
 
 impl Destination {
     fn is_standard_output(&self) -> bool {
-        !self.is_unpacked && self.path == Path::new("-")
+        !self.is_unpacked && self.path == Path::new(STANDARD_OUTPUT)
     }
 
     fn open(self) -> io::Result<OpenExport> {
@@ -159,19 +162,23 @@ impl Destination {
         } else if self.is_unpacked {
             std::fs::create_dir_all(&self.path)?;
             let root = std::fs::File::open(&self.path)?.into();
-            // `None` sets no owners, so the files belong to the user, as in Docker.
+            // `None` sets no owners, so the files belong to the user, as in Docker. With `Kept`, a
+            // file in the place of a directory, or the reverse, is an error.
             let tree = Tree::at(root, &self.path, FILES_LABEL, None, Replaced::Kept);
             let (reader, writer) = io::pipe()?;
             unpacking = Some(tokio::task::spawn_blocking(move || {
+                // Sparse files may have holes of any size.
                 let mut tar = TarReader::new(&reader, FILES_LABEL).with_all_holes();
                 archive::extract(&mut tar, tree, FILES_LABEL)?;
-                // Padding follows the end of the archive, and the writer must not fail on it.
+                // Discards the padding after the archive, only so that the writer does not fail.
                 drop(io::copy(&mut &reader, &mut io::sink()));
                 Ok(())
             }));
             writer.into()
         } else {
-            self.path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+            if let Some(parent) = self.path.parent() {
+                std::fs::create_dir_all(parent)?;
+            }
             std::fs::File::create(&self.path)?.into()
         };
         Ok(OpenExport { path: self.path, file: std::fs::File::from(file).into(), unpacking })

@@ -8,7 +8,7 @@ use proto::builds as wire;
 use types::constraint::Constraint;
 use types::container_spec::Ulimit;
 
-use super::agents::Agent;
+use super::agents::SshFlag;
 use super::caches::{CacheSource, CacheTarget};
 use super::context::{BuildFiles, Source};
 use super::exports::Output;
@@ -108,6 +108,7 @@ pub(crate) struct Build {
         allow_hyphen_values = true,
         hide = true
     )]
+    // Limits of Docker's builder before BuildKit. They are only read to print a warning.
     pub(super) classic_limits: Vec<String>,
     /// No effect; accepted for compatibility with Docker
     #[arg(long = "isolation", hide = true, value_parser = ["default"])]
@@ -115,7 +116,8 @@ pub(crate) struct Build {
     #[command(flatten)]
     _trust: ContentTrustFlag,
     /// Only false is possible, because images get no attestations
-    #[arg(long = "provenance", alias = "sbom", value_name = "false", value_parser = no_attestation, hide = true)]
+    #[arg(long = "provenance", alias = "sbom", value_name = "false", hide = true)]
+    #[arg(value_parser = parse_only_false)]
     _attestation: Option<String>,
     /// External cache sources: IMAGE, type=local,src=DIRECTORY or type=node,name=NODE
     #[arg(long, value_name = "SOURCE")]
@@ -125,7 +127,7 @@ pub(crate) struct Build {
     pub(super) cache_to: Option<CacheTarget>,
     /// SSH agent socket or keys to expose to the build: default or ID[=SOCKET|KEY[,KEY]]
     #[arg(long, value_name = "AGENT")]
-    pub(super) ssh: Vec<Agent>,
+    pub(super) ssh: Vec<SshFlag>,
     /// Allow extra privileged entitlement
     #[arg(long, value_name = "ENTITLEMENT", value_delimiter = ',', value_parser = [HOST_NETWORK, INSECURE])]
     allow: Vec<String>,
@@ -161,7 +163,7 @@ pub(crate) struct Build {
     pub(super) check: bool,
 }
 
-fn no_attestation(text: &str) -> Result<String, String> {
+fn parse_only_false(text: &str) -> Result<String, String> {
     if crate::flags::parse::boolean(text) == Ok(false) {
         return Ok(text.to_owned());
     }
@@ -172,7 +174,7 @@ impl Build {
     /// Finds the Dockerfile and the context.
     pub(super) fn files(&self) -> Result<BuildFiles, Error> {
         let files = BuildFiles::read(&self.path, self.file.as_deref())?;
-        if self.shell && files.uses_input {
+        if self.shell && files.uses_stdin {
             return Err(Error::Usage(
                 "--shell needs standard input: use files for the build".to_owned(),
             ));
@@ -180,13 +182,14 @@ impl Build {
         Ok(files)
     }
 
+    /// The first message of the build's stream. In it, zero and empty texts select the defaults.
     pub(super) fn start_message(&self, files: &BuildFiles) -> wire::Start {
         let ulimits = self.ulimit.iter().map(|limit| wire::Ulimit {
             name: limit.name.to_string(),
             soft: limit.soft,
             hard: limit.hard,
         });
-        let cache_key_secrets = self.secret.iter().filter(|secret| secret.is_in_cache_key);
+        let secrets_in_cache_key = self.secret.iter().filter(|secret| secret.is_in_cache_key);
         let mut start = wire::Start {
             dockerfile: files.dockerfile.clone(),
             ignore: files.ignore_text.clone(),
@@ -206,14 +209,14 @@ impl Build {
                 Source::Archive(_) => Some(wire::start::Source::IsArchive(true)),
                 Source::Empty | Source::Directory(_) => None,
             },
-            dockerfile_path: files.name.clone(),
+            dockerfile_path: files.dockerfile_name.clone(),
             shm_bytes: self.shm_size.unwrap_or_default(),
             memory_bytes: self.memory.unwrap_or_default(),
             ulimits: ulimits.collect(),
             allows_insecure: self.allow.iter().any(|name| name == INSECURE),
             allows_host_network: self.allow.iter().any(|name| name == HOST_NETWORK),
             squashes: self.squash,
-            keyed_secrets: cache_key_secrets.map(|secret| secret.id.clone()).collect(),
+            keyed_secrets: secrets_in_cache_key.map(|secret| secret.id.clone()).collect(),
             agents: self.ssh.iter().map(|agent| agent.id.clone()).collect(),
             cache_to: self.cache_to.as_ref().map(CacheTarget::for_daemon),
             pushes: self.push,
@@ -223,6 +226,7 @@ impl Build {
         self.build_context.iter().for_each(|context| context.add_to(&mut start));
         self.cache_from.iter().for_each(|cache| cache.add_to(&mut start));
         self.output.iter().for_each(|output| output.add_to(&mut start));
+        // This comes last, because the credentials depend on the images that the message names.
         start.credentials = credentials::of_build(&start);
         start
     }

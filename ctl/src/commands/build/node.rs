@@ -11,6 +11,7 @@ use crate::error::Error;
 use crate::flags::node::nodes;
 use crate::output;
 
+/// Parses a value of `--constraint`, and checks its syntax and its key.
 pub(super) fn parse_constraint(text: &str) -> Result<Constraint, String> {
     let constraint = Constraint::from(text);
     constraint.value().map_err(|error| error.to_string())?;
@@ -32,19 +33,19 @@ pub(super) async fn select(
     if build.constraint.is_empty() {
         return Ok(build.node.clone());
     }
-    let mut nodes = nodes(connection).await?;
-    nodes.retain(|node| {
+    let mut candidates = nodes(connection).await?;
+    candidates.retain(|node| {
         node.status.state == NodeState::Ready
             && node.spec.availability == Availability::Active
             && build.constraint.iter().all(|constraint| constraint.matches(node))
     });
+    // A context that is a URL or `-` has no canonical path, and is hashed as it is.
     let path = build.path.canonicalize().unwrap_or_else(|_| build.path.clone());
     let rank = |node: &Node| Digest::of(format!("{} {}", node.id, path.display()).as_bytes());
-    let node = nodes.into_iter().min_by_key(rank);
-    let no_node = || {
-        Error::Failed("no active node fulfills the constraints: see `swarmctl node ls`".to_owned())
+    let Some(node) = candidates.into_iter().min_by_key(rank) else {
+        let problem = "no active node fulfills the constraints: see `swarmctl node ls`";
+        return Err(Error::Failed(problem.to_owned()));
     };
-    let node = node.ok_or_else(no_node)?;
     if build.shows_notes() {
         output::note(format_args!("Building on node {}", node.hostname()));
     }

@@ -1,4 +1,4 @@
-//! Values of flags of `build`.
+//! Values of `--build-context` and `--secret`, and the `KEY=VALUE` lists of other flags of `build`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,8 +13,8 @@ use crate::error::Error;
 
 const IMAGE_PREFIX: &str = "docker-image://";
 
-/// Parses `KEY=VALUE,KEY=VALUE` with these keys.
-pub(super) fn fields<'a>(
+/// Parses `KEY=VALUE,KEY=VALUE`. Fails for a key that is not one of `keys`.
+pub(super) fn parse_fields<'a>(
     text: &'a str,
     keys: &[&str],
 ) -> Result<BTreeMap<&'a str, &'a str>, String> {
@@ -25,6 +25,11 @@ pub(super) fn fields<'a>(
         })
     });
     fields.collect()
+}
+
+pub(super) fn required<'a>(fields: &BTreeMap<&str, &'a str>, key: &str) -> Result<&'a str, String> {
+    let value = fields.get(key).filter(|value| !value.is_empty());
+    value.copied().ok_or_else(|| format!("it needs {key}=…"))
 }
 
 /// A value of `--build-context`: a name for a directory, a URL or an image.
@@ -52,6 +57,7 @@ impl FromStr for NamedContext {
 }
 
 impl NamedContext {
+    /// Adds this context to the first message of a build.
     pub(super) fn add_to(&self, start: &mut Start) {
         let name = self.name.clone();
         let value = &self.value;
@@ -63,7 +69,7 @@ impl NamedContext {
         };
     }
 
-    /// The directory, unless the value has the form of a URL, as that of an image does too.
+    /// The directory. `None` for a URL, which includes the `docker-image://IMAGE` of an image.
     pub(super) fn directory(&self) -> Option<PathBuf> {
         (!is_url(&self.value)).then(|| PathBuf::from(&self.value))
     }
@@ -89,24 +95,23 @@ impl FromStr for Secret {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let mut id = String::new();
+        let mut id = None;
         let mut source = None;
         let mut is_in_cache_key = false;
         for field in text.split(',') {
             match field.split_once('=') {
-                Some(("id", value)) => value.clone_into(&mut id),
+                Some(("id", value)) => id = Some(value.to_owned()),
                 Some(("src" | "source", value)) => source = Some(SecretSource::File(value.into())),
                 Some(("env", value)) => source = Some(SecretSource::Variable(value.to_owned())),
                 Some(("cache", value @ ("true" | "false"))) => is_in_cache_key = value == "true",
+                // Docker's `type` is redundant, because `src` or `env` selects the source.
                 Some(("type", "file" | "env")) => {}
                 _ => {
                     return Err(format!("invalid field {field:?}: use id, src, env and cache"));
                 }
             }
         }
-        if id.is_empty() {
-            return Err("it needs an id".to_owned());
-        }
+        let id = id.filter(|id| !id.is_empty()).ok_or("it needs an id")?;
         // As in Docker, without a source the ID names a variable if one is set, or else a file.
         let source = source.unwrap_or_else(|| match std::env::var_os(&id) {
             Some(_) => SecretSource::Variable(id.clone()),
@@ -123,11 +128,9 @@ impl Secret {
 
     pub(super) fn read(&self) -> Result<Zeroizing<Vec<u8>>, Error> {
         match &self.source {
-            SecretSource::File(path) => {
-                let content = std::fs::read(path)
-                    .map_err(|source| Error::File { path: path.clone(), source });
-                content.map(Zeroizing::new)
-            }
+            SecretSource::File(path) => std::fs::read(path)
+                .map(Zeroizing::new)
+                .map_err(|source| Error::File { path: path.clone(), source }),
             SecretSource::Value(value) => Ok(Zeroizing::new(value.bytes().to_vec())),
             SecretSource::Variable(name) => {
                 let value = std::env::var(name).map_err(|_| {
@@ -144,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn secrets_have_a_source() {
+    fn secrets_need_an_id_and_known_fields() {
         for text in ["id=a,src=/x", "type=file,id=a,source=/x", "id=a,env=X", "id=a"] {
             assert!(text.parse::<Secret>().is_ok_and(|secret| secret.id == "a"), "{text}");
         }
@@ -156,11 +159,11 @@ mod tests {
     #[test]
     fn contexts_are_directories_images_or_urls() {
         let mut start = Start::default();
-        for text in ["a=b", "c=docker-image://d:1", "e=https://f.example/g.git"] {
+        for text in ["dir=src", "image=docker-image://box:1", "url=https://example.com/a.git"] {
             text.parse::<NamedContext>().unwrap().add_to(&mut start);
         }
-        assert_eq!(Vec::from_iter(start.contexts.into_values()), ["", "d:1"]);
-        assert_eq!(Vec::from_iter(start.context_urls.into_keys()), ["e"]);
+        assert_eq!(Vec::from_iter(start.contexts.into_values()), ["", "box:1"]);
+        assert_eq!(Vec::from_iter(start.context_urls.into_keys()), ["url"]);
         for text in ["a", "=b", "a=oci-layout://b"] {
             assert!(text.parse::<NamedContext>().is_err(), "{text}");
         }

@@ -21,6 +21,7 @@ const SHOWN_LINES: usize = 6;
 const KEPT_BYTES_MAX: usize = 64 << 20;
 /// Longer lines are divided.
 const LINE_BYTES_MAX: usize = 64 << 10;
+const DEFAULT_COLUMNS: usize = 80;
 
 /// Form of the progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -54,9 +55,9 @@ struct ShownStep {
     /// The number that the user sees. It follows the order of starts, unlike the node's number.
     shown_number: usize,
     title: String,
-    /// `started` measures the duration, and `started_at` is printed as JSON.
     started: Instant,
-    started_at: Timestamp,
+    /// The same time as `started` on the wall clock, for JSON.
+    wall_start: Timestamp,
     partial_line: Vec<u8>,
     lines: VecDeque<String>,
     kept_bytes: usize,
@@ -68,53 +69,56 @@ impl ShownStep {
     }
 
     fn end_line(&mut self, mode: ProgressMode) {
-        let line = String::from_utf8_lossy(&std::mem::take(&mut self.partial_line)).into_owned();
+        let raw = String::from_utf8_lossy(&std::mem::take(&mut self.partial_line)).into_owned();
         // Programs redraw their own progress with carriage returns.
-        let line = line.trim_end_matches(['\n', '\r']).rsplit('\r').next().unwrap_or_default();
+        let line = raw.trim_end_matches(['\n', '\r']).rsplit('\r').next().unwrap_or_default();
         if mode == ProgressMode::Plain {
-            return output::note(format!("#{} {:.3} {line}", self.shown_number, self.seconds()));
+            output::note(format!("#{} {:.3} {line}", self.shown_number, self.seconds()));
+            return;
         }
-        self.kept_bytes += line.len() + size_of::<String>();
+        self.kept_bytes += kept_size(line);
         self.lines.push_back(line.to_owned());
         while self.kept_bytes > KEPT_BYTES_MAX {
-            self.kept_bytes -=
-                self.lines.pop_front().unwrap_or_default().len() + size_of::<String>();
+            self.kept_bytes -= kept_size(&self.lines.pop_front().unwrap_or_default());
         }
     }
 }
 
+/// The memory that a kept line needs, also an empty one.
+fn kept_size(line: &str) -> usize {
+    line.len() + size_of::<String>()
+}
+
 impl Progress {
     pub(super) fn new(mode: ProgressMode, files: &BuildFiles, only_checks: bool) -> Self {
-        let mut progress = Self {
+        Self {
             mode: match mode {
                 ProgressMode::Auto if std::io::stderr().is_terminal() => ProgressMode::Tty,
                 ProgressMode::Auto => ProgressMode::Plain,
                 mode => mode,
             },
             only_checks,
-            dockerfile_name: files.name.clone(),
-            dockerfile: String::new(),
+            dockerfile_name: files.dockerfile_name.clone(),
+            dockerfile: shown_text(&files.dockerfile),
             running: BTreeMap::new(),
             step_count: 0,
             warnings: Vec::new(),
             drawn_lines: 0,
-        };
-        progress.set_dockerfile(&files.dockerfile);
-        progress
+        }
     }
 
     pub(super) fn set_dockerfile(&mut self, bytes: &[u8]) {
         self.dockerfile = shown_text(bytes);
     }
 
-    pub(super) fn step(&mut self, state: &wire::StepState) {
+    pub(super) fn show_step(&mut self, state: &wire::StepState) {
         let mut step = self.running.remove(&state.number).unwrap_or_else(|| {
             self.step_count += 1;
             ShownStep {
                 shown_number: self.step_count,
                 title: state.title.clone(),
                 started: Instant::now(),
-                started_at: Timestamp::now(),
+                wall_start: Timestamp::now(),
                 partial_line: Vec::new(),
                 lines: VecDeque::new(),
                 kept_bytes: 0,
@@ -126,7 +130,7 @@ impl Progress {
         let number = step.shown_number;
         let title = &state.title;
         let time = format!("{:.1}s", step.seconds());
-        let (result, plain_lines) = match state.state() {
+        let (result_label, plain_lines) = match state.state() {
             State::Started => (None, vec![title.clone()]),
             State::Completed => (Some(&*time), vec![format!("DONE {time}")]),
             State::Cached => (Some("CACHED"), vec![title.clone(), "CACHED".to_owned()]),
@@ -136,27 +140,29 @@ impl Progress {
             ProgressMode::Plain => {
                 plain_lines.iter().for_each(|line| output::note(format!("#{number} {line}")))
             }
-            ProgressMode::Rawjson => output::note(raw_json::step(number, step.started_at, state)),
-            ProgressMode::Tty => self.draw(result.map(|result| row(title, result, columns()))),
+            ProgressMode::Rawjson => output::note(raw_json::vertex(number, step.wall_start, state)),
+            ProgressMode::Tty => self.draw(result_label.map(|label| row(title, label, columns()))),
+            // `new` has replaced `Auto` by another mode.
             ProgressMode::Auto | ProgressMode::Quiet => {}
         }
         if state.state() == State::Failed && !step.lines.is_empty() {
-            self.clear_running();
+            self.erase_running_steps();
             output::note_text("------");
             output::note(format!(" > {title}:"));
             step.lines.iter().for_each(output::note);
             output::note_text("------");
-        } else if result.is_none() {
+        } else if state.state() == State::Started {
             self.running.insert(state.number, step);
         }
     }
 
-    pub(super) fn output(&mut self, output: &wire::Output) {
-        let Some(step) = self.running.get_mut(&output.step) else { return };
+    pub(super) fn show_output(&mut self, printed: &wire::Output) {
+        let Some(step) = self.running.get_mut(&printed.step) else { return };
         if self.mode == ProgressMode::Rawjson {
-            return output::note(raw_json::output(step.shown_number, output));
+            output::note(raw_json::log(step.shown_number, printed));
+            return;
         }
-        for part in output.data.split_inclusive(|byte| *byte == b'\n') {
+        for part in printed.data.split_inclusive(|byte| *byte == b'\n') {
             step.partial_line.extend_from_slice(part);
             if part.ends_with(b"\n") || step.partial_line.len() > LINE_BYTES_MAX {
                 step.end_line(self.mode);
@@ -170,7 +176,7 @@ impl Progress {
             return;
         }
         let mut lines: Vec<String> = completed_row.into_iter().collect();
-        let completed = lines.len();
+        let completed_count = lines.len();
         let width = columns();
         for step in self.running.values() {
             lines.push(row(&step.title, &format!("{:.1}s", step.seconds()), width));
@@ -180,20 +186,20 @@ impl Progress {
         if self.drawn_lines > 0 || !lines.is_empty() {
             output::redraw(Stream::Stderr, self.drawn_lines, &lines, width);
         }
-        self.drawn_lines = lines.len() - completed;
+        self.drawn_lines = lines.len() - completed_count;
     }
 
     /// Removes the running steps from the terminal: a step has failed, or a shell starts.
-    pub(super) fn clear_running(&mut self) {
+    pub(super) fn erase_running_steps(&mut self) {
         if self.mode == ProgressMode::Tty {
             self.running.clear();
             self.draw(None);
         }
     }
 
-    pub(super) fn warning(&mut self, warning: wire::Warning) {
+    pub(super) fn add_warning(&mut self, warning: wire::Warning) {
         if self.mode == ProgressMode::Rawjson {
-            output::note(raw_json::warning(&warning));
+            output::note(raw_json::lint_warning(&warning));
         }
         // The build of each platform repeats the same warnings.
         if !self.warnings.contains(&warning) {
@@ -202,7 +208,7 @@ impl Progress {
     }
 
     fn show_warnings(&mut self) {
-        self.clear_running();
+        self.erase_running_steps();
         if matches!(self.mode, ProgressMode::Plain | ProgressMode::Tty) {
             for wire::Warning { rule, message, first_line, .. } in &self.warnings {
                 output::note(format!("warning: {rule}: {message} (line {first_line})"));
@@ -228,10 +234,11 @@ impl Progress {
         }
     }
 
-    /// Shows the lines of the error in the Dockerfile.
-    pub(super) fn failure(&mut self, failure: &wire::Failure) -> Error {
+    /// Shows the lines of the Dockerfile that have failed, and returns the error of the command.
+    pub(super) fn show_failure(&mut self, failure: &wire::Failure) -> Error {
         self.show_warnings();
         if self.mode != ProgressMode::Rawjson {
+            // Unlike `note`, `prompt` keeps the line breaks of the excerpt, and adds none.
             output::prompt(self.excerpt(failure.first_line, failure.last_line));
         }
         Error::Failed(format!("failed to build: {}", failure.message))
@@ -245,16 +252,16 @@ impl Progress {
 
 fn columns() -> usize {
     let size = terminal_size::terminal_size_of(std::io::stderr());
-    size.map_or(80, |(width, _)| usize::from(width.0))
+    size.map_or(DEFAULT_COLUMNS, |(width, _)| usize::from(width.0))
 }
 
 /// A step on a terminal. A long title is cut, so that its time or result is visible.
-fn row(title: &str, end: &str, width: usize) -> String {
+fn row(title: &str, time_or_result: &str, width: usize) -> String {
     let title = escape::value(title);
-    // `=> ` and the two spaces take five columns, and the last column stays free.
-    let room = width.saturating_sub(end.len() + 6);
+    // The last column stays free.
+    let room = width.saturating_sub("=> ".len() + "  ".len() + time_or_result.len() + 1);
     let title: String = title.chars().take(room).collect();
-    format!("=> {title}  {end}")
+    format!("=> {title}  {time_or_result}")
 }
 
 /// Decodes a Dockerfile as the parser does, for excerpts. An undecodable file yields an empty text,

@@ -14,6 +14,7 @@ use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::output;
 
+// Parses the section `build` of a service as the command line of `swarmctl build`.
 #[derive(Parser)]
 #[command(no_binary_name = true)]
 struct Flags {
@@ -21,7 +22,8 @@ struct Flags {
     build: Build,
 }
 
-/// The image digest of each service that a command has handled; `None` if no build was needed.
+/// The image digest of each service that a command has handled; `None` if no build was needed. The
+/// digest is empty after `--check`, which builds no image.
 #[derive(Default)]
 pub(crate) struct BuiltServices(BTreeMap<String, Option<String>>);
 
@@ -40,13 +42,14 @@ pub(crate) async fn build(
     base_flags.retain(|flag| !matches!(*flag, "--push" | "--check"));
     for base in project.build_bases(service).map_err(Error::Failed)? {
         if !built.contains_key(&base.name) {
-            let mut digest = None;
-            if needs_build(connection, base).await? {
-                digest = build_one(connection, project, base, &base_flags, &base_images).await?;
-            }
+            let digest = if needs_build(connection, base).await? {
+                build_one(connection, project, base, &base_flags, &base_images).await?
+            } else {
+                None
+            };
             built.insert(base.name.clone(), digest);
         }
-        // With its digest, `--pull` does not look for the image in a registry.
+        // A base image that is named with its digest is not searched in a registry by `--pull`.
         let image = match built[&base.name].as_ref().filter(|digest| !digest.is_empty()) {
             Some(digest) => format!("{}@{digest}", base.image()),
             None => base.image().to_owned(),
@@ -59,6 +62,7 @@ pub(crate) async fn build(
         flags.retain(|flag| !matches!(*flag, "--no-cache" | "--pull"));
     }
     let digest = build_one(connection, project, service, &flags, &base_images).await?;
+    // A service that was only checked must still be built if a later one needs it as its base.
     if !flags.contains(&"--check") {
         built.insert(service.name.clone(), digest.clone());
     }
@@ -85,36 +89,37 @@ async fn build_one(
             Some(format!("--build-context={name}=docker-image://{image}"))
         })
         .collect();
+    // Clap rejects a repeated switch, so those of the file that `flags` also has are dropped.
     let file_flags = section.flags.iter().map(String::as_str).filter(|flag| !flags.contains(flag));
     let arguments = file_flags
         .chain(flags.iter().copied())
         .chain(contexts.iter().map(String::as_str))
         .chain([&*tag, "--", &section.context]);
-    let parsed = Flags::try_parse_from(arguments).map_err(|error| {
+    let Flags { mut build } = Flags::try_parse_from(arguments).map_err(|error| {
         let text = error.to_string();
-        failed(text.lines().next().unwrap_or_default().trim_start_matches("error: "))
-    });
-    let mut build = parsed?.build;
+        let first_line = text.lines().next().unwrap_or_default();
+        failed(first_line.trim_start_matches("error: "))
+    })?;
     for (id, value) in project.build_secrets(section) {
         build.secret.push(Secret::with_value(&id, value));
     }
     // `section.dockerfile` is the text of an inline Dockerfile, which replaces the file.
-    let files = match section.dockerfile.clone().map(String::into_bytes) {
-        Some(text) if build.path.is_dir() => {
-            BuildFiles::in_directory(&build.path, None, Some(text))
+    let read_result = match section.dockerfile.clone().map(String::into_bytes) {
+        Some(dockerfile) if build.path.is_dir() => {
+            BuildFiles::in_directory(&build.path, None, Some(dockerfile))
         }
         Some(dockerfile) => build.files().map(|files| BuildFiles { dockerfile, ..files }),
         None => build.files(),
     };
-    let files = files.map_err(|error| {
+    let files = read_result.map_err(|error| {
         failed(&format!(
             "{}; --no-build of up and deploy uses an existing image",
             failure::chain(&error)
         ))
     })?;
     output::note(format_args!("Building {}", service.image()));
-    let built = Box::pin(build.build(connection, &files)).await?;
-    Ok(Some(built.digest))
+    let image = Box::pin(build.build(connection, &files)).await?;
+    Ok(Some(image.digest))
 }
 
 /// Whether a command that runs a service builds its image first. If the sources are missing, as is

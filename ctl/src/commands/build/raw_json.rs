@@ -12,37 +12,39 @@ use types::Timestamp;
 /// BuildKit identifies the streams of a step by their file descriptors.
 const STDOUT: u8 = 1;
 const STDERR: u8 = 2;
+/// The level of all warnings about a Dockerfile, as in BuildKit.
 const WARNING_LEVEL: u8 = 1;
 
 /// BuildKit calls a step a vertex and identifies it by a digest, so one is made from its number.
-fn digest(step_number: usize) -> String {
+fn vertex_digest(step_number: usize) -> String {
     Digest::of(step_number.to_string().as_bytes()).to_string()
 }
 
-pub(super) fn step(step_number: usize, started: Timestamp, step: &wire::StepState) -> Value {
-    let mut vertex =
-        json!({"digest": digest(step_number), "name": step.title, "started": started.to_string()});
+pub(super) fn vertex(step_number: usize, started_at: Timestamp, step: &wire::StepState) -> Value {
+    let digest = vertex_digest(step_number);
+    let mut fields =
+        json!({"digest": digest, "name": step.title, "started": started_at.to_string()});
     if step.state() != State::Started {
-        vertex["completed"] = Timestamp::now().to_string().into();
+        fields["completed"] = Timestamp::now().to_string().into();
     }
     match step.state() {
-        State::Cached => vertex["cached"] = true.into(),
-        State::Failed => vertex["error"] = step.error.clone().into(),
+        State::Cached => fields["cached"] = true.into(),
+        State::Failed => fields["error"] = step.error.clone().into(),
         State::Started | State::Completed => {}
     }
-    json!({"vertexes": [vertex]})
+    json!({"vertexes": [fields]})
 }
 
-pub(super) fn output(step_number: usize, output: &wire::Output) -> Value {
+pub(super) fn log(step_number: usize, output: &wire::Output) -> Value {
     json!({"logs": [{
-        "vertex": digest(step_number),
+        "vertex": vertex_digest(step_number),
         "stream": if output.is_error { STDERR } else { STDOUT },
         "data": BASE64_STANDARD.encode(&output.data),
         "timestamp": Timestamp::now().to_string(),
     }]})
 }
 
-pub(super) fn warning(warning: &wire::Warning) -> Value {
+pub(super) fn lint_warning(warning: &wire::Warning) -> Value {
     let short = format!("{}: {} (line {})", warning.rule, warning.message, warning.first_line);
     json!({"warnings": [{
         "level": WARNING_LEVEL,

@@ -1,4 +1,4 @@
-//! The result of a complete build for its user: names and metadata.
+//! Reports a build to its user: the ID and tags of the image, `--iidfile` and `--metadata-file`.
 
 use std::path::Path;
 
@@ -19,17 +19,18 @@ impl Build {
     /// Writes the files of `--iidfile` and `--metadata-file`, and prints the image ID and tags.
     pub(super) fn report_result(&self, built: &Built) -> Result<(), Error> {
         if let Some(path) = &self.iidfile {
-            write(path, &built.id)?;
+            write_file(path, &built.id)?;
         }
         if let Some(path) = &self.metadata_file {
+            // These keys are those of the metadata file of Buildx.
             let metadata = serde_json::json!({
                 "containerimage.config.digest": built.id,
                 "containerimage.digest": built.digest,
                 "image.name": self.tag.join(","),
             });
-            write(path, &format!("{metadata:#}\n"))?;
+            write_file(path, &format!("{metadata:#}\n"))?;
         }
-        // Standard output carries an archive, which more text would corrupt.
+        // If `--output` writes an archive to standard output, more text would corrupt it.
         if self.output.iter().any(Output::is_standard_output) {
             return Ok(());
         }
@@ -45,6 +46,6 @@ impl Build {
     }
 }
 
-fn write(path: &Path, text: &str) -> Result<(), Error> {
+fn write_file(path: &Path, text: &str) -> Result<(), Error> {
     std::fs::write(path, text).map_err(|source| Error::File { path: path.to_owned(), source })
 }

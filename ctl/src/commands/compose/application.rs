@@ -8,9 +8,7 @@ use std::fs::{File, TryLockError};
 use std::time::Duration;
 
 use clap::Args;
-use compose::{
-    Container, NUMBER_LABEL, ONE_OFF_LABEL, PROJECT_LABEL, Project, Pull, SERVICE_LABEL, Service,
-};
+use compose::{NUMBER_LABEL, ONE_OFF_LABEL, PROJECT_LABEL, Project, Pull, SERVICE_LABEL, Service};
 use proto::local;
 use proto::local::{
     CreateRequest, ListRequest, RemoveRequest, RenameRequest, RestartRequest, StopRequest,
@@ -69,24 +67,24 @@ impl Application {
     pub(super) async fn create(
         &self,
         image: &Image,
-        container: Container,
+        container: compose::Container,
     ) -> Result<local::CreateResponse, Error> {
         let request = CreateRequest { name: container.name, spec: Some((&container.spec).into()) };
-        image.create(&self.connection, request).await
+        image.create_container(&self.connection, request).await
     }
 
     /// Builds the images of services. A service whose sources are missing uses its existing image,
-    /// unless `is_forced` makes that an error.
-    pub(super) async fn build(
+    /// unless `requires_sources` makes that an error.
+    pub(super) async fn build_images(
         &self,
         services: &[&Service],
-        is_forced: bool,
+        requires_sources: bool,
         is_quiet: bool,
     ) -> Result<(), Error> {
         let flags: &[&str] = if is_quiet { &["--quiet"] } else { &[] };
         let mut built = BuiltServices::default();
         for service in services {
-            if is_forced || needs_build(&self.connection, service).await? {
+            if requires_sources || needs_build(&self.connection, service).await? {
                 build(&self.connection, &self.project, service, flags, &mut built).await?;
             }
         }
@@ -131,42 +129,42 @@ impl Application {
         &self,
         service: &str,
     ) -> Result<Vec<local::Container>, Error> {
-        let mut members = service_containers(&self.connection, &self.project.name).await?;
-        members.retain(|container| service_of(container) == Some(service));
-        Ok(members)
+        let mut containers = service_containers(&self.connection, &self.project.name).await?;
+        containers.retain(|container| service_of(container) == Some(service));
+        Ok(containers)
     }
 
     /// Locks the project directory, so that only one command at a time replaces containers, and
     /// cleans up after a command that was killed. The lock lasts until the returned file is closed.
     /// If the directory cannot be opened or locked, the command continues without a lock.
     pub(super) async fn lock_project(&self) -> Result<Option<File>, Error> {
-        let lock = File::open(&self.project.directory).ok();
-        // If the lock is free, this check also takes it.
-        let is_held_by_another =
+        let directory = File::open(&self.project.directory).ok();
+        // Takes the lock if it is free, and returns true if another command holds it.
+        let try_lock_is_blocked =
             |file: &File| matches!(file.try_lock(), Err(TryLockError::WouldBlock));
-        if lock.as_ref().is_some_and(is_held_by_another) {
+        if directory.as_ref().is_some_and(try_lock_is_blocked) {
             output::note("Waiting for another compose command in this directory");
-            while lock.as_ref().is_some_and(is_held_by_another) {
+            while directory.as_ref().is_some_and(try_lock_is_blocked) {
                 tokio::time::sleep(LOCK_RETRY_INTERVAL).await;
             }
         }
         self.recover().await?;
-        Ok(lock)
+        Ok(directory)
     }
 
     /// Removes the leftovers of an interrupted `up`. Old containers that it had renamed, but not
     /// yet replaced, get their names back.
     async fn recover(&self) -> Result<(), Error> {
-        let all = containers(&self.connection, &self.project.name).await?;
+        let all = project_containers(&self.connection, &self.project.name).await?;
         for container in all.iter().filter(|container| service_of(container).is_some()) {
             if is_leftover(container, &all) {
                 remove(&self.connection, container, AnonymousVolumes::Keep).await?;
-            } else if let Some(name) = container.name.strip_suffix(OLD_SUFFIX) {
-                // Another service can have taken the name of an orphan.
-                let name = if all.iter().any(|other| other.name == name) {
-                    displaced_name(name, &container.id)
+            } else if let Some(original) = container.name.strip_suffix(OLD_SUFFIX) {
+                // `up` also renames orphans, and another service can have taken such a name since.
+                let name = if all.iter().any(|other| other.name == original) {
+                    displaced_name(original, &container.id)
                 } else {
-                    name.to_owned()
+                    original.to_owned()
                 };
                 self.rename(&container.id, &name).await?;
             }
@@ -176,15 +174,15 @@ impl Application {
 
     /// The containers of services that the files do not have, in any profile.
     pub(super) async fn orphans(&self) -> Result<Vec<local::Container>, Error> {
-        let mut all = containers(&self.connection, &self.project.name).await?;
+        let mut all = project_containers(&self.connection, &self.project.name).await?;
         let is_unknown = |service: &str| !self.project.has_service(service);
         all.retain(|container| service_of(container).is_some_and(is_unknown));
         Ok(all)
     }
 }
 
-/// A new name for an orphan whose name another container has taken. The orphan cannot stay
-/// `NAME.replaced`, because the other container gets that name when it is replaced itself.
+/// A new name, with 8 digits of its ID, for an orphan whose name another container has taken. It
+/// cannot stay `NAME.replaced`, because the other container gets that name when it is replaced.
 pub(super) fn displaced_name(name: &str, id: &str) -> String {
     format!("{name}.{id:.8}")
 }
@@ -202,6 +200,7 @@ pub(super) fn service_of(container: &local::Container) -> Option<&str> {
     (!is_one_off(container)).then_some(service)
 }
 
+/// Whether `compose run` has created a container. Docker Compose writes the value with a capital.
 pub(super) fn is_one_off(container: &local::Container) -> bool {
     container.labels.get(ONE_OFF_LABEL).is_some_and(|value| value == "True")
 }
@@ -224,21 +223,21 @@ fn is_leftover(container: &local::Container, all: &[local::Container]) -> bool {
 }
 
 /// All containers of this node without a task, running or not, sorted by name.
-pub(super) async fn all_containers(
+pub(super) async fn all_local_containers(
     connection: &Connection,
 ) -> Result<Vec<local::Container>, Error> {
     let request = ListRequest { all: true, ..ListRequest::default() };
     let mut containers = connection.local_containers()?.list(request).await?.containers;
     containers.retain(|container| !container.is_task);
-    containers.sort_by(|a, b| a.name.cmp(&b.name));
+    containers.sort_by(|left, right| left.name.cmp(&right.name));
     Ok(containers)
 }
 
-pub(super) async fn containers(
+pub(super) async fn project_containers(
     connection: &Connection,
     project: &str,
 ) -> Result<Vec<local::Container>, Error> {
-    let mut containers = all_containers(connection).await?;
+    let mut containers = all_local_containers(connection).await?;
     containers.retain(|container| is_of_project(project, container.labels.get(PROJECT_LABEL)));
     Ok(containers)
 }
@@ -248,11 +247,11 @@ pub(super) async fn service_containers(
     connection: &Connection,
     project: &str,
 ) -> Result<Vec<local::Container>, Error> {
-    let all = containers(connection, project).await?;
-    let members = all
+    let all = project_containers(connection, project).await?;
+    let current = all
         .iter()
         .filter(|container| service_of(container).is_some() && !is_leftover(container, &all));
-    Ok(members.cloned().collect())
+    Ok(current.cloned().collect())
 }
 
 /// Whether `label`, the value of [`PROJECT_LABEL`] on an object, is the name of `project`.
@@ -281,8 +280,7 @@ impl AnonymousVolumes {
     }
 }
 
-/// Stops and removes a container without a message.
-pub(super) async fn discard(
+pub(super) async fn remove_silently(
     connection: &Connection,
     id: &str,
     anonymous: AnonymousVolumes,
@@ -301,7 +299,7 @@ pub(super) async fn remove(
     container: &local::Container,
     anonymous: AnonymousVolumes,
 ) -> Result<(), Error> {
-    discard(connection, &container.id, anonymous).await?;
+    remove_silently(connection, &container.id, anonymous).await?;
     output::note(format_args!("Container {} removed", container.name));
     Ok(())
 }

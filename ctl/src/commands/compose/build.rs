@@ -60,14 +60,16 @@ impl Build {
     pub(super) async fn run(self, host: &Host, project_flags: &ProjectFlags) -> Result<(), Error> {
         let Application { connection, project } = project_flags.open(host, &self.services).await?;
         for (flag, value) in [("provenance", &self.provenance), ("sbom", &self.sbom)] {
+            // The value `false` disables attestations, which needs no warning.
             if value.as_ref().is_some_and(|value| value != "false") {
                 output::note(format_args!(
                     "warning: --{flag} has no effect: builds create no attestations"
                 ));
             }
         }
-        let build_flags = self.build_flags();
-        let flags: Vec<&str> = build_flags.iter().map(String::as_str).collect();
+        let owned_flags = self.build_flags();
+        let flags: Vec<&str> = owned_flags.iter().map(String::as_str).collect();
+        // The services that are already built, whose images later builds can use as their bases.
         let mut built = BuiltServices::default();
         for service in selected_services(&project, &self.services, self.with_dependencies) {
             build(&connection, &project, service, &flags, &mut built).await?;
@@ -83,16 +85,15 @@ impl Build {
             (self.pull, "--pull"),
             (self.push, "--push"),
             (self.quiet, "--quiet"),
-        ]
-        .into_iter()
-        .filter(|(is_set, _)| *is_set);
-        let mut flags: Vec<String> = switches.map(|(_, flag)| flag.to_owned()).collect();
+        ];
+        let set_switches = switches.into_iter().filter(|(is_set, _)| *is_set);
+        let mut flags: Vec<String> = set_switches.map(|(_, flag)| flag.to_owned()).collect();
         for (flag, values) in [
-            ("build-arg", self.build_arg.as_slice()),
-            ("memory", self.memory.as_slice()),
-            ("ssh", self.ssh.as_slice()),
+            ("--build-arg", self.build_arg.as_slice()),
+            ("--memory", self.memory.as_slice()),
+            ("--ssh", self.ssh.as_slice()),
         ] {
-            flags.extend(values.iter().map(|value| format!("--{flag}={value}")));
+            flags.extend(values.iter().map(|value| format!("{flag}={value}")));
         }
         flags
     }

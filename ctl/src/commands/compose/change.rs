@@ -1,9 +1,10 @@
 //! The second half of `up`: stops old containers and starts new ones. If a new container does not
 //! start, its predecessor runs again.
 //!
-//! [`super::plan`] has already created the new containers. An old container is set aside first, and
-//! is only removed after its successor has started. After a failure, [`super::undo`] restores it.
-//! After a crash, the next command recognizes both containers by the ends of their names.
+//! A step changes one container; [`super::plan`] has created the new ones. An old container is set
+//! aside (renamed and stopped), and only removed after its successor has started. After a failure,
+//! [`super::undo`] restores it. After a crash, the next command recognizes both by their names. An
+//! orphan is a container of a service that the files no longer have.
 //!
 //! ```text
 //!              old container                 new container
@@ -17,7 +18,7 @@ use compose::Service;
 use proto::local::Container;
 
 use super::application::{
-    AnonymousVolumes, Application, OLD_SUFFIX, Timeout, discard, remove, stop,
+    AnonymousVolumes, Application, OLD_SUFFIX, Timeout, remove, remove_silently, stop,
 };
 use super::interrupts::Interrupts;
 use super::plan::{Action, NewContainer, Plan, Step, UpOptions};
@@ -28,8 +29,7 @@ use crate::error::Error;
 use crate::output;
 
 impl Application {
-    /// Makes the containers of services match the compose files, and starts them. A step changes
-    /// one container. An orphan is a container of a service that the files no longer have.
+    /// Makes the containers of services match the compose files, and starts them.
     pub(super) async fn up(
         &self,
         services: &[&Service],
@@ -45,22 +45,23 @@ impl Application {
         }
         let is_complete = result.is_ok();
         let mut errors: Vec<Error> = result.err().into_iter().collect();
-        // After a success, no step is undone, and only the old containers remain to be removed.
-        let undone = steps_to_undo(steps, &progress);
-        errors.extend(self.undo(steps, &undone, &progress).await);
-        for step in progress.kept_steps(steps, &undone) {
+        // After a success, there is no step to undo.
+        let to_undo = steps_to_undo(steps, &progress);
+        errors.extend(self.undo(steps, &to_undo, &progress).await);
+        // The steps that stay no longer need their old containers.
+        for step in progress.kept_steps(steps, &to_undo) {
             if let Some(old) = progress.set_aside_by(step) {
-                let discarded = discard(&self.connection, &old.id, AnonymousVolumes::Keep).await;
-                errors.extend(discarded.err());
+                let removal = remove_silently(&self.connection, &old.id, AnonymousVolumes::Keep);
+                errors.extend(removal.await.err());
             }
         }
         for orphan in options.orphans.iter().filter(|orphan| progress.is_set_aside(orphan)) {
-            let result = if is_complete {
+            let outcome = if is_complete {
                 remove(&self.connection, orphan, AnonymousVolumes::Keep).await
             } else {
-                self.restore_orphan(orphan, steps, &undone, &progress).await
+                self.restore_orphan(orphan, steps, &to_undo, &progress).await
             };
-            errors.extend(result.err());
+            errors.extend(outcome.err());
         }
         Error::join(errors)
     }
@@ -82,17 +83,18 @@ impl Application {
                 .cancellable(self.wait_for_dependencies(step, &steps[..index], options))
                 .await?;
             self.apply_step(step, options.timeout, progress).await?;
-            progress.done += 1;
-            // The old container is removed now, unless it shares namespaces with that of another
-            // step: those can only be restored together, so they stay until all steps are complete.
+            progress.done_count += 1;
+            // The old container is removed now, unless its service shares namespaces with another
+            // one of this `up`. Such containers are only restored together, so they all stay.
             let is_coupled = |other: &Step| {
                 step.owns_namespaces_of(other.service) || other.owns_namespaces_of(step.service)
             };
             if let Some(old) = &step.old
                 && !steps.iter().any(is_coupled)
-                && progress.set_aside.remove(&old.id)
+                && progress.is_set_aside(old)
             {
-                discard(&self.connection, &old.id, AnonymousVolumes::Keep).await?;
+                progress.set_aside.remove(&old.id);
+                remove_silently(&self.connection, &old.id, AnonymousVolumes::Keep).await?;
             }
         }
         Ok(())
@@ -110,12 +112,12 @@ impl Application {
         if has_earlier_step(&step.service.name) {
             return Ok(());
         }
-        // A step that is not selected only exists because one of its dependencies changes.
+        // The step of a service that `up` is not run for only exists as a dependency changes.
         let waits_for_all = step.is_selected && !options.skips_dependencies;
         for dependency in step.service.dependencies() {
             // Even with `--no-deps`, a dependency is awaited if this `up` has a step for it.
             if waits_for_all || has_earlier_step(&dependency.service) {
-                self.wait_for(dependency).await?;
+                self.wait_for_dependency(dependency).await?;
             }
         }
         Ok(())
@@ -150,12 +152,13 @@ impl Application {
                 output::note(format_args!("Container {} is up to date", old.name));
                 Ok(())
             }
-            (Action::Keep, Some(old)) => self.start(&old.id, &old.name).await,
+            (Action::Keep, Some(old)) => start(&self.connection, &old.id, &old.name).await,
             (Action::Restart, Some(old)) => self.restart(old, timeout).await,
             (Action::Remove, Some(old)) => {
                 stop(&self.connection, &old.id, timeout).await?;
                 remove(&self.connection, old, AnonymousVolumes::Keep).await
             }
+            // The plan only has these actions for an existing container.
             (Action::Keep | Action::Restart | Action::Remove, None) => Ok(()),
         }
     }
@@ -164,18 +167,15 @@ impl Application {
         if !new.has_final_name {
             self.rename(&new.id, &new.name).await?;
         }
-        self.start(&new.id, &new.name).await
-    }
-
-    pub(super) async fn start(&self, id: &str, name: &str) -> Result<(), Error> {
-        start(&self.connection, id, name).await
+        start(&self.connection, &new.id, &new.name).await
     }
 }
 
 pub(super) async fn start(connection: &Connection, id: &str, name: &str) -> Result<(), Error> {
-    let started = foreground::start(connection, id).await;
-    // The error's exit code describes one container, so the command must not exit with it.
-    started.map_err(|error| Error::Failed(format!("container {name}: {error}")))?;
+    // The error has an exit code for one container, such as 127, which `up` must not exit with.
+    foreground::start(connection, id)
+        .await
+        .map_err(|error| Error::Failed(format!("container {name}: {error}")))?;
     output::note(format_args!("Container {name} started"));
     Ok(())
 }

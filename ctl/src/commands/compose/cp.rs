@@ -3,6 +3,7 @@
 use std::ffi::OsStr;
 
 use clap::Args;
+use proto::local::Container;
 
 use super::application::service_of;
 use super::existing::Existing;
@@ -30,23 +31,24 @@ pub(super) struct CopyFiles {
 
 impl CopyFiles {
     pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
-        let [from, to] =
-            [&self.copy.source, &self.copy.destination].map(|text| split_service_path(text));
+        let service_source = split_service_path(&self.copy.source);
+        let service_target = split_service_path(&self.copy.destination);
+        let service_paths = service_source.iter().chain(&service_target);
         let services: Vec<String> =
-            from.iter().chain(&to).map(|(service, _)| (*service).to_owned()).collect();
+            service_paths.map(|(service, _)| (*service).to_owned()).collect();
         let existing = Existing::find(host, flags, &services).await?;
         let mut copy = self.copy.clone();
-        if let Some((service, path)) = from {
+        if let Some((service, path)) = service_source {
+            // Without `--index`, the source is the first container of the service.
             let container = existing.container(service, self.index)?;
             copy.source = format!("{}:{path}", container.name).into();
         }
-        let Some((service, path)) = to else { return Box::pin(copy.run(host)).await };
-        // Without `--index`, this lookup only ensures that the service has a container.
-        let mut targets = vec![existing.container(service, self.index)?];
-        if self.index.is_none() {
-            let all = existing.containers();
-            targets = all.filter(|container| service_of(container) == Some(service)).collect();
-        }
+        let Some((service, path)) = service_target else { return Box::pin(copy.run(host)).await };
+        // This lookup fails if the service has no container, or none with this number.
+        let selected = existing.container(service, self.index)?;
+        let is_of_service = |container: &&Container| service_of(container) == Some(service);
+        let all = existing.containers().filter(is_of_service);
+        let targets = if self.index.is_some() { vec![selected] } else { all.collect() };
         if targets.len() > 1 && copy.source == "-" {
             let problem = "standard input can only be copied to one container: use --index";
             return Err(Error::Usage(problem.to_owned()));
@@ -59,7 +61,7 @@ impl CopyFiles {
     }
 }
 
-/// Splits `SERVICE:PATH`. `None` for a local path, which starts with `/` or `.` if it has a colon.
+/// Splits `SERVICE:PATH`. `None` for a local path, which has no colon or starts with `/` or `.`.
 fn split_service_path(text: &OsStr) -> Option<(&str, &str)> {
     let text = text.to_str().filter(|text| !text.starts_with(['/', '.']))?;
     text.split_once(':')

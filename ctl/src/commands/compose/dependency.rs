@@ -1,4 +1,4 @@
-//! Waits until the dependencies of a service are up.
+//! Waits until the dependencies of a service are up, or with `up --wait` until all services are.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ enum HealthCheck {
 impl Application {
     /// Waits until a dependency fulfills its condition. Its containers already exist, because
     /// services start in dependency order. The failure of an optional dependency is only a warning.
-    pub(super) async fn wait_for(&self, dependency: &Dependency) -> Result<(), Error> {
+    pub(super) async fn wait_for_dependency(&self, dependency: &Dependency) -> Result<(), Error> {
         match self.wait_for_condition(dependency).await {
             Err(Error::Failed(problem)) if !dependency.required => {
                 output::note(format_args!("warning: {problem}"));
@@ -44,36 +44,33 @@ impl Application {
             DependencyCondition::Healthy => {
                 self.wait_until_healthy(name, HealthCheck::Required).await
             }
-            DependencyCondition::Completed => {
-                for container in self.containers_of(name).await? {
-                    let client = self.connection.container(&container.id)?;
-                    let exit = client.wait(WaitRequest::default()).await?;
-                    if exit.exit_code != 0 {
-                        return Err(Error::Failed(format!(
-                            "service {name:?} did not complete: container {} exited with code {}; see \
-                             \"swarmctl logs {0}\"",
-                            container.name, exit.exit_code
-                        )));
-                    }
-                }
-                Ok(())
+            DependencyCondition::Completed => self.wait_until_completed(name).await,
+        }
+    }
+
+    async fn wait_until_completed(&self, name: &str) -> Result<(), Error> {
+        for container in self.containers_of(name).await? {
+            let client = self.connection.container(&container.id)?;
+            let code = client.wait(WaitRequest::default()).await?.exit_code;
+            if code != 0 {
+                let container_name = &container.name;
+                return Err(Error::Failed(format!(
+                    "service {name:?} did not complete: container {container_name} exited with \
+                             code {code}; see \"swarmctl logs {container_name}\""
+                )));
             }
         }
+        Ok(())
     }
 
     /// Waits until services run and are healthy if they have a health check. A service that another
     /// one waits for to complete (a job) must exit with code 0 instead.
     pub(super) async fn wait_until_ready(&self, services: &[&Service]) -> Result<(), Error> {
         tokio::time::sleep(FIRST_CHECK_DELAY).await;
-        // The second round finds the services that have failed during the wait for later services.
+        // Each service is checked twice, because it can fail during the wait for later services.
         for service in services.iter().chain(services) {
             if self.is_job(&service.name) {
-                let completion = Dependency {
-                    service: service.name.clone(),
-                    condition: DependencyCondition::Completed,
-                    ..Dependency::default()
-                };
-                self.wait_for_condition(&completion).await?;
+                self.wait_until_completed(&service.name).await?;
             } else {
                 self.wait_until_healthy(&service.name, HealthCheck::Optional).await?;
             }
@@ -92,24 +89,25 @@ impl Application {
         let mut has_printed_note = false;
         loop {
             let containers = self.containers_of(name).await?;
-            let failed = containers.iter().find_map(|container| {
+            let failure = containers.iter().find_map(|container| {
                 // The health is empty for a container without a health check.
-                let state = match container.health.as_str() {
+                let problem = match container.health.as_str() {
                     _ if !is_running(container) => "does not run",
                     "unhealthy" => "is unhealthy",
                     "" if check == HealthCheck::Required => "has no health check",
                     _ => return None,
                 };
-                Some(format!("container {} {state}; see \"swarmctl logs {0}\"", container.name))
+                Some(format!("container {0} {problem}; see \"swarmctl logs {0}\"", container.name))
             });
-            if let Some(reason) = failed {
+            if let Some(reason) = failure {
                 let problem = format!("service {name:?} cannot become healthy: {reason}");
                 return Err(Error::Failed(problem));
             }
-            if containers.iter().all(|container| {
+            let is_ready = containers.iter().all(|container| {
                 container.state() != State::Restarting
                     && matches!(container.health.as_str(), "healthy" | "")
-            }) {
+            });
+            if is_ready {
                 return Ok(());
             }
             if !has_printed_note {

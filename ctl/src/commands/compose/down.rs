@@ -9,10 +9,11 @@ use proto::local::Container;
 use tokio::task::JoinSet;
 
 use super::application::{
-    AnonymousVolumes, Timeout, containers, is_one_off, remove, service_of, stop, warn_of_orphan,
+    AnonymousVolumes, Timeout, is_one_off, project_containers, remove, service_of, stop,
+    warn_of_orphan,
 };
 use super::existing::take_in_start_order;
-use super::project::{ProjectFlags, is_named};
+use super::project::{ProjectFlags, is_selected};
 use super::{contents, images, network, volumes};
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
@@ -44,16 +45,17 @@ pub(super) struct Down {
 
 impl Down {
     pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
-        let error = match flags.open_without_contents(host, &self.services).await {
+        let error = match flags.open_without_secrets(host, &self.services).await {
             Ok(mut application) => {
                 let services = &mut application.project.services;
-                services.retain(|service| is_named(&self.services, &service.name));
+                services.retain(|service| is_selected(&self.services, &service.name));
                 let connection = &application.connection;
                 let project = &application.project;
-                let kept_volumes = self.volumes_to_keep(flags, &project.name)?;
-                self.remove(connection, &project.name, Some(project), &kept_volumes).await?;
-                if let Some(removed) = self.rmi {
-                    images::remove(connection, project, removed).await?;
+                let name = &project.name;
+                let kept_volumes = self.volumes_to_keep(flags, name)?;
+                self.remove_project(connection, name, Some(project), &kept_volumes).await?;
+                if let Some(selection) = self.rmi {
+                    images::remove(connection, project, selection).await?;
                 }
                 return Ok(());
             }
@@ -61,13 +63,13 @@ impl Down {
         };
         // The files are missing or invalid. The project name is enough, unless an option needs the
         // files. Even invalid files can mark volumes as external, and those must stay.
-        let needs_files = flags.selects_files()
+        let needs_files = flags.has_file_flags()
             || !self.services.is_empty()
             || self.rmi.is_some()
             || (self.volumes && flags.has_files()?);
         match flags.explicit_name(host).await? {
             Some(name) if !needs_files => {
-                self.remove(&host.connect().await?, &name, None, &[]).await
+                self.remove_project(&host.connect().await?, &name, None, &[]).await
             }
             Some(_) | None => Err(error),
         }
@@ -79,23 +81,22 @@ impl Down {
         if !self.volumes || self.services.is_empty() {
             return Ok(vec![]);
         }
-        let mut others = flags.read_all_profiles(name)?;
-        others.services.retain(|service| !self.services.contains(&service.name));
-        Ok(others.local_volumes().into_iter().map(|(name, _)| name).collect())
+        let mut project = flags.read_all_profiles(name)?;
+        project.services.retain(|service| !self.services.contains(&service.name));
+        Ok(project.local_volumes().into_iter().map(|(volume_name, _)| volume_name).collect())
     }
 
     /// Removes the objects of the project `name`. `project` is `None` if its files cannot be read.
-    async fn remove(
+    async fn remove_project(
         &self,
         connection: &Connection,
         name: &str,
         project: Option<&Project>,
         kept_volumes: &[String],
     ) -> Result<(), Error> {
-        let mut remaining = containers(connection, name).await?;
-        // Dependents stop first. Without files, all stop at once.
-        let mut groups = vec![];
-        if let Some(project) = project {
+        let mut remaining = project_containers(connection, name).await?;
+        // The containers of a group stop at once. Without files, there is only one group.
+        let groups = if let Some(project) = project {
             let is_unknown = |service: &str| !project.has_service(service);
             let is_orphan = |container: &Container| {
                 is_one_off(container) || service_of(container).is_some_and(is_unknown)
@@ -106,14 +107,16 @@ impl Down {
                 remove_all(connection, orphans.collect(), AnonymousVolumes::Keep, self.timeout)
                     .await?;
             }
-            groups = take_in_start_order(project, &mut remaining);
-            groups.reverse();
+            let mut levels = take_in_start_order(project, &mut remaining);
+            // Dependents stop first.
+            levels.reverse();
             remaining.iter().filter(|container| is_orphan(container)).for_each(warn_of_orphan);
+            levels
         } else {
-            groups.push(std::mem::take(&mut remaining));
-        }
-        let removed = groups.iter().flatten();
-        let mounted: BTreeSet<String> = removed.flat_map(|old| old.mounts.clone()).collect();
+            vec![std::mem::take(&mut remaining)]
+        };
+        let all = groups.iter().flatten();
+        let mounted: BTreeSet<_> = all.flat_map(|container| container.mounts.clone()).collect();
         let anonymous = AnonymousVolumes::of_flag(self.volumes);
         for group in groups {
             remove_all(connection, group, anonymous, self.timeout).await?;
@@ -147,9 +150,9 @@ async fn remove_all(
         });
     }
     let mut errors = vec![];
-    while let Some(removed) = removals.join_next().await {
-        let removed = removed.unwrap_or_else(|error| Err(Error::Failed(error.to_string())));
-        errors.extend(removed.err());
+    while let Some(joined) = removals.join_next().await {
+        let result = joined.unwrap_or_else(|error| Err(Error::Failed(error.to_string())));
+        errors.extend(result.err());
     }
     Error::join(errors)
 }

@@ -12,7 +12,8 @@ use crate::error::Error;
 /// Execute a command in a running container of a service
 #[derive(Args, Debug)]
 #[command(
-    mut_arg("interactive", |flag| flag.default_value("true").help("Connect standard input, unless it is --interactive=false")),
+    mut_arg("interactive", |flag| flag.default_value("true")
+        .help("Connect standard input, unless it is --interactive=false")),
     after_help = "Examples:
   swarmctl compose exec db psql
   swarmctl compose exec -T db psql <dump.sql
@@ -33,17 +34,17 @@ pub(super) struct Exec {
 
 impl Exec {
     pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
-        let services = [self.service.clone()];
-        let application = flags.open_without_contents(host, &services).await?;
-        let name = &self.service;
-        let mut running = application.containers_of(name).await?.into_iter().filter(is_running);
-        let found = running.find(|container| number_of(container) == Some(self.index));
-        let container = found.ok_or_else(|| {
-            Error::Failed(format!(
-                "service {name:?} has no running container {}: run \"swarmctl compose up -d {name}\"",
-                self.index
-            ))
-        })?;
+        let service = &self.service;
+        let application = flags.open_without_secrets(host, std::slice::from_ref(service)).await?;
+        let index = self.index;
+        let mut running = application.containers_of(service).await?.into_iter().filter(is_running);
+        let Some(container) = running.find(|container| number_of(container) == Some(index)) else {
+            return Err(Error::Failed(format!(
+                "service {service:?} has no running container {index}: run \"swarmctl compose up \
+                 -d {service}\""
+            )));
+        };
+        // Unlike `swarmctl exec`, Docker Compose allocates a terminal by default.
         let options = if self.no_tty { self.options } else { self.options.with_terminal() };
         options.run(host, &container.id).await
     }

@@ -5,7 +5,7 @@ use futures::future::join_all;
 use proto::local::{Container, KillRequest};
 
 use super::application::{Application, Timeout, number_of, service_containers, service_of, stop};
-use super::project::{ProjectFlags, is_named};
+use super::project::{ProjectFlags, is_selected};
 use crate::commands::container::ls::is_running;
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
@@ -24,7 +24,7 @@ impl Existing {
         flags: &ProjectFlags,
         services: &[String],
     ) -> Result<Self, Error> {
-        let (all, _) = Self::with_project(host, flags, services).await?;
+        let (all, _project) = Self::with_project(host, flags, services).await?;
         Ok(all.only(services))
     }
 
@@ -37,8 +37,8 @@ impl Existing {
         services: &[String],
     ) -> Result<(Self, Option<Project>), Error> {
         let name = flags.explicit_name(host).await?;
-        let opened = flags.open_without_contents(host, services).await;
-        let (Some(name), false) = (name, flags.selects_files()) else {
+        let opened = flags.open_without_secrets(host, services).await;
+        let Some(name) = name.filter(|_| !flags.has_file_flags()) else {
             let application = opened?;
             return Ok((Self::of(&application).await?, Some(application.project)));
         };
@@ -79,7 +79,7 @@ impl Existing {
     /// Keeps the containers of the named services, or all of them if `services` is empty.
     pub(super) fn only(mut self, services: &[String]) -> Self {
         for level in &mut self.levels {
-            level.retain(|container| is_named(services, service_of(container).unwrap_or_default()));
+            level.retain(|item| is_selected(services, service_of(item).unwrap_or_default()));
         }
         self
     }

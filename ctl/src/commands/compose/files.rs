@@ -15,7 +15,7 @@ pub(crate) fn current_directory() -> Result<PathBuf, Error> {
     std::env::current_dir().map_err(|source| Error::File { path: ".".into(), source })
 }
 
-/// The files and variables of this machine.
+/// The files and environment variables of this machine. The path `-` means standard input.
 #[derive(Default)]
 pub(crate) struct Machine {
     /// The files read so far, by path and size limit, because a pipe can only be read once.
@@ -25,8 +25,8 @@ pub(crate) struct Machine {
 impl Machine {
     /// Reads an application, and prints its warnings.
     pub(crate) fn load(&self, input: &Input) -> Result<Project, Error> {
-        let project = compose::load(input, self).map_err(|errors| {
-            let errors = errors.0.iter().map(|error| Error::Failed(error.to_string()));
+        let project = compose::load(input, self).map_err(|compose::Errors(problems)| {
+            let errors = problems.iter().map(|problem| Error::Failed(problem.to_string()));
             Error::Several(errors.collect())
         })?;
         for warning in &project.warnings {

@@ -26,7 +26,7 @@ pub(super) struct LogSource {
 }
 
 #[derive(Args, Clone, Copy, Debug)]
-pub(super) struct Prefixes {
+pub(super) struct PrefixFlags {
     /// No effect, because the names of containers have no colors
     #[arg(long)]
     no_color: bool,
@@ -35,7 +35,8 @@ pub(super) struct Prefixes {
     no_log_prefix: bool,
 }
 
-impl Prefixes {
+impl PrefixFlags {
+    /// Pairs each container with the prefix of its lines, which is padded to the longest name.
     pub(super) fn sources(self, containers: &[&Container]) -> Vec<LogSource> {
         let names = containers.iter().map(|container| &container.name);
         let width = names.map(|name| name.chars().count()).max().unwrap_or(0);
@@ -52,27 +53,27 @@ impl Prefixes {
     }
 }
 
-/// Prints the logs of containers. `logs` has the flags that format each line.
+/// Prints the logs of containers. `format` has the flags of `service logs` that format each line.
 pub(super) async fn print(
     connection: &Connection,
     sources: Vec<LogSource>,
     options: LogOptions,
-    logs: Logs,
+    format: Logs,
 ) -> Result<(), Error> {
-    let logs = Arc::new(logs);
+    let format = Arc::new(format);
     let mut readers = JoinSet::new();
     for LogSource { id, prefix } in sources {
         let connection = connection.clone();
-        let logs = logs.clone();
+        let format = format.clone();
         readers.spawn(async move {
-            let print = |line: &LogLine| logs.print(&prefix, line);
-            read(&connection, &id, options, print).await
+            let print_line = |line: &LogLine| format.print(&prefix, line);
+            read(&connection, &id, options, print_line).await
         });
     }
     let mut errors = vec![];
-    while let Some(end) = readers.join_next().await {
-        let end = end.unwrap_or_else(|error| Err(Error::Failed(error.to_string())));
-        errors.extend(end.err());
+    while let Some(joined) = readers.join_next().await {
+        let result = joined.unwrap_or_else(|error| Err(Error::Failed(error.to_string())));
+        errors.extend(result.err());
     }
     Error::join(errors)
 }
@@ -81,18 +82,18 @@ async fn read(
     connection: &Connection,
     id: &str,
     options: LogOptions,
-    mut print: impl FnMut(&LogLine) -> Result<(), Error>,
+    mut print_line: impl FnMut(&LogLine) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let request = ReadLogsRequest { options: Some(options) };
     let mut batches = connection.container(id)?.read_logs(request).await?;
     while let Some(batch) = batches.message().await? {
-        batch.lines.iter().try_for_each(&mut print)?;
+        batch.lines.iter().try_for_each(&mut print_line)?;
     }
     Ok(())
 }
 
 /// Prints the output of a container after `prefix`, across restarts, until it stays stopped or
-/// exits with a code that `is_final` accepts. With no prefix, it waits without printing the output.
+/// exits with a code that `is_final` accepts. If `prefix` is `None`, it waits without printing.
 /// Returns the exit code, or `None` if another command has removed the container.
 pub(super) async fn until_end(
     connection: &Connection,
@@ -105,18 +106,18 @@ pub(super) async fn until_end(
     let mut since_ns = since.0;
     loop {
         let options = LogOptions { follow: true, since: since_ns, ..LogOptions::default() };
-        let mut print = |prefix: &str, line: &LogLine| -> Result<(), Error> {
-            // After a restart, reading resumes one nanosecond after the last printed line.
-            since_ns = since_ns.max(line.timestamp + 1);
-            let stream = if line.stream == i32::from(LogStream::Stderr) {
-                output::Stream::Stderr
-            } else {
-                output::Stream::Stdout
-            };
-            Ok(output::container_line(stream, prefix, &line.line)?)
-        };
         if let Some(prefix) = prefix {
-            read(connection, id, options, |line| print(prefix, line)).await?;
+            let print_line = |line: &LogLine| -> Result<(), Error> {
+                // After a restart, reading resumes one nanosecond after the last printed line.
+                since_ns = since_ns.max(line.timestamp + 1);
+                let stream = if line.stream == i32::from(LogStream::Stderr) {
+                    output::Stream::Stderr
+                } else {
+                    output::Stream::Stdout
+                };
+                Ok(output::container_line(stream, prefix, &line.line)?)
+            };
+            read(connection, id, options, print_line).await?;
         }
         let exit = match connection.container(id)?.wait(WaitRequest::default()).await {
             Ok(exit) => exit,
@@ -132,8 +133,8 @@ pub(super) async fn until_end(
         tokio::time::sleep(RESTART_CHECK_DELAY).await;
         let request = proto::local::ListRequest::default();
         let listed = connection.local_containers()?.list(request).await?;
-        let mut running = listed.containers.iter().filter(|container| is_running(container));
-        if !running.any(|container| container.id == id) {
+        let runs_again = listed.containers.iter().any(|other| other.id == id && is_running(other));
+        if !runs_again {
             return Ok(Some(code));
         }
     }

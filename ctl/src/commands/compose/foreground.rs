@@ -8,7 +8,7 @@ use types::Timestamp;
 
 use super::application::{Application, Timeout, service_of};
 use super::existing::Existing;
-use super::follow::{Prefixes, until_end};
+use super::follow::{PrefixFlags, until_end};
 use super::interrupts::Interrupts;
 use crate::error::Error;
 use crate::output;
@@ -28,7 +28,7 @@ pub(super) struct Foreground {
     #[arg(long, value_name = "SERVICE")]
     pub(super) exit_code_from: Option<String>,
     #[command(flatten)]
-    prefixes: Prefixes,
+    prefixes: PrefixFlags,
 }
 
 impl Foreground {
@@ -40,16 +40,16 @@ impl Foreground {
     }
 
     /// Whether an exit of `service` with this code ends the application. A job is a service whose
-    /// completion others wait for, so its success only counts if `--exit-code-from` names it.
+    /// completion others wait for, so its success only counts if `--exit-code-from` names it. That
+    /// flag implies `--abort-on-container-exit`, unless the user has chosen to abort on failures.
     fn aborts_at(&self, service: &str, is_job: bool, code: i32) -> bool {
         let at_any_exit = self.abort_on_container_exit
             || (self.exit_code_from.is_some() && !self.abort_on_container_failure);
-        let is_awaited_job = is_job && self.exit_code_from.as_deref() != Some(service);
-        (self.can_abort() && code != 0) || (at_any_exit && !is_awaited_job)
+        let may_complete = is_job && self.exit_code_from.as_deref() != Some(service);
+        (self.can_abort() && code != 0) || (at_any_exit && !may_complete)
     }
 
-    /// Prints the output of services since a time until all of them have ended. An interrupt stops
-    /// them.
+    /// Prints the output of services from `since` on, until all end. An interrupt stops them.
     pub(super) async fn run(
         &self,
         application: &Application,
@@ -58,16 +58,18 @@ impl Foreground {
         timeout: Timeout,
         mut interrupts: Interrupts,
     ) -> Result<(), Error> {
-        let existing = existing_of(application, services).await?;
+        let existing = find_all(application, services).await?;
         let mut followers = self.follow(application, &existing, services, since);
+        // The service whose exit aborts the application, and its code. `None` after an interrupt.
         let mut cause = None;
         loop {
-            let end = tokio::select! {
-                end = followers.join_next() => end,
+            let joined = tokio::select! {
+                joined = followers.join_next() => joined,
                 () = interrupts.next() => break,
             };
-            let Some(end) = end else { return self.exit(application, services, None).await };
-            let (container, code) = end.map_err(|error| Error::Failed(error.to_string()))??;
+            let Some(joined) = joined else { return self.exit(application, services, None).await };
+            let exit = joined.map_err(|error| Error::Failed(error.to_string()))?;
+            let (container, code) = exit?;
             let service = service_of(&container).unwrap_or_default();
             let is_job = application.is_job(service);
             if let Some(code) = code.filter(|code| self.aborts_at(service, is_job, *code)) {
@@ -76,12 +78,14 @@ impl Foreground {
             }
         }
         output::note("Stopping the containers; press Ctrl-C to kill them");
-        let running = existing_of(application, services).await?;
+        let running = find_all(application, services).await?;
         tokio::select! {
             stopped = running.stop(timeout) => stopped?,
-            () = interrupts.next() => existing_of(application, services).await?.kill("SIGKILL").await?,
+            () = interrupts.next() => {
+                find_all(application, services).await?.kill("SIGKILL").await?;
+            }
         }
-        // The followers print the rest of the output.
+        // The followers print the rest of the output. Their errors no longer affect the result.
         while followers.join_next().await.is_some() {}
         match cause {
             Some(cause) => self.exit(application, services, Some(cause)).await,
@@ -98,8 +102,8 @@ impl Foreground {
         since: Timestamp,
     ) -> JoinSet<ContainerExit> {
         let is_shown = |container: &Container| {
-            let mut shown = services.iter().filter(|service| service.is_attached);
-            shown.any(|service| service_of(container) == Some(service.name.as_str()))
+            let mut attached_services = services.iter().filter(|service| service.is_attached);
+            attached_services.any(|service| service_of(container) == Some(service.name.as_str()))
         };
         let mut containers: Vec<&Container> = existing.containers().collect();
         containers.retain(|container| self.can_abort() || is_shown(container));
@@ -130,11 +134,12 @@ impl Foreground {
         services: &[&Service],
         cause: Option<(String, i32)>,
     ) -> Result<(), Error> {
-        let (cause_service, mut code) = cause.unwrap_or_default();
+        let mut code = cause.as_ref().map_or(0, |(_, code)| *code);
+        let is_cause = |name: &str| cause.as_ref().is_some_and(|(service, _)| service == name);
         // If the selected service is the cause, its code is kept: its container can have restarted
         // since, and would then be listed with the code of a later run.
-        if let Some(service) = self.exit_code_from.as_ref().filter(|name| **name != cause_service) {
-            let ended = existing_of(application, services).await?;
+        if let Some(service) = self.exit_code_from.as_deref().filter(|name| !is_cause(name)) {
+            let ended = find_all(application, services).await?;
             code = ended.container(service, None)?.exit_code;
         }
         if code == 0 {
@@ -144,7 +149,7 @@ impl Foreground {
     }
 }
 
-async fn existing_of(application: &Application, services: &[&Service]) -> Result<Existing, Error> {
+async fn find_all(application: &Application, services: &[&Service]) -> Result<Existing, Error> {
     let names: Vec<String> = services.iter().map(|service| service.name.clone()).collect();
     Ok(Existing::of(application).await?.only(&names))
 }
@@ -156,7 +161,7 @@ mod tests {
     use super::*;
 
     #[derive(clap::Parser)]
-    struct Line {
+    struct CommandLine {
         #[command(flatten)]
         foreground: Foreground,
     }
@@ -172,7 +177,7 @@ mod tests {
             ("--exit-code-from=other", [true, true, false]),
             ("--exit-code-from=web", [true, true, true]),
         ] {
-            let flags = Line::try_parse_from(["up", flag]).unwrap().foreground;
+            let flags = CommandLine::try_parse_from(["up", flag]).unwrap().foreground;
             let ends = [(false, 0), (false, 3), (true, 0)];
             let found = ends.map(|(is_job, code)| flags.aborts_at("web", is_job, code));
             assert_eq!(found, expected, "{flag}");

@@ -1,4 +1,5 @@
-//! Ctrl-C and SIGTERM, which must not end a command while it replaces a container.
+//! Ctrl-C and SIGTERM, which must not end a command while it replaces a container. They stay
+//! pending until the command waits for them, as in [`Interrupts::cancellable`].
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -12,17 +13,17 @@ pub(super) struct Interrupts {
 
 impl Interrupts {
     pub(super) fn new() -> Result<Self, Error> {
-        let failed = |error| Error::Failed(format!("failed to handle signals: {error}"));
-        let interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
-        let terminate = signal(SignalKind::terminate()).map_err(failed)?;
+        let to_error = |error| Error::Failed(format!("failed to handle signals: {error}"));
+        let interrupt = signal(SignalKind::interrupt()).map_err(to_error)?;
+        let terminate = signal(SignalKind::terminate()).map_err(to_error)?;
         Ok(Self { interrupt, terminate })
     }
 
+    /// Waits for the next of these signals.
     pub(super) async fn next(&mut self) {
-        let Self { interrupt, terminate } = self;
         tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
+            _ = self.interrupt.recv() => {}
+            _ = self.terminate.recv() => {}
         }
     }
 
@@ -36,6 +37,7 @@ impl Interrupts {
             () = self.next() => Err(Error::Interrupted(
                 "Interrupted: repeat the command to complete it".to_owned(),
             )),
+            // The box keeps the future of this function small.
             result = Box::pin(work) => result,
         }
     }

@@ -20,12 +20,13 @@ const IMAGE_LABEL: &str = "com.docker.compose.image";
 
 /// Writes and mounts the secrets and configs of a container, and exposes its published ports. Adds
 /// labels with its hash, and with its origin: the files and directory of the project.
-pub(super) fn finish_spec(
+pub(super) fn add_contents_and_labels(
     project: &Project,
     service: &Service,
     container: &mut Container,
 ) -> Result<(), Error> {
     contents::write(&project.name, container)?;
+    // The origin and the exposed ports are no settings, so the hash is taken without them.
     let hash = own_hash(&container.spec);
     project.add_origin(service, container);
     // Docker's clients also list each published port as exposed, and reverse proxies rely on that.
@@ -75,16 +76,16 @@ pub(super) async fn has_settings(
 ) -> Result<bool, Error> {
     let container = &wanted.task.container;
     let wanted_hash = container.labels.get(OWN_HASH_LABEL);
-    if let Some(found) = old.labels.get(OWN_HASH_LABEL) {
-        return Ok(Some(found) == wanted_hash);
+    if let Some(own_label) = old.labels.get(OWN_HASH_LABEL) {
+        return Ok(Some(own_label) == wanted_hash);
     }
     // Older releases of `swarmctl` stored their own hash in the label of Docker Compose.
-    let found = old.labels.get(DOCKER_HASH_LABEL);
-    if found == wanted_hash {
+    let docker_label = old.labels.get(DOCKER_HASH_LABEL);
+    if docker_label == wanted_hash {
         return Ok(true);
     }
     let wanted_docker_hash = docker_hash(&application.project, service, wanted);
-    if found.is_none() || found != wanted_docker_hash.as_ref() {
+    if docker_label.is_none() || docker_label != wanted_docker_hash.as_ref() {
         return Ok(false);
     }
     // Docker Compose's hash covers the keys of networks, volumes and secrets, but not their
@@ -93,9 +94,10 @@ pub(super) async fn has_settings(
     let is_mounted = |mount: &Mount| {
         let mut at_target = mounts
             .iter()
-            .filter(|found| plain_path(&found.destination) == plain_path(&mount.target));
+            .filter(|actual| plain_path(&actual.destination) == plain_path(&mount.target));
+        // A mount without a source, such as an anonymous volume, has nothing to compare.
         mount.source.is_empty()
-            || at_target.any(|found| found.name == mount.source || found.source == mount.source)
+            || at_target.any(|actual| actual.name == mount.source || actual.source == mount.source)
     };
     Ok(container.mounts.iter().all(is_mounted)
         && wanted.networks.iter().all(|endpoint| old.networks.contains(&endpoint.network)))

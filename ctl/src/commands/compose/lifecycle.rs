@@ -7,7 +7,7 @@ use proto::local::Container;
 use super::application::{AnonymousVolumes, Application, Timeout, remove, service_of};
 use super::change::start;
 use super::existing::Existing;
-use super::project::ProjectFlags;
+use super::project::{ProjectFlags, find_service};
 use crate::commands::container::ls::is_running;
 use crate::connection::connect::Host;
 use crate::error::Error;
@@ -73,6 +73,7 @@ pub(super) struct Rm {
 
 impl Start {
     pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
+        // The names only enable profiles and are checked: `all` has the containers of all services.
         let (all, project) = Existing::with_project(host, flags, &self.services).await?;
         let existing = all.only(&self.needed_services(project.as_ref()));
         if existing.containers().next().is_none() {
@@ -87,12 +88,12 @@ impl Start {
         let application =
             project.map(|project| Application { connection: existing.connection.clone(), project });
         for container in existing.containers().filter(|container| !is_running(container)) {
-            if let Some(application) = &application {
-                let services = application.project.services.iter();
-                let own_service =
-                    services.filter(|service| service_of(container) == Some(service.name.as_str()));
-                for dependency in own_service.flat_map(compose::Service::dependencies) {
-                    application.wait_for(dependency).await?;
+            if let Some(application) = &application
+                && let Some(name) = service_of(container)
+                && let Ok(service) = find_service(&application.project, name)
+            {
+                for dependency in service.dependencies() {
+                    application.wait_for_dependency(dependency).await?;
                 }
             }
             start(&existing.connection, &container.id, &container.name).await?;
@@ -104,8 +105,8 @@ impl Start {
     fn needed_services(&self, project: Option<&Project>) -> Vec<String> {
         match project {
             Some(project) if !self.services.is_empty() => {
-                let needed_services = project.with_dependencies(&self.services).into_iter();
-                needed_services.map(|service| service.name.clone()).collect()
+                let needed = project.with_dependencies(&self.services).into_iter();
+                needed.map(|service| service.name.clone()).collect()
             }
             Some(_) | None => self.services.clone(),
         }
@@ -129,13 +130,13 @@ impl Kill {
 impl Rm {
     pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
         let existing = Existing::find(host, flags, &self.services).await?;
-        let is_removed = |container: &&Container| self.stop || !is_running(container);
-        let removed: Vec<&Container> = existing.containers().filter(is_removed).collect();
-        if removed.is_empty() {
+        let should_remove = |container: &&Container| self.stop || !is_running(container);
+        let to_remove: Vec<&Container> = existing.containers().filter(should_remove).collect();
+        if to_remove.is_empty() {
             output::note("No stopped containers");
             return Ok(());
         }
-        let names: Vec<&str> = removed.iter().map(|old| old.name.as_str()).collect();
+        let names: Vec<&str> = to_remove.iter().map(|container| container.name.as_str()).collect();
         let question = format!("This will remove {}.", names.join(", "));
         if !self.force && !output::confirm(&question)? {
             return Ok(());
@@ -145,8 +146,11 @@ impl Rm {
         }
         let anonymous = AnonymousVolumes::of_flag(self.volumes);
         let mut errors = vec![];
-        for container in removed.into_iter().rev() {
-            errors.extend(remove(&existing.connection, container, anonymous).await.err());
+        // Dependents are removed first.
+        for container in to_remove.into_iter().rev() {
+            if let Err(error) = remove(&existing.connection, container, anonymous).await {
+                errors.push(error);
+            }
         }
         Error::join(errors)
     }

@@ -5,7 +5,7 @@ use proto::local::Container;
 
 use super::application::number_of;
 use super::existing::Existing;
-use super::follow::{self, Prefixes};
+use super::follow::{self, PrefixFlags};
 use super::project::ProjectFlags;
 use crate::commands::service::logs::Logs as ServiceLogs;
 use crate::connection::connect::Host;
@@ -14,7 +14,9 @@ use crate::error::Error;
 /// Fetch the logs of an application
 #[derive(Args, Debug)]
 #[command(
-    mut_arg("keys", |keys| keys.required(false).value_name("SERVICE").help("Services [default: all]")),
+    // `keys` is the positional argument of `service logs`, which names compose services here.
+    mut_arg("keys", |keys| keys.required(false).value_name("SERVICE")
+        .help("Services [default: all]")),
     after_help = "Examples:
   swarmctl compose logs
   swarmctl compose logs -f --tail 10 web db"
@@ -24,7 +26,7 @@ pub(super) struct Logs {
     #[arg(long, value_name = "NUMBER")]
     index: Option<u64>,
     #[command(flatten)]
-    prefixes: Prefixes,
+    prefixes: PrefixFlags,
     #[command(flatten)]
     logs: ServiceLogs,
 }
@@ -32,11 +34,12 @@ pub(super) struct Logs {
 impl Logs {
     pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
         let options = self.logs.options()?;
-        let existing = Existing::find(host, flags, self.logs.keys()).await?;
+        let services = self.logs.keys();
+        let existing = Existing::find(host, flags, services).await?;
         let mut containers: Vec<&Container> = existing.containers().collect();
         if self.index.is_some() {
             // Fails if a named service has no container with this number.
-            for service in self.logs.keys() {
+            for service in services {
                 existing.container(service, self.index)?;
             }
             containers.retain(|container| number_of(container) == self.index);

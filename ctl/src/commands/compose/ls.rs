@@ -1,4 +1,4 @@
-//! `swarmctl compose ls`
+//! `swarmctl compose ls`: lists the applications, which the labels of containers call projects.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,8 +6,8 @@ use clap::Args;
 use compose::{FILES_LABEL, PROJECT_LABEL};
 use proto::local::Container;
 
-use super::application::{all_containers, is_one_off};
-use crate::commands::container::ls::{is_running, state};
+use super::application::{all_local_containers, is_one_off};
+use crate::commands::container::ls::{is_running, state_from_message};
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::filter::Filters;
@@ -35,7 +35,8 @@ pub(super) struct Ls {
 impl Ls {
     pub(super) async fn run(self, host: &Host) -> Result<(), Error> {
         let filters = Filters::new(&self.list.filters, &["name"])?;
-        let mut containers = all_containers(&host.connect().await?).await?;
+        let connection = host.connect().await?;
+        let mut containers = all_local_containers(&connection).await?;
         containers
             .retain(|container| !is_one_off(container) && (self.all || is_running(container)));
         let mut projects: BTreeMap<&str, Vec<&Container>> = BTreeMap::new();
@@ -45,7 +46,7 @@ impl Ls {
             }
         }
         projects.retain(|name, _| filters.any("name", |part| name.contains(part)));
-        let rows = projects.iter().map(|(name, members)| project_row(name, members));
+        let rows = projects.iter().map(|(name, containers)| project_row(name, containers));
         print_compose_list(&COLUMNS, rows.collect(), self.list.format.as_ref(), self.list.quiet)
     }
 }
@@ -55,14 +56,12 @@ fn project_row(name: &str, containers: &[&Container]) -> Row {
     let mut files: Vec<&str> = vec![];
     let mut seen = BTreeSet::new();
     for container in containers {
-        *counts.entry(state(container.state()).name()).or_default() += 1;
-        let lists = container.labels.get(FILES_LABEL).into_iter();
-        let paths = lists.flat_map(|list| list.split(','));
-        files.extend(paths.filter(|path| seen.insert(*path)));
+        *counts.entry(state_from_message(container.state()).name()).or_default() += 1;
+        let Some(list) = container.labels.get(FILES_LABEL) else { continue };
+        files.extend(list.split(',').filter(|path| seen.insert(*path)));
     }
-    let texts = counts.iter().map(|(state, count)| format!("{state}({count})"));
-    let status = texts.collect::<Vec<_>>().join(", ");
-    row(&COLUMNS, [name.into(), status.into(), files.join(",").into()])
+    let states: Vec<_> = counts.iter().map(|(state, count)| format!("{state}({count})")).collect();
+    row(&COLUMNS, [name.into(), states.join(", ").into(), files.join(",").into()])
 }
 
 /// Prints a list. As in Docker Compose, its JSON is a single array.

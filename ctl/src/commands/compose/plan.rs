@@ -8,7 +8,7 @@ use proto::local;
 use types::container_spec::{Mount, MountKind};
 use types::local::{LocalSpec, NetworkMode};
 
-use super::application::{Application, NEW_SUFFIX, Timeout, all_containers, number_of};
+use super::application::{Application, NEW_SUFFIX, Timeout, all_local_containers, number_of};
 use super::{labels, volumes};
 use crate::commands::container::ls::is_running;
 use crate::commands::container::new::Image;
@@ -40,7 +40,7 @@ pub(super) struct Step<'a> {
 }
 
 pub(super) enum Action {
-    /// The old container starts unless it runs.
+    /// The old container stays, and is started unless it runs.
     Keep,
     Restart,
     Remove,
@@ -57,7 +57,7 @@ pub(super) struct NewContainer {
     /// Whether it already has that name. Otherwise, its name ends with [`NEW_SUFFIX`].
     pub(super) has_final_name: bool,
     /// Whether it has a writable volume or bind mount, or the volumes of another container.
-    pub(super) has_data: bool,
+    pub(super) has_writable_data: bool,
 }
 
 impl Step<'_> {
@@ -68,8 +68,8 @@ impl Step<'_> {
         }
     }
 
-    pub(super) fn has_new_data(&self) -> bool {
-        self.new_container().is_some_and(|new| new.has_data)
+    pub(super) fn adds_writable_data(&self) -> bool {
+        self.new_container().is_some_and(|new| new.has_writable_data)
     }
 
     pub(super) fn was_running(&self) -> bool {
@@ -126,8 +126,8 @@ impl<'a> Plan<'a> {
     /// Adds steps for the `selected` services, and for running containers of others that they
     /// affect. After an error, `steps` has the containers created so far, for their removal.
     pub(super) async fn add_steps(&mut self, selected: &[&Service]) -> Result<(), Error> {
-        let all = all_containers(&self.application.connection).await?;
-        self.ids_by_name = all.into_iter().map(|found| (found.name, found.id)).collect();
+        let all = all_local_containers(&self.application.connection).await?;
+        self.ids_by_name = all.into_iter().map(|local| (local.name, local.id)).collect();
         for service in self.application.project.start_order() {
             let existing = self.application.containers_of(&service.name).await?;
             self.occupied_names.extend(existing.iter().map(|container| container.name.clone()));
@@ -146,25 +146,25 @@ impl<'a> Plan<'a> {
         mut existing: Vec<local::Container>,
     ) -> Result<(), Error> {
         let is_outdated = self.steps.iter().any(|step| step.outdates(service));
-        let is_restarted = self.steps.iter().any(|step| step.restarts(service));
+        let must_restart = self.steps.iter().any(|step| step.restarts(service));
         let image = self.application.image(service, self.options.is_quiet)?;
         if service.scale() > 0 {
-            image.obtain().await?;
+            image.pull_by_policy().await?;
         }
         for number in 1..=service.scale() {
             let index = existing.iter().position(|old| number_of(old) == Some(number));
             let old = index.map(|index| existing.swap_remove(index));
-            let container = self.wanted_container(service, number)?;
+            let wanted = self.wanted_container(service, number)?;
             let is_kept = match &old {
                 Some(_) if self.options.never_replaces => true,
                 Some(old) if !is_outdated && !self.options.always_replaces => {
-                    self.is_current(service, old, &container, &image).await?
+                    self.is_current(service, old, &wanted, &image).await?
                 }
                 Some(_) | None => false,
             };
             let action = if !is_kept {
-                self.create(service, container, number, old.as_ref(), &image).await?
-            } else if is_restarted && old.as_ref().is_some_and(is_running) {
+                self.create(service, wanted, number, old.as_ref(), &image).await?
+            } else if must_restart && old.as_ref().is_some_and(is_running) {
                 Action::Restart
             } else {
                 Action::Keep
@@ -185,16 +185,16 @@ impl<'a> Plan<'a> {
         existing: Vec<local::Container>,
     ) -> Result<(), Error> {
         let is_outdated = self.steps.iter().any(|step| step.outdates(service));
-        let is_restarted = self.steps.iter().any(|step| step.restarts(service));
+        let must_restart = self.steps.iter().any(|step| step.restarts(service));
         for old in existing.into_iter().filter(is_running) {
             let action = match number_of(&old) {
                 Some(number) if is_outdated && !self.options.never_replaces => {
                     let image = self.application.image(service, self.options.is_quiet)?;
-                    image.obtain().await?;
-                    let container = self.wanted_container(service, number)?;
-                    self.create(service, container, number, Some(&old), &image).await?
+                    image.pull_by_policy().await?;
+                    let wanted = self.wanted_container(service, number)?;
+                    self.create(service, wanted, number, Some(&old), &image).await?
                 }
-                _ if is_restarted => Action::Restart,
+                _ if must_restart => Action::Restart,
                 _ => continue,
             };
             self.steps.push(Step { service, is_selected: false, old: Some(old), action });
@@ -205,7 +205,7 @@ impl<'a> Plan<'a> {
     fn wanted_container(&self, service: &Service, number: u64) -> Result<Container, Error> {
         let project = &self.application.project;
         let mut container = project.container(service, number);
-        labels::finish_spec(project, service, &mut container)?;
+        labels::add_contents_and_labels(project, service, &mut container)?;
         Ok(container)
     }
 
@@ -218,10 +218,10 @@ impl<'a> Plan<'a> {
         wanted: &Container,
         image: &Image,
     ) -> Result<bool, Error> {
-        let image = image.inspect().await?.unwrap_or_default();
+        let image_json = image.inspect().await?.unwrap_or_default();
         let mut spec = self.with_ids(wanted.spec.clone());
         if old.name != wanted.name
-            || image["Id"] != old.image_id.as_str()
+            || image_json["Id"] != old.image_id.as_str()
             || !labels::has_settings(self.application, service, old, &spec).await?
         {
             return Ok(false);
@@ -232,20 +232,21 @@ impl<'a> Plan<'a> {
         }
         let client = self.application.connection.container(&old.id)?;
         let host_config = object::described(&client).await?.host_config;
-        let mut found = LocalSpec {
+        // Only for `namespace_owners`, which needs `mut` because it also serves to change the keys.
+        let mut old_modes = LocalSpec {
             network_mode: NetworkMode::new(&host_config.network_mode),
             pid_mode: host_config.pid_mode.parse().unwrap_or_default(),
             ipc_mode: host_config.ipc_mode.parse().unwrap_or_default(),
             ..LocalSpec::default()
         };
-        let mut found_ids = found.namespace_owners();
+        let mut old_owner_ids = old_modes.namespace_owners();
         // `with_ids` has replaced all names, so each key is a container's ID or a prefix of it.
-        let has_namespaces = spec
+        let has_same_owners = spec
             .namespace_owners()
-            .all(|key| found_ids.next().is_some_and(|id| id.starts_with(key.as_str())));
+            .all(|key| old_owner_ids.next().is_some_and(|id| id.starts_with(key.as_str())));
         // Earlier releases stored names instead of IDs in `volumes_from`.
         let sources = host_config.volumes_from.iter().map(|source| self.name_to_id(source));
-        Ok(has_namespaces && sources.eq(spec.volumes_from))
+        Ok(has_same_owners && sources.eq(spec.volumes_from))
     }
 
     /// Replaces the names of other containers by IDs, because the names can still belong to old
@@ -262,8 +263,8 @@ impl<'a> Plan<'a> {
 
     /// Replaces the name in `NAME[:MODE]` by the ID of that container, if it is known.
     fn name_to_id(&self, text: &str) -> String {
-        let (name, mode) = text.split_at(text.find(':').unwrap_or(text.len()));
-        format!("{}{mode}", self.ids_by_name.get(name).map_or(name, String::as_str))
+        let (name, mode_suffix) = text.split_at(text.find(':').unwrap_or(text.len()));
+        format!("{}{mode_suffix}", self.ids_by_name.get(name).map_or(name, String::as_str))
     }
 
     async fn create(
@@ -275,8 +276,8 @@ impl<'a> Plan<'a> {
         image: &Image,
     ) -> Result<Action, Error> {
         container.spec = self.with_ids(container.spec);
-        let found = image.inspect().await?.unwrap_or_default();
-        let image_id = found["Id"].as_str().unwrap_or_default();
+        let image_json = image.inspect().await?.unwrap_or_default();
+        let image_id = image_json["Id"].as_str().unwrap_or_default();
         labels::add_for_docker(&self.application.project, service, &mut container, image_id);
         if let Some(old) = old {
             let connection = &self.application.connection;
@@ -286,18 +287,18 @@ impl<'a> Plan<'a> {
             matches!(mount.kind, MountKind::Volume | MountKind::Bind) && !mount.read_only
         };
         let spec = &container.spec;
-        let has_data =
+        let has_writable_data =
             spec.task.container.mounts.iter().any(is_data) || !spec.volumes_from.is_empty();
         let name = container.name.clone();
         let has_final_name = !self.occupied_names.contains(&name);
         if !has_final_name {
             container.name.push_str(NEW_SUFFIX);
         }
-        let created = Box::pin(self.application.create(image, container))
+        let id = Box::pin(self.application.create(image, container))
             .await
-            .map_err(|error| Error::Failed(format!("container {name}: {error}")));
-        let id = created?.id;
+            .map_err(|error| Error::Failed(format!("container {name}: {error}")))?
+            .id;
         self.ids_by_name.insert(name.clone(), id.clone());
-        Ok(Action::Create(NewContainer { id, number, name, has_final_name, has_data }))
+        Ok(Action::Create(NewContainer { id, number, name, has_final_name, has_writable_data }))
     }
 }

@@ -1,11 +1,11 @@
-//! The files of an application, and flags that select them.
+//! Reads the compose project that the flags select, determines its name, and selects its services.
 
 use std::path::PathBuf;
 
 use clap::Args;
 use compose::{Dialect, Input, PROJECT_LABEL, Project, Service};
 
-use super::application::{Application, all_containers};
+use super::application::{Application, all_local_containers};
 use super::files::{Machine, current_directory};
 use super::{network, volumes};
 use crate::connection::connect::Host;
@@ -41,24 +41,25 @@ impl ProjectFlags {
         host: &Host,
         services: &[String],
     ) -> Result<Application, Error> {
-        open(host, self.input(services)?).await
+        load_and_connect(host, self.input(services)?).await
     }
 
-    /// Like [`Self::open`], for a command that creates no containers. It does not read contents
-    /// (secrets, configs and environment files of services), so it also works if they are gone.
-    pub(super) async fn open_without_contents(
+    /// Like [`Self::open`], for a command that creates no containers. It does not read the secrets,
+    /// configs and environment files of services, so it also works if they are gone.
+    pub(super) async fn open_without_secrets(
         &self,
         host: &Host,
         services: &[String],
     ) -> Result<Application, Error> {
         let input = Input { skips_contents: true, ..self.input(services)? };
-        open(host, input).await
+        load_and_connect(host, input).await
     }
 
     /// Reads the services of all profiles, for a project with this name.
     pub(super) fn read_all_profiles(&self, name: &str) -> Result<Project, Error> {
         Machine::default().load(&Input {
             name: Some(name.to_owned()),
+            // This name enables all profiles.
             profiles: vec!["*".to_owned()],
             skips_contents: true,
             ..self.input(&[])?
@@ -81,11 +82,12 @@ impl ProjectFlags {
         }
     }
 
-    pub(super) fn selects_files(&self) -> bool {
+    /// Whether a flag says which compose files or variables to read.
+    pub(super) fn has_file_flags(&self) -> bool {
         !self.file.is_empty() || self.project_directory.is_some() || !self.env_file.is_empty()
     }
 
-    /// Whether the user has selected files or the directory has some, valid or not.
+    /// Whether the user has selected compose files or the directory has some, valid or not.
     pub(super) fn has_files(&self) -> Result<bool, Error> {
         Ok(compose::has_files(&self.input(&[])?, &Machine::default()))
     }
@@ -114,7 +116,7 @@ impl ProjectFlags {
     }
 }
 
-async fn open(host: &Host, mut input: Input) -> Result<Application, Error> {
+async fn load_and_connect(host: &Host, mut input: Input) -> Result<Application, Error> {
     let machine = Machine::default();
     if let Some(name) = compose::project_name(&input, &machine) {
         input.name = Some(name_on_node(host, name).await?);
@@ -130,52 +132,55 @@ async fn open(host: &Host, mut input: Input) -> Result<Application, Error> {
 
 /// The project name in lower case, as in Docker Compose. Earlier releases kept capitals, so the
 /// name stays as written if the node has containers, volumes or networks under that spelling.
-async fn name_on_node(host: &Host, written: String) -> Result<String, Error> {
-    let lower = written.to_ascii_lowercase();
-    if lower == written {
-        return Ok(lower);
+async fn name_on_node(host: &Host, written_name: String) -> Result<String, Error> {
+    let lower_name = written_name.to_ascii_lowercase();
+    if lower_name == written_name {
+        return Ok(lower_name);
     }
     let connection = host.connect().await?;
     if connection.local_containers().is_err() {
         // A remote client cannot list the node's objects, and can only build images.
-        return Ok(written);
+        return Ok(written_name);
     }
-    let containers = all_containers(&connection).await?;
+    let containers = all_local_containers(&connection).await?;
     let volumes = volumes::list(&connection).await?;
     let networks = network::list(&connection).await?;
-    let labels = containers
+    let label_values = containers
         .iter()
         .map(|container| container.labels.get(PROJECT_LABEL))
         .chain(volumes.iter().map(|volume| volume.labels.get(PROJECT_LABEL)))
         .chain(networks.iter().map(|network| network.spec.labels.get(PROJECT_LABEL)));
-    let projects: Vec<&String> = labels.flatten().collect();
-    // A volume that the user has created or restored has no label, so its name prefix counts too.
-    let prefix = format!("{written}_");
+    let projects: Vec<&String> = label_values.flatten().collect();
+    // A volume that the user has created or restored has no label, so its name prefix counts too,
+    // unless the project already has objects under the name in lower case.
+    let prefix = format!("{written_name}_");
     let has_volume = volumes.iter().any(|volume| volume.name.starts_with(&prefix));
-    let is_in_use = projects.contains(&&written) || (has_volume && !projects.contains(&&lower));
-    Ok(if is_in_use { written } else { lower })
+    let is_labeled = |name: &String| projects.contains(&name);
+    let is_in_use = is_labeled(&written_name) || (has_volume && !is_labeled(&lower_name));
+    Ok(if is_in_use { written_name } else { lower_name })
 }
 
 /// The named services, or all if `names` is empty, in the order in which they start.
 pub(super) fn selected_services<'p>(
     project: &'p Project,
     names: &[String],
-    with_dependencies: bool,
+    includes_dependencies: bool,
 ) -> Vec<&'p Service> {
+    // The method also gives the start order, so it is needed even without the dependencies.
     let mut services = project.with_dependencies(names);
-    services.retain(|service| with_dependencies || is_named(names, &service.name));
+    services.retain(|service| includes_dependencies || is_selected(names, &service.name));
     services
 }
 
 /// Whether the arguments of a command select a service. Without names, they select all.
-pub(super) fn is_named(names: &[String], service: &str) -> bool {
+pub(super) fn is_selected(names: &[String], service: &str) -> bool {
     names.is_empty() || names.iter().any(|name| name == service)
 }
 
 pub(super) fn find_service<'p>(project: &'p Project, name: &str) -> Result<&'p Service, Error> {
     project.services.iter().find(|service| service.name == name).ok_or_else(|| {
-        let known = project.services.iter().map(|service| service.name.as_str());
-        let names = known.collect::<Vec<_>>().join(", ");
+        let known: Vec<_> = project.services.iter().map(|service| service.name.as_str()).collect();
+        let names = known.join(", ");
         Error::Usage(format!(
             "service {name:?} does not exist, or its profile is not enabled: use {names}"
         ))

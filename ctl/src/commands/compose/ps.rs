@@ -6,7 +6,7 @@ use clap::Args;
 use compose::{ONE_OFF_LABEL, PROJECT_LABEL, SERVICE_LABEL};
 use selection::container::Container;
 
-use super::project::{ProjectFlags, is_named};
+use super::project::{ProjectFlags, is_selected};
 use crate::commands::container::ls::Ls;
 use crate::connection::connect::Host;
 use crate::error::Error;
@@ -41,14 +41,14 @@ pub(super) struct Ps {
 impl Ps {
     pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
         // With an explicit project name, the files are only needed for `--orphans=false`.
-        let (name, project) = match flags.explicit_name(host).await? {
+        let (project_name, project) = match flags.explicit_name(host).await? {
             Some(name) if self.orphans => (name, None),
             Some(_) | None => {
-                let project = flags.open_without_contents(host, &self.names).await?.project;
+                let project = flags.open_without_secrets(host, &self.names).await?.project;
                 (project.name.clone(), Some(project))
             }
         };
-        let mut list = self.list.with_filter("label", &format!("{PROJECT_LABEL}={name}"));
+        let mut list = self.list.with_filter("label", &format!("{PROJECT_LABEL}={project_name}"));
         // A single service becomes a filter, so that `--last` counts only its containers.
         if let [service] = &self.names[..] {
             list = list.with_filter("label", &format!("{SERVICE_LABEL}={service}"));
@@ -57,7 +57,7 @@ impl Ps {
             list = list.with_filter("status", status);
         }
         let mut containers = list.containers(host).await?;
-        // Containers of `compose run` are only shown with `--all` or `--status`.
+        // Containers of `compose run`, labeled `True`, are only shown with `--all` or `--status`.
         if !list.shows_all() && self.status.is_empty() {
             containers.retain(|container| {
                 container.labels.get(ONE_OFF_LABEL).is_none_or(|value| value != "True")
@@ -66,15 +66,16 @@ impl Ps {
         containers.retain(|container| {
             let service = service_of(container);
             let is_known = project.as_ref().is_some_and(|project| project.has_service(service));
-            is_named(&self.names, service) && (self.orphans || is_known)
+            is_selected(&self.names, service) && (self.orphans || is_known)
         });
         if self.services {
             let services: BTreeSet<&str> = containers.iter().map(service_of).collect();
             return Ok(services.into_iter().try_for_each(output::line)?);
         }
-        let (mut columns, mut rows) = list.table(&containers);
+        let mut columns = list.columns();
+        let mut rows = list.rows(&containers);
         columns.insert(SERVICE_COLUMN, shown("Service", "SERVICE"));
-        // The names that templates for Docker Compose use.
+        // Templates that were written for Docker Compose use these names.
         columns.extend([
             hidden("Name", "NAME"),
             hidden("Project", "PROJECT"),
@@ -85,7 +86,7 @@ impl Ps {
             let cells: [(&str, serde_json::Value); 5] = [
                 ("Service", service_of(container).into()),
                 ("Name", container.name.clone().into()),
-                ("Project", name.clone().into()),
+                ("Project", project_name.clone().into()),
                 ("Health", container.health.clone().into()),
                 ("ExitCode", container.exit_code.into()),
             ];
@@ -95,6 +96,7 @@ impl Ps {
     }
 }
 
+/// The name of a container's service; empty if it has no such label.
 fn service_of(container: &Container) -> &str {
     container.labels.get(SERVICE_LABEL).map_or("", String::as_str)
 }

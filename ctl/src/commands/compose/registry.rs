@@ -61,34 +61,35 @@ pub(super) struct Push {
 
 impl Pull {
     pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
-        let application = flags.open_without_contents(host, &self.services).await?;
+        let application = flags.open_without_secrets(host, &self.services).await?;
         let services = selected_services(&application.project, &self.services, self.include_deps);
+        // This goes by image, because another service can build the image that a selected one uses.
         let building_services =
             application.project.services.iter().filter(|service| service.build.is_some());
         let buildable: BTreeSet<&str> = building_services.map(compose::Service::image).collect();
         let mut seen = BTreeSet::new();
         let mut errors = vec![];
         for service in services {
-            let name = service.image();
-            let is_buildable = buildable.contains(name);
+            let image_name = service.image();
+            let is_buildable = buildable.contains(image_name);
             let never_pulls = match self.policy {
                 Some(policy) => policy == PullPolicy::Never,
                 None => service.pull == compose::Pull::Never,
             };
-            // Without the key `image`, the name is generated, and no registry has it.
+            // Without the key `image` (`names_image`), the name is generated, and in no registry.
             let is_skipped =
                 never_pulls || !service.names_image || (is_buildable && self.ignore_buildable);
-            if is_skipped || !seen.insert(name) {
+            if is_skipped || !seen.insert(image_name) {
                 continue;
             }
             let policy = self.policy.unwrap_or(PullPolicy::Always);
-            let image = Image::new(&application.connection, name, policy, self.quiet)?;
-            match image.obtain().await {
+            let image = Image::new(&application.connection, image_name, policy, self.quiet)?;
+            match image.pull_by_policy().await {
                 Ok(()) if self.quiet => {}
-                Ok(()) => output::note(format_args!("Image {name} is up to date")),
+                Ok(()) => output::note(format_args!("Image {image_name} is up to date")),
                 // A buildable image need not be in a registry, so its failure is only a warning.
-                Err(error) if is_buildable || self.ignore_pull_failures => warn(name, &error),
-                Err(error) => errors.push(Error::Failed(format!("image {name}: {error}"))),
+                Err(error) if is_buildable || self.ignore_pull_failures => warn(image_name, &error),
+                Err(error) => errors.push(Error::Failed(format!("image {image_name}: {error}"))),
             }
         }
         Error::join(errors)
@@ -97,26 +98,29 @@ impl Pull {
 
 impl Push {
     pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
-        let application = flags.open_without_contents(host, &self.services).await?;
+        let application = flags.open_without_secrets(host, &self.services).await?;
         let mut seen = BTreeSet::new();
         let mut errors = vec![];
         for service in selected_services(&application.project, &self.services, self.include_deps) {
-            let (Some(build), true) = (&service.build, service.names_image) else {
+            let Some(build) = service.build.as_ref().filter(|_| service.names_image) else {
                 let name = &service.name;
                 output::note(format_args!(
                     "Service {name} skipped: it needs \"build\" and \"image\""
                 ));
                 continue;
             };
+            // The section `build` is stored as flags of `swarmctl build`, also its key `tags`.
             let tags = build.flags.iter().filter_map(|flag| flag.strip_prefix("--tag="));
-            for name in std::iter::once(service.image()).chain(tags) {
-                if !seen.insert(name) {
+            for image_name in std::iter::once(service.image()).chain(tags) {
+                if !seen.insert(image_name) {
                     continue;
                 }
-                match Box::pin(image::Push::of(name, self.quiet).run(host)).await {
+                match Box::pin(image::Push::for_image(image_name, self.quiet).run(host)).await {
                     Ok(()) => {}
-                    Err(error) if self.ignore_push_failures => warn(name, &error),
-                    Err(error) => errors.push(Error::Failed(format!("image {name}: {error}"))),
+                    Err(error) if self.ignore_push_failures => warn(image_name, &error),
+                    Err(error) => {
+                        errors.push(Error::Failed(format!("image {image_name}: {error}")));
+                    }
                 }
             }
         }

@@ -3,7 +3,7 @@
 use clap::Args;
 
 use super::application::Timeout;
-use super::project::{ProjectFlags, is_named};
+use super::project::{ProjectFlags, is_selected};
 use crate::commands::container::ls::is_running;
 use crate::connection::connect::Host;
 use crate::error::Error;
@@ -29,22 +29,25 @@ pub(super) struct Restart {
 
 impl Restart {
     pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
-        let application = flags.open_without_contents(host, &self.services).await?;
+        let application = flags.open_without_secrets(host, &self.services).await?;
         let mut restarted: Vec<&str> = vec![];
         for service in application.project.start_order() {
             let mut containers = application.containers_of(&service.name).await?;
             // Whether the service `name` has restarted, and this one must restart with it.
             let is_trigger = |name: &str| restarted.contains(&name) && service.restarts_with(name);
-            if !is_named(&self.services, &service.name) {
-                let is_affected = !self.no_deps && restarted.iter().any(|name| is_trigger(name));
-                containers.retain(|container| is_affected && is_running(container));
+            if !is_selected(&self.services, &service.name) {
+                if self.no_deps || !restarted.iter().any(|name| service.restarts_with(name)) {
+                    continue;
+                }
+                containers.retain(is_running);
             }
             if containers.is_empty() {
                 continue;
             }
+            // A restarted dependency must first fulfill its condition again, such as being healthy.
             for dependency in service.dependencies() {
                 if is_trigger(&dependency.service) {
-                    application.wait_for(dependency).await?;
+                    application.wait_for_dependency(dependency).await?;
                 }
             }
             for container in &containers {

@@ -13,7 +13,7 @@ use types::{TaskId, Text};
 
 use super::application::Application;
 use super::interrupts::Interrupts;
-use super::labels::finish_spec;
+use super::labels::add_contents_and_labels;
 use super::plan::UpOptions;
 use super::project::{ProjectFlags, find_service, selected_services};
 use crate::commands::container::foreground;
@@ -24,7 +24,7 @@ use crate::error::Error;
 use crate::flags::parse::{env, key_value};
 use crate::output;
 
-const RANDOM_NAME_LEN: usize = 12;
+const RANDOM_SUFFIX_LEN: usize = 12;
 
 /// Run a one-off command in a new container of a service
 #[derive(Args, Debug)]
@@ -137,28 +137,28 @@ impl Run {
         let has_terminal = is_on_terminal && self.tty && !self.no_tty && !self.detach;
         // The first container of the service is the template for this one.
         let mut container = project.container(service, 1);
-        self.set_name_mounts_and_networks(project, &mut container)?;
-        self.set_program(&mut container, has_terminal)?;
-        let needed_services = selected_services(project, &services, !self.no_deps);
+        self.set_name_mounts_and_connectivity(project, &mut container)?;
+        self.set_process(&mut container, has_terminal)?;
+        let with_dependencies = !self.no_deps;
+        let needed_services = selected_services(project, &services, with_dependencies);
         if !self.no_build {
             let is_quiet = self.quiet || self.quiet_build;
-            application.build(&needed_services, self.build, is_quiet).await?;
+            application.build_images(&needed_services, self.build, is_quiet).await?;
         }
         application.check_volumes_and_create_networks().await?;
         let mut interrupts = Interrupts::new()?;
-        if !self.no_deps || self.remove_orphans {
+        if with_dependencies || self.remove_orphans {
             self.start_dependencies(&application, needed_services, &mut interrupts).await?;
         }
-        if !self.no_deps {
+        if with_dependencies {
             for dependency in service.dependencies() {
-                interrupts.cancellable(application.wait_for(dependency)).await?;
+                interrupts.cancellable(application.wait_for_dependency(dependency)).await?;
             }
         }
-        finish_spec(project, service, &mut container)?;
+        add_contents_and_labels(project, service, &mut container)?;
         let image = application.image(service, self.quiet || self.quiet_pull)?;
         interrupts.cancellable(image.pull_if_always()).await?;
-        let created = interrupts.cancellable(application.create(&image, container));
-        let id = created.await?.id;
+        let id = interrupts.cancellable(application.create(&image, container)).await?.id;
         if self.detach {
             foreground::start(connection, &id).await?;
             return Ok(output::line(id)?);
@@ -170,9 +170,9 @@ impl Run {
             forwards_signals: !has_terminal,
         };
         let restarts = false;
-        let end = foreground::final_state(self.rm, restarts);
+        let awaited_state = foreground::final_state(self.rm, restarts);
         let hidden_streams = vec![];
-        foreground::run(connection, &id, options, hidden_streams, end).await?.into_exit()
+        foreground::run(connection, &id, options, hidden_streams, awaited_state).await?.into_exit()
     }
 
     /// Starts the dependencies. On request, it removes the containers of deleted services.
@@ -193,14 +193,16 @@ impl Run {
     }
 
     /// Adds the mounts of the flags, and avoids conflicts with the containers of the service.
-    fn set_name_mounts_and_networks(
+    fn set_name_mounts_and_connectivity(
         &self,
         project: &Project,
         container: &mut Container,
     ) -> Result<(), Error> {
+        // A task ID only serves as a source of random characters.
         let random = TaskId::generate(&mut OsRandom).to_string();
-        let name = format!("{}-{}-run-{}", project.name, self.service, &random[..RANDOM_NAME_LEN]);
-        container.name = self.name.clone().unwrap_or(name);
+        let default_name =
+            format!("{}-{}-run-{}", project.name, self.service, &random[..RANDOM_SUFFIX_LEN]);
+        container.name = self.name.clone().unwrap_or(default_name);
         for mount in &self.volume {
             project.add_mount(container, mount.clone());
         }
@@ -226,8 +228,8 @@ impl Run {
         Ok(())
     }
 
-    /// Makes a container of the service run the command once.
-    fn set_program(&self, container: &mut Container, has_terminal: bool) -> Result<(), Error> {
+    /// Makes the container run the command once, with the settings and labels of the flags.
+    fn set_process(&self, container: &mut Container, has_terminal: bool) -> Result<(), Error> {
         let spec = &mut container.spec;
         spec.restart = RestartPolicy::default();
         spec.auto_remove = self.rm;
@@ -248,6 +250,7 @@ impl Run {
         if let Some(directory) = &self.workdir {
             settings.dir = directory.as_str().into();
         }
+        // `--cap-add` is applied last, so that it overrides `--cap-drop`.
         for name in &self.cap_drop {
             settings.capability_add.remove(&Text::from(name.as_str()));
             settings.capability_drop.insert(name.as_str().into());

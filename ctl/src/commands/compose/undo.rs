@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 
 use proto::local::Container;
 
-use super::application::{AnonymousVolumes, Application, Timeout, discard, displaced_name};
+use super::application::{AnonymousVolumes, Application, Timeout, displaced_name, remove_silently};
+use super::change::start;
 use super::plan::Step;
 use crate::commands::container::ls::is_running;
 use crate::error::Error;
@@ -16,8 +17,7 @@ use crate::output;
 /// How far the steps have come.
 #[derive(Default)]
 pub(super) struct Progress {
-    /// Number of complete steps.
-    pub(super) done: usize,
+    pub(super) done_count: usize,
     /// IDs of the old containers and orphans that are stopped, have another name, and still exist.
     pub(super) set_aside: BTreeSet<String>,
 }
@@ -32,24 +32,25 @@ impl Progress {
         step.old.as_ref().filter(|old| self.is_set_aside(old))
     }
 
-    /// The complete steps that are not undone.
+    /// The complete steps that stay, because they are not in `to_undo`.
     pub(super) fn kept_steps<'a, 's>(
         &self,
         steps: &'a [Step<'s>],
-        undone: &BTreeSet<usize>,
+        to_undo: &BTreeSet<usize>,
     ) -> Vec<&'a Step<'s>> {
-        (0..self.done).filter(|index| !undone.contains(index)).map(|index| &steps[index]).collect()
+        let indexes = (0..self.done_count).filter(|index| !to_undo.contains(index));
+        indexes.map(|index| &steps[index]).collect()
     }
 }
 
 /// The indexes of the steps to undo: the incomplete ones, and the complete ones that share
-/// namespaces with them. If the new container of any of those complete steps has writable mounts,
+/// namespaces with them. If the new container of any of those complete steps has writable data,
 /// none of them is undone, because its program may already have migrated the data.
 pub(super) fn steps_to_undo(steps: &[Step], progress: &Progress) -> BTreeSet<usize> {
-    let mut undone: BTreeSet<usize> = (progress.done..steps.len()).collect();
-    let mut pending: Vec<usize> = undone.iter().copied().collect();
-    while let Some(step) = pending.pop().map(|index| &steps[index]) {
-        for (index, other) in steps.iter().enumerate().take(progress.done) {
+    let mut to_undo: BTreeSet<usize> = (progress.done_count..steps.len()).collect();
+    let mut unexamined: Vec<usize> = to_undo.iter().copied().collect();
+    while let Some(step) = unexamined.pop().map(|index| &steps[index]) {
+        for (index, other) in steps.iter().enumerate().take(progress.done_count) {
             // The old container of `step` needs the old container that owns its namespaces.
             let is_needed = step.was_running()
                 && other.owns_namespaces_of(step.service)
@@ -57,15 +58,15 @@ pub(super) fn steps_to_undo(steps: &[Step], progress: &Progress) -> BTreeSet<usi
             // `other` has joined the namespaces of a new container that is removed.
             let is_cut_off =
                 step.new_container().is_some() && step.owns_namespaces_of(other.service);
-            if (is_needed || is_cut_off) && undone.insert(index) {
-                pending.push(index);
+            if (is_needed || is_cut_off) && to_undo.insert(index) {
+                unexamined.push(index);
             }
         }
     }
-    if undone.range(..progress.done).any(|index| steps[*index].has_new_data()) {
-        return (progress.done..steps.len()).collect();
+    if to_undo.range(..progress.done_count).any(|index| steps[*index].adds_writable_data()) {
+        return (progress.done_count..steps.len()).collect();
     }
-    undone
+    to_undo
 }
 
 impl Application {
@@ -74,20 +75,22 @@ impl Application {
     pub(super) async fn undo(
         &self,
         steps: &[Step<'_>],
-        undone: &BTreeSet<usize>,
+        to_undo: &BTreeSet<usize>,
         progress: &Progress,
     ) -> Vec<Error> {
-        let mut replaced = progress.kept_steps(steps, undone);
+        // The steps whose new container stays, and has replaced an old one.
+        let mut replaced = progress.kept_steps(steps, to_undo);
         replaced.retain(|step| progress.set_aside_by(step).is_some());
-        let undone: Vec<&Step> = undone.iter().map(|index| &steps[*index]).collect();
+        let undone_steps: Vec<&Step> = to_undo.iter().map(|index| &steps[*index]).collect();
         let mut errors = vec![];
-        for new in undone.iter().rev().filter_map(|step| step.new_container()) {
-            // No data is lost: the anonymous volumes of a container that has not run are empty, and
+        for new in undone_steps.iter().rev().filter_map(|step| step.new_container()) {
+            // No data is lost: a container with writable data is only undone if it has not run, and
             // inherited volumes are named in its spec, so they are not removed.
-            errors.extend(discard(&self.connection, &new.id, AnonymousVolumes::Remove).await.err());
+            let removal = remove_silently(&self.connection, &new.id, AnonymousVolumes::Remove);
+            errors.extend(removal.await.err());
         }
         let mut restored: Vec<&Step> = vec![];
-        for step in undone {
+        for step in undone_steps {
             let Some(old) = &step.old else { continue };
             let is_set_aside = progress.is_set_aside(old);
             if is_set_aside {
@@ -118,12 +121,12 @@ impl Application {
         &self,
         orphan: &Container,
         steps: &[Step<'_>],
-        undone: &BTreeSet<usize>,
+        to_undo: &BTreeSet<usize>,
         progress: &Progress,
     ) -> Result<(), Error> {
         let name = &orphan.name;
-        let has_its_name = |step: &&Step| step.new_container().is_some_and(|new| new.name == *name);
-        if let Some(successor) = progress.kept_steps(steps, undone).into_iter().find(has_its_name) {
+        let has_name = |step: &&Step| step.new_container().is_some_and(|new| new.name == *name);
+        if let Some(successor) = progress.kept_steps(steps, to_undo).into_iter().find(has_name) {
             let displaced = displaced_name(name, &orphan.id);
             self.rename(&orphan.id, &displaced).await?;
             return Err(Error::Failed(format!(
@@ -137,13 +140,13 @@ impl Application {
             return Ok(());
         }
         // If a service was renamed in the files, its new container uses the orphan's volumes.
-        if steps[..progress.done].iter().any(Step::has_new_data) {
+        if steps[..progress.done_count].iter().any(Step::adds_writable_data) {
             return Err(Error::Failed(format!(
                 "container {name} stays stopped, because a new one may use its data: if not, run \
                  \"swarmctl start {name}\""
             )));
         }
-        self.start(&orphan.id, name).await
+        start(&self.connection, &orphan.id, name).await
     }
 }
 
@@ -188,7 +191,7 @@ services:
             number: 1,
             name: name.to_owned(),
             has_final_name: false,
-            has_data: detail == "data",
+            has_writable_data: detail == "data",
         };
         Step {
             service: project.services.iter().find(|service| service.name == name).unwrap(),
@@ -203,7 +206,7 @@ services:
         let project = project();
         // The steps, how many of them are complete, and the services that return to their old
         // containers.
-        for (texts, done, expected) in [
+        for (step_list, done_count, expected) in [
             ("vpn web", 2, ""),
             ("vpn web", 0, "vpn web"),
             ("db vpn web", 1, "vpn web"),
@@ -225,19 +228,19 @@ services:
             ("vpn api:data web", 2, "web"),
             ("vpn:data web probe", 2, "probe"),
         ] {
-            let steps: Vec<Step> = texts.split(' ').map(|text| step(&project, text)).collect();
+            let steps: Vec<Step> = step_list.split(' ').map(|text| step(&project, text)).collect();
             // The step that has failed has also set its old container aside.
             let set_aside = steps
                 .iter()
-                .take(done + 1)
+                .take(done_count + 1)
                 .filter(|step| step.new_container().is_some())
                 .filter_map(|step| Some(step.old.as_ref()?.id.clone()))
                 .collect();
-            let names: Vec<&str> = steps_to_undo(&steps, &Progress { done, set_aside })
+            let names: Vec<&str> = steps_to_undo(&steps, &Progress { done_count, set_aside })
                 .into_iter()
                 .map(|index| steps[index].service.name.as_str())
                 .collect();
-            assert_eq!(names.join(" "), expected, "{texts} after {done} steps");
+            assert_eq!(names.join(" "), expected, "{step_list} after {done_count} steps");
         }
     }
 }

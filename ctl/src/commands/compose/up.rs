@@ -41,7 +41,7 @@ pub(super) struct Up {
     #[arg(long)]
     no_deps: bool,
     /// Number of containers of a service, instead of that in the files
-    #[arg(long, value_name = "SERVICE=NUMBER", value_parser = scale)]
+    #[arg(long, value_name = "SERVICE=NUMBER", value_parser = parse_scale)]
     scale: Vec<(String, u64)>,
     /// When to download images [default: their pull_policy]
     #[arg(long, value_enum, value_name = "WHEN")]
@@ -72,7 +72,7 @@ pub(super) struct Up {
     foreground: Foreground,
 }
 
-fn scale(text: &str) -> Result<(String, u64), &'static str> {
+fn parse_scale(text: &str) -> Result<(String, u64), &'static str> {
     let pair = text
         .split_once('=')
         .and_then(|(service, number)| Some((service.to_owned(), number.parse().ok()?)));
@@ -91,24 +91,25 @@ impl Up {
         if let Some(policy) = self.pull {
             application.set_pull_policy(policy);
         }
-        let services = selected_services(&application.project, &self.services, !self.no_deps);
+        let with_dependencies = !self.no_deps;
+        let services = selected_services(&application.project, &self.services, with_dependencies);
         if let Some(name) = &self.foreground.exit_code_from
-            && services.iter().all(|service| service.name != *name || service.scale() == 0)
+            && !services.iter().any(|service| service.name == *name && service.scale() > 0)
         {
             let problem = format!("--exit-code-from: this command starts no service {name:?}");
             return Err(Error::Usage(problem));
         }
         if !self.no_build {
-            application.build(&services, self.build, self.quiet_build).await?;
+            let requires_sources = self.build;
+            application.build_images(&services, requires_sources, self.quiet_build).await?;
         }
         application.check_volumes_and_create_networks().await?;
         let mut interrupts = Interrupts::new()?;
         let lock = interrupts.cancellable(application.lock_project()).await?;
-        // Orphans are containers of removed services. `up` removes those in its options.
-        let mut orphans = application.orphans().await?;
+        // Orphans are containers of services that the files no longer have.
+        let orphans = application.orphans().await?;
         if !self.remove_orphans {
             orphans.iter().for_each(warn_of_orphan);
-            orphans.clear();
         }
         let options = UpOptions {
             always_replaces: self.force_recreate,
@@ -116,7 +117,7 @@ impl Up {
             skips_dependencies: self.no_deps,
             is_quiet: self.quiet_pull,
             timeout: self.timeout,
-            orphans,
+            orphans: if self.remove_orphans { orphans } else { vec![] },
         };
         let started_at = Timestamp::now();
         application.up(&services, &options, &mut interrupts).await?;
@@ -124,14 +125,15 @@ impl Up {
         drop(lock);
         if self.wait {
             let ready = application.wait_until_ready(&services);
-            return interrupts.cancellable(self.wait_timeout.limit(ready, "compose ps")).await;
+            let progress_command = "compose ps";
+            return interrupts.cancellable(self.wait_timeout.limit(ready, progress_command)).await;
         }
         if self.detach {
             return Ok(());
         }
-        let foreground =
+        let following =
             self.foreground.run(&application, &services, started_at, self.timeout, interrupts);
-        Box::pin(foreground).await
+        Box::pin(following).await
     }
 
     fn set_scales(&self, project: &mut Project) -> Result<(), Error> {

@@ -1,9 +1,11 @@
 //! Volumes of an application on this node.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use compose::{PROJECT_LABEL, Project};
 use proto::daemon::{ListVolumesRequest, RemoveVolumeRequest, Volume};
+use proto::local::Container;
 use types::container_spec::{Mount, MountKind, clean_path, plain_path};
 use types::local::LocalSpec;
 use types::volume::ANONYMOUS_LABEL;
@@ -43,8 +45,9 @@ pub(super) async fn inherit(
     spec: &mut LocalSpec,
     image: &Image,
 ) -> Result<(), Error> {
-    let description = image.inspect().await?.unwrap_or_default();
-    let mut declared: BTreeSet<String> = description["Config"]["Volumes"]
+    // A missing image counts as one that declares no volumes.
+    let image_json = image.inspect().await?.unwrap_or_default();
+    let mut declared: BTreeSet<String> = image_json["Config"]["Volumes"]
         .as_object()
         .into_iter()
         .flatten()
@@ -52,14 +55,14 @@ pub(super) async fn inherit(
         .collect();
     // Paths that `volumes_from` provides get no anonymous volume, even if the image declares one.
     for source in &spec.volumes_from {
-        let container = source.split(':').next().unwrap_or_default();
+        let container = source.split_once(':').map_or(source.as_str(), |(name, _mode)| name);
         for (target, _) in mounts_of(connection, container).await? {
             declared.remove(&target);
         }
     }
     let mut anonymous = list(connection).await?;
     anonymous.retain(is_anonymous);
-    let mounts = &mut std::sync::Arc::make_mut(&mut spec.task).container.mounts;
+    let mounts = &mut Arc::make_mut(&mut spec.task).container.mounts;
     for (target, name) in mounts_of(connection, old_id).await? {
         if anonymous.iter().all(|volume| volume.name != name) {
             continue;
@@ -82,9 +85,9 @@ pub(super) async fn inherit(
 
 /// The target path and the volume name of each mount. The name is empty for other kinds of mounts.
 async fn mounts_of(connection: &Connection, key: &str) -> Result<Vec<(String, String)>, Error> {
-    let document = object::described(&connection.container(key)?).await?;
+    let inspected = object::described(&connection.container(key)?).await?;
     let mounts =
-        document.mounts.into_iter().map(|mount| (plain_path(&mount.destination), mount.name));
+        inspected.mounts.into_iter().map(|mount| (plain_path(&mount.destination), mount.name));
     Ok(mounts.collect())
 }
 
@@ -92,23 +95,22 @@ fn is_anonymous(volume: &Volume) -> bool {
     volume.labels.contains_key(ANONYMOUS_LABEL)
 }
 
-/// Removes the volumes that the project `name` has created and that its enabled services use, or
-/// all of its volumes if its files cannot be read (`project` is `None`). Also removes the anonymous
-/// volumes in `mounted`, the mounts of the removed containers, that are unused now. A volume stays
-/// if a container in `users` mounts it, or if `shared` lists it for another service.
+/// Removes the volumes that a project has created and that its enabled services use, or all of its
+/// volumes if its files cannot be read (`project` is `None`). Also removes the anonymous volumes of
+/// removed containers. A volume stays if a remaining container or another service uses it.
 pub(super) async fn remove(
     connection: &Connection,
-    name: &str,
+    project_name: &str,
     project: Option<&Project>,
-    mounted: &BTreeSet<String>,
-    users: &[proto::local::Container],
-    shared: &[String],
+    mounts_of_removed: &BTreeSet<String>,
+    remaining_containers: &[Container],
+    of_other_services: &[String],
 ) -> Result<(), Error> {
     let used = project.map(Project::local_volumes).unwrap_or_default();
     let mut errors = vec![];
     for volume in list(connection).await? {
-        let is_own = is_of_project(name, volume.labels.get(PROJECT_LABEL));
-        let is_removed = match used.iter().find(|(name, _)| *name == volume.name) {
+        let is_own = is_of_project(project_name, volume.labels.get(PROJECT_LABEL));
+        let should_remove = match used.iter().find(|(name, _)| *name == volume.name) {
             Some((_, is_external)) if !is_external && !is_own => {
                 let reason = "the project has not created it";
                 output::note(format_args!("Volume {} remains: {reason}", volume.name));
@@ -116,16 +118,17 @@ pub(super) async fn remove(
             }
             Some((_, is_external)) => !is_external,
             None if is_anonymous(&volume) => {
-                mounted.contains(&volume.name) && volume.tasks.is_empty()
+                mounts_of_removed.contains(&volume.name) && volume.tasks.is_empty()
             }
             None => is_own && project.is_none(),
         };
-        if !is_removed {
+        if !should_remove {
             continue;
         }
-        let user = match users.iter().find(|user| user.mounts.contains(&volume.name)) {
-            Some(user) => Some(format!("container {}", user.name)),
-            None => shared.contains(&volume.name).then(|| "another service".to_owned()),
+        let is_user = |container: &&Container| container.mounts.contains(&volume.name);
+        let user = match remaining_containers.iter().find(is_user) {
+            Some(container) => Some(format!("container {}", container.name)),
+            None => of_other_services.contains(&volume.name).then(|| "another service".to_owned()),
         };
         if let Some(user) = user {
             output::note(format_args!("Volume {} remains: {user} uses it", volume.name));

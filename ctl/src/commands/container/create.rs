@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::new::NewFlags;
+use super::new::CreationFlags;
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::output;
@@ -20,7 +20,7 @@ pub(crate) struct Create {
     #[arg(short, long, hide = true, value_name = "STREAM")]
     attach: Vec<String>,
     #[command(flatten)]
-    new: NewFlags,
+    new: CreationFlags,
 }
 
 impl Create {

@@ -22,7 +22,7 @@ pub(super) enum Fallback {
     /// Fails. If the key selects a task, the error says to change its service instead.
     Fail,
     /// Ignores a missing container, but fails like `Fail` if the key selects a task.
-    Skip,
+    SkipIfMissing,
     KillTask(Signal),
     /// Stops the task. A signal or a grace period overrides the task's own.
     StopTask(Option<Signal>, Option<Duration>),
@@ -30,21 +30,21 @@ pub(super) enum Fallback {
 
 /// Performs a request for each container, and prints the keys for which it succeeds, in the order
 /// of `keys`. A failure does not prevent the other requests.
-pub(super) async fn each<T>(
+pub(super) async fn for_each_container<T>(
     connection: &Connection,
     keys: Vec<String>,
     fallback: Fallback,
     request: impl AsyncFn(LocalContainersClient, String) -> Result<T, Status>,
 ) -> Result<(), Error> {
-    let results = keys.iter().map(async |key| {
-        let local = async { Ok(request(connection.local_containers()?, key.clone()).await?) };
-        let is_done = match local.await {
+    let requests = keys.iter().map(async |key| {
+        let attempt = async { Ok(request(connection.local_containers()?, key.clone()).await?) };
+        let is_done = match attempt.await {
             Ok(_) => true,
             Err(error) => fallback.apply(connection, key, error).await?,
         };
         Ok(is_done.then_some(key))
     });
-    let mut results = futures::stream::iter(results).buffered(CONCURRENT_REQUESTS_MAX);
+    let mut results = futures::stream::iter(requests).buffered(CONCURRENT_REQUESTS_MAX);
     let mut errors = vec![];
     while let Some(result) = results.next().await {
         match result {
@@ -57,8 +57,8 @@ pub(super) async fn each<T>(
 }
 
 impl Fallback {
-    /// Handles the `error` of a request to the local containers. If the container is missing or the
-    /// client is remote, the key can still select a task. Returns false if the key is skipped.
+    /// Handles the `error` of a request to the local containers. If the container is missing, or a
+    /// remote client has none, the key can still select a task. Returns false if it is skipped.
     pub(super) async fn apply(
         self,
         connection: &Connection,
@@ -69,9 +69,9 @@ impl Fallback {
             return Err(error);
         }
         match (TaskContainer::find(connection, key).await?, self) {
-            (None, Self::Skip) if error.is_missing() => return Ok(false),
+            (None, Self::SkipIfMissing) if error.is_missing() => return Ok(false),
             (None, _) => return Err(error),
-            (Some(task), Self::Fail | Self::Skip) => return Err(task.refusal()),
+            (Some(task), Self::Fail | Self::SkipIfMissing) => return Err(task.refusal()),
             (Some(task), Self::KillTask(signal)) => task.kill(signal).await?,
             (Some(task), Self::StopTask(signal, grace)) => task.stop(signal, grace).await?,
         }

@@ -28,6 +28,7 @@ use crate::output;
 #[command(
     // `-h` is the hostname, as in Docker.
     disable_help_flag = true,
+    // `service create` shares this flag, and calls it `--host`.
     mut_arg("host", |flag| flag.long("add-host")),
     mut_arg("cpu_shares", |flag| flag.short('c')),
     mut_arg("security_opt", |flag| flag.value_parser(local_security_option)),
@@ -144,7 +145,7 @@ fn cgroup_mode() -> impl TypedValueParser<Value = HostMode> {
 
 impl SpecFlags {
     pub(super) fn image(&self) -> &str {
-        self.words.first().map_or("", String::as_str)
+        self.words.first().expect("clap requires an image")
     }
 
     /// Whether the container can start again on its own.
@@ -171,6 +172,7 @@ impl SpecFlags {
                 "warning: cgroup version 2 cannot disable the OOM killer: use --oom-score-adj=-1000",
             );
         }
+        // Fields are taken instead of moved, because `into_task` consumes `self` at the end.
         let mut network = std::mem::take(&mut self.network);
         let (network_mode, networks) = network.take_networks()?;
         let mut spec = LocalSpec {
@@ -241,6 +243,7 @@ impl SpecFlags {
         self.lists.apply(container, variable)?;
         container.mounts.extend(self.tmpfs);
         if let Some(name) = self.domainname {
+            // A spec has no field for the domain name, and stores it as a sysctl.
             container.sysctls.insert(DOMAIN_NAME.into(), name);
         }
         self.dns.apply(container);

@@ -4,7 +4,7 @@ use clap::Args;
 use proto::local::KillRequest;
 use types::container_spec::Signal;
 
-use super::each::{Fallback, each};
+use super::each::{Fallback, for_each_container};
 use crate::connection::connect::Host;
 use crate::error::Error;
 
@@ -27,15 +27,15 @@ impl Kill {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         // A name that selects no local container can select a task, which then gets the signal.
-        let fallback = Fallback::KillTask(signal(&self.signal)?);
-        each(&connection, self.containers, fallback, async |local, key| {
-            local.kill(KillRequest { key, signal: self.signal.clone() }).await
+        let fallback = Fallback::KillTask(parse_signal(&self.signal)?);
+        for_each_container(&connection, self.containers, fallback, async |client, key| {
+            client.kill(KillRequest { key, signal: self.signal.clone() }).await
         })
         .await
     }
 }
 
-pub(super) fn signal(text: &str) -> Result<Signal, Error> {
+pub(super) fn parse_signal(text: &str) -> Result<Signal, Error> {
     let invalid = |problem| Error::Failed(format!("Invalid signal: {problem}"));
     text.parse().map_err(invalid)
 }

@@ -19,16 +19,16 @@ pub(super) struct LimitFlags {
     #[arg(long, value_name = "DECIMAL", value_parser = nano_cpus, conflicts_with_all = ["cpu_quota", "cpu_period"])]
     cpus: Option<u64>,
     /// CPU time per period in microseconds (-1 = unlimited); prefer --cpus
-    #[arg(long, value_name = "MICROSECONDS", value_parser = limit, allow_hyphen_values = true)]
+    #[arg(long, value_name = "MICROSECONDS", value_parser = to_limit, allow_hyphen_values = true)]
     cpu_quota: Option<u64>,
     /// Period of --cpu-quota in microseconds [default: 100000]
     #[arg(long, value_name = "MICROSECONDS", value_parser = clap::value_parser!(u64).range(CPU_PERIODS), requires = "cpu_quota")]
     pub(super) cpu_period: Option<u64>,
     /// Not possible with cgroup version 2
-    #[arg(long, hide = true, value_name = "MICROSECONDS", value_parser = real_time)]
+    #[arg(long, hide = true, value_name = "MICROSECONDS", value_parser = only_zero)]
     cpu_rt_period: Option<u64>,
     /// Not possible with cgroup version 2
-    #[arg(long, hide = true, value_name = "MICROSECONDS", value_parser = real_time)]
+    #[arg(long, hide = true, value_name = "MICROSECONDS", value_parser = only_zero)]
     cpu_rt_runtime: Option<u64>,
     /// Memory limit
     #[arg(short, long, value_name = "BYTES", value_parser = bytes)]
@@ -40,7 +40,7 @@ pub(super) struct LimitFlags {
     #[arg(long, value_name = "BYTES", value_parser = memory_and_swap, allow_hyphen_values = true)]
     memory_swap: Option<MemoryAndSwap>,
     /// Limit the number of processes (0 or -1 = unlimited)
-    #[arg(long, value_name = "NUMBER", value_parser = limit, allow_hyphen_values = true)]
+    #[arg(long, value_name = "NUMBER", value_parser = to_limit, allow_hyphen_values = true)]
     pids_limit: Option<u64>,
     #[command(flatten)]
     weights: WeightFlags,
@@ -59,8 +59,8 @@ fn memory_and_swap(text: &str) -> Result<MemoryAndSwap, String> {
     }
 }
 
-/// Parses `--cpu-rt-period` and `--cpu-rt-runtime`, which only accept 0 for no limit.
-fn real_time(text: &str) -> Result<u64, String> {
+/// Parses `--cpu-rt-period` and `--cpu-rt-runtime`, which exist for compatibility and are not read.
+fn only_zero(text: &str) -> Result<u64, String> {
     match count(text)? {
         0 => Ok(0),
         _ => Err(
@@ -72,7 +72,7 @@ fn real_time(text: &str) -> Result<u64, String> {
 }
 
 /// Parses a number. Docker's -1 for no limit becomes 0, which means the same to the daemon.
-fn limit(text: &str) -> Result<u64, String> {
+fn to_limit(text: &str) -> Result<u64, String> {
     match text {
         "-1" => Ok(0),
         text => count(text),
@@ -82,7 +82,7 @@ fn limit(text: &str) -> Result<u64, String> {
 impl LimitFlags {
     pub(super) fn apply(self, resources: &mut ResourceRequirements) -> Result<(), Error> {
         let swap_bytes = self.swap_bytes()?;
-        set(&mut resources.limits.nano_cpus, self.nano_cpus());
+        set(&mut resources.limits.nano_cpus, self.cpu_limit());
         set(&mut resources.limits.memory_bytes, self.memory);
         set(&mut resources.limits.pids, self.pids_limit);
         set(&mut resources.reservations.memory_bytes, self.memory_reservation);
@@ -94,7 +94,7 @@ impl LimitFlags {
     /// The request to change only the given limits of a container.
     pub(super) fn into_update_request(self) -> Result<UpdateRequest, Error> {
         Ok(UpdateRequest {
-            nano_cpus: self.nano_cpus(),
+            nano_cpus: self.cpu_limit(),
             cpu_period_us: self.cpu_period,
             memory_bytes: self.memory,
             pids: self.pids_limit,
@@ -108,8 +108,8 @@ impl LimitFlags {
         })
     }
 
-    /// CPU time in billionths of a CPU.
-    fn nano_cpus(&self) -> Option<u64> {
+    /// CPU time in billionths of a CPU, from `--cpus` or else from the quota and its period.
+    fn cpu_limit(&self) -> Option<u64> {
         let from_quota = self.cpu_quota.map(|quota| {
             let period = self.cpu_period.unwrap_or(CPU_PERIOD_DEFAULT);
             let nanos = u128::from(quota) * 1_000_000_000 / u128::from(period);
@@ -127,12 +127,9 @@ impl LimitFlags {
             (Some(MemoryAndSwap::Unlimited), _) => Ok(Some(-1)),
             (Some(MemoryAndSwap::Bytes(_)), None) => usage("--memory-swap requires --memory"),
             (Some(MemoryAndSwap::Bytes(total)), Some(memory)) => {
-                match total.checked_sub(memory).and_then(|swap| i64::try_from(swap).ok()) {
-                    Some(swap) => Ok(Some(swap)),
-                    None => {
-                        usage("--memory-swap includes the memory: it must be at least --memory")
-                    }
-                }
+                let problem = "--memory-swap includes the memory: it must be at least --memory";
+                let swap = total.checked_sub(memory).and_then(|swap| i64::try_from(swap).ok());
+                if swap.is_some() { Ok(swap) } else { usage(problem) }
             }
         }
     }
@@ -145,15 +142,15 @@ mod tests {
     use super::*;
 
     #[derive(clap::Parser)]
-    struct Line {
+    struct CommandLine {
         #[command(flatten)]
         limits: LimitFlags,
     }
 
     fn update(line: &str) -> Result<UpdateRequest, String> {
         let words = ["update"].into_iter().chain(line.split_whitespace());
-        let line = Line::try_parse_from(words).map_err(|error| error.to_string())?;
-        line.limits.into_update_request().map_err(|error| error.to_string())
+        let parsed = CommandLine::try_parse_from(words).map_err(|error| error.to_string())?;
+        parsed.limits.into_update_request().map_err(|error| error.to_string())
     }
 
     #[test]
@@ -204,12 +201,12 @@ mod tests {
     }
 
     #[test]
-    fn new_containers_have_the_same_limits() {
+    fn flags_set_the_resources_of_a_new_container() {
         let line =
             "update -m 64m --memory-swap 96m --memory-reservation 32m --cpus 2 --cpuset-cpus 0";
-        let line = Line::parse_from(line.split(' '));
+        let parsed = CommandLine::parse_from(line.split(' '));
         let mut resources = ResourceRequirements::default();
-        line.limits.apply(&mut resources).unwrap();
+        parsed.limits.apply(&mut resources).unwrap();
         assert_eq!(resources.limits.memory_bytes, 64 << 20);
         assert_eq!(resources.limits.nano_cpus, 2_000_000_000);
         assert_eq!(resources.reservations.memory_bytes, 32 << 20);

@@ -62,12 +62,10 @@ impl Ps {
         let Self { ls, nodes } = self;
         let selection = ls.selection()?;
         let read = async |connection: &Connection| -> Result<Vec<Row>, Error> {
-            let (_, rows) = ls.table(&ls.read(connection, &selection).await?);
-            Ok(rows)
+            Ok(ls.rows(&ls.read(connection, &selection).await?))
         };
         let print = |columns: &[Column], rows| ls.print(columns, rows);
-        let (columns, _) = ls.table(&[]);
-        nodes.list(host, columns, Sizes::computed_if(ls.size), read, print).await
+        nodes.list(host, ls.columns(), Sizes::computed_if(ls.size), read, print).await
     }
 }
 
@@ -126,6 +124,7 @@ impl Ls {
         let count_max = if self.latest {
             Some(1)
         } else {
+            // Zero also means all containers, like a negative number.
             usize::try_from(self.last).ok().filter(|last| *last > 0)
         };
         Ok(Selection::new(&self.list.filters, self.all, count_max)?)
@@ -149,22 +148,25 @@ impl Ls {
         Ok(containers)
     }
 
-    pub(crate) fn table(&self, containers: &[Container]) -> (Vec<Column>, Vec<Row>) {
+    pub(crate) fn rows(&self, containers: &[Container]) -> Vec<Row> {
         let now = Timestamp::now();
-        let rows = containers.iter().map(|container| self.row(container, now)).collect();
+        containers.iter().map(|container| self.container_row(container, now)).collect()
+    }
+
+    pub(crate) fn columns(&self) -> Vec<Column> {
         let mut columns = COLUMNS;
         if self.size {
             columns[COLUMNS.len() - 1] = shown("Size", "SIZE");
         }
-        (columns.into(), rows)
+        columns.into()
     }
 
     pub(crate) fn print(&self, columns: &[Column], rows: Vec<Row>) -> Result<(), Error> {
         self.list.print(columns, rows)
     }
 
-    fn row(&self, container: &Container, now: Timestamp) -> Row {
-        let cut = |text: &str, len: usize| {
+    fn container_row(&self, container: &Container, now: Timestamp) -> Row {
+        let shorten = |text: &str, len: usize| {
             if text.chars().count() > len && !self.no_trunc {
                 format!("{}…", truncate(text, len - 1))
             } else {
@@ -183,20 +185,19 @@ impl Ls {
         } else {
             container.name.clone()
         };
-        let created = container.created;
-        let mounts = container.mounts.iter().map(|mount| cut(mount, MOUNT_LEN));
+        let mounts = container.mounts.iter().map(|mount| shorten(mount, MOUNT_LEN));
         // A bind mount is listed by its absolute path, and a volume by its name.
         let volumes = container.mounts.iter().filter(|mount| !mount.starts_with('/'));
         let cells = [
             id.into(),
             image.into(),
-            format!("\"{}\"", cut(&container.command.join(" "), COMMAND_LEN)).into(),
-            human::ago(now, created).into(),
+            format!("\"{}\"", shorten(&container.command.join(" "), COMMAND_LEN)).into(),
+            human::ago(now, container.created).into(),
             container.status(now).into(),
             ports::summary(&container.ports).into(),
             marked_name.into(),
             container.name.clone().into(),
-            created.to_string().into(),
+            container.created.to_string().into(),
             container.state.name().into(),
             container.health.clone().into(),
             container.networks.join(",").into(),
@@ -204,7 +205,7 @@ impl Ls {
             volumes.count().to_string().into(),
             labels(&container.labels),
             container.is_task.into(),
-            size(container).into(),
+            size_text(container).into(),
         ];
         row(&COLUMNS, cells)
     }
@@ -212,10 +213,10 @@ impl Ls {
 
 /// Whether a container has a process, or will have one again.
 pub(crate) fn is_running(container: &wire::Container) -> bool {
-    state(container.state()).is_running()
+    state_from_message(container.state()).is_running()
 }
 
-pub(crate) fn state(state: wire::State) -> State {
+pub(crate) fn state_from_message(state: wire::State) -> State {
     match state {
         wire::State::Created => State::Created,
         wire::State::Running => State::Running,
@@ -229,7 +230,7 @@ pub(crate) fn state(state: wire::State) -> State {
 
 fn container_from_message(message: wire::Container) -> Result<Container, Error> {
     Ok(Container {
-        state: state(message.state()),
+        state: state_from_message(message.state()),
         ports: message.ports.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
         created: Timestamp(message.created),
         started: Timestamp(message.started),
@@ -254,8 +255,8 @@ fn container_from_message(message: wire::Container) -> Result<Container, Error> 
     })
 }
 
-/// The size of the writable layer, and as "virtual" the total with the image, unless that is 0.
-fn size(container: &Container) -> String {
+/// The size of the writable layer, and as "virtual" the total with the image if it was requested.
+fn size_text(container: &Container) -> String {
     let written = human::size(container.size_bytes);
     match container.total_size_bytes {
         0 => written,

@@ -16,10 +16,11 @@ use crate::flags::parse::port::{exposed, ports};
 const BRIDGE: &str = "bridge";
 const BRIDGE_ALIAS: &str = "default";
 
+// `publish` and `expose` have a list for each flag, because its value can be a range.
 #[derive(Args, Clone, Debug, Default)]
 pub(super) struct NetworkFlags {
     /// Connect to a network: bridge, host, none, container:CONTAINER, a name, or name=web,alias=www,ip=10.0.5.9
-    #[arg(long, alias = "net", value_name = "NETWORK", value_parser = endpoint)]
+    #[arg(long, alias = "net", value_name = "NETWORK", value_parser = parse_endpoint)]
     network: Vec<NetworkEndpoint>,
     /// Add a network-scoped alias
     #[arg(long, alias = "net-alias", value_name = "NAME")]
@@ -34,7 +35,7 @@ pub(super) struct NetworkFlags {
     #[arg(long, value_name = "IP")]
     link_local_ip: Vec<IpAddr>,
     /// MAC address, such as 92:d0:c6:0a:29:33
-    #[arg(long, value_name = "ADDRESS", value_parser = mac_address)]
+    #[arg(long, value_name = "ADDRESS", value_parser = parse_mac_address)]
     mac_address: Option<String>,
     /// Resolve another container by this name
     #[arg(long, value_name = "CONTAINER[:ALIAS]")]
@@ -55,35 +56,35 @@ impl NetworkFlags {
     /// Takes the network flags. A single `bridge`, `host`, `none` or `container:…` without settings
     /// yields only a mode; everything else yields [`NetworkMode::Listed`] and the endpoints.
     pub(super) fn take_networks(&mut self) -> Result<(NetworkMode, Vec<NetworkEndpoint>), Error> {
-        let ipv4 = self.ip.map(IpAddr::from);
-        let settings = NetworkEndpoint {
+        let ips = [self.ip.map(IpAddr::from), self.ip6.map(IpAddr::from)];
+        let flags = NetworkEndpoint {
             aliases: take(&mut self.network_alias),
-            ips: ipv4.into_iter().chain(self.ip6.map(IpAddr::from)).collect(),
+            ips: ips.into_iter().flatten().collect(),
             mac_address: self.mac_address.take().unwrap_or_default(),
             link_local_ips: take(&mut self.link_local_ip),
             ..NetworkEndpoint::default()
         };
-        let mut networks = take(&mut self.network);
-        if networks.is_empty() {
-            networks.push(endpoint_on(BRIDGE));
+        let mut endpoints = take(&mut self.network);
+        if endpoints.is_empty() {
+            endpoints.push(endpoint_on(BRIDGE));
         }
-        for endpoint in &mut networks {
+        for endpoint in &mut endpoints {
             // The ID of a predefined network selects a mode, like its name.
             endpoint.network = canonical_key(&endpoint.network).to_owned();
         }
         // As in Docker, separate flags such as `--ip` apply to the first network.
-        merge(&mut networks[0], settings)?;
-        let first_mode = NetworkMode::new(&networks[0].network);
-        let is_single_without_settings = networks == [endpoint_on(&networks[0].network)];
+        merge(&mut endpoints[0], flags)?;
+        let first_mode = NetworkMode::new(&endpoints[0].network);
+        let is_single_without_settings = endpoints == [endpoint_on(&endpoints[0].network)];
         if is_single_without_settings && !matches!(first_mode, NetworkMode::Named(_)) {
             return Ok((first_mode, vec![]));
         }
-        let mut modes = networks.iter().map(|endpoint| NetworkMode::new(&endpoint.network));
+        let mut modes = endpoints.iter().map(|endpoint| NetworkMode::new(&endpoint.network));
         match modes.find(NetworkMode::is_exclusive) {
             Some(mode) => Err(Error::Usage(format!(
                 "--network {mode} cannot be combined with other networks, addresses or aliases"
             ))),
-            None => Ok((NetworkMode::Listed, networks)),
+            None => Ok((NetworkMode::Listed, endpoints)),
         }
     }
 }
@@ -115,25 +116,24 @@ fn merge(endpoint: &mut NetworkEndpoint, flags: NetworkEndpoint) -> Result<(), E
 }
 
 /// Parses a value of `--network`: a name, or comma-separated `KEY=VALUE` fields.
-fn endpoint(text: &str) -> Result<NetworkEndpoint, String> {
+fn parse_endpoint(text: &str) -> Result<NetworkEndpoint, String> {
     let mut endpoint = NetworkEndpoint::default();
     if text.contains('=') {
         for field in csv::fields(text)? {
             let (key, value) = field.split_once('=').unwrap_or((&field, ""));
+            let invalid_address = || format!("{key} {value:?} is not a valid address");
             match key {
                 "name" => value.clone_into(&mut endpoint.network),
                 "alias" => endpoint.aliases.push(value.to_owned()),
                 "ip" | "ip6" => {
-                    let address = value
-                        .parse::<IpAddr>()
-                        .ok()
-                        .filter(|address| address.is_ipv6() == (key == "ip6"));
-                    let problem = || format!("{key} {value:?} is not a valid address");
-                    endpoint.ips.push(address.ok_or_else(problem)?);
+                    let address: IpAddr = value.parse().map_err(|_| invalid_address())?;
+                    if address.is_ipv6() != (key == "ip6") {
+                        return Err(invalid_address());
+                    }
+                    endpoint.ips.push(address);
                 }
                 "link-local-ip" => {
-                    let problem = |_| format!("{key} {value:?} is not a valid address");
-                    endpoint.link_local_ips.push(value.parse().map_err(problem)?);
+                    endpoint.link_local_ips.push(value.parse().map_err(|_| invalid_address())?);
                 }
                 "driver-opt" => {
                     let problem = || format!("{key} {value:?} must be driver-opt=KEY=VALUE");
@@ -144,7 +144,7 @@ fn endpoint(text: &str) -> Result<NetworkEndpoint, String> {
                     let problem = |_| format!("{key} {value:?} is not a whole number");
                     endpoint.gateway_priority = value.parse().map_err(problem)?;
                 }
-                "mac-address" => endpoint.mac_address = mac_address(value)?,
+                "mac-address" => endpoint.mac_address = parse_mac_address(value)?,
                 _ => {
                     return Err(format!(
                         "unexpected key {key:?}: valid keys are name, alias, ip, ip6, link-local-ip, \
@@ -166,17 +166,14 @@ fn endpoint(text: &str) -> Result<NetworkEndpoint, String> {
 }
 
 /// Parses six bytes in hexadecimal notation, separated by colons or hyphens.
-fn mac_address(text: &str) -> Result<String, String> {
-    let bytes: Option<Vec<String>> = text
-        .split([':', '-'])
-        .map(|byte| {
-            let is_byte = byte.len() == 2 && byte.bytes().all(|digit| digit.is_ascii_hexdigit());
-            is_byte.then(|| byte.to_ascii_lowercase())
-        })
-        .collect();
-    let bytes = bytes.filter(|bytes| bytes.len() == 6);
-    let problem = || format!("{text:?} is not a valid MAC address like 92:d0:c6:0a:29:33");
-    Ok(bytes.ok_or_else(problem)?.join(":"))
+fn parse_mac_address(text: &str) -> Result<String, String> {
+    let octets: Vec<&str> = text.split([':', '-']).collect();
+    let is_octet =
+        |octet: &&str| octet.len() == 2 && octet.bytes().all(|digit| digit.is_ascii_hexdigit());
+    if octets.len() != 6 || !octets.iter().all(is_octet) {
+        return Err(format!("{text:?} is not a valid MAC address like 92:d0:c6:0a:29:33"));
+    }
+    Ok(octets.join(":").to_ascii_lowercase())
 }
 
 #[cfg(test)]
@@ -187,12 +184,12 @@ mod tests {
     use super::super::flags::tests::try_spec;
     use super::*;
 
-    fn spec(line: &str) -> Result<LocalSpec, String> {
-        try_spec(&format!("{line} image")).map(|(spec, _)| spec)
+    fn parse(line: &str) -> Result<LocalSpec, String> {
+        try_spec(&format!("{line} image")).map(|(spec, _task)| spec)
     }
 
     /// An endpoint with aliases and addresses, each separated by spaces.
-    fn attached(name: &str, aliases: &str, ips: &str) -> NetworkEndpoint {
+    fn endpoint_with(name: &str, aliases: &str, ips: &str) -> NetworkEndpoint {
         NetworkEndpoint {
             aliases: aliases.split_whitespace().map(str::to_owned).collect(),
             ips: ips.split_whitespace().map(|ip| ip.parse().unwrap()).collect(),
@@ -213,9 +210,9 @@ mod tests {
             // `NetworkMode::Listed` is displayed as an empty text.
             ("--network front", ""),
         ] {
-            let spec = spec(line).unwrap();
+            let spec = parse(line).unwrap();
             assert_eq!(spec.network_mode.to_string(), mode, "{line}");
-            assert_eq!(spec.networks.is_empty(), !mode.is_empty(), "{line}");
+            assert_ne!(spec.networks.is_empty(), mode.is_empty(), "{line}");
         }
     }
 
@@ -224,11 +221,11 @@ mod tests {
         for (line, expected) in [
             (
                 "--network a --network b --network-alias x --ip 10.0.0.5 --ip6 fd00::5",
-                vec![attached("a", "x", "10.0.0.5 fd00::5"), endpoint_on("b")],
+                vec![endpoint_with("a", "x", "10.0.0.5 fd00::5"), endpoint_on("b")],
             ),
             (
                 "--network name=a,alias=x,alias=y,ip=10.0.0.5 --network-alias z",
-                vec![attached("a", "x y z", "10.0.0.5")],
+                vec![endpoint_with("a", "x y z", "10.0.0.5")],
             ),
             (
                 "--mac-address 92-D0-c6-0a-29-33",
@@ -238,7 +235,7 @@ mod tests {
                 }],
             ),
         ] {
-            assert_eq!(spec(line).unwrap().networks, expected, "{line}");
+            assert_eq!(parse(line).unwrap().networks, expected, "{line}");
         }
         for (line, expected) in [
             ("--network host --network a", "--network host cannot be"),
@@ -249,7 +246,7 @@ mod tests {
             ("--network name=a,speed=1", "unexpected key \"speed\""),
             ("--mac-address 1:2:3", "is not a valid MAC address"),
         ] {
-            let problem = spec(line).unwrap_err();
+            let problem = parse(line).unwrap_err();
             assert!(problem.contains(expected), "{line}: {problem}");
         }
     }
@@ -257,7 +254,7 @@ mod tests {
     #[test]
     fn ports_are_published_on_this_node() {
         let parsed =
-            spec("-p 127.0.0.1:8080:80 -p 53/udp -P --expose 90-91/udp --expose 99").unwrap();
+            parse("-p 127.0.0.1:8080:80 -p 53/udp -P --expose 90-91/udp --expose 99").unwrap();
         let port = |target_port, published_port, host_ip: &str, protocol| PublishedPort {
             target_port,
             published_port,
@@ -271,13 +268,10 @@ mod tests {
         assert!(parsed.publish_all);
         assert_eq!(parsed.exposed_ports, ["90/udp", "91/udp", "99/tcp"]);
         // The first flag offers a range of host ports for one port. The second has two fixed ports.
-        let parsed = spec("-p 9100-9102:80 -p 81-82:81-82").unwrap();
-        assert_eq!(parsed.ports.len(), 2);
-        let [range] = &parsed.port_ranges[..] else {
-            panic!("{parsed:?}");
-        };
-        let first = range.port.published_port;
-        assert_eq!((first, range.last), (9100, 9102));
-        assert!(spec("--expose 80:80").is_err());
+        let with_ranges = parse("-p 9100-9102:80 -p 81-82:81-82").unwrap();
+        assert_eq!(with_ranges.ports.len(), 2);
+        let [range] = &with_ranges.port_ranges[..] else { panic!("{with_ranges:?}") };
+        assert_eq!((range.port.published_port, range.last), (9100, 9102));
+        assert!(parse("--expose 80:80").is_err());
     }
 }

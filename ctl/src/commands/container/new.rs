@@ -23,7 +23,7 @@ use crate::output::object::parse;
 
 /// Flags that `container create` and `container run` share.
 #[derive(Args, Clone, Debug)]
-pub(super) struct NewFlags {
+pub(super) struct CreationFlags {
     /// Assign a name to the container [default: a random name]
     #[arg(long)]
     name: Option<String>,
@@ -54,12 +54,12 @@ pub(crate) enum PullPolicy {
     Never,
 }
 
-impl NewFlags {
+impl CreationFlags {
     pub(super) async fn create(self, connection: &Connection) -> Result<CreateResponse, Error> {
         let image = Image::new(connection, self.spec.image(), self.pull, self.quiet)?;
         let mut spec = self.spec.into_spec(|name| std::env::var(name).ok())?;
         if !spec.networks.is_empty() {
-            // The daemon prefers local networks, so the name of a swarm network becomes its ID.
+            // A key can match a local and a swarm network, and the daemon would take the local one.
             let scopes = Scopes::new(connection).await?;
             for endpoint in &mut spec.networks {
                 endpoint.network = scopes.key_for_container(&endpoint.network).await?;
@@ -69,6 +69,7 @@ impl NewFlags {
             CreateRequest { name: self.name.unwrap_or_default(), spec: Some((&spec).into()) };
         let id_file = self.cidfile.map(IdFile::create).transpose()?;
         image.pull_if_always().await?;
+        // The platform of an image can only be checked once it is on this node.
         if self.platform.wanted().is_some() {
             image.pull_if_missing().await?;
             self.platform.check_image(connection, &image.name).await?;
@@ -79,7 +80,7 @@ impl NewFlags {
                  of the kernel",
             );
         }
-        let created = Box::pin(image.create(connection, request)).await?;
+        let created = Box::pin(image.create_container(connection, request)).await?;
         if let Some(file) = id_file {
             file.write(&created.id)?;
         }
@@ -106,19 +107,18 @@ impl Image {
     }
 
     /// Creates a container. If the image is missing, downloads it and tries again.
-    pub(crate) async fn create(
+    pub(crate) async fn create_container(
         &self,
         connection: &Connection,
         request: CreateRequest,
     ) -> Result<CreateResponse, Error> {
         let containers = connection.local_containers()?;
-        let result = match containers.create(request.clone()).await {
-            // `NotFound` can also mean another object, so retry only if the image was pulled.
-            Err(status) if status.code() == Code::NotFound && self.pull_if_missing().await? => {
-                containers.create(request).await
-            }
-            result => result,
-        };
+        let mut result = containers.create(request.clone()).await;
+        let is_not_found = result.as_ref().is_err_and(|status| status.code() == Code::NotFound);
+        // `NotFound` can also mean another object, so retry only if the image was pulled.
+        if is_not_found && self.pull_if_missing().await? {
+            result = containers.create(request).await;
+        }
         let created = result?;
         for warning in &created.warnings {
             output::note(format_args!("warning: {warning}"));
@@ -134,7 +134,7 @@ impl Image {
     }
 
     /// Downloads the image as the policy requires, before a container needs it.
-    pub(crate) async fn obtain(&self) -> Result<(), Error> {
+    pub(crate) async fn pull_by_policy(&self) -> Result<(), Error> {
         self.pull_if_always().await?;
         self.pull_if_missing().await.map(drop)
     }
@@ -170,13 +170,13 @@ impl Image {
 struct IdFile {
     path: PathBuf,
     file: File,
-    is_written: bool,
+    is_kept: bool,
 }
 
 impl IdFile {
     fn create(path: PathBuf) -> Result<Self, Error> {
         match File::create_new(&path) {
-            Ok(file) => Ok(Self { path, file, is_written: false }),
+            Ok(file) => Ok(Self { path, file, is_kept: false }),
             Err(error) if error.kind() == ErrorKind::AlreadyExists => Err(Error::Usage(format!(
                 "container ID file {} exists: remove it if its container is no longer needed",
                 path.display()
@@ -186,7 +186,7 @@ impl IdFile {
     }
 
     fn write(mut self, id: &str) -> Result<(), Error> {
-        self.is_written = true;
+        self.is_kept = true;
         let written = self.file.write_all(id.as_bytes());
         written.map_err(|source| Error::File { path: self.path.clone(), source })
     }
@@ -194,7 +194,7 @@ impl IdFile {
 
 impl Drop for IdFile {
     fn drop(&mut self) {
-        if !self.is_written {
+        if !self.is_kept {
             // A failure is ignored, because it only leaves an empty file.
             let _ = std::fs::remove_file(&self.path);
         }

@@ -3,7 +3,7 @@
 use clap::Args;
 use proto::local::PauseRequest;
 
-use super::each::{Fallback, each};
+use super::each::{Fallback, for_each_container};
 use crate::connection::connect::Host;
 use crate::error::Error;
 
@@ -45,6 +45,8 @@ async fn send(
     request: fn(String) -> PauseRequest,
 ) -> Result<(), Error> {
     let connection = host.connect().await?;
-    each(&connection, keys, Fallback::Fail, async |local, key| local.pause(request(key)).await)
-        .await
+    for_each_container(&connection, keys, Fallback::Fail, async |local, key| {
+        local.pause(request(key)).await
+    })
+    .await
 }

@@ -25,8 +25,8 @@ pub(crate) struct Port {
 impl Port {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let client = host.connect().await?.container(&self.container)?;
-        let document = described(&client).await?;
-        let lines = lines(&document.network_settings.ports, self.port.as_deref());
+        let inspected = described(&client).await?;
+        let lines = binding_lines(&inspected.network_settings.ports, self.port.as_deref());
         if let Some(port) = &self.port
             && lines.is_empty()
         {
@@ -35,31 +35,23 @@ impl Port {
                 self.container
             )));
         }
-        for line in lines {
-            output::line(line)?;
-        }
-        Ok(())
+        Ok(lines.into_iter().try_for_each(output::line)?)
     }
 }
 
-/// One line `PORT -> ADDRESS` per binding. With `only`, just the addresses of that container port.
-fn lines(ports: &PortMap, only: Option<&str>) -> Vec<String> {
-    let only =
-        only.map(|port| if port.contains('/') { port.to_owned() } else { format!("{port}/tcp") });
+/// One line `PORT -> ADDRESS` per binding, or the addresses of `only_port`, which defaults to TCP.
+fn binding_lines(ports: &PortMap, only_port: Option<&str>) -> Vec<String> {
+    let wanted = only_port
+        .map(|port| if port.contains('/') { port.to_owned() } else { format!("{port}/tcp") });
     let mut lines = vec![];
-    for (port, addresses) in ports {
-        if only.as_ref().is_some_and(|only| only != port) {
+    for (port, bindings) in ports {
+        if wanted.as_ref().is_some_and(|wanted| wanted != port) {
             continue;
         }
-        for PortBinding { host_ip, host_port } in addresses.iter().flatten() {
-            let address = match host_ip {
-                ip if ip.contains(':') => format!("[{ip}]:{host_port}"),
-                ip => format!("{ip}:{host_port}"),
-            };
-            lines.push(match only {
-                Some(_) => address,
-                None => format!("{port} -> {address}"),
-            });
+        for PortBinding { host_ip, host_port } in bindings.iter().flatten() {
+            let ip = if host_ip.contains(':') { format!("[{host_ip}]") } else { host_ip.clone() };
+            let address = format!("{ip}:{host_port}");
+            lines.push(if wanted.is_some() { address } else { format!("{port} -> {address}") });
         }
     }
     lines.sort();
@@ -84,10 +76,10 @@ mod tests {
         });
         let ports = docker_wire::json::convert(ports).unwrap();
         let all = ["53/udp -> 127.0.0.1:5353", "80/tcp -> 0.0.0.0:8080", "80/tcp -> [::]:8080"];
-        assert_eq!(lines(&ports, None), all);
-        assert_eq!(lines(&ports, Some("80")), ["0.0.0.0:8080", "[::]:8080"]);
-        assert_eq!(lines(&ports, Some("53/udp")), ["127.0.0.1:5353"]);
-        assert!(lines(&ports, Some("443")).is_empty());
-        assert!(lines(&PortMap::new(), None).is_empty());
+        assert_eq!(binding_lines(&ports, None), all);
+        assert_eq!(binding_lines(&ports, Some("80")), ["0.0.0.0:8080", "[::]:8080"]);
+        assert_eq!(binding_lines(&ports, Some("53/udp")), ["127.0.0.1:5353"]);
+        assert!(binding_lines(&ports, Some("443")).is_empty());
+        assert!(binding_lines(&PortMap::new(), None).is_empty());
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use types::network::{Protocol, PublishedPort};
+use types::network::PublishedPort;
 
 /// The IPv4 and IPv6 wildcard addresses, shown for a port without a host address.
 const WILDCARD_ADDRESSES: [&str; 2] = ["0.0.0.0", "[::]"];
@@ -11,60 +11,56 @@ const WILDCARD_ADDRESSES: [&str; 2] = ["0.0.0.0", "[::]"];
 /// A range of ports.
 type FirstAndLast = (u16, u16);
 
-/// The ports in a list: `0.0.0.0:8080->80/tcp, 443/tcp`. Consecutive ports are shown as a range if
-/// they are only exposed, or published under their own numbers.
+/// The column PORTS of `ps`: `0.0.0.0:8080->80/tcp, 443/tcp`. Consecutive ports are shown as a
+/// range if they are only exposed, or published under their own numbers.
 pub(super) fn summary(ports: &[PublishedPort]) -> String {
     // The first and last port of each range, by host address and protocol. A port that is only
     // exposed has the published port 0, and no address.
-    let mut ranges: BTreeMap<(Option<String>, &str), Vec<FirstAndLast>> = BTreeMap::new();
-    let mut remapped = vec![];
+    let mut grouped: BTreeMap<(Option<String>, String), Vec<FirstAndLast>> = BTreeMap::new();
+    let mut renumbered = vec![];
     let mut sorted: Vec<&PublishedPort> = ports.iter().collect();
     sorted.sort_by_key(|port| (port.target_port, port.published_port));
     for port in sorted {
-        let protocol = protocol(port);
+        let protocol = port.protocol.to_string();
         let target = port.target_port;
-        if port.published_port != 0 && port.published_port != target {
-            for address in addresses(port.host_ip) {
-                remapped.push(format!("{address}:{}->{target}/{protocol}", port.published_port));
+        let is_published = port.published_port != 0;
+        if is_published && port.published_port != target {
+            for address in host_addresses(port.host_ip) {
+                renumbered.push(format!("{address}:{}->{target}/{protocol}", port.published_port));
             }
             continue;
         }
-        let addresses = match port.published_port {
-            0 => vec![None],
-            _ => addresses(port.host_ip).into_iter().map(Some).collect(),
+        let addresses = if is_published {
+            host_addresses(port.host_ip).into_iter().map(Some).collect()
+        } else {
+            vec![None]
         };
         for address in addresses {
-            let ranges = ranges.entry((address, protocol)).or_default();
+            let ranges = grouped.entry((address, protocol.clone())).or_default();
             match ranges.last_mut() {
+                // The port is a duplicate.
                 Some((_, last)) if *last == target => {}
                 Some((_, last)) if *last + 1 == target => *last = target,
                 _ => ranges.push((target, target)),
             }
         }
     }
-    let ranges = ranges.into_iter().flat_map(|((address, protocol), ranges)| {
-        let shown = ranges.into_iter().map(move |(first, last)| {
-            let ports = if first == last { first.to_string() } else { format!("{first}-{last}") };
-            match &address {
-                None => format!("{ports}/{protocol}"),
-                Some(address) => format!("{address}:{ports}->{ports}/{protocol}"),
-            }
-        });
-        shown.collect::<Vec<_>>()
-    });
-    ranges.chain(remapped).collect::<Vec<_>>().join(", ")
-}
-
-fn protocol(port: &PublishedPort) -> &'static str {
-    match port.protocol {
-        Protocol::Tcp => "tcp",
-        Protocol::Udp => "udp",
-        Protocol::Sctp => "sctp",
+    let mut texts = vec![];
+    for ((address, protocol), ranges) in grouped {
+        for (first, last) in ranges {
+            let range = if first == last { first.to_string() } else { format!("{first}-{last}") };
+            texts.push(match &address {
+                None => format!("{range}/{protocol}"),
+                Some(address) => format!("{address}:{range}->{range}/{protocol}"),
+            });
+        }
     }
+    texts.extend(renumbered);
+    texts.join(", ")
 }
 
 /// The addresses on which a port is published, as in URLs.
-fn addresses(host_ip: Option<IpAddr>) -> Vec<String> {
+fn host_addresses(host_ip: Option<IpAddr>) -> Vec<String> {
     match host_ip {
         None => WILDCARD_ADDRESSES.map(str::to_owned).to_vec(),
         Some(IpAddr::V6(ip)) => vec![format!("[{ip}]")],
@@ -74,6 +70,8 @@ fn addresses(host_ip: Option<IpAddr>) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use types::network::Protocol;
+
     use super::*;
 
     /// The published port 0 means only exposed, and an empty `host_ip` means all addresses.

@@ -26,7 +26,7 @@ impl Rename {
         let key = self.container;
         let request = RenameRequest { key: key.clone(), name: self.name };
         if let Err(status) = connection.local_containers()?.rename(request).await {
-            // This returns the error, or a better one if the name is that of a service's task.
+            // This always fails. If `key` selects a task, its error says to change the service.
             Fallback::Fail.apply(&connection, &key, status.into()).await?;
         }
         Ok(())

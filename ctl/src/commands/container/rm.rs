@@ -3,7 +3,7 @@
 use clap::Args;
 use proto::local::RemoveRequest;
 
-use super::each::{Fallback, each};
+use super::each::{Fallback, for_each_container};
 use crate::connection::connect::Host;
 use crate::error::Error;
 
@@ -29,9 +29,9 @@ pub(crate) struct Rm {
 
 impl Rm {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let fallback = if self.force { Fallback::Skip } else { Fallback::Fail };
+        let fallback = if self.force { Fallback::SkipIfMissing } else { Fallback::Fail };
         let connection = host.connect().await?;
-        each(&connection, self.containers, fallback, async |local, key| {
+        for_each_container(&connection, self.containers, fallback, async |local, key| {
             let request = RemoveRequest {
                 key,
                 force: self.force,

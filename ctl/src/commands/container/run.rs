@@ -3,7 +3,7 @@
 use clap::{Args, ValueEnum};
 
 use super::foreground;
-use super::new::NewFlags;
+use super::new::CreationFlags;
 use crate::connection::connect::Host;
 use crate::connection::session::{DetachKeys, SessionOptions};
 use crate::error::{Error, NOT_EXECUTED};
@@ -33,10 +33,11 @@ pub(crate) struct Run {
     #[arg(long, value_name = "KEYS", default_value = "ctrl-p,ctrl-q")]
     detach_keys: DetachKeys,
     /// Proxy all received signals to the process
-    #[arg(long, num_args = 0..=1, require_equals = true, default_value = "true", default_missing_value = "true", value_name = "true|false", hide_possible_values = true)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_value = "true")]
+    #[arg(default_missing_value = "true", value_name = "true|false", hide_possible_values = true)]
     sig_proxy: bool,
     #[command(flatten)]
-    new: NewFlags,
+    new: CreationFlags,
 }
 
 /// A stream of the program.
@@ -49,7 +50,8 @@ enum StreamFlag {
 
 impl Run {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        // Failures of `swarmctl` exit with 125, to tell them from exit codes of the program.
+        // Failures of `swarmctl` exit with `NOT_EXECUTED` (125), to tell them from exit codes of
+        // the program. An interrupt and a failed output keep their own exit codes.
         Box::pin(self.execute(host)).await.map_err(|error| match error {
             Error::Program { .. } | Error::Interrupted(_) | Error::Output(_) => error,
             error => Error::Program { code: NOT_EXECUTED, reason: error.to_string() },
@@ -57,8 +59,9 @@ impl Run {
     }
 
     async fn execute(self, host: &Host) -> Result<(), Error> {
-        let (options, hidden) = self.session()?;
-        let end = foreground::final_state(self.new.spec.rm, self.new.spec.restarts());
+        let (options, hidden_streams) = self.session()?;
+        let spec = &self.new.spec;
+        let awaited_state = foreground::final_state(spec.rm, spec.restarts());
         let connection = host.connect().await?;
         let id = self.new.create(&connection).await?.id;
         if self.detach {
@@ -67,7 +70,7 @@ impl Run {
             output::line(&id)?;
             return started;
         }
-        foreground::run(&connection, &id, options, hidden, end).await?.into_exit()
+        foreground::run(&connection, &id, options, hidden_streams, awaited_state).await?.into_exit()
     }
 
     /// The options for attaching to the container, and the output streams that `--attach` omits.
@@ -87,7 +90,8 @@ impl Run {
             forwards_signals: self.sig_proxy && !(has_input && has_terminal),
         };
         if !self.detach {
-            options.check("omit --tty")?;
+            let advice_without_terminal = "omit --tty";
+            options.check(advice_without_terminal)?;
         }
         let outputs = [(StreamFlag::Stdout, Stream::Stdout), (StreamFlag::Stderr, Stream::Stderr)];
         let hidden = outputs.into_iter().filter(|(flag, _)| !is_attached(*flag));

@@ -2,9 +2,10 @@
 
 use clap::Args;
 use proto::local::StartRequest;
+use proto::local::local_containers_client::LocalContainersClient;
 use types::local::RestartCondition;
 
-use super::each::{Fallback, each};
+use super::each::{Fallback, for_each_container};
 use super::foreground;
 use crate::connection::connect::Host;
 use crate::connection::session::{DetachKeys, SessionOptions};
@@ -35,18 +36,17 @@ impl Start {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         if !self.attach && !self.interactive {
-            return each(&connection, self.containers, Fallback::Fail, async |local, key| {
-                local.start(StartRequest { key }).await
-            })
-            .await;
+            let start =
+                async |client: LocalContainersClient, key| client.start(StartRequest { key }).await;
+            return for_each_container(&connection, self.containers, Fallback::Fail, start).await;
         }
-        let [id] = &self.containers[..] else {
+        let [key] = &self.containers[..] else {
             let problem = "only one container can be attached at a time";
             return Err(Error::Usage(problem.to_owned()));
         };
-        let document = described(&connection.container(id)?).await?;
-        let has_input = self.interactive && document.config.open_stdin;
-        let has_terminal = document.config.tty;
+        let inspected = described(&connection.container(key)?).await?;
+        let has_input = self.interactive && inspected.config.open_stdin;
+        let has_terminal = inspected.config.tty;
         let options = SessionOptions {
             has_input,
             has_terminal,
@@ -54,13 +54,14 @@ impl Start {
             // With terminal input, keys such as Ctrl-C reach the container as input instead.
             forwards_signals: !(has_input && has_terminal),
         };
-        options.check("omit --interactive")?;
-        let restarts = match document.host_config.restart() {
+        let advice_without_terminal = "omit --interactive";
+        options.check(advice_without_terminal)?;
+        let restarts = match inspected.host_config.restart() {
             Ok(Some(policy)) => policy.condition != RestartCondition::No,
             Ok(None) | Err(_) => false,
         };
-        let end = foreground::final_state(document.host_config.auto_remove, restarts);
+        let awaited_state = foreground::final_state(inspected.host_config.auto_remove, restarts);
         let hidden_streams = vec![];
-        foreground::run(&connection, id, options, hidden_streams, end).await?.into_exit()
+        foreground::run(&connection, key, options, hidden_streams, awaited_state).await?.into_exit()
     }
 }

@@ -6,8 +6,8 @@ use clap::Args;
 use proto::local::{RestartRequest, StopRequest};
 use syntax::duration::grace_period;
 
-use super::each::{Fallback, each};
-use super::kill::signal;
+use super::each::{Fallback, for_each_container};
+use super::kill::parse_signal;
 use crate::connection::connect::Host;
 use crate::error::Error;
 
@@ -49,6 +49,7 @@ struct StopFlags {
 }
 
 impl StopFlags {
+    /// The grace period in a request. The "forever" of `-1` saturates to the largest value.
     fn timeout_nanos(&self) -> Option<u64> {
         self.timeout.map(|timeout| u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX))
     }
@@ -58,15 +59,16 @@ impl Stop {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         let flags = self.flags;
-        let signal = flags.signal.as_deref().map(signal).transpose()?;
-        let fallback = Fallback::StopTask(signal, flags.timeout);
-        each(&connection, self.containers, fallback, async |local, key| {
+        // A key that names no local container stops the task of that name, with this signal.
+        let task_signal = flags.signal.as_deref().map(parse_signal).transpose()?;
+        let fallback = Fallback::StopTask(task_signal, flags.timeout);
+        for_each_container(&connection, self.containers, fallback, async |client, key| {
             let request = StopRequest {
                 key,
                 grace_period: flags.timeout_nanos(),
                 signal: flags.signal.clone().unwrap_or_default(),
             };
-            local.stop(request).await
+            client.stop(request).await
         })
         .await
     }
@@ -76,13 +78,13 @@ impl Restart {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         let flags = self.flags;
-        each(&connection, self.containers, Fallback::Fail, async |local, key| {
+        for_each_container(&connection, self.containers, Fallback::Fail, async |client, key| {
             let request = RestartRequest {
                 key,
                 grace_period: flags.timeout_nanos(),
                 signal: flags.signal.clone().unwrap_or_default(),
             };
-            local.restart(request).await
+            client.restart(request).await
         })
         .await
     }

@@ -18,7 +18,7 @@ use crate::output::object::described;
 
 /// The container of a task, on any node.
 pub(crate) struct TaskContainer {
-    containers: ContainersClient,
+    client: ContainersClient,
     /// The name or ID with which the user has selected the task.
     key: String,
     service: String,
@@ -29,15 +29,15 @@ pub(crate) struct TaskContainer {
 
 impl TaskContainer {
     pub(crate) async fn find(connection: &Connection, key: &str) -> Result<Option<Self>, Error> {
-        let document = match described(&connection.container(key)?).await {
+        let inspected = match described(&connection.container(key)?).await {
             Err(Error::Refused(status))
                 if matches!(status.code(), Code::NotFound | Code::Unimplemented) =>
             {
                 return Ok(None);
             }
-            document => document?,
+            inspected => inspected?,
         };
-        let config = &document.config;
+        let config = &inspected.config;
         let label = |name| config.labels.get(&format!("com.docker.swarm.{name}"));
         let (Some(id), Some(service)) = (label("task.id"), label("service.name")) else {
             return Ok(None);
@@ -48,10 +48,10 @@ impl TaskContainer {
             .and_then(|seconds| syntax::duration::grace_period(&seconds.to_string()).ok());
         Ok(Some(Self {
             // The ID selects this task, while its replacement would have the same name.
-            containers: connection.container(id)?,
+            client: connection.container(id)?,
             key: key.to_owned(),
             service: service.clone(),
-            is_running: document.state.running,
+            is_running: inspected.state.running,
             stop_signal: signal.unwrap_or(Signal::TERM),
             stop_grace: grace.unwrap_or_else(|| ContainerSpec::default().stop_grace()),
         }))
@@ -70,7 +70,7 @@ impl TaskContainer {
     pub(super) async fn kill(&self, signal: Signal) -> Result<(), Error> {
         self.check_key_is_not_service()?;
         let request = KillRequest { signal: signal.number() };
-        match self.containers.kill(request).await {
+        match self.client.kill(request).await {
             // An older daemon lacks this RPC, so the signal is sent through `attach` below.
             Err(status) if is_unknown_rpc(&status) => {}
             killed => return Ok(killed.map(drop)?),
@@ -96,7 +96,7 @@ impl TaskContainer {
             signal: signal.map(Signal::number),
             grace_period: grace.map(|grace| u64::try_from(grace.as_nanos()).unwrap_or(u64::MAX)),
         };
-        match self.containers.stop(request).await {
+        match self.client.stop(request).await {
             Err(status) if is_unknown_rpc(&status) => self.stop_by_signals(signal, grace).await,
             // The service has already removed the container.
             Err(status) if status.code() == Code::NotFound => Ok(()),
@@ -140,13 +140,13 @@ impl TaskContainer {
             Request::Detach(DetachExec {}),
         ];
         let requests = futures::stream::iter(requests.map(message));
-        let mut responses = self.containers.attach(requests).await?;
+        let mut responses = self.client.attach(requests).await?;
         while responses.message().await?.is_some() {}
         Ok(())
     }
 
     async fn wait(&self) -> Result<(), Error> {
-        match self.containers.wait(WaitRequest::default()).await {
+        match self.client.wait(WaitRequest::default()).await {
             // The service has already removed the container.
             Err(status) if status.code() == Code::NotFound => Ok(()),
             ended => Ok(ended.map(drop)?),

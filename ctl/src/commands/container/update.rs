@@ -4,7 +4,7 @@ use clap::Args;
 use proto::local::UpdateRequest;
 use types::local::RestartPolicy;
 
-use super::each::{Fallback, each};
+use super::each::{Fallback, for_each_container};
 use super::limits::LimitFlags;
 use crate::connection::connect::Host;
 use crate::error::Error;
@@ -40,7 +40,7 @@ impl Update {
             return Err(Error::Usage(problem.to_owned()));
         }
         let connection = host.connect().await?;
-        each(&connection, self.containers, Fallback::Fail, async |local, key| {
+        for_each_container(&connection, self.containers, Fallback::Fail, async |local, key| {
             local.update(UpdateRequest { key, ..request.clone() }).await
         })
         .await

@@ -18,7 +18,7 @@ use crate::flags::parse::key_value;
 use crate::output;
 use crate::output::format::Format;
 
-/// The differences between secrets and configs. The types of their IDs implement it.
+/// The differences between secrets and configs. `SecretId` and `ConfigId` implement it.
 pub(crate) trait ContentKind: Copy + Display + Into<ContentId> {
     /// The arguments of `create`.
     type Create: Args + Debug;
@@ -34,7 +34,7 @@ pub(crate) trait ContentKind: Copy + Display + Into<ContentId> {
     /// data.
     fn describe(arguments: Self::Create) -> Result<(ContentSpec, Option<Vec<u8>>), Error>;
 
-    /// Returns the ID of the new object.
+    /// Stores a new object, and returns its ID.
     async fn create(
         connection: &Connection,
         spec: &ContentSpec,
@@ -163,8 +163,8 @@ pub(crate) struct Ls {
 impl Ls {
     async fn run<Id: ContentKind>(self, host: &Host) -> Result<(), Error> {
         let filters = checked(&self.list.filters, filter::CONTENT)?;
-        let list = Id::list(&host.connect().await?, filters).await?;
-        self.list.print(&COLUMNS, rows(list, Timestamp::now()))
+        let contents = Id::list(&host.connect().await?, filters).await?;
+        self.list.print(&COLUMNS, rows(contents, Timestamp::now()))
     }
 }
 
@@ -204,8 +204,8 @@ pub(crate) struct Update {
 
 impl Update {
     async fn run<Id: ContentKind>(self, host: &Host) -> Result<(), Error> {
-        let changes_services = self.file.is_some() || self.restart.has_services();
-        if !changes_services && self.label_add.is_empty() && self.label_rm.is_empty() {
+        let restarts_services = self.file.is_some() || self.restart.has_services();
+        if !restarts_services && self.label_add.is_empty() && self.label_rm.is_empty() {
             return Err(Error::Usage(format!(
                 "nothing to change: see 'swarmctl {} update --help'",
                 Id::COMMAND
@@ -214,7 +214,7 @@ impl Update {
         let data = self.file.as_deref().map(read).transpose()?;
         let connection = host.connect().await?;
         let id = Id::get(&connection, &self.key).await?.id.into();
-        if changes_services && !self.restart.confirm(&connection, id).await? {
+        if restarts_services && !self.restart.confirm(&connection, id).await? {
             return Ok(());
         }
         // If another client changes the object in between, it is read and written again.

@@ -1,5 +1,7 @@
 //! `--secret` and `--config` of a service: short and long syntax as in Docker, and name lookup.
 
+use std::sync::Arc;
+
 use types::secret::{ConfigReference, FileTarget, ReferenceTarget, SecretReference};
 use types::{ConfigId, SecretId, ServiceSpec};
 
@@ -9,6 +11,8 @@ use crate::error::Error;
 use crate::flags::parse::csv;
 
 const MODE_DEFAULT: u32 = 0o444;
+/// As the version in a reference, this selects the newest data.
+const NEWEST_VERSION: u64 = 0;
 
 /// A value of `--secret` or `--config`: the object's name, and where the container receives it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,7 +91,7 @@ pub(crate) struct Changes {
 }
 
 impl Changes {
-    /// Looks up secrets and configs by name. `version: 0` requests their newest data.
+    /// The changes that add these references. Their names are looked up through `ContentKind::get`.
     pub(crate) async fn find(
         connection: &Connection,
         secrets: &[Reference],
@@ -99,7 +103,7 @@ impl Changes {
             changes.add_secrets.push(SecretReference {
                 secret_id: secret.id,
                 secret_name: secret.spec.name,
-                version: 0,
+                version: NEWEST_VERSION,
                 target: target.clone(),
             });
         }
@@ -108,7 +112,7 @@ impl Changes {
             changes.add_configs.push(ConfigReference {
                 config_id: config.id,
                 config_name: config.spec.name,
-                version: 0,
+                version: NEWEST_VERSION,
                 target: target.clone(),
             });
         }
@@ -125,23 +129,17 @@ impl Changes {
     /// Applies the changes. Removals come first, so that `--secret-rm` and `--secret-add` of the
     /// same secret replace its reference, and likewise for configs.
     pub(crate) fn apply(&self, spec: &mut ServiceSpec) {
-        let container = &spec.task.container;
-        let mut secrets = container.secrets.clone();
-        let matches = |removed: &String, name: &str, id: &str| removed == name || removed == id;
-        secrets.retain(|secret| {
-            let id = secret.secret_id.to_string();
-            !self.rm_secrets.iter().any(|removed| matches(removed, &secret.secret_name, &id))
+        let container = &mut Arc::make_mut(&mut spec.task).container;
+        let is_listed =
+            |keys: &[String], name: &str, id: &str| keys.iter().any(|key| key == name || key == id);
+        container.secrets.retain(|secret| {
+            !is_listed(&self.rm_secrets, &secret.secret_name, &secret.secret_id.to_string())
         });
-        secrets.extend(self.add_secrets.iter().cloned());
-        let mut configs = container.configs.clone();
-        configs.retain(|config| {
-            let id = config.config_id.to_string();
-            !self.rm_configs.iter().any(|removed| matches(removed, &config.config_name, &id))
+        container.secrets.extend(self.add_secrets.iter().cloned());
+        container.configs.retain(|config| {
+            !is_listed(&self.rm_configs, &config.config_name, &config.config_id.to_string())
         });
-        configs.extend(self.add_configs.iter().cloned());
-        let container = &mut std::sync::Arc::make_mut(&mut spec.task).container;
-        container.secrets = secrets;
-        container.configs = configs;
+        container.configs.extend(self.add_configs.iter().cloned());
     }
 }
 

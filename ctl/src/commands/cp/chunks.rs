@@ -24,48 +24,47 @@ impl ByteCounter {
 
 /// The sending side. Dropping it ends the archive. Its `Write` implementation blocks.
 #[derive(Debug)]
-pub(super) struct Feed {
+pub(super) struct ChunkSender {
     sender: mpsc::Sender<Vec<u8>>,
-    copied: ByteCounter,
+    counter: ByteCounter,
 }
 
-/// The receiving side. Its `Read` implementation blocks.
+/// The receiving side. Blocking code uses `Read`, and async code only the field `receiver`.
 #[derive(Debug)]
-pub(super) struct Chunks {
+pub(super) struct ChunkReceiver {
     pub(super) receiver: mpsc::Receiver<Vec<u8>>,
     /// Rest of the last chunk that was read.
     rest: io::Cursor<Vec<u8>>,
 }
 
-pub(super) fn channel() -> (Feed, Chunks) {
+pub(super) fn channel() -> (ChunkSender, ChunkReceiver) {
     let (sender, receiver) = mpsc::channel(QUEUED_CHUNKS_MAX);
-    let copied = ByteCounter::default();
+    let counter = ByteCounter::default();
     let rest = io::Cursor::default();
-    (Feed { sender, copied }, Chunks { receiver, rest })
+    (ChunkSender { sender, counter }, ChunkReceiver { receiver, rest })
 }
 
-impl Feed {
-    pub(super) fn copied(&self) -> ByteCounter {
-        self.copied.clone()
+impl ChunkSender {
+    pub(super) fn counter(&self) -> ByteCounter {
+        self.counter.clone()
     }
 
-    /// Returns false if the destination has failed.
+    /// Returns false if the destination has failed, and has therefore dropped the receiver.
     pub(super) async fn send(&self, chunk: Vec<u8>) -> bool {
-        self.copied.add(&chunk);
+        self.counter.add(&chunk);
         self.sender.send(chunk).await.is_ok()
     }
 
-    /// Waits until the destination has failed.
+    /// Waits until the destination has dropped the receiver.
     pub(super) async fn closed(&self) {
         self.sender.closed().await;
     }
 }
 
-impl Write for Feed {
+impl Write for ChunkSender {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.copied.add(bytes);
-        let sent = self.sender.blocking_send(bytes.to_vec());
-        sent.map_err(|_| io::ErrorKind::BrokenPipe)?;
+        self.counter.add(bytes);
+        self.sender.blocking_send(bytes.to_vec()).map_err(|_| io::ErrorKind::BrokenPipe)?;
         Ok(bytes.len())
     }
 
@@ -74,16 +73,15 @@ impl Write for Feed {
     }
 }
 
-impl Read for Chunks {
+impl Read for ChunkReceiver {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
-            match self.rest.read(buffer)? {
-                0 if !buffer.is_empty() => match self.receiver.blocking_recv() {
-                    Some(chunk) => self.rest = io::Cursor::new(chunk),
-                    None => return Ok(0),
-                },
-                count => return Ok(count),
+            let count = self.rest.read(buffer)?;
+            if count > 0 || buffer.is_empty() {
+                return Ok(count);
             }
+            let Some(chunk) = self.receiver.blocking_recv() else { return Ok(0) };
+            self.rest = io::Cursor::new(chunk);
         }
     }
 }

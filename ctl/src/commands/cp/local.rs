@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 
-use archive::Node;
+use archive::Node as FileHandle;
 use rustix::fs::{CWD, Mode, OFlags, openat};
 
 use super::plan::{Destination, Existing};
@@ -14,27 +14,27 @@ use crate::error::Error;
 const LINKS_MAX: usize = 40;
 
 /// The source path as text. A path that ends with `..` is resolved, so that its last component is
-/// the name of the directory.
-pub(super) fn name(path: &Path) -> Result<String, Error> {
-    let path = if path.ends_with("..") {
+/// the name of the directory. If that fails, opening the path reports the reason.
+pub(super) fn source_text(path: &Path) -> Result<String, Error> {
+    let resolved = if path.ends_with("..") {
         path.canonicalize().unwrap_or_else(|_| path.to_owned())
     } else {
         path.to_owned()
     };
-    path.into_os_string().into_string().map_err(|path| {
+    resolved.into_os_string().into_string().map_err(|invalid| {
         let problem = "the name is not valid UTF-8: copy the content of its directory with /.";
-        Error::Usage(format!("{}: {problem}", path.display()))
+        Error::Usage(format!("{}: {problem}", invalid.display()))
     })
 }
 
-/// Opens the source of a copy. A `Node` is a handle of any kind of file, not a node of the swarm.
-pub(super) fn open(path: &Path, follow_link: bool) -> Result<Node, Error> {
+/// Opens the source of a copy. A symbolic link is opened itself, unless `follow_link` is set.
+pub(super) fn open(path: &Path, follow_link: bool) -> Result<FileHandle, Error> {
     let file = if follow_link {
         openat(CWD, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())
             .map_err(Into::into)
-            .and_then(Node::new)
+            .and_then(FileHandle::new)
     } else {
-        Node::at(CWD, path)
+        FileHandle::at(CWD, path)
     };
     file.map_err(|source| Error::File { path: path.to_owned(), source })
 }
@@ -58,23 +58,22 @@ pub(super) fn destination(path: &Path) -> Result<Destination, Error> {
             return Err(Error::Failed(format!("{given_path}: not a directory")));
         }
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            let parent = resolved.parent().filter(|parent| !parent.as_os_str().is_empty());
-            if let Some(parent) = parent.filter(|parent| !parent.exists()) {
+            // An empty parent is the working directory.
+            let is_missing = |parent: &&Path| !parent.as_os_str().is_empty() && !parent.exists();
+            if let Some(parent) = resolved.parent().filter(is_missing) {
                 return Err(Error::Failed(format!(
                     "invalid output path: directory {parent:?} does not exist"
                 )));
             }
             Existing::Missing
         }
-        Err(source) => {
-            return Err(Error::File { path: path.to_owned(), source });
-        }
+        Err(source) => return Err(Error::File { path: path.to_owned(), source }),
     };
-    let Some(resolved) = resolved.to_str() else {
+    let Some(resolved_text) = resolved.to_str() else {
         let problem = "the path is not valid UTF-8: change to the directory and use .";
         return Err(Error::Usage(format!("{given_path}: {problem}")));
     };
-    Ok(Destination::new(existing, resolved.to_owned(), &given_path))
+    Ok(Destination::new(existing, resolved_text.to_owned(), &given_path))
 }
 
 /// Follows a chain of symbolic links. Unlike `canonicalize`, it accepts a dangling link.
@@ -89,11 +88,12 @@ fn resolve_links(path: &Path) -> PathBuf {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::os::unix::fs::symlink;
 
+    use super::*;
+
     #[test]
-    fn destinations_are_found_behind_links() {
+    fn destinations_are_found_behind_links_or_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let path = |name: &str| dir.path().join(name);
         std::fs::create_dir(path("dir")).unwrap();

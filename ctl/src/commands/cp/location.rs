@@ -31,8 +31,9 @@ impl Location {
             // As in Docker, a path that starts with `/` or `.` is local even if it has a colon.
             ([b'/' | b'.', ..], _) | (_, None) => Ok(Self::Local(text.into())),
             (_, Some(colon)) => {
-                let texts = [&bytes[..colon], &bytes[colon + 1..]].map(std::str::from_utf8);
-                let [Ok(key), Ok(path)] = texts else {
+                let key = str::from_utf8(&bytes[..colon]);
+                let path = str::from_utf8(&bytes[colon + 1..]);
+                let (Ok(key), Ok(path)) = (key, path) else {
                     let problem = format!("{}: the path is not valid UTF-8", text.display());
                     return Err(Error::Usage(problem));
                 };
@@ -65,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_relative_paths_with_a_colon_name_a_container() {
+    fn arguments_are_parsed_with_dockers_rules() {
         let container = |key: &str, path: &str| Location::Container {
             key: key.to_owned(),
             path: path.to_owned(),

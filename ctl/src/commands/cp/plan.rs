@@ -2,7 +2,7 @@
 
 /// The source of a copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Copied {
+pub(super) enum SourceKind {
     /// An archive, whose files keep their names.
     Archive,
     File {
@@ -15,7 +15,7 @@ pub(super) enum Copied {
     DirectoryContent,
 }
 
-impl Copied {
+impl SourceKind {
     pub(super) fn new(is_directory: bool, path: &str) -> Self {
         match (is_directory, base_name(path)) {
             (true, None) => Self::DirectoryContent,
@@ -44,6 +44,7 @@ pub(super) enum Existing {
     Missing,
 }
 
+/// The state of the destination before the copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Destination {
     pub(super) existing: Existing,
@@ -63,8 +64,8 @@ impl Destination {
         }
     }
 
-    /// Standard output, which counts as a directory so that the files keep their names.
-    pub(super) fn stream() -> Self {
+    /// Standard output. It has no path, and counts as a directory so that files keep their names.
+    pub(super) fn stdout() -> Self {
         Self::new(Existing::Directory, String::new(), "")
     }
 }
@@ -78,26 +79,24 @@ pub(super) struct Target {
 }
 
 /// Decides where the source is copied to. An error is a phrase about the destination, for the user.
-pub(super) fn plan(source: &Copied, destination: &Destination) -> Result<Target, &'static str> {
+pub(super) fn plan(source: &SourceKind, destination: &Destination) -> Result<Target, &'static str> {
     let path = &destination.path;
     match (destination.existing, source) {
         (Existing::Directory, source) => {
-            return Ok(Target {
-                directory: path.clone(),
-                name: match source {
-                    Copied::File { name } | Copied::Directory { name } => name.clone(),
-                    Copied::DirectoryContent | Copied::Archive => ".".to_owned(),
-                },
-            });
+            let name = match source {
+                SourceKind::File { name } | SourceKind::Directory { name } => name.clone(),
+                SourceKind::DirectoryContent | SourceKind::Archive => ".".to_owned(),
+            };
+            return Ok(Target { directory: path.clone(), name });
         }
-        (_, Copied::Archive) => return Err("must be a directory"),
+        (_, SourceKind::Archive) => return Err("must be a directory"),
         (Existing::File, source) if source.is_directory() => return Err("cannot copy directory"),
-        (Existing::Missing, Copied::File { .. }) if destination.must_be_directory => {
+        (Existing::Missing, SourceKind::File { .. }) if destination.must_be_directory => {
             return Err("no such directory");
         }
         (Existing::File | Existing::Missing, _) => {}
     }
-    // The copy takes the name of the destination, so it is extracted in the parent directory.
+    // The copy takes the name of the destination, the `x` of `x/./`, in the parent directory.
     let trimmed = path.trim_end_matches('/').trim_end_matches("/.").trim_end_matches('/');
     let (directory, name) = match trimmed.rsplit_once('/') {
         Some(("", name)) => ("/", name),
@@ -118,7 +117,7 @@ mod tests {
         // A file, a directory in two spellings, and the contents of a directory and of the root.
         let sources =
             [(false, "/s/f"), (true, "/s/d"), (true, "/s/d/"), (true, "/s/d/."), (true, "/")];
-        for (existing, path, expected) in [
+        for (existing, path, expected_per_source) in [
             (Missing, "/t/x", [Ok(("/t", "x")); 5]),
             (Missing, "x", [Ok((".", "x")); 5]),
             (
@@ -166,10 +165,10 @@ mod tests {
                 ],
             ),
         ] {
-            for ((is_directory, source), expected) in sources.into_iter().zip(expected) {
+            for ((is_directory, source), expected) in sources.into_iter().zip(expected_per_source) {
                 let destination = Destination::new(existing, path.to_owned(), path);
-                let planned = plan(&Copied::new(is_directory, source), &destination);
-                let planned = match &planned {
+                let result = plan(&SourceKind::new(is_directory, source), &destination);
+                let planned = match &result {
                     Ok(target) => Ok((&*target.directory, &*target.name)),
                     Err(problem) => Err(*problem),
                 };
@@ -184,14 +183,14 @@ mod tests {
             [(Existing::Directory, true), (Existing::File, false), (Existing::Missing, false)]
         {
             let destination = Destination::new(existing, "/x".to_owned(), "/x");
-            assert_eq!(plan(&Copied::Archive, &destination).is_ok(), is_possible);
+            assert_eq!(plan(&SourceKind::Archive, &destination).is_ok(), is_possible);
         }
     }
 
     #[test]
-    fn a_link_is_replaced_at_its_target() {
+    fn copy_to_a_link_uses_its_target() {
         let destination = Destination::new(Existing::Missing, "/real/new".to_owned(), "/link");
-        let target = plan(&Copied::File { name: "f".to_owned() }, &destination).unwrap();
+        let target = plan(&SourceKind::File { name: "f".to_owned() }, &destination).unwrap();
         assert_eq!((&*target.directory, &*target.name), ("/real", "new"));
     }
 }

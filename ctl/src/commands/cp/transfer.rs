@@ -1,5 +1,5 @@
-//! Reads an archive from the source of a copy, and writes it to the destination. The two sides run
-//! concurrently and share a queue: the source sends to its `Feed`, and the sink reads its `Chunks`.
+//! Reads an archive from the source of a copy, and writes it to the destination, the sink. The two
+//! sides run concurrently, and are connected by a queue of chunks.
 
 use std::path::PathBuf;
 
@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::chunks::{Chunks, Feed};
+use super::chunks::{ChunkReceiver, ChunkSender};
 use crate::error::Error;
 use crate::output::{self, Stream};
 
@@ -35,10 +35,14 @@ pub(super) enum Sink {
     Container { client: ContainersClient, path: String, keep_owners: bool },
 }
 
-/// Sends the whole source to `feed`. Fails if the user interrupts the copy before its end.
-pub(super) async fn read(source: Source, feed: Feed, interrupt: &Notify) -> Result<(), Error> {
+/// Sends the whole source to `sender`. Fails if the user interrupts the copy before its end.
+pub(super) async fn read(
+    source: Source,
+    sender: ChunkSender,
+    interrupt: &Notify,
+) -> Result<(), Error> {
     tokio::select! {
-        read = source.read(feed) => read,
+        result = source.read(sender) => result,
         () = interrupt.notified() => Err(interrupted()),
     }
 }
@@ -48,9 +52,9 @@ pub(super) fn interrupted() -> Error {
 }
 
 impl Source {
-    /// Sends the archive to `feed`. If the destination stops receiving, this returns `Ok`, because
-    /// the destination reports its own error.
-    async fn read(self, feed: Feed) -> Result<(), Error> {
+    /// Sends the archive to `sender`. If the sink stops receiving, `send` returns false and a write
+    /// fails with a broken pipe. The result is then `Ok`, because the sink reports its own error.
+    async fn read(self, sender: ChunkSender) -> Result<(), Error> {
         match self {
             Self::Stdin => {
                 let mut stdin = tokio::io::stdin();
@@ -58,16 +62,16 @@ impl Source {
                     let mut chunk = Vec::with_capacity(STDIN_CHUNK_BYTES_MAX);
                     let count = tokio::select! {
                         count = stdin.read_buf(&mut chunk) => count?,
-                        () = feed.closed() => return Ok(()),
+                        () = sender.closed() => return Ok(()),
                     };
-                    if count == 0 || !feed.send(chunk).await {
+                    if count == 0 || !sender.send(chunk).await {
                         return Ok(());
                     }
                 }
             }
             Self::Local { file, name } => {
                 let pack = move || -> std::io::Result<()> {
-                    let mut packer = Packer::new(feed, Descriptors::open()?, Ids::default());
+                    let mut packer = Packer::new(sender, Descriptors::open()?, Ids::default());
                     packer.tree(name.as_bytes(), &file)?;
                     packer.finish().map(drop)
                 };
@@ -80,7 +84,7 @@ impl Source {
                 let request = ReadFilesRequest { path, follow_link, name };
                 let mut responses = client.read_files(request).await?;
                 while let Some(response) = responses.message().await? {
-                    if !feed.send(response.data).await {
+                    if !sender.send(response.data).await {
                         break;
                     }
                 }
@@ -91,7 +95,7 @@ impl Source {
 }
 
 impl Sink {
-    pub(super) async fn write(self, mut chunks: Chunks) -> Result<(), Error> {
+    pub(super) async fn write(self, mut chunks: ChunkReceiver) -> Result<(), Error> {
         match self {
             Self::Stdout => {
                 while let Some(chunk) = chunks.receiver.recv().await {
@@ -104,6 +108,7 @@ impl Sink {
                 let root = openat(CWD, &directory, flags, Mode::empty()).map_err(|errno| {
                     Error::File { path: directory.clone(), source: errno.into() }
                 })?;
+                // The default `Ids` keep the owners. With `None`, the files belong to this user.
                 let owner_mapping = keep_owners.then(Ids::default);
                 // `Replaced::Kept` refuses to replace a directory with a file, and the reverse.
                 let tree = Tree::at(root, &directory, ARCHIVE, owner_mapping, Replaced::Kept);
@@ -112,11 +117,11 @@ impl Sink {
                     let mut tar = TarReader::new(chunks, ARCHIVE).with_all_holes();
                     archive::extract(&mut tar, tree, ARCHIVE)
                 };
-                let extracted = blocking(extract).await?;
-                extracted.map_err(|error| Error::Failed(failure::chain(&error)))
+                blocking(extract).await?.map_err(|error| Error::Failed(failure::chain(&error)))
             }
             Self::Container { client, path, keep_owners } => {
-                // `keep_kinds` refuses to replace a directory with a file, and the reverse.
+                // `keep_kinds` refuses to replace a directory with a file, and the reverse. An
+                // empty `owner` leaves the owners to `keep_owners`.
                 let options =
                     WriteFilesOptions { path, keep_owners, keep_kinds: true, owner: String::new() };
                 let message = |part| WriteFilesRequest { part: Some(part) };

@@ -1,5 +1,4 @@
-//! Plans and applies the actions of the dashboard, with the same requests as the equivalent
-//! commands. `Action::number` is the replica count for scaling, or the deployment of a rollback.
+//! Plans and applies the actions of the dashboard, with the requests of the equivalent commands.
 
 use dashboard::{Action, Verb};
 use proto::control::promote_request::Of;
@@ -74,6 +73,7 @@ pub(super) async fn apply(
             node::update_spec::change(connection, name, |spec| change_node(action, spec)).await?;
         }
         Verb::Promote => {
+            // Without `all`, the trial only advances to its next step.
             let request = PromoteRequest { of: Some(Of::Service(name.clone())), all: false };
             control.promote(request).await?;
         }
@@ -92,6 +92,7 @@ pub(super) async fn apply(
     Ok(())
 }
 
+/// A rollback returns to the deployment in `action.number`, or else to the previous spec.
 fn spec_update<'a>(
     action: &Action,
     change: &'a dyn Fn(&mut ServiceSpec) -> Result<(), Error>,
@@ -111,6 +112,7 @@ fn change_service(action: &Action, spec: &mut ServiceSpec) -> Result<(), Error> 
     Ok(())
 }
 
+/// Never fails, but has the signature that the edits of a node spec need.
 fn change_node(action: &Action, spec: &mut NodeSpec) -> Result<(), Error> {
     spec.availability =
         if action.verb == Verb::Drain { Availability::Drain } else { Availability::Active };
@@ -143,8 +145,9 @@ fn plan_promotion(service: &Service) -> Result<ChangePlan, Error> {
     let name = &service.spec.name;
     let steps = service.spec.update_steps();
     let skips_all_steps = false;
-    let promoted = service.promoted(skips_all_steps, Timestamp::now());
-    let trial = promoted.and_then(|promoted| promoted.trial).ok_or_else(|| {
+    let promoted_trial =
+        service.promoted(skips_all_steps, Timestamp::now()).and_then(|promoted| promoted.trial);
+    let trial = promoted_trial.ok_or_else(|| {
         Error::Failed(format!("service {name} has not reached a step of a trial"))
     })?;
     let passed = usize::from(trial.passed_steps);
@@ -164,6 +167,7 @@ async fn plan_first_version<Id: ContentKind>(
     connection: &Connection,
     name: &str,
 ) -> Result<ChangePlan, Error> {
+    // `get` also matches an ID prefix, so the name is compared.
     if Id::get(connection, name).await.is_ok_and(|content| content.spec.name == name) {
         return Err(Error::Failed(format!("{} {name} already exists", Id::COMMAND)));
     }
@@ -175,14 +179,12 @@ async fn plan_next_version<Id: ContentKind>(
     name: &str,
 ) -> Result<ChangePlan, Error> {
     let current = Id::get(connection, name).await?;
-    let mut plan = single_field_plan(
-        Id::COMMAND,
-        &current.spec.name,
-        "Version",
-        Some(current.newest().to_string()),
-        (current.newest() + 1).to_string(),
-    );
-    plan.warnings.push(match &content::users(connection, current.id.into()).await?[..] {
+    let newest_number = current.newest();
+    let old = Some(newest_number.to_string());
+    let new = (newest_number + 1).to_string();
+    let mut plan = single_field_plan(Id::COMMAND, &current.spec.name, "Version", old, new);
+    let service_names = content::used_by(connection, current.id.into()).await?;
+    plan.warnings.push(match &service_names[..] {
         [] => "No task restarts.".to_owned(),
         names => format!("This will restart the tasks of: {}.", names.join(", ")),
     });

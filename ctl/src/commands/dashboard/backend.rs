@@ -29,13 +29,14 @@ use crate::error::Error;
 /// Time limit of a pulse, the periodic request for the state version. If it expires, the next pulse
 /// replaces the connection.
 const PULSE_TIMEOUT: Duration = Duration::from_secs(10);
-const DAY_NANOS: u64 = 24 * 3600 * 1_000_000_000;
+/// How far back a feed of events begins: one day.
+const EVENT_HISTORY_NANOS: u64 = 24 * 3600 * 1_000_000_000;
 
 pub(super) struct Client {
     host: Host,
     connection: RefCell<Connection>,
     /// Replacing this guard ends all open streams, which would hang if the daemon is unreachable.
-    streams: RefCell<DropGuard>,
+    stream_guard: RefCell<DropGuard>,
     /// Set during each pulse and cleared when it succeeds, so a failed pulse causes a reconnect.
     is_broken: Cell<bool>,
     /// Whether the daemon was a manager at the last successful pulse.
@@ -47,27 +48,28 @@ impl Client {
         Ok(Self {
             host: host.clone(),
             connection: host.connect().await?.into(),
-            streams: CancellationToken::new().drop_guard().into(),
+            stream_guard: CancellationToken::new().drop_guard().into(),
             is_broken: false.into(),
             is_manager: false.into(),
         })
     }
 
-    /// Runs `call` on the current connection, and converts its error to text.
+    /// Runs `request` on the current connection, and converts its error to text.
     fn call<'a, T>(
         &'a self,
-        call: impl AsyncFnOnce(Connection) -> Result<T, Error> + 'a,
+        request: impl AsyncFnOnce(Connection) -> Result<T, Error> + 'a,
     ) -> Call<'a, T> {
         let connection = self.connection.borrow().clone();
-        Box::pin(async move { call(connection).await }.map_err(|error| error.to_string()))
+        Box::pin(async move { request(connection).await }.map_err(|error| error.to_string()))
     }
 
     /// Converts the messages of a stream, and ends it at the next reconnect.
-    fn feed<M: 'static, T: 'static>(&self, response: Streaming<M>, convert: fn(M) -> T) -> Feed<T> {
-        let items = response.map(move |message| {
+    fn feed<M: 'static, T: 'static>(&self, stream: Streaming<M>, convert: fn(M) -> T) -> Feed<T> {
+        let items = stream.map(move |message| {
             message.map(convert).map_err(|error| Error::from(error).to_string())
         });
-        items.take_until(self.streams.borrow().token().clone().cancelled_owned()).boxed_local()
+        let reconnected = self.stream_guard.borrow().token().clone().cancelled_owned();
+        items.take_until(reconnected).boxed_local()
     }
 }
 
@@ -77,7 +79,7 @@ impl Backend for Client {
             if self.is_broken.replace(true) {
                 connection = self.host.connect().await?;
                 self.connection.replace(connection.clone());
-                self.streams.replace(CancellationToken::new().drop_guard());
+                self.stream_guard.replace(CancellationToken::new().drop_guard());
             }
             let control = connection.control();
             let request = control.get_cluster(GetClusterRequest {}).response();
@@ -95,6 +97,7 @@ impl Backend for Client {
             };
             self.is_broken.set(false);
             self.is_manager.set(response.is_some());
+            // A manager without a leader states in the metadata for how long it has had none.
             let leaderless_ms = response.as_ref().and_then(|response| {
                 response.metadata().get(proto::AGE_KEY)?.to_str().ok()?.parse().ok()
             });
@@ -134,13 +137,13 @@ impl Backend for Client {
         })
     }
 
-    fn history(&self, of: Of) -> Call<'_, Vec<Deployment>> {
+    fn history(&self, owner: Of) -> Call<'_, Vec<Deployment>> {
         self.call(async move |connection| {
-            let is_service = matches!(of, Of::Service(_));
-            let views = history::deployments(&connection, of).await?.into_iter();
-            Ok(views
-                .map(|view| Deployment { summary: history::summary(&view, is_service), view })
-                .collect())
+            let is_service = matches!(owner, Of::Service(_));
+            let deployments = history::deployments(&connection, owner).await?;
+            let with_summary =
+                |view| Deployment { summary: history::summary(&view, is_service), view };
+            Ok(deployments.into_iter().map(with_summary).collect())
         })
     }
 
@@ -181,7 +184,7 @@ impl Backend for Client {
     fn events(&self, is_audit: bool) -> Call<'_, Feed<Vec<Event>>> {
         self.call(async move |connection| {
             let request = WatchRequest {
-                since: Timestamp::now().0.saturating_sub(DAY_NANOS),
+                since: Timestamp::now().0.saturating_sub(EVENT_HISTORY_NANOS),
                 ..WatchRequest::default()
             };
             let batches = if is_audit {

@@ -1,4 +1,4 @@
-//! Reads all objects that the dashboard shows, and words their states as the list commands do.
+//! Reads all objects that the dashboard shows. Their states have the same texts as in the lists.
 
 use dashboard::{Job, NodeView, RouteView, ServiceView, Snapshot, quote};
 use futures::TryFutureExt as _;
@@ -21,7 +21,7 @@ pub(super) async fn read(
     connection: &Connection,
     is_manager: bool,
 ) -> Result<Snapshot, Error> {
-    // The pages show commands to copy, which must select the same daemon with the same flag.
+    // The pages show commands to copy, which must select this daemon with `--context` or `-H`.
     let (flag, name) = host.flag();
     let mut snapshot = Snapshot {
         name: name.to_owned(),
@@ -29,15 +29,17 @@ pub(super) async fn read(
         is_reader: host.is_reader()?,
         ..Snapshot::default()
     };
+    // A remote client has no local daemon.
     if let Ok(daemon) = connection.daemon() {
         let status = daemon.get_status(GetStatusRequest {}).await?;
         snapshot.own_node = status.node_id.parse().ok();
         let mut findings = doctor::node::check(&status);
+        // On a manager, the check of the whole swarm reports the ignored settings.
         if !is_manager {
             findings.extend(doctor::node::ignored_settings(&status));
         }
-        let findings = findings.into_iter().map(|finding| ("swarmd".to_owned(), finding));
-        snapshot.findings.extend(findings);
+        let subject = "swarmd";
+        snapshot.findings.extend(findings.into_iter().map(|finding| (subject.to_owned(), finding)));
     }
     if is_manager {
         Box::pin(add_objects(connection, &mut snapshot)).await?;
@@ -47,7 +49,7 @@ pub(super) async fn read(
 
 async fn add_objects(connection: &Connection, snapshot: &mut Snapshot) -> Result<(), Error> {
     let control = connection.control();
-    let (nodes, services, tasks, networks, routes, secrets, configs) = tokio::try_join!(
+    let (nodes, services, tasks, network_list, route_list, secrets, configs) = tokio::try_join!(
         control.list_nodes(ListNodesRequest::default()).err_into(),
         control.list_services(ListServicesRequest::default()).err_into(),
         control.list_tasks(ListTasksRequest::default()).err_into(),
@@ -58,29 +60,26 @@ async fn add_objects(connection: &Connection, snapshot: &mut Snapshot) -> Result
     )?;
     snapshot.secrets = secrets;
     snapshot.configs = configs;
-    snapshot.proxies = route::addresses(&routes);
+    snapshot.proxies = route::addresses(&route_list);
     snapshot.tasks = tasks.into_tasks()?;
-    for view in networks.networks.iter().filter(|view| !view.predefined) {
+    for view in network_list.networks.iter().filter(|view| !view.predefined) {
         snapshot.networks.push(view.to_network()?);
     }
     for view in services.into_views()? {
         snapshot.services.push(Box::pin(service_view(connection, view)).await?);
     }
     let nodes = nodes.into_views()?;
-    let findings = doctor::cluster::of_store(connection, &nodes, &snapshot.tasks, &routes).await?;
+    let findings =
+        doctor::cluster::of_store(connection, &nodes, &snapshot.tasks, &route_list).await?;
     snapshot.findings.extend(findings);
     for convert::NodeView { node, is_leader, .. } in nodes {
-        let has_proxy = routes.proxies.iter().any(|proxy| proxy.addr == node.status.addr);
+        let has_proxy = route_list.proxies.iter().any(|proxy| proxy.addr == node.status.addr);
         snapshot.nodes.insert(node.id, NodeView { node, is_leader, has_proxy });
     }
-    snapshot.routes = routes
-        .routes
-        .into_iter()
-        .map(|status| RouteView {
-            certificate: route::certificate(&status, Timestamp::now()),
-            status,
-        })
-        .collect();
+    for status in route_list.routes {
+        let certificate = route::certificate(&status, Timestamp::now());
+        snapshot.routes.push(RouteView { status, certificate });
+    }
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 //! `swarmctl debug bundle`: information for a bug report in one file.
 //!
-//! The bundle only contains the fields that are listed here. Environment variables, arguments and
-//! labels of services can contain passwords, so they are not among them.
+//! Apart from the daemon's debug information, the bundle only has the fields that are listed here.
+//! Environment variables, arguments and labels can contain passwords, so they are not among them.
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
@@ -38,23 +38,24 @@ impl Bundle {
         let connection = host.connect().await?;
         let bundle = collect(&connection).await?;
         let failed = |source| Error::File { path: self.file.clone(), source };
+        // Only the owner may read it, because it has names, addresses and log lines.
         let mut options = OpenOptions::new();
-        let mut file =
-            options.write(true).create_new(true).mode(0o600).open(&self.file).map_err(failed)?;
+        options.write(true).create_new(true).mode(0o600);
+        let mut file = options.open(&self.file).map_err(failed)?;
         file.write_all(format!("{bundle:#}\n").as_bytes()).map_err(failed)?;
         Ok(output::line(format!("Written to {}", self.file.display()))?)
     }
 }
 
 async fn collect(connection: &Connection) -> Result<Value, Error> {
-    let (topics, info) = super::fetch(connection).await?;
+    let (debug_json, info) = super::fetch(connection).await?;
     let status = connection.daemon()?.get_status(GetStatusRequest {}).await?;
     let findings = status.problems.iter().chain(&status.ignored_settings);
     let problems: Vec<String> =
         findings.map(|finding| format!("{}: {}", finding.check, finding.problem)).collect();
     // If the swarm cannot be read, for example without a leader, the bundle records the error.
     let cluster = match status.state() {
-        State::Active => cluster(connection).await,
+        State::Active => cluster_json(connection).await,
         State::Inactive | State::Pending | State::Error | State::Locked => Ok(Value::Null),
     };
     Ok(json!({
@@ -70,26 +71,26 @@ async fn collect(connection: &Connection) -> Result<Value, Error> {
             "CertificateExpiry": Timestamp(status.certificate_expiry).to_string(),
             "Problems": problems,
         },
-        "Daemon": topics,
+        "Daemon": debug_json,
         "Cluster": cluster.unwrap_or_else(|error| json!({ "Error": error.to_string() })),
         "LogFilter": info.log_filter,
         "Log": info.log,
     }))
 }
 
-async fn cluster(connection: &Connection) -> Result<Value, Error> {
+async fn cluster_json(connection: &Connection) -> Result<Value, Error> {
     let control = connection.control();
-    let nodes = control.list_nodes(ListNodesRequest::default()).await?;
-    let services = control.list_services(ListServicesRequest::default()).await?;
-    let tasks = control.list_tasks(ListTasksRequest::default()).await?;
+    let nodes = control.list_nodes(ListNodesRequest::default()).await?.into_views()?;
+    let services = control.list_services(ListServicesRequest::default()).await?.into_views()?;
+    let tasks = control.list_tasks(ListTasksRequest::default()).await?.into_tasks()?;
     Ok(json!({
-        "Nodes": nodes.into_views()?.iter().map(node).collect::<Vec<_>>(),
-        "Services": services.into_views()?.iter().map(service).collect::<Vec<_>>(),
-        "Tasks": tasks.into_tasks()?.iter().map(task).collect::<Vec<_>>(),
+        "Nodes": nodes.iter().map(node_json).collect::<Vec<_>>(),
+        "Services": services.iter().map(service_json).collect::<Vec<_>>(),
+        "Tasks": tasks.iter().map(task_json).collect::<Vec<_>>(),
     }))
 }
 
-fn node(view: &NodeView) -> Value {
+fn node_json(view: &NodeView) -> Value {
     let node = &view.node;
     let description = node.description.as_ref();
     json!({
@@ -107,7 +108,7 @@ fn node(view: &NodeView) -> Value {
     })
 }
 
-fn service(view: &ServiceView) -> Value {
+fn service_json(view: &ServiceView) -> Value {
     let service = &view.service;
     let spec = &service.spec;
     let update = service.update_status.as_ref();
@@ -129,7 +130,7 @@ fn service(view: &ServiceView) -> Value {
     })
 }
 
-fn task(task: &Task) -> Value {
+fn task_json(task: &Task) -> Value {
     json!({
         "ID": task.id.to_string(),
         "Name": task.name(),

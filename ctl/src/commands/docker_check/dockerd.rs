@@ -14,7 +14,7 @@ use crate::output;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 const RESPONSE_BYTES_MAX: u64 = 256 << 20;
 
-/// Objects as Docker's API lists them.
+/// Objects as Docker's API lists them. All except `networks` are empty unless Docker is a manager.
 #[derive(Default)]
 pub(super) struct Objects {
     pub(super) networks: Vec<Value>,
@@ -38,7 +38,8 @@ pub(super) async fn read(socket: &Path) -> Result<Objects, Error> {
         _ => Err(failed(path, &"the response is not a list")),
     };
     let mut objects = Objects { networks: list("/networks").await?, ..Objects::default() };
-    let swarm = &fetch("/info").await?["Swarm"];
+    let info = fetch("/info").await?;
+    let swarm = &info["Swarm"];
     let is_manager = swarm["ControlAvailable"] == true;
     if is_manager {
         objects.services = list("/services").await?;
@@ -61,9 +62,10 @@ async fn get(socket: &Path, path: &str) -> io::Result<Value> {
         let text = format!("the response exceeds {RESPONSE_BYTES_MAX} bytes");
         return Err(io::Error::other(text));
     }
-    let response = String::from_utf8_lossy(&response);
-    let parts = response.split_once("\r\n\r\n");
-    let (head, body) = parts.ok_or_else(|| io::Error::other("the response is not HTTP"))?;
+    let text = String::from_utf8_lossy(&response);
+    let (head, body) =
+        text.split_once("\r\n\r\n").ok_or_else(|| io::Error::other("the response is not HTTP"))?;
+    // The head begins like `HTTP/1.0 200 OK`.
     let status = head.split(' ').nth(1).unwrap_or_default();
     match status {
         "200" => Ok(serde_json::from_str(body)?),

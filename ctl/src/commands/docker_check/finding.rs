@@ -18,6 +18,7 @@ impl Verdict {
     }
 }
 
+/// The result for one checked item. Unlike a finding of `doctor`, it need not be a problem.
 #[derive(Debug)]
 pub(super) struct Finding {
     /// The type of the checked item, such as `setting` or `service`.
@@ -29,11 +30,8 @@ pub(super) struct Finding {
 }
 
 impl Finding {
-    pub(super) fn new(
-        kind: &'static str,
-        name: &str,
-        (verdict, details): (Verdict, String),
-    ) -> Self {
+    pub(super) fn new(kind: &'static str, name: &str, assessment: (Verdict, String)) -> Self {
+        let (verdict, details) = assessment;
         Self { kind, name: name.to_owned(), verdict, details }
     }
 }

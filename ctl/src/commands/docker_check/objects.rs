@@ -43,13 +43,13 @@ pub(super) async fn check(objects: &Objects) -> Result<Vec<Finding>, Error> {
     })?;
     // Each finding is kept with its spec, whose labels name the stack of the object.
     let mut findings = vec![];
-    for ((kind, spec, _), checked) in specs.into_iter().zip(results) {
-        let result = match checked.refused {
+    for ((kind, spec, _), outcome) in specs.into_iter().zip(results) {
+        let assessment = match outcome.refused {
             Some(reason) => (Verdict::Refused, reason),
-            None if checked.differences.is_empty() => (Verdict::Same, String::new()),
-            None => (Verdict::Different, checked.differences.join("; ")),
+            None if outcome.differences.is_empty() => (Verdict::Same, String::new()),
+            None => (Verdict::Different, outcome.differences.join("; ")),
         };
-        findings.push((spec, Finding::new(kind, name(spec), result)));
+        findings.push((spec, Finding::new(kind, name(spec), assessment)));
     }
     for spec in objects.secrets.iter().map(|secret| &secret["Spec"]) {
         let details = match spec["Driver"]["Name"].as_str() {
@@ -58,21 +58,18 @@ pub(super) async fn check(objects: &Objects) -> Result<Vec<Finding>, Error> {
             }
             None => "Docker does not return its content: create it from the original".to_owned(),
         };
-        let result = (Verdict::Different, details);
-        findings.push((spec, Finding::new("secret", name(spec), result)));
+        findings.push((spec, Finding::new("secret", name(spec), (Verdict::Different, details))));
     }
     for spec in objects.configs.iter().map(|config| &config["Spec"]) {
-        let result = if spec["Templating"]["Name"].is_string() {
-            (
-                Verdict::Different,
-                "its template can only contain placeholders, without conditions".to_owned(),
-            )
+        let assessment = if spec["Templating"]["Name"].is_string() {
+            let details = "its template can only contain placeholders, without conditions";
+            (Verdict::Different, details.to_owned())
         } else {
             (Verdict::Same, String::new())
         };
-        findings.push((spec, Finding::new("config", name(spec), result)));
+        findings.push((spec, Finding::new("config", name(spec), assessment)));
     }
-    let stacks = stacks(&findings);
+    let stacks = stack_findings(&findings);
     Ok(findings.into_iter().map(|(_, finding)| finding).chain(stacks).collect())
 }
 
@@ -81,14 +78,14 @@ fn name(spec: &Value) -> &str {
 }
 
 /// One finding for each stack, with the worst verdict of its objects.
-fn stacks(findings: &[(&Value, Finding)]) -> Vec<Finding> {
-    let mut stacks = BTreeMap::<&str, Vec<&Finding>>::new();
+fn stack_findings(findings: &[(&Value, Finding)]) -> Vec<Finding> {
+    let mut members_by_stack = BTreeMap::<&str, Vec<&Finding>>::new();
     for (spec, finding) in findings {
         if let Some(stack) = spec["Labels"][STACK_LABEL].as_str() {
-            stacks.entry(stack).or_default().push(finding);
+            members_by_stack.entry(stack).or_default().push(finding);
         }
     }
-    let stacks = stacks.into_iter().map(|(stack, members)| {
+    let by_stack = members_by_stack.into_iter().map(|(stack, members)| {
         let worst = members.iter().map(|member| member.verdict).max().unwrap_or(Verdict::Same);
         let causes: Vec<_> = members
             .iter()
@@ -97,9 +94,10 @@ fn stacks(findings: &[(&Value, Finding)]) -> Vec<Finding> {
             .collect();
         Finding::new("stack", stack, (worst, causes.join(", ")))
     });
-    stacks.collect()
+    by_stack.collect()
 }
 
+/// Returns one result for each object, in the same order.
 async fn run_swarmd(objects: Vec<&Value>) -> io::Result<Vec<CheckResult>> {
     let mut child = Command::new(std::env::current_exe()?.with_file_name("swarmd"))
         .arg("--check-docker-objects")
@@ -107,9 +105,9 @@ async fn run_swarmd(objects: Vec<&Value>) -> io::Result<Vec<CheckResult>> {
         .stdout(Stdio::piped())
         .spawn()?;
     // `swarmd` reads all objects before it writes, so the two pipes cannot block each other.
-    if let Some(mut input) = child.stdin.take() {
-        input.write_all(&serde_json::to_vec(&objects)?).await?;
-    }
+    let mut input = child.stdin.take().expect("the input is piped");
+    input.write_all(&serde_json::to_vec(&objects)?).await?;
+    drop(input);
     let output = child.wait_with_output().await?;
     if output.status.success() {
         Ok(serde_json::from_slice(&output.stdout)?)

@@ -87,9 +87,7 @@ mod tests {
         ] {
             // The file has a byte order mark and CRLF line endings, as editors on Windows write it.
             let findings = check(&format!("\u{feff}{{\r\n{setting}}}\r\n")).unwrap();
-            let [finding] = &findings[..] else {
-                panic!("{findings:?}");
-            };
+            let [finding] = &findings[..] else { panic!("{findings:?}") };
             assert!(finding.verdict == verdict && finding.details.contains(details), "{finding:?}");
         }
         assert!(check("\n").unwrap().is_empty());

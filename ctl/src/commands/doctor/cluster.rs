@@ -82,13 +82,8 @@ async fn check_workloads(
 async fn run_checks(connection: &Connection) -> Result<(Vec<NodeCheck>, Vec<NodeView>), Error> {
     let request = VerifyNetworksRequest { with_hosts: true, ..VerifyNetworksRequest::default() };
     let control = connection.control();
-    let checks = control
-        .verify_networks(request)
-        .await?
-        .nodes
-        .into_iter()
-        .map(NodeCheck::try_from)
-        .collect::<Result<_, _>>()?;
+    let response = control.verify_networks(request).await?;
+    let checks = response.nodes.into_iter().map(NodeCheck::try_from).collect::<Result<_, _>>()?;
     let views = control.list_nodes(ListNodesRequest::default()).await?.into_views()?;
     Ok((checks, views))
 }

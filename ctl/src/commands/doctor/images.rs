@@ -7,27 +7,29 @@ use types::host_check::Finding;
 use types::image_copies::Holders;
 use types::{Node, Service};
 
+use super::NamedFinding;
+
 /// The problems of services whose images no registry has, each with the name of its service.
-pub(super) fn check(services: &[Service], nodes: &[Node]) -> Vec<(String, Finding)> {
+pub(super) fn check(services: &[Service], nodes: &[Node]) -> Vec<NamedFinding> {
     let images = services.iter().filter_map(|service| service.spec.task.image_without_registry());
-    let holders = Holders::of_all(images, nodes);
+    let holders_by_digest = Holders::of_all(images, nodes);
     let findings = services.iter().filter_map(|service| {
-        let finding = few_copies(service, nodes, &holders)?;
+        let finding = check_copies(service, nodes, &holders_by_digest)?;
         Some((service.spec.name.clone(), finding))
     });
     findings.collect()
 }
 
 /// Reports an image with fewer than two available copies, unless the only node has it.
-fn few_copies(
+fn check_copies(
     service: &Service,
     nodes: &[Node],
     holders_by_digest: &BTreeMap<&str, Holders<'_>>,
 ) -> Option<Finding> {
-    let image = service.spec.task.image_without_registry()?;
-    let holders = holders_by_digest.get(image.digest()?)?;
-    let tag = image.clone().without_digest();
-    let name = &service.spec.name;
+    let pinned = service.spec.task.image_without_registry()?;
+    let holders = holders_by_digest.get(pinned.digest()?)?;
+    let image = pinned.clone().without_digest();
+    let service_name = &service.spec.name;
     let available: Vec<&Node> = holders.available().collect();
     match available[..] {
         // No node has reported the image, so no copy is known to be lost.
@@ -35,18 +37,19 @@ fn few_copies(
         [] => {
             let hostnames: Vec<String> = holders.nodes().map(Node::hostname).collect();
             let problem = format!(
-                "image {tag} is in no registry, and on no running node: it was on {}",
+                "image {image} is in no registry, and on no running node: it was on {}",
                 hostnames.join(", ")
             );
             let remedy = format!(
                 "start one of them, or build or load the image and run `swarmctl service update \
-                 --image {tag} {name}`"
+                 --image {image} {service_name}`"
             );
             Some(Finding::error("images", problem, remedy))
         }
         [only] if nodes.len() > 1 => {
-            let problem = format!("image {tag} is in no registry, and only on {}", only.hostname());
-            let can_be_copied = nodes.iter().any(|node| holders.can_supply(node));
+            let problem =
+                format!("image {image} is in no registry, and only on {}", only.hostname());
+            let can_be_copied = nodes.iter().any(|receiver| holders.can_supply(receiver));
             let remedy = if can_be_copied {
                 "wait for the next copy; if it does not arrive, see `journalctl -u swarmd` on a manager \
                  and the other nodes"
@@ -56,6 +59,7 @@ fn few_copies(
             };
             Some(Finding::warning("images", problem, remedy))
         }
+        // There are several copies, or the swarm has only this node.
         _ => None,
     }
 }
@@ -64,6 +68,7 @@ fn few_copies(
 mod tests {
     use std::sync::Arc;
 
+    use types::node::NodeState::{Down, Ready};
     use types::node::{NodeImage, NodeState};
     use types::testing;
 
@@ -81,17 +86,15 @@ mod tests {
             node.description.as_mut().unwrap().images.push(image);
             node
         };
-        let ready = NodeState::Ready;
-        let down = NodeState::Down;
         for (nodes, expected) in [
-            (vec![holder(1, ready)], None),
-            (vec![holder(1, ready), holder(2, ready)], None),
+            (vec![holder(1, Ready)], None),
+            (vec![holder(1, Ready), holder(2, Ready)], None),
             (
-                vec![holder(1, ready), holder(2, down)],
+                vec![holder(1, Ready), holder(2, Down)],
                 Some("image web:1 is in no registry, and only on n1"),
             ),
             (
-                vec![testing::node(1), holder(2, down), holder(3, down)],
+                vec![testing::node(1), holder(2, Down), holder(3, Down)],
                 Some("image web:1 is in no registry, and on no running node: it was on n2, n3"),
             ),
         ] {

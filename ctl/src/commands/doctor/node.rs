@@ -1,4 +1,4 @@
-//! Problems that the status of a node shows.
+//! Problems that the status of a node shows, and managers that the node cannot reach.
 
 use std::time::Duration;
 
@@ -37,9 +37,9 @@ pub(super) async fn unreachable_managers(status: &GetStatusResponse) -> Vec<Find
     // Skip the own address: behind a load balancer or NAT, the node itself may not reach it.
     let is_own =
         |address: &str| address == status.advertise_addr && status.state() == State::Active;
-    for address in status.managers.iter().filter(|manager| !is_own(manager)) {
+    for address in status.managers.iter().filter(|address| !is_own(address)) {
         let connecting = TcpStream::connect(address);
-        let problem = match tokio::time::timeout(CONNECT_TIMEOUT, connecting).await {
+        let cause = match tokio::time::timeout(CONNECT_TIMEOUT, connecting).await {
             Ok(Ok(_)) => continue,
             Ok(Err(error)) => error.to_string(),
             Err(_) => "no response".to_owned(),
@@ -47,7 +47,7 @@ pub(super) async fn unreachable_managers(status: &GetStatusResponse) -> Vec<Find
         let remedy = format!(
             "check that swarmd runs there, and that firewalls and NAT pass connections to {address}"
         );
-        let problem = format!("cannot connect to the manager at {address}: {problem}");
+        let problem = format!("cannot connect to the manager at {address}: {cause}");
         findings.push(Finding::error("managers", problem, remedy));
     }
     findings

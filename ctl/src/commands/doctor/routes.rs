@@ -9,7 +9,8 @@ use crate::commands::route;
 
 pub(super) fn findings(list: &RouteList, now: Timestamp) -> Vec<NamedFinding> {
     let mut findings = of_proxies(list);
-    for host_routes in list.routes.chunk_by(|a, b| a.route.host == b.route.host) {
+    // The list is ordered by host.
+    for host_routes in list.routes.chunk_by(|left, right| left.route.host == right.route.host) {
         // The routes of a host share its DNS records and certificate, so the first represents all.
         let status = &host_routes[0];
         let host = &status.route.host;
@@ -27,6 +28,7 @@ pub(super) fn findings(list: &RouteList, now: Timestamp) -> Vec<NamedFinding> {
     findings
 }
 
+/// The problems of the proxies. If there is none, that is reported once, for the first host.
 pub(crate) fn of_proxies(list: &RouteList) -> Vec<NamedFinding> {
     let Some(first) = list.routes.first() else { return vec![] };
     if list.proxies.is_empty() {
@@ -39,7 +41,7 @@ pub(crate) fn of_proxies(list: &RouteList) -> Vec<NamedFinding> {
         return vec![(first.route.host.clone(), finding)];
     }
     let failing = list.proxies.iter().filter(|proxy| proxy.is_down || !proxy.problem.is_empty());
-    let findings = failing.map(|proxy| {
+    let by_hostname = failing.map(|proxy| {
         let finding = if proxy.is_down {
             let remedy = "remove its address from DNS until it returns";
             Finding::warning("routes", "the node has a proxy, but is down", remedy)
@@ -50,32 +52,32 @@ pub(crate) fn of_proxies(list: &RouteList) -> Vec<NamedFinding> {
         };
         (proxy.hostname.clone(), finding)
     });
-    findings.collect()
+    by_hostname.collect()
 }
 
 /// Reports a certificate in the last sixth of its lifetime (`late_at`) as a warning, and an expired
-/// one or a failed first order as an error. `not_after` is unset (0) without a certificate.
+/// one or a failed first order as an error.
 fn check_certificate(status: &RouteStatus, now: Timestamp) -> Option<Finding> {
-    let has_problem = if status.not_after.is_set() {
-        status.late_at() <= now
-    } else {
-        !status.certificate_problem.is_empty()
-    };
+    let has_certificate = status.not_after.is_set();
+    let is_late = has_certificate && status.late_at() <= now;
+    let has_failed = !has_certificate && !status.certificate_problem.is_empty();
     let remedy = match &status.route.tls {
         Tls::Secret(name) => format!("store a new one with `swarmctl secret update {name} FILE`"),
         Tls::Auto | Tls::Off => format!(
-            "let the authority reach port 80 at all addresses of the host, then run `swarmctl route retry {}`",
+            "let the authority reach port 80 at all addresses of the host, then run `swarmctl \
+             route retry {}`",
             status.route.host
         ),
     };
-    has_problem.then(|| Finding {
-        is_error: status.not_after <= now,
+    (is_late || has_failed).then(|| Finding {
+        is_error: !has_certificate || status.not_after <= now,
         ..Finding::warning("certificate", route::certificate(status, now), remedy)
     })
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::level;
     use super::*;
 
     #[test]
@@ -85,7 +87,7 @@ mod tests {
         let warning = Some("warning");
         let error = Some("error");
         // Times are in days, and 0 is unset.
-        for (expiry, next_order, problem, today, level, text) in [
+        for (expiry, next_order, problem, today, expected_level, expected_text) in [
             (0, 0, "", 1, no_finding, "ordering"),
             (0, 3, "why", 1, error, "failed: why; next attempt in 2 days"),
             (90, 60, "", 1, no_finding, "valid, renewal in 59 days"),
@@ -104,9 +106,9 @@ mod tests {
                 certificate_problem: problem.to_owned(),
                 dns_problem: String::new(),
             };
-            assert_eq!(route::certificate(&status, day(today)), text);
+            assert_eq!(route::certificate(&status, day(today)), expected_text);
             let finding = check_certificate(&status, day(today));
-            assert_eq!(finding.as_ref().map(super::super::level), level, "{text}");
+            assert_eq!(finding.as_ref().map(level), expected_level, "{expected_text}");
         }
     }
 }

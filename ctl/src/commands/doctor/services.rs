@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use proto::control::control_client::ControlClient;
 use proto::control::{JobView, ListServicesRequest, ListTasksRequest};
-use types::feature_level::{RELEASE_LEVEL, supports};
+use types::feature_level::{RELEASE_LEVEL as TRIALS_LEVEL, supports};
 use types::host_check::Finding;
 use types::node::NodeState;
 use types::update::UpdateState;
@@ -15,7 +15,7 @@ use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::output::natural;
 
-/// Returns the problems of services by service name, and the problems of volumes by hostname.
+/// Returns the problems of services, each with its service name, then those of volumes by hostname.
 /// Without `all_tasks`, the tasks of a service are requested when they are needed.
 pub(super) async fn check(
     connection: &Connection,
@@ -45,7 +45,7 @@ pub(super) async fn check(
             .chain(scaling_problem(&service))
             .chain(ignored_share(&service, nodes));
         findings.extend(service_findings.map(|finding| (service.spec.name.clone(), finding)));
-        if volumes::has_volumes(&service)
+        if volumes::depends_on_node_volumes(&service)
             && let Some(tasks) = tasks_of(&control, &service, all_tasks).await?
         {
             let service = service.clone();
@@ -54,10 +54,10 @@ pub(super) async fn check(
         services.push(service);
     }
     findings.extend(images::check(&services, nodes));
-    findings.sort_by(|(a, _), (b, _)| natural::order(a, b));
+    findings.sort_by(|(left, _), (right, _)| natural::order(left, right));
     for node in nodes {
-        let found = volumes::check(node, nodes, &services_with_volumes).into_iter();
-        findings.extend(found.map(|finding| (node.hostname(), finding)));
+        let volume_findings = volumes::check(node, nodes, &services_with_volumes).into_iter();
+        findings.extend(volume_findings.map(|finding| (node.hostname(), finding)));
     }
     Ok(findings)
 }
@@ -86,9 +86,9 @@ async fn tasks_of(
 /// also missing during every deployment.
 fn missing_tasks(service: &Service, running: u64, desired: u64, tasks: &[Task]) -> Finding {
     let name = &service.spec.name;
-    let count = format!("{running} of {desired} tasks run");
+    let summary = format!("{running} of {desired} tasks run");
     let ps_remedy = format!("see `swarmctl service ps --no-trunc {name}`");
-    let slots = empty_slots(tasks);
+    let slots = slots_without_running_task(tasks);
     // While a task waits for its restart, the error is in its predecessor, so the last two tasks of
     // a slot count. The errors of older tasks may have been solved long ago.
     let mut recent = slots.iter().flat_map(|slot| slot.iter().rev().take(2));
@@ -98,29 +98,30 @@ fn missing_tasks(service: &Service, running: u64, desired: u64, tasks: &[Task]) 
         } else {
             ps_remedy
         };
-        let problem = format!("{count}: {}: {}", task.name(), task.status.err);
+        let problem = format!("{summary}: {}: {}", task.name(), task.status.err);
         return Finding::error("tasks", problem, remedy);
     }
     let newest_tasks = slots.iter().filter_map(|slot| slot.last());
     // A task that is still meant to run is preferred to one that has been shut down.
     let problem = match newest_tasks.max_by_key(|task| task.is_runnable()) {
         Some(task) => {
-            format!("{count}: {} is {}: {}", task.name(), task.status.state, task.status.message)
+            format!("{summary}: {} is {}: {}", task.name(), task.status.state, task.status.message)
         }
-        None => count,
+        None => summary,
     };
+    // The message of the status can be empty.
     Finding::warning("tasks", problem.trim_end_matches(": "), ps_remedy)
 }
 
 /// The tasks of each slot in which none runs, from the oldest to the newest.
-fn empty_slots(tasks: &[Task]) -> Vec<Vec<&Task>> {
-    let mut slots: BTreeMap<_, Vec<&Task>> = BTreeMap::new();
+fn slots_without_running_task(tasks: &[Task]) -> Vec<Vec<&Task>> {
+    let mut tasks_by_slot: BTreeMap<_, Vec<&Task>> = BTreeMap::new();
     for task in tasks.iter().filter(|task| task.desired_state < TaskState::Remove) {
         // All tasks of a global service have slot 0, so their nodes distinguish them.
         let node = if task.slot == 0 { task.node_id } else { None };
-        slots.entry((task.slot, node)).or_default().push(task);
+        tasks_by_slot.entry((task.slot, node)).or_default().push(task);
     }
-    let mut slots: Vec<Vec<&Task>> = slots.into_values().collect();
+    let mut slots: Vec<Vec<&Task>> = tasks_by_slot.into_values().collect();
     slots.retain(|slot| {
         !slot.iter().any(|task| task.is_runnable() && task.status.state == TaskState::Running)
     });
@@ -142,8 +143,8 @@ fn paused_update(service: &Service) -> Option<Finding> {
         | UpdateState::RollbackCompleted => return None,
     };
     let remedy = format!(
-        "see `swarmctl service ps --no-trunc {name}`, then update the service again, or return to earlier \
-         settings with `swarmctl service {command}`"
+        "see `swarmctl service ps --no-trunc {name}`, then update the service again, or return to \
+         earlier settings with `swarmctl service {command}`"
     );
     let problem = format!("the {operation} is paused ({})", status.message);
     Some(Finding::error("update", problem, remedy))
@@ -161,10 +162,10 @@ fn scaling_problem(service: &Service) -> Option<Finding> {
 /// Reports a node whose daemon is too old to divide traffic between old and new tasks of a trial
 /// (a canary or blue-green deployment). Such a node can join or return after the trial has started.
 fn ignored_share(service: &Service, nodes: &[Node]) -> Option<Finding> {
-    service.open_trial()?;
+    let _trial = service.open_trial()?;
     let node = nodes
         .iter()
-        .find(|node| node.status.state == NodeState::Ready && !supports(node, RELEASE_LEVEL))?;
+        .find(|node| node.status.state == NodeState::Ready && !supports(node, TRIALS_LEVEL))?;
     let problem = format!("node {} ignores the share of the new tasks", node.hostname());
     let remedy = format!("upgrade it, or run `swarmctl service rollback {}`", service.spec.name);
     Some(Finding::error("update", problem, remedy))
@@ -193,7 +194,7 @@ mod tests {
     fn missing_tasks_are_explained_by_the_latest_error_of_an_empty_slot() {
         use TaskState::{Failed, Pending, Preparing, Ready, Running, Shutdown};
         // Each task is its slot, state and error, from the oldest to the newest.
-        for (states, is_error, expected) in [
+        for (task_rows, is_error, expected) in [
             (vec![(1, Pending, "no suitable node")], true, "web.1: no suitable node"),
             (vec![(1, Failed, "exit 3"), (1, Ready, "")], true, "web.1: exit 3"),
             (
@@ -208,7 +209,7 @@ mod tests {
             ),
         ] {
             let mut tasks = vec![];
-            for (number, (slot, state, err)) in (1_u64..).zip(states) {
+            for (number, (slot, state, err)) in (1_u64..).zip(task_rows) {
                 let mut task = task(number.into());
                 task.slot = slot;
                 task.meta.created_at = Timestamp(number);
@@ -250,7 +251,7 @@ mod tests {
             let mut job = service(1);
             job.spec.schedule = has_schedule.then(Schedule::default);
             let view = JobView { has_failed, ..JobView::default() };
-            assert_eq!(failed_job(&job, &view).is_some(), expected);
+            assert_eq!(failed_job(&job, &view).is_some(), expected, "{has_failed} {has_schedule}");
         }
     }
 }

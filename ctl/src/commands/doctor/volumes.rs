@@ -1,12 +1,11 @@
 //! Problems of volumes: unreachable or missing data, and unused copies that remain after an import.
-//! The source of a mount can have placeholders, as in `db-{{.Task.Slot}}`. `can_name` checks if
-//! it matches a volume for any task, and `expand` resolves it for one task.
+//! The source of a mount can have placeholders, as in `db-{{.Task.Slot}}`, which each task expands.
 
 use template::task::{TaskNode, expand};
 use types::container_spec::{Mount, MountKind};
 use types::host_check::Finding;
 use types::node::{NodeState, NodeVolume};
-use types::volume::can_name;
+use types::volume::can_name as can_expand_to;
 use types::{Node, Service, Task};
 
 /// A service that mounts named volumes, with its tasks.
@@ -15,8 +14,8 @@ pub(super) struct ServiceWithTasks {
     pub(super) tasks: Vec<Task>,
 }
 
-/// Whether the tasks of a service depend on the volumes of nodes.
-pub(super) fn has_volumes(service: &Service) -> bool {
+/// Whether the tasks of a service, also of a global one, depend on the volumes of nodes.
+pub(super) fn depends_on_node_volumes(service: &Service) -> bool {
     node_bound_mounts(service).chain(directory_mounts(service)).next().is_some()
 }
 
@@ -31,7 +30,7 @@ fn directory_mounts(service: &Service) -> impl Iterator<Item = &Mount> {
 
 /// The problems of the volumes whose data only this node has.
 pub(super) fn check(node: &Node, nodes: &[Node], services: &[ServiceWithTasks]) -> Vec<Finding> {
-    let findings = unshared_volumes(node).filter_map(|volume| {
+    let of_present_volumes = unshared_volumes(node).filter_map(|volume| {
         if is_running(node) {
             unused_copy(node, volume, nodes, services)
         } else {
@@ -39,16 +38,16 @@ pub(super) fn check(node: &Node, nodes: &[Node], services: &[ServiceWithTasks]) 
         }
     });
     let is_needed = |name: &&String| {
-        let mut mounts = services.iter().flat_map(|mounter| directory_mounts(&mounter.service));
-        mounts.any(|mount| can_name(&mount.source, name))
+        let mut mounts = services.iter().flat_map(|user| directory_mounts(&user.service));
+        mounts.any(|mount| can_expand_to(&mount.source, name))
     };
-    let missing = node.missing_volumes().iter().filter(is_needed).map(|name| {
+    let of_missing_volumes = node.missing_volumes().iter().filter(is_needed).map(|name| {
         let problem = format!(
             "this node has returned without volume {name}, so no task that mounts it starts here"
         );
         Finding::error("volumes", problem, types::cluster::missing_volume_remedy(node, name))
     });
-    missing.chain(findings).collect()
+    of_missing_volumes.chain(of_present_volumes).collect()
 }
 
 /// Reports a volume of a node that does not run, if a service needs it.
@@ -59,8 +58,8 @@ fn unreachable_volume(
     services: &[ServiceWithTasks],
 ) -> Option<Finding> {
     let name = &volume.name;
-    let mounter = services.iter().find(|mounter| mounter.lacks(volume, nodes))?;
-    let service = &mounter.service.spec.name;
+    let user = services.iter().find(|user| user.lacks(volume, nodes))?;
+    let service = &user.service.spec.name;
     let state = node.status.state;
     let problem = format!("volume {name} of service {service} is on this node, which is {state}");
     let remedy = format!(
@@ -69,8 +68,8 @@ fn unreachable_volume(
     Some(Finding::error("volumes", problem, remedy))
 }
 
-/// Reports a copy that no task uses while another running node has one too, if either of the two
-/// was imported. Without an import, unused copies are normal remains of earlier replicas.
+/// Reports a copy that no task uses while another running node has one too, if either comes from
+/// `swarmctl volume import`. Otherwise, unused copies are normal remains of earlier replicas.
 fn unused_copy(
     node: &Node,
     volume: &NodeVolume,
@@ -78,9 +77,9 @@ fn unused_copy(
     services: &[ServiceWithTasks],
 ) -> Option<Finding> {
     let name = &volume.name;
-    let mounter = services.iter().find(|mounter| mounter.mounts(name))?;
+    let user = services.iter().find(|user| user.mounts_volume(name))?;
     let is_here = |task: &Task| task.is_runnable() && uses(task, node, name);
-    if services.iter().flat_map(|mounter| &mounter.tasks).any(is_here) {
+    if services.iter().flat_map(|user| &user.tasks).any(is_here) {
         return None;
     }
     let is_competing_copy = |copy: &NodeVolume| {
@@ -91,7 +90,7 @@ fn unused_copy(
     })?;
     let problem = format!(
         "no task uses this copy of volume {name} of service {}, and node {} has another one",
-        mounter.service.spec.name,
+        user.service.spec.name,
         other.hostname()
     );
     let remedy = format!(
@@ -102,8 +101,8 @@ fn unused_copy(
 }
 
 impl ServiceWithTasks {
-    fn mounts(&self, volume: &str) -> bool {
-        node_bound_mounts(&self.service).any(|mount| can_name(&mount.source, volume))
+    fn mounts_volume(&self, volume: &str) -> bool {
+        node_bound_mounts(&self.service).any(|mount| can_expand_to(&mount.source, volume))
     }
 
     /// Whether the service needs a volume, and has no replacement for it on the nodes that run.
@@ -112,7 +111,7 @@ impl ServiceWithTasks {
         let running_nodes: Vec<&Node> = nodes.iter().filter(|node| is_running(node)).collect();
         let tasks: Vec<&Task> = self.tasks.iter().filter(|task| task.is_runnable()).collect();
         let has_copy = |task: &&Task| running_nodes.iter().any(|node| uses(task, node, volume));
-        // A name with placeholders belongs to one slot. Otherwise each slot needs such a volume.
+        // A name with placeholders belongs to one slot. With a fixed name, each task needs a copy.
         let is_for_all_slots = node_bound_mounts(&self.service).any(|mount| mount.source == volume);
         let is_replaced =
             tasks.iter().any(has_copy) && (!is_for_all_slots || tasks.iter().all(has_copy));
@@ -122,7 +121,7 @@ impl ServiceWithTasks {
             copies.any(|copy| copy.imported_at > lost.imported_at)
                 && !tasks.iter().any(|task| uses(task, node, volume))
         });
-        self.mounts(volume) && !is_replaced && !is_restored
+        self.mounts_volume(volume) && !is_replaced && !is_restored
     }
 }
 
@@ -169,6 +168,7 @@ mod tests {
 
     use super::*;
 
+    /// Values of `imported_at`.
     const NOT_IMPORTED: u64 = 0;
     const IMPORTED: u64 = 5;
 
@@ -231,7 +231,8 @@ mod tests {
 
     #[test]
     fn volume_is_not_missing_once_its_task_has_an_import() {
-        // Node 1 is down with the original volume, and node 2 has an import.
+        // Node 1 is down with the original volume. The import on node 2 replaces it, unless one
+        // task already uses the import while another needs a volume of the same name.
         for (source, name, task_nodes, problem_count) in [
             ("db", "db", vec![Some(2)], 0),
             ("db", "db", vec![None], 0),

@@ -23,7 +23,7 @@ const COLUMNS: [Column; 6] = [
 ];
 
 /// Maximum number of characters in the column `CREATED BY`, without `--no-trunc`.
-const CREATED_BY_LEN: usize = 45;
+const CREATED_BY_CHARS_MAX: usize = 45;
 /// Shown as the ID of all steps except the newest, because they are not images of their own.
 const MISSING_ID: &str = "<missing>";
 
@@ -43,7 +43,8 @@ pub(crate) struct History {
     #[arg(long)]
     no_trunc: bool,
     /// Print sizes and dates in human readable format
-    #[arg(short = 'H', long, num_args = 0..=1, require_equals = true, default_value = "true", default_missing_value = "true", value_name = "true|false", hide_possible_values = true)]
+    #[arg(short = 'H', long, num_args = 0..=1, require_equals = true, default_value = "true")]
+    #[arg(default_missing_value = "true", value_name = "true|false", hide_possible_values = true)]
     human: bool,
     /// Only display IDs
     #[arg(short, long)]
@@ -58,16 +59,16 @@ impl History {
         self.platform.check_image(&connection, &self.image).await?;
         let image = inspect::find(&connection, self.image.clone()).await?;
         let id = image["Id"].as_str().unwrap_or_default();
-        let mut newest_step_id = Some(match id.strip_prefix("sha256:") {
-            Some(digits) if !self.no_trunc => short_id(digits).to_owned(),
-            Some(_) | None => id.to_owned(),
-        });
+        let shown_id = match id.strip_prefix("sha256:") {
+            Some(digits) if !self.no_trunc => short_id(digits),
+            Some(_) | None => id,
+        };
         let images = connection.images()?;
         let request = GetHistoryRequest { key: self.image };
         let entries = images.get_history(request).await?.entries;
         let now = Timestamp::now();
         // The newest step comes first, and takes the ID of the image.
-        let rows = entries.into_iter().rev().map(|entry| {
+        let rows = entries.into_iter().rev().enumerate().map(|(index, entry)| {
             let created = Timestamp(entry.created);
             let created_since = if !self.human {
                 created.to_string()
@@ -79,7 +80,7 @@ impl History {
             let created_by = if self.no_trunc {
                 entry.created_by
             } else {
-                truncate(&entry.created_by, CREATED_BY_LEN)
+                truncate(&entry.created_by, CREATED_BY_CHARS_MAX)
             };
             let size = if self.human {
                 human::size(entry.size_bytes)
@@ -92,7 +93,7 @@ impl History {
                 size.into(),
                 entry.comment.into(),
                 created.to_string().into(),
-                newest_step_id.take().unwrap_or_else(|| MISSING_ID.to_owned()).into(),
+                (if index == 0 { shown_id } else { MISSING_ID }).into(),
             ];
             row(&COLUMNS, cells)
         });

@@ -36,14 +36,14 @@ impl Import {
         let upload = Upload::open(&self.file).await?;
         let mut connection = host.connect().await?;
         if connection.is_remote() && connection.node().is_none() {
-            // Store the image on the connected manager ("self"); other nodes fetch it from there.
+            // A remote client has no node, so the connected manager ("self") stores the image.
             connection = connection.on_node("self");
         }
         self.platform.check_node(&connection).await?;
         let images = connection.images()?;
         let name = self.name.unwrap_or_default();
         // The first message, for `None`, has the options; the following ones have the archive.
-        let message = |chunk: Option<bytes::Bytes>| match chunk {
+        let to_request = |chunk: Option<bytes::Bytes>| match chunk {
             None => ImportRequest {
                 name: name.clone(),
                 changes: self.changes.change.clone(),
@@ -52,7 +52,7 @@ impl Import {
             },
             Some(chunk) => ImportRequest { chunk: chunk.into(), ..ImportRequest::default() },
         };
-        let imported = upload.run(message, async |messages| images.import(messages).await).await?;
+        let imported = upload.run(to_request, async |stream| images.import(stream).await).await?;
         Ok(output::line(imported.id)?)
     }
 }

@@ -25,6 +25,7 @@ const COLUMNS: [Column; 7] = [
     shown("Size", "SIZE"),
     hidden("CreatedAt", "CREATED AT"),
 ];
+/// Position of `Digest` in [`COLUMNS`], which `--digests` shows.
 const DIGEST_COLUMN: usize = 2;
 
 /// Placeholder for a missing repository, tag or digest.
@@ -90,24 +91,26 @@ impl Ls {
         patterns: &[Patterns],
         now: Timestamp,
     ) -> Vec<Row> {
-        images.sort_by(|a, b| b.created.cmp(&a.created).then_with(|| a.names.cmp(&b.names)));
+        images.sort_by(|left, right| {
+            right.created.cmp(&left.created).then(left.names.cmp(&right.names))
+        });
         let mut rows = vec![];
         for image in images {
             let is_selected = |name: &&String| {
-                name.parse().is_ok_and(|name| {
-                    patterns.iter().all(|patterns| patterns.matches(&name, &image.digests))
+                name.parse().is_ok_and(|reference| {
+                    patterns.iter().all(|set| set.matches(&reference, &image.digests))
                 })
             };
-            let mut names: Vec<_> =
+            let mut tagged: Vec<_> =
                 image.names.iter().filter(is_selected).map(|name| split_tag(name)).collect();
             if image.names.is_empty() && patterns.iter().all(Patterns::is_empty) {
-                names.push((NONE, NONE));
+                tagged.push((NONE, NONE));
             }
             if self.list.quiet {
                 // Images with several names are listed once.
-                names.truncate(1);
+                tagged.truncate(1);
             }
-            rows.extend(names.into_iter().map(|name| self.row(&image, name, now)));
+            rows.extend(tagged.into_iter().map(|pair| self.row(&image, pair, now)));
         }
         rows
     }
@@ -118,18 +121,16 @@ impl Ls {
         let created = Timestamp(image.created);
         let created_since =
             if created.is_set() { human::ago(now, created) } else { "N/A".to_owned() };
-        row(
-            &COLUMNS,
-            [
-                repository.into(),
-                tag.into(),
-                image.digests.first().map_or(NONE, String::as_str).into(),
-                id.into(),
-                created_since.into(),
-                human::size(image.size_bytes).into(),
-                created.to_string().into(),
-            ],
-        )
+        let cells = [
+            repository.into(),
+            tag.into(),
+            image.digests.first().map_or(NONE, String::as_str).into(),
+            id.into(),
+            created_since.into(),
+            human::size(image.size_bytes).into(),
+            created.to_string().into(),
+        ];
+        row(&COLUMNS, cells)
     }
 }
 

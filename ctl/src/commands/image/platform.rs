@@ -1,5 +1,5 @@
 //! `--platform` of the image commands. A node stores each image for one platform only, so the flag
-//! cannot select a variant: the command fails if the platform differs.
+//! cannot select a variant: the command fails if the stored image or the node has another platform.
 
 use clap::Args;
 use proto::control::GetNodeRequest;
@@ -18,12 +18,12 @@ pub(crate) struct PlatformFlag {
 }
 
 impl PlatformFlag {
-    /// The required platform. An empty value counts as absent, as scripts pass unset variables.
+    /// The wanted platform. An empty value counts as absent, as scripts pass unset variables.
     pub(crate) fn wanted(&self) -> Option<&str> {
         self.platform.as_deref().filter(|text| !text.is_empty())
     }
 
-    /// Fails if the image with this name or ID does not have the required platform.
+    /// Fails if the image with this name or ID does not have the wanted platform.
     pub(crate) async fn check_image(
         &self,
         connection: &Connection,
@@ -36,7 +36,7 @@ impl PlatformFlag {
             .filter_map(|name| image[name].as_str())
             .collect();
         let actual = parts.join("/");
-        if matches(wanted, &actual) {
+        if is_same_platform(wanted, &actual) {
             return Ok(());
         }
         Err(Error::Failed(format!("image {key} has the platform {actual}, not {wanted}")))
@@ -50,7 +50,7 @@ impl PlatformFlag {
                 "this daemon does not report its platform: upgrade it, or omit --platform"
                     .to_owned(),
             )),
-            actual if matches(wanted, actual) => Ok(()),
+            actual if is_same_platform(wanted, actual) => Ok(()),
             actual => {
                 Err(Error::Failed(format!("this node receives images for {actual}, not {wanted}")))
             }
@@ -58,7 +58,7 @@ impl PlatformFlag {
     }
 }
 
-/// The platform of the selected node, or of the daemon. Empty if it is unknown.
+/// The platform of the node of `--node`, or else of the daemon. Empty if it is unknown.
 async fn platform_of(connection: &Connection) -> Result<String, Error> {
     let Some(key) = connection.node() else {
         let status = connection.daemon()?.get_status(GetStatusRequest {}).await?;
@@ -70,15 +70,15 @@ async fn platform_of(connection: &Connection) -> Result<String, Error> {
     Ok(platform.unwrap_or_default())
 }
 
-/// Compares the parts that both platforms have. A single word is a system or an architecture.
-fn matches(wanted: &str, actual: &str) -> bool {
-    /// The system, the architecture and the variant; missing ones are empty.
-    fn parts(text: &str) -> [&str; 3] {
+/// Compares the parts that both have. A single word is an operating system or an architecture.
+fn is_same_platform(wanted: &str, actual: &str) -> bool {
+    /// The operating system, the architecture and the variant; missing ones are empty.
+    fn split(text: &str) -> [&str; 3] {
         let mut parts = text.splitn(3, '/');
         std::array::from_fn(|_| parts.next().unwrap_or_default())
     }
-    let [os, architecture, variant] = parts(actual);
-    match parts(&wanted.to_ascii_lowercase()) {
+    let [os, architecture, variant] = split(actual);
+    match split(&wanted.to_ascii_lowercase()) {
         [word, "", ""] => word == os || same_architecture(word, architecture),
         [wanted_os, wanted_architecture, wanted_variant] => {
             wanted_os == os
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn platforms_have_several_forms() {
+    fn platforms_match_in_the_parts_that_both_have() {
         for (wanted, actual, expected) in [
             ("linux", "linux/amd64", true),
             ("amd64", "linux/amd64", true),
@@ -105,7 +105,7 @@ mod tests {
             ("windows/amd64", "linux/amd64", false),
             ("windows", "linux/amd64", false),
         ] {
-            assert_eq!(matches(wanted, actual), expected, "{wanted} {actual}");
+            assert_eq!(is_same_platform(wanted, actual), expected, "{wanted} {actual}");
         }
     }
 }

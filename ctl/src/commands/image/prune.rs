@@ -31,8 +31,7 @@ pub(crate) struct Prune {
 
 impl Prune {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let keys = ["dangling", "label", "label!", "until"];
-        let filters = self.flags.filters(&keys)?;
+        let filters = self.flags.filters(&["dangling", "label", "label!", "until"])?;
         // As in Docker, the filter `dangling=false` has the same effect as `--all`.
         let dangling_value_for_all = false;
         let all = selects_all(self.all, &filters, "dangling", dangling_value_for_all)?;
@@ -41,22 +40,23 @@ impl Prune {
         if !self.flags.confirm(&format!("This will remove {description}."))? {
             return Ok(());
         }
-        let images = self.node.connect(host).await?.images()?;
+        let client = self.node.connect(host).await?.images()?;
         let mut request = PruneImagesRequest { all, ids: vec![] };
         // The request has no filters, so the client applies them and sends the IDs that match.
         let other_filters: Vec<Filter> =
             self.flags.filters.iter().filter(|filter| !filter.is("dangling")).cloned().collect();
         if !other_filters.is_empty() {
-            let mut list = images.list(ListImagesRequest {}).await?.images;
-            let filters = Filters::new(&other_filters, prune::KEYS)?;
-            filter::retain(&mut list, &prune::Selection::new(filters, Timestamp::now())?)?;
-            request.ids = list.into_iter().map(|image| image.id).collect();
+            let mut images = client.list(ListImagesRequest {}).await?.images;
+            let checked = Filters::new(&other_filters, prune::KEYS)?;
+            filter::retain(&mut images, &prune::Selection::new(checked, Timestamp::now())?)?;
+            request.ids = images.into_iter().map(|image| image.id).collect();
         }
-        let pruned = if other_filters.is_empty() || !request.ids.is_empty() {
-            images.prune(request).await?
-        } else {
-            // Without IDs, the request would select all images.
+        // If no image matches, the request is not sent: without IDs, it would select all images.
+        let matches_none = !other_filters.is_empty() && request.ids.is_empty();
+        let pruned = if matches_none {
             PruneImagesResponse::default()
+        } else {
+            client.prune(request).await?
         };
         for name in pruned.untagged {
             output::line(format!("Untagged: {name}"))?;

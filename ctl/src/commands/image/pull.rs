@@ -40,12 +40,11 @@ pub(crate) struct Pull {
 
 impl Pull {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let image = reference(&self.image)?;
+        let image = parse_reference(&self.image)?;
         let credentials = user_credentials(&image);
         let connection = host.connect().await?;
         let images = connection.images()?;
-        let mut names = vec![image.clone().with_default_tag()];
-        if self.all_tags {
+        let names: Vec<Reference> = if self.all_tags {
             if image.tag().is_some() || image.digest().is_some() {
                 let problem = "--all-tags requires a repository without tag and digest";
                 return Err(Error::Usage(problem.to_owned()));
@@ -54,9 +53,10 @@ impl Pull {
                 ListTagsRequest { repository: image.canonical(), credentials: credentials.clone() };
             let tags = images.list_tags(request).await?.tags;
             // Some registries also list digests, which are not valid tags and are skipped.
-            let names_of_tags = tags.iter().map(|tag| image.clone().with_tag(tag));
-            names = names_of_tags.filter_map(Result::ok).collect();
-        }
+            tags.iter().filter_map(|tag| image.clone().with_tag(tag).ok()).collect()
+        } else {
+            vec![image.with_default_tag()]
+        };
         for name in names {
             let pulled = download(&images, &name, &credentials, self.quiet).await?;
             self.platform.check_image(&connection, &name.to_string()).await?;
@@ -69,8 +69,7 @@ impl Pull {
         if !self.quiet {
             output::line(format!("Digest: {}", image.digest))?;
         }
-        output::line(name.canonical())?;
-        Ok(())
+        Ok(output::line(name.canonical())?)
     }
 }
 
@@ -82,10 +81,9 @@ pub(crate) fn user_credentials(image: &Reference) -> Vec<u8> {
 
 /// Downloads the image of a new container, with progress on standard error.
 pub(crate) async fn pull(images: &ImagesClient, name: &str, is_quiet: bool) -> Result<(), Error> {
-    let name = reference(name)?.with_default_tag();
+    let name = parse_reference(name)?.with_default_tag();
     let credentials = user_credentials(&name);
-    download(images, &name, &credentials, is_quiet).await?;
-    Ok(())
+    download(images, &name, &credentials, is_quiet).await.map(drop)
 }
 
 async fn download(
@@ -110,12 +108,11 @@ async fn download(
             None => {}
         }
     }
-    let interrupted = || Error::Failed(format!("the download of {name} was interrupted"));
-    pulled.ok_or_else(interrupted)
+    pulled.ok_or_else(|| Error::Failed(format!("the download of {name} was interrupted")))
 }
 
 /// Parses an image name for a registry.
-pub(super) fn reference(text: &str) -> Result<Reference, Error> {
+pub(super) fn parse_reference(text: &str) -> Result<Reference, Error> {
     if text == "scratch" {
         let problem = "'scratch' is a reserved name: it means an empty image";
         return Err(Error::Usage(problem.to_owned()));
@@ -130,19 +127,15 @@ struct Progress {
     is_quiet: bool,
     /// Width of the terminal; `None` if standard error is not a terminal.
     width: Option<usize>,
-    drawn_lines: usize,
+    drawn_line_count: usize,
 }
 
 impl Progress {
     fn new(is_quiet: bool) -> Self {
-        let size = terminal_size::terminal_size_of(std::io::stderr());
-        let width = size.map(|(width, _)| usize::from(width.0));
-        Self {
-            layers: BTreeMap::new(),
-            is_quiet,
-            width: if std::io::stderr().is_terminal() { width } else { None },
-            drawn_lines: 0,
-        }
+        let stderr = std::io::stderr();
+        let size = terminal_size::terminal_size_of(&stderr).filter(|_| stderr.is_terminal());
+        let width = size.map(|(columns, _)| usize::from(columns.0));
+        Self { layers: BTreeMap::new(), is_quiet, width, drawn_line_count: 0 }
     }
 
     fn update(&mut self, layer: String, bytes: u64) {
@@ -160,20 +153,16 @@ impl Progress {
 
     /// Overwrites the lines of the last call. Does nothing without a terminal.
     fn draw(&mut self, state: &str) {
-        let Some(width) = self.width else { return };
-        if self.is_quiet {
-            return;
-        }
+        let Some(width) = self.width.filter(|_| !self.is_quiet) else { return };
         let line = |(layer, bytes): (&String, &u64)| {
             format!("{}: {state} {}", short_digest(layer), human::size(*bytes))
         };
         let lines: Vec<String> = self.layers.iter().map(line).collect();
-        output::redraw(output::Stream::Stderr, self.drawn_lines, &lines, width);
-        self.drawn_lines = lines.len();
+        output::redraw(output::Stream::Stderr, self.drawn_line_count, &lines, width);
+        self.drawn_line_count = lines.len();
     }
 }
 
 fn short_digest(digest: &str) -> &str {
-    let hex = digest.strip_prefix("sha256:").unwrap_or(digest);
-    short_id(hex)
+    short_id(digest.strip_prefix("sha256:").unwrap_or(digest))
 }

@@ -9,7 +9,7 @@ use signature::PrivateKey;
 use types::image::Reference;
 
 use super::platform::PlatformFlag;
-use super::pull::{reference, user_credentials};
+use super::pull::{parse_reference, user_credentials};
 use super::sign::sign;
 use crate::connection::connect::Host;
 use crate::error::Error;
@@ -43,36 +43,33 @@ pub(crate) struct Push {
 }
 
 impl Push {
-    /// The command for a single image.
-    pub(crate) fn of(image: &str, quiet: bool) -> Self {
+    pub(crate) fn for_image(image: &str, quiet: bool) -> Self {
         Self { image: image.to_owned(), quiet, ..Self::default() }
     }
 
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let image = reference(&self.image)?;
+        let image = parse_reference(&self.image)?;
         let signing_key = self.sign_by.as_deref().map(signing_keys::private).transpose()?;
         let credentials = user_credentials(&image);
         let connection = host.connect().await?;
         let images = connection.images()?;
         if !self.all_tags {
-            let image = image.with_default_tag();
-            self.platform.check_image(&connection, &image.to_string()).await?;
-            return self.push(&images, &image, &credentials, signing_key.as_ref()).await;
+            let tagged = image.with_default_tag();
+            self.platform.check_image(&connection, &tagged.to_string()).await?;
+            return self.push(&images, &tagged, &credentials, signing_key.as_ref()).await;
         }
         if image.tag().is_some() || image.digest().is_some() {
             let message = "a name with a tag cannot be combined with --all-tags";
             return Err(Error::Usage(message.to_owned()));
         }
-        let list = images.list(ListImagesRequest {}).await?.images;
-        let mut names: Vec<Reference> = list
-            .iter()
-            .flat_map(|image| &image.names)
-            .filter_map(|name| name.parse().ok())
-            .collect();
+        let stored = images.list(ListImagesRequest {}).await?.images;
+        let texts = stored.iter().flat_map(|listed| &listed.names);
+        let mut names: Vec<Reference> = texts.filter_map(|name| name.parse().ok()).collect();
         names.retain(|name| name.is_same_repository(&image));
         if names.is_empty() {
             return Err(Error::Usage(format!("No such image: {image}")));
         }
+        // Nothing is uploaded unless all images have the wanted platform.
         for name in &names {
             self.platform.check_image(&connection, &name.to_string()).await?;
         }
@@ -97,16 +94,18 @@ impl Push {
                     output::note(format!("{}: {}", layer.digest, layer.status));
                 }
                 Some(push_response::Response::Digest(digest)) => {
-                    output::line(if self.quiet {
+                    let tag = image.tag().unwrap_or_default();
+                    let line = if self.quiet {
                         digest.clone()
                     } else {
-                        format!("{}: digest: {digest}", image.tag().unwrap_or_default())
-                    })?;
+                        format!("{tag}: digest: {digest}")
+                    };
+                    output::line(line)?;
                     if let Some(key) = signing_key {
-                        let line =
+                        let signing_note =
                             sign(images, key, image, &digest, Some(credentials.to_vec())).await?;
                         if !self.quiet {
-                            output::note(line);
+                            output::note(signing_note);
                         }
                     }
                 }

@@ -33,14 +33,15 @@ pub(crate) struct Rm {
 impl Rm {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = self.node.connect(host).await?;
-        let images = connection.images()?;
+        let client = connection.images()?;
         let mut errors = vec![];
         for key in self.images {
+            // With `--platform`, an image of another platform is an error, and stays.
             if let Err(error) = self.platform.check_image(&connection, &key).await {
                 errors.push(error);
                 continue;
             }
-            match images.remove(RemoveImageRequest { key, force: self.force }).await {
+            match client.remove(RemoveImageRequest { key, force: self.force }).await {
                 Ok(response) => {
                     for name in response.untagged {
                         output::line(format!("Untagged: {name}"))?;

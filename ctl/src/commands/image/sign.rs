@@ -8,7 +8,7 @@ use proto::daemon::{AddSignatureRequest, ListImagesRequest};
 use signature::PrivateKey;
 use types::image::Reference;
 
-use super::pull::reference;
+use super::pull::parse_reference;
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::signing_keys;
@@ -33,19 +33,20 @@ pub(crate) struct Sign {
 
 impl Sign {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let image = reference(&self.image)?.with_default_tag();
+        let image = parse_reference(&self.image)?.with_default_tag();
         let key = signing_keys::private(&self.key)?;
         let images = host.connect().await?.images()?;
-        let list = images.list(ListImagesRequest {}).await?.images;
-        let local_image = list.iter().find(|listed| listed.names.contains(&image.to_string()));
+        let stored = images.list(ListImagesRequest {}).await?.images;
+        let name = image.to_string();
+        let local_image = stored.iter().find(|listed| listed.names.contains(&name));
         // Of the digests of an image, the first is signed, because services are pinned to it.
         let first_digest =
             local_image.and_then(|listed| listed.digests.first()).map(String::as_str);
         let Some(digest) = image.digest().or(first_digest) else {
             return Err(Error::Failed(format!("No such image: {image}")));
         };
-        output::line(sign(&images, &key, &image, digest, None).await?)?;
-        Ok(())
+        let push_credentials = None;
+        Ok(output::line(sign(&images, &key, &image, digest, push_credentials).await?)?)
     }
 }
 
@@ -58,12 +59,12 @@ pub(super) async fn sign(
     digest: &str,
     push_credentials: Option<Vec<u8>>,
 ) -> Result<String, Error> {
-    let (Ok(name), Ok(digest)) = (image.clone().pinned_to(digest), digest.parse()) else {
+    let (Ok(pinned), Ok(parsed_digest)) = (image.clone().pinned_to(digest), digest.parse()) else {
         return Err(Error::Failed(format!("cannot sign {digest}: it is not a SHA-256 digest")));
     };
     let request = AddSignatureRequest {
-        name: name.canonical(),
-        signature: Some((&key.sign(image, digest)).into()),
+        name: pinned.canonical(),
+        signature: Some((&key.sign(image, parsed_digest)).into()),
         public_key: key.public_key().pem(),
         push: push_credentials.is_some(),
         credentials: push_credentials.unwrap_or_default(),
@@ -72,17 +73,17 @@ pub(super) async fn sign(
     if request.push {
         // The signature above has the format of cosign 2. Cosign 3 ignores that format as soon as
         // the image has any Sigstore bundle, so a bundle is uploaded too.
-        let bundle = AddSignatureRequest {
-            signature: Some((&key.sign_statement(digest)).into()),
+        let bundle_request = AddSignatureRequest {
+            signature: Some((&key.sign_statement(parsed_digest)).into()),
             ..request
         };
         // A bundle is an OCI referrer, which not every registry accepts: a failure only warns.
-        if let Err(status) = images.add_signature(bundle).await {
+        if let Err(status) = images.add_signature(bundle_request).await {
             let error = Error::from(status);
             output::note(format!(
                 "warning: the signature has only the format of cosign 2: {error}"
             ));
         }
     }
-    Ok(format!("Signed {name} with key {}", key.public_key().id()))
+    Ok(format!("Signed {pinned} with key {}", key.public_key().id()))
 }

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -49,14 +49,15 @@ impl<M> Upload<M> {
         call: impl AsyncFnOnce(ReceiverStream<M>) -> Result<T, tonic::Status>,
     ) -> Result<T, Error> {
         let Self { messages, reader } = self;
-        let read = reader.read(make_message);
-        let call = call(messages);
-        tokio::pin!(call, read);
+        let sending = reader.send_file(make_message);
+        let response = call(messages);
+        tokio::pin!(response, sending);
+        // The daemon can respond before the end of the file, for example with an error.
         tokio::select! {
-            response = &mut call => return Ok(response?),
-            result = &mut read => result?,
+            early = &mut response => return Ok(early?),
+            result = &mut sending => result?,
         }
-        Ok(call.await?)
+        Ok(response.await?)
     }
 }
 
@@ -64,7 +65,7 @@ impl<M> Reader<M> {
     /// Sends the file. Dropping the sender ends the messages, which marks the end of the file.
     /// After a read error, the sender is therefore leaked: the messages stay open until the
     /// connection closes, so the daemon never accepts a partial file.
-    async fn read(mut self, make_message: impl Fn(Option<Bytes>) -> M) -> Result<(), Error> {
+    async fn send_file(mut self, make_message: impl Fn(Option<Bytes>) -> M) -> Result<(), Error> {
         let result = self.send_all(make_message).await;
         if result.is_err() {
             std::mem::forget(self.sender);
@@ -72,15 +73,15 @@ impl<M> Reader<M> {
         result
     }
 
+    /// The receiver is closed only if the request has failed, whose error the caller reports.
     async fn send_all(&mut self, make_message: impl Fn(Option<Bytes>) -> M) -> Result<(), Error> {
         if self.sender.send(make_message(None)).await.is_err() {
             return Ok(());
         }
         loop {
-            let mut chunk = bytes::BytesMut::with_capacity(CHUNK_BYTES_MAX);
+            let mut chunk = BytesMut::with_capacity(CHUNK_BYTES_MAX);
             let read = self.input.read_buf(&mut chunk).await;
             let len = read.map_err(|source| Error::File { path: self.path.clone(), source })?;
-            // The receiver is closed only if the request failed. That error is reported instead.
             if len == 0 || self.sender.send(make_message(Some(chunk.freeze()))).await.is_err() {
                 return Ok(());
             }

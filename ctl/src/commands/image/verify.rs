@@ -7,7 +7,7 @@ use proto::control::GetClusterRequest;
 use proto::daemon::VerifyImageRequest;
 use types::ClusterSpec;
 
-use super::pull::{reference, user_credentials};
+use super::pull::{parse_reference, user_credentials};
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::flags::signing_keys;
@@ -32,9 +32,9 @@ pub(crate) struct Verify {
 
 impl Verify {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let image = reference(&self.image)?.with_default_tag();
-        let keys = self.key.iter().map(|path| Ok(signing_keys::public(path)?.pem()));
-        let mut public_keys = keys.collect::<Result<Vec<_>, Error>>()?;
+        let image = parse_reference(&self.image)?.with_default_tag();
+        let from_files = self.key.iter().map(|path| Ok(signing_keys::public(path)?.pem()));
+        let mut public_keys = from_files.collect::<Result<Vec<_>, Error>>()?;
         let connection = host.connect().await?;
         if public_keys.is_empty() {
             public_keys = trusted_keys(&connection, &image.to_string()).await?;
@@ -54,14 +54,15 @@ impl Verify {
 
 /// The keys that the swarm trusts for an image.
 async fn trusted_keys(connection: &Connection, image: &str) -> Result<Vec<String>, Error> {
-    let cluster =
-        connection.control().get_cluster(GetClusterRequest {}).await.map_err(|status| {
-            let reason = Error::from(status);
-            Error::Failed(format!(
-                "use --key FILE, because the trusted keys are not available: {reason}"
-            ))
-        })?;
-    let spec = cluster.cluster.and_then(|cluster| cluster.spec);
+    let unavailable = |status: tonic::Status| {
+        let reason = Error::from(status);
+        Error::Failed(format!(
+            "use --key FILE, because the trusted keys are not available: {reason}"
+        ))
+    };
+    let response =
+        connection.control().get_cluster(GetClusterRequest {}).await.map_err(unavailable)?;
+    let spec = response.cluster.and_then(|cluster| cluster.spec);
     let mut keys = ClusterSpec::try_from(spec.unwrap_or_default())?.trusted_keys;
     keys.retain(|key| key.applies_to(image));
     if keys.is_empty() {

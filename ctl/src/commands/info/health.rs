@@ -27,6 +27,7 @@ pub(super) fn line(
         }
         Some(Err(_)) | None => {}
     }
+    // Errors come before warnings.
     problems.sort_by_key(|problem| !problem.is_error);
     let Some(most_severe) = problems.first() else {
         return match status.role() {
@@ -39,7 +40,7 @@ pub(super) fn line(
     let more = match problems.len() - 1 {
         0 => String::new(),
         1 => " (and 1 more problem: see `swarmctl doctor`)".to_owned(),
-        more => format!(" (and {more} more problems: see `swarmctl doctor`)"),
+        count => format!(" (and {count} more problems: see `swarmctl doctor`)"),
     };
     format!("{}: {}{more}", most_severe.problem, most_severe.remedy)
 }
@@ -50,11 +51,9 @@ pub(super) fn problems(
     services: &[ServiceView],
     networks: &[NetworkView],
 ) -> Vec<Finding> {
-    let nodes = nodes.iter().filter_map(node_problem);
-    nodes
-        .chain(services.iter().filter_map(service_problem))
-        .chain(networks.iter().filter_map(network_problem))
-        .collect()
+    let of_nodes = nodes.iter().filter_map(node_problem);
+    let of_services = services.iter().filter_map(service_problem);
+    of_nodes.chain(of_services).chain(networks.iter().filter_map(network_problem)).collect()
 }
 
 fn node_problem(view: &NodeView) -> Option<Finding> {
@@ -83,7 +82,7 @@ fn service_problem(view: &ServiceView) -> Option<Finding> {
 }
 
 fn network_problem(view: &NetworkView) -> Option<Finding> {
-    // The error has the form `PROBLEM: REMEDY`, and is empty for a usable network.
+    // The managers send one text, `PROBLEM: REMEDY`, which is empty for a usable network.
     let (problem, remedy) = view.error.rsplit_once(": ")?;
     Some(Finding::warning("network", problem, remedy))
 }
@@ -118,14 +117,13 @@ mod tests {
     }
 
     #[test]
-    fn nodes_and_services_are_checked() {
+    fn nodes_services_and_networks_are_checked() {
         let network = NetworkView {
             error: "network net is full: remove a service".to_owned(),
             ..NetworkView::default()
         };
         let found = |nodes: &[NodeView], service, network| -> Vec<String> {
-            let found = problems(nodes, &[service], &[network]).into_iter();
-            found.map(|problem| problem.problem).collect()
+            problems(nodes, &[service], &[network]).into_iter().map(|item| item.problem).collect()
         };
         let healthy =
             [NodeView { reachable: true, ..unreachable_manager() }, worker(NodeState::Ready)];
@@ -156,9 +154,9 @@ mod tests {
             Finding::warning("service", "slow", "wait"),
             Finding::error("node", "down", "start"),
         ];
-        let problems = summary(problems);
+        let with_problems = summary(problems);
         assert_eq!(
-            line(&status, problems.as_ref()),
+            line(&status, with_problems.as_ref()),
             "down: start (and 1 more problem: see `swarmctl doctor`)"
         );
         let failed = Some(Err(Error::Failed("no leader".to_owned())));

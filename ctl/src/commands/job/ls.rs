@@ -41,13 +41,12 @@ impl Ls {
         let control = host.connect().await?.control();
         let request = ListServicesRequest { filters };
         let views = control.list_services(request).await?.into_views()?;
-        let rows = rows(views, Timestamp::now());
-        self.list.print(&COLUMNS, rows)
+        self.list.print(&COLUMNS, job_rows(views, Timestamp::now()))
     }
 }
 
-fn rows(mut views: Vec<ServiceView>, now: Timestamp) -> Vec<Row> {
-    views.sort_by(|a, b| natural::order(&a.service.spec.name, &b.service.spec.name));
+fn job_rows(mut views: Vec<ServiceView>, now: Timestamp) -> Vec<Row> {
+    views.sort_by(|left, right| natural::order(&left.service.spec.name, &right.service.spec.name));
     let jobs = views.iter().filter_map(|view| Some((view, view.job.as_ref()?)));
     let rows = jobs.map(|(view, job)| {
         let service = &view.service;
@@ -58,31 +57,28 @@ fn rows(mut views: Vec<ServiceView>, now: Timestamp) -> Vec<Row> {
         let next_run = job.next_run.map_or_else(String::new, |nanos| {
             format!("in {}", human::duration(Timestamp(nanos).since(now)).to_lowercase())
         });
-        row(
-            &COLUMNS,
-            [
-                service.id.to_string().into(),
-                service.spec.name.as_str().into(),
-                schedule(service).into(),
-                last_run.into(),
-                next_run.into(),
-                status(service, job, view.completed_tasks).into(),
-            ],
-        )
+        let cells = [
+            service.id.to_string().into(),
+            service.spec.name.as_str().into(),
+            schedule(service).into(),
+            last_run.into(),
+            next_run.into(),
+            status(service, job, view.completed_tasks).into(),
+        ];
+        row(&COLUMNS, cells)
     });
     rows.collect()
 }
 
-/// The cron expression and the time zone of a job; empty if it has no schedule.
+/// The cron expression of a job, and its time zone if it has one; empty if it has no schedule.
 pub(crate) fn schedule(service: &Service) -> String {
-    let schedule = service.spec.schedule.as_ref();
-    let text =
-        schedule.map(|schedule| format!("{} {}", schedule.expression.trim(), schedule.timezone));
-    text.unwrap_or_default().trim_end().to_owned()
+    let Some(cron) = &service.spec.schedule else { return String::new() };
+    format!("{} {}", cron.expression.trim(), cron.timezone).trim_end().to_owned()
 }
 
+/// The text of the column STATUS.
 pub(crate) fn status(service: &Service, job: &JobView, completed_tasks: u64) -> String {
-    let completed = match service.spec.mode {
+    let progress = match service.spec.mode {
         ServiceMode::ReplicatedJob { total_completions, .. } => {
             format!("{completed_tasks}/{total_completions} completed")
         }
@@ -90,17 +86,17 @@ pub(crate) fn status(service: &Service, job: &JobView, completed_tasks: u64) -> 
     };
     let state = match job.active_runs {
         _ if service.awaits_first_run() => "waiting".to_owned(),
-        0 if job.has_failed => format!("failed ({completed})"),
+        0 if job.has_failed => format!("failed ({progress})"),
         0 => "completed".to_owned(),
-        1 => format!("running ({completed})"),
-        runs => format!("{runs} runs ({completed})"),
+        1 => format!("running ({progress})"),
+        runs => format!("{runs} runs ({progress})"),
     };
-    // `scheduled_at` is the last time that a run was due: if no run has started since, one was
-    // skipped. A change of the schedule also sets that time, but not to a full minute.
-    let status = service.job_status.unwrap_or_default();
+    // `scheduled_at` is the last time that a run was due, always a full minute: if no run has
+    // started since, one was skipped. A change of the schedule also sets it, to any other time.
+    let job_status = service.job_status.unwrap_or_default();
     let is_skipped = !service.awaits_first_run()
-        && status.scheduled_at > status.last_execution
-        && status.scheduled_at.0.is_multiple_of(MINUTE_NANOS);
+        && job_status.scheduled_at > job_status.last_execution
+        && job_status.scheduled_at.0.is_multiple_of(MINUTE_NANOS);
     if is_skipped { format!("{state}, last time skipped") } else { state }
 }
 
@@ -112,8 +108,10 @@ mod tests {
     use super::*;
     use crate::output::format::list;
 
-    /// A job with 2 of 5 completions whose last scheduled time is second 1980, a full minute. A
-    /// `last_run_secs` of 0 means that it has never run.
+    /// The last time at which a run was due, a full minute.
+    const DUE_SECS: u64 = 33 * 60;
+
+    /// A job with 2 of 5 completions. A `last_run_secs` of 0 means that it has never run.
     fn view(number: u128, name: &str, last_run_secs: u64, job: JobView) -> ServiceView {
         let spec = ServiceSpec {
             name: name.into(),
@@ -128,7 +126,7 @@ mod tests {
         let mut service = Service::new(ServiceId::from_number(number), spec);
         service.job_status = Some(JobStatus {
             last_execution: Timestamp::from_secs(last_run_secs),
-            scheduled_at: Timestamp::from_secs(1980),
+            scheduled_at: Timestamp::from_secs(DUE_SECS),
             ..JobStatus::default()
         });
         ServiceView {
@@ -145,13 +143,13 @@ mod tests {
         let next_run = Some(Timestamp::from_secs(3600 * 5).0);
         let scheduled = |active_runs| JobView { active_runs, has_failed: false, next_run };
         let views = vec![
-            view(1, "backup", 1980, scheduled(0)),
+            view(1, "backup", DUE_SECS, scheduled(0)),
             view(2, "new", 0, scheduled(0)),
             view(3, "report", 1000, scheduled(1)),
             view(4, "import", 3000, JobView { has_failed: true, ..JobView::default() }),
             ServiceView { job: None, ..view(5, "web", 0, JobView::default()) },
         ];
-        let rows = rows(views, Timestamp::from_secs(3600));
+        let rows = job_rows(views, Timestamp::from_secs(3600));
         let columns = |row: &Row| {
             let names = ["Name", "Schedule", "NextRun", "Status"];
             names.map(|name| row[name].as_str().unwrap().to_owned()).join("|")

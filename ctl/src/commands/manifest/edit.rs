@@ -4,8 +4,8 @@ use clap::Args;
 use types::image::Reference;
 
 use super::list::{Entry, List};
-use super::reference;
-use super::remote::{Found, Remote};
+use super::parse_reference;
+use super::remote::{Fetched, Remote};
 use crate::error::Error;
 use crate::output;
 
@@ -30,30 +30,31 @@ pub(crate) struct Create {
 
 impl Create {
     pub(super) async fn run(self) -> Result<(), Error> {
-        let name = reference(&self.list)?;
+        let name = parse_reference(&self.list)?;
         if name.digest().is_some() {
-            let text = format!("the name {name} has a digest: give a tag instead");
-            return Err(Error::Usage(text));
+            let problem = format!("the name {name} has a digest: give a tag instead");
+            return Err(Error::Usage(problem));
         }
         let existing = List::find(&name)?;
         if existing.is_some() && !self.amend {
-            let text = format!("manifest list {name} already exists: use --amend, or remove it");
-            return Err(Error::Failed(text));
+            let problem = format!("manifest list {name} already exists: use --amend, or remove it");
+            return Err(Error::Failed(problem));
         }
         let mut list = existing.unwrap_or_default();
-        for text in &self.images {
-            let image = reference(text)?;
+        for image_name in &self.images {
+            let image = parse_reference(image_name)?;
             if image.domain() != name.domain() {
                 return Err(Error::Usage(format!(
                     "image {image} is not in the registry of the list: push it to {}",
                     name.domain()
                 )));
             }
+            // An image that is given again replaces its entries.
             list.entries.retain(|entry| entry.image != image.canonical());
             list.entries.extend(fetch_entries(image, self.insecure).await?);
         }
         // As in Docker, the digest of the list does not depend on the order of the arguments.
-        list.entries.sort_by(|a, b| a.image.cmp(&b.image));
+        list.entries.sort_by(|left, right| left.image.cmp(&right.image));
         list.write(&name)?;
         Ok(output::line(format!("Created manifest list {}", name.canonical()))?)
     }
@@ -63,9 +64,9 @@ impl Create {
 /// manifest list in the registry), because buildx pushes one even for a single platform.
 async fn fetch_entries(image: Reference, is_insecure: bool) -> Result<Vec<Entry>, Error> {
     let remote = Remote::new(image.clone(), is_insecure);
-    let index = match Box::pin(remote.find()).await? {
-        Found::Image(entry) => return Ok(vec![*entry]),
-        Found::Index(index) => index,
+    let index = match Box::pin(remote.fetch_document()).await? {
+        Fetched::Image(entry) => return Ok(vec![*entry]),
+        Fetched::Index(index) => index,
     };
     let mut entries = vec![];
     for descriptor in index.images() {
@@ -89,10 +90,10 @@ pub(crate) struct Annotate {
     #[arg(value_name = "MANIFEST")]
     image: String,
     /// Set architecture
-    #[arg(long, value_parser = architecture)]
+    #[arg(long, value_parser = parse_architecture)]
     arch: Option<String>,
     /// Set operating system
-    #[arg(long, value_parser = operating_system)]
+    #[arg(long, value_parser = parse_operating_system)]
     os: Option<String>,
     /// Set operating system feature
     #[arg(long, value_name = "FEATURE", value_delimiter = ',')]
@@ -107,9 +108,10 @@ pub(crate) struct Annotate {
 
 impl Annotate {
     pub(super) fn run(self) -> Result<(), Error> {
-        let name = reference(&self.list)?;
+        let name = parse_reference(&self.list)?;
         let mut list = List::read(&name)?;
-        let platform = &mut list.entry(&reference(&self.image)?)?.platform;
+        let image = parse_reference(&self.image)?;
+        let platform = &mut list.entry_mut(&image)?.platform;
         for (field, value) in [
             (&mut platform.architecture, self.arch),
             (&mut platform.os, self.os),
@@ -131,7 +133,7 @@ impl Annotate {
 }
 
 /// Accepts only OCI architecture names: no client would select a kernel name such as `aarch64`.
-fn architecture(text: &str) -> Result<String, String> {
+fn parse_architecture(text: &str) -> Result<String, String> {
     const NAMES: &str =
         "386 amd64 arm arm64 loong64 mips mips64 mips64le mipsle ppc64 ppc64le riscv64 s390x wasm";
     if text.is_empty() || NAMES.split(' ').any(|name| name == text) {
@@ -140,7 +142,7 @@ fn architecture(text: &str) -> Result<String, String> {
     Err(format!("it must be one of {}", NAMES.replace(' ', ", ")))
 }
 
-fn operating_system(text: &str) -> Result<String, String> {
+fn parse_operating_system(text: &str) -> Result<String, String> {
     let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     if text.bytes().all(is_allowed) {
         return Ok(text.to_owned());
@@ -160,7 +162,7 @@ pub(crate) struct Rm {
 
 impl Rm {
     pub(super) fn run(&self) -> Result<(), Error> {
-        let remove = |text: &String| -> Result<(), Error> { List::remove(&reference(text)?) };
+        let remove = |name: &String| -> Result<(), Error> { List::remove(&parse_reference(name)?) };
         Error::join(self.lists.iter().map(remove).filter_map(Result::err).collect())
     }
 }

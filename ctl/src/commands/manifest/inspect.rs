@@ -5,8 +5,8 @@ use oci::manifest::DOCKER_MANIFEST;
 use serde_json::{Value, json};
 
 use super::list::{Entry, List};
-use super::reference;
-use super::remote::{Found, Remote};
+use super::parse_reference;
+use super::remote::{Fetched, Remote};
 use crate::error::Error;
 use crate::output;
 use crate::output::format::indented;
@@ -33,10 +33,10 @@ pub(crate) struct Inspect {
 
 impl Inspect {
     pub(super) async fn run(self) -> Result<(), Error> {
-        let name = reference(&self.image)?;
+        let name = parse_reference(&self.image)?;
         let document = if let Some(member) = &self.member {
             let mut list = List::read(&name)?;
-            let entry: &Entry = list.entry(&reference(member)?)?;
+            let entry: &Entry = list.entry_mut(&parse_reference(member)?)?;
             if self.verbose { describe(&entry.image, entry)? } else { parse(&entry.manifest)? }
         } else if let Some(list) = List::find(&name)? {
             if self.verbose {
@@ -55,11 +55,11 @@ impl Inspect {
     async fn fetch_from_registry(&self, remote: &Remote) -> Result<Value, Error> {
         if !self.verbose {
             let descriptor = remote.resolve().await?;
-            return parse(&remote.manifest(&descriptor).await?);
+            return parse(&remote.fetch_text(&descriptor).await?);
         }
-        let index = match Box::pin(remote.find()).await? {
-            Found::Image(entry) => return describe(&entry.image, &entry),
-            Found::Index(index) => index,
+        let index = match Box::pin(remote.fetch_document()).await? {
+            Fetched::Image(entry) => return describe(&entry.image, &entry),
+            Fetched::Index(index) => index,
         };
         let mut entries = vec![];
         for descriptor in &index.manifests {
@@ -82,6 +82,6 @@ fn describe(name: &str, entry: &Entry) -> Result<Value, Error> {
 }
 
 fn parse(manifest: &str) -> Result<Value, Error> {
-    let parsed = serde_json::from_str(manifest);
-    parsed.map_err(|error| Error::Failed(format!("the manifest is not valid JSON: {error}")))
+    serde_json::from_str(manifest)
+        .map_err(|error| Error::Failed(format!("the manifest is not valid JSON: {error}")))
 }

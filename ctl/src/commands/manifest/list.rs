@@ -26,7 +26,7 @@ pub(super) struct Entry {
     /// The complete name by which the image was found.
     pub(super) image: String,
     pub(super) descriptor: Descriptor,
-    /// Replaces the platform of the descriptor, which lacks the fields for Windows.
+    /// Replaces that of the descriptor in the pushed index, to add `os.version` and `os.features`.
     pub(super) platform: Platform,
     /// The manifest exactly as the registry sent it, because its digest depends on each byte.
     pub(super) manifest: String,
@@ -47,9 +47,9 @@ pub(super) struct Platform {
 }
 
 impl List {
+    /// Reads a list. `None` if it does not exist, which is an error for [`Self::read`].
     pub(super) fn find(name: &Reference) -> Result<Option<Self>, Error> {
-        let Some(dir) = dir() else { return Ok(None) };
-        let path = dir.join(file_name(name));
+        let Some(path) = dir().map(|dir| dir.join(file_name(name))) else { return Ok(None) };
         let list: std::io::Result<Self> = std::fs::read(&path)
             .and_then(|bytes| serde_json::from_slice(&bytes).map_err(std::io::Error::other));
         match list {
@@ -83,7 +83,7 @@ impl List {
     }
 
     /// The only entry of an image. Fails if the image is missing or has several platforms.
-    pub(super) fn entry(&mut self, image: &Reference) -> Result<&mut Entry, Error> {
+    pub(super) fn entry_mut(&mut self, image: &Reference) -> Result<&mut Entry, Error> {
         let name = image.canonical();
         let mut found = self.entries.iter_mut().filter(|entry| entry.image == name);
         match (found.next(), found.next()) {
@@ -119,6 +119,7 @@ impl Entry {
     }
 }
 
+/// The directory of the lists; `None` if `HOME` is not set.
 fn dir() -> Option<PathBuf> {
     Some(home::swarm_dir()?.join("manifests"))
 }

@@ -7,7 +7,7 @@ use registry::{Client, Credentials};
 use types::image::Reference;
 
 use super::list::{Entry, List};
-use super::{failed, reference};
+use super::{parse_reference, registry_error};
 use crate::commands::registry::{credentials, direct_client};
 use crate::error::Error;
 use crate::output;
@@ -30,7 +30,7 @@ pub(crate) struct Push {
 
 impl Push {
     pub(super) async fn run(self) -> Result<(), Error> {
-        let name = reference(&self.list)?;
+        let name = parse_reference(&self.list)?;
         let list = List::read(&name)?;
         let lacks_platform =
             |entry: &&Entry| entry.platform.os.is_empty() || entry.platform.architecture.is_empty();
@@ -46,8 +46,8 @@ impl Push {
             Box::pin(copy_to_list_repository(&client, entry, &name, credentials.as_ref())).await?;
         }
         let index = list.index().to_string().into_bytes();
-        let pushed = client.put_manifest(&name, list.media_type(), &index, credentials.as_ref());
-        pushed.await.map_err(failed)?;
+        let pushing = client.put_manifest(&name, list.media_type(), &index, credentials.as_ref());
+        pushing.await.map_err(registry_error)?;
         output::line(Digest::of(&index))?;
         if self.purge {
             List::remove(&name)?;
@@ -64,7 +64,7 @@ async fn copy_to_list_repository(
     list_name: &Reference,
     credentials: Option<&Credentials>,
 ) -> Result<(), Error> {
-    let source = reference(&entry.image)?;
+    let source = parse_reference(&entry.image)?;
     if source.is_same_repository(list_name) {
         return Ok(());
     }
@@ -77,7 +77,8 @@ async fn copy_to_list_repository(
         }
         // A cross-repository mount copies the blob inside the registry, without a transfer.
         let mounting = client.mount(list_name, blob.digest, &source, credentials);
-        if !mounting.await.map_err(failed)? {
+        let is_mounted = mounting.await.map_err(registry_error)?;
+        if !is_mounted {
             return Err(Error::Failed(format!(
                 "the registry does not copy {} from {source}: push this image to {} first",
                 blob.digest,
@@ -87,8 +88,8 @@ async fn copy_to_list_repository(
     }
     let media_type = &entry.descriptor.media_type;
     let digest = entry.descriptor.digest;
-    let target = list_name.clone().with_digest(&digest.to_string()).map_err(failed)?;
-    let pushed = client.put_manifest(&target, media_type, entry.manifest.as_bytes(), credentials);
-    pushed.await.map_err(failed)?;
+    let target = list_name.clone().with_digest(&digest.to_string()).map_err(registry_error)?;
+    let pushing = client.put_manifest(&target, media_type, entry.manifest.as_bytes(), credentials);
+    pushing.await.map_err(registry_error)?;
     Ok(output::line(format!("Pushed ref {} with digest: {digest}", target.canonical()))?)
 }

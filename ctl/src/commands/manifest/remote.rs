@@ -4,8 +4,8 @@ use oci::manifest::{Descriptor, Document, Index};
 use registry::{Client, Credentials};
 use types::image::Reference;
 
-use super::failed;
 use super::list::{Entry, Platform};
+use super::registry_error;
 use crate::commands::registry::{credentials, direct_client};
 use crate::error::Error;
 
@@ -17,7 +17,7 @@ pub(super) struct Remote {
 }
 
 /// The document that the name of an image refers to.
-pub(super) enum Found {
+pub(super) enum Fetched {
     /// The manifest of a single platform.
     Image(Box<Entry>),
     /// A list of the manifests of several platforms.
@@ -35,33 +35,33 @@ impl Remote {
 
     /// Requests the digest and media type of the document that the name refers to.
     pub(super) async fn resolve(&self) -> Result<Descriptor, Error> {
-        let descriptor = self.client.resolve(&self.image, self.credentials.as_ref());
-        descriptor.await.map_err(failed)
+        self.client.resolve(&self.image, self.credentials.as_ref()).await.map_err(registry_error)
     }
 
-    pub(super) async fn manifest(&self, descriptor: &Descriptor) -> Result<String, Error> {
+    pub(super) async fn fetch_text(&self, descriptor: &Descriptor) -> Result<String, Error> {
         let credentials = self.credentials.as_ref();
-        let content = self.client.manifest(&self.image, descriptor, credentials);
-        String::from_utf8(content.await.map_err(failed)?)
+        let download = self.client.manifest(&self.image, descriptor, credentials);
+        String::from_utf8(download.await.map_err(registry_error)?)
             .map_err(|error| Error::Failed(format!("the manifest is not valid JSON: {error}")))
     }
 
     /// Downloads the document that the name refers to.
-    pub(super) async fn find(&self) -> Result<Found, Error> {
+    pub(super) async fn fetch_document(&self) -> Result<Fetched, Error> {
         let descriptor = self.resolve().await?;
-        let manifest = self.manifest(&descriptor).await?;
+        let manifest = self.fetch_text(&descriptor).await?;
         let name = self.image.to_string();
         let document = Document::parse(manifest.as_bytes(), &descriptor.media_type, &name);
-        let config_descriptor = match document.map_err(failed)? {
-            Document::Index(index) => return Ok(Found::Index(index)),
+        let config_descriptor = match document.map_err(registry_error)? {
+            Document::Index(index) => return Ok(Fetched::Index(index)),
             Document::Manifest(parsed) => parsed.config,
         };
         let credentials = self.credentials.as_ref();
-        let config = self.client.document(&self.image, &config_descriptor, credentials);
-        // The platform is in the image configuration. For other artifacts, it stays empty.
-        let platform = serde_json::from_slice(&config.await.map_err(failed)?).unwrap_or_default();
+        let download = self.client.document(&self.image, &config_descriptor, credentials);
+        let config = download.await.map_err(registry_error)?;
+        // The platform stays empty if the configuration is invalid, or not that of an image.
+        let platform = serde_json::from_slice(&config).unwrap_or_default();
         let entry = self.new_entry(descriptor, platform, manifest);
-        Ok(Found::Image(Box::new(entry)))
+        Ok(Fetched::Image(Box::new(entry)))
     }
 
     /// Downloads a manifest that an index lists.
@@ -73,7 +73,7 @@ impl Remote {
             variant: listed.variant,
             ..Platform::default()
         };
-        let manifest = self.manifest(descriptor).await?;
+        let manifest = self.fetch_text(descriptor).await?;
         Ok(self.new_entry(descriptor.clone(), platform, manifest))
     }
 

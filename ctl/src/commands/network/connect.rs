@@ -1,7 +1,7 @@
 //! `swarmctl network connect` and `disconnect`. Both first try the local containers of this node,
 //! and then send the request to the managers, which handle tasks.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use clap::Args;
 use proto::control::{ConnectNetworkRequest, DisconnectNetworkRequest};
@@ -41,10 +41,10 @@ pub(crate) struct Connect {
     gw_priority: i64,
     /// IPv4 address [default: a free address]
     #[arg(long, value_name = "IPV4")]
-    ip: Option<std::net::Ipv4Addr>,
+    ip: Option<Ipv4Addr>,
     /// IPv6 address [default: a free address]
     #[arg(long, value_name = "IPV6")]
-    ip6: Option<std::net::Ipv6Addr>,
+    ip6: Option<Ipv6Addr>,
     /// Link-local address on a network of this node
     #[arg(long, value_name = "IP")]
     link_local_ip: Vec<IpAddr>,
@@ -79,7 +79,7 @@ impl Connect {
             addresses,
         };
         let scopes = Scopes::connect(host).await?;
-        let may_be_task = may_be_task(&scopes, &request.network).await?;
+        let may_be_task = can_have_tasks(&scopes, &request.network).await?;
         if scopes.has_local() {
             let endpoint = local::NetworkEndpoint {
                 network: scopes.key_for_container(&request.network).await?,
@@ -96,18 +96,19 @@ impl Connect {
                 links: self.link.clone(),
             };
             match scopes.local()?.connect_network(local_request).await {
+                // The name can be that of a task, so the managers get the request below.
                 Err(status) if may_be_task && is_unknown_container(&status) => {}
                 connected => return Ok(connected.map(drop)?),
             }
         }
-        for (flag, is_unset) in [
-            ("driver-opt", self.driver_opt.is_empty()),
-            ("gw-priority", self.gw_priority == 0),
-            ("link", self.link.is_empty()),
-            ("link-local-ip", self.link_local_ip.is_empty()),
-            ("mac-address", self.mac_address.is_empty()),
+        for (flag, is_set) in [
+            ("driver-opt", !self.driver_opt.is_empty()),
+            ("gw-priority", self.gw_priority != 0),
+            ("link", !self.link.is_empty()),
+            ("link-local-ip", !self.link_local_ip.is_empty()),
+            ("mac-address", !self.mac_address.is_empty()),
         ] {
-            if !is_unset {
+            if is_set {
                 let problem = format!("--{flag} is only supported on networks of this node");
                 return Err(Error::Usage(problem));
             }
@@ -119,11 +120,11 @@ impl Connect {
 
 /// Whether a task could use this network. If so, a name that matches no local container is passed
 /// on to the managers, which connect tasks.
-async fn may_be_task(scopes: &Scopes, network: &str) -> Result<bool, Error> {
+async fn can_have_tasks(scopes: &Scopes, network: &str) -> Result<bool, Error> {
     match scopes.find(network).await {
         Ok(Found::Local(network)) => Ok(network.predefined && scopes.has_manager),
         Ok(Found::Swarm(_)) => Ok(true),
-        // A worker cannot look up swarm networks, but its local containers can attach to them.
+        // A worker cannot see swarm networks or connect tasks, so only its containers count.
         Err(error) if error.is_missing() && scopes.has_swarm && !scopes.has_manager => Ok(false),
         Err(error) => Err(error),
     }
@@ -138,7 +139,7 @@ fn is_unknown_container(status: &Status) -> bool {
 impl Disconnect {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let scopes = Scopes::connect(host).await?;
-        let may_be_task = may_be_task(&scopes, &self.network).await?;
+        let may_be_task = can_have_tasks(&scopes, &self.network).await?;
         if scopes.has_local() {
             let request = local::DisconnectNetworkRequest {
                 container: self.container.clone(),

@@ -56,10 +56,12 @@ pub(crate) struct Create {
     #[arg(long)]
     ingress: bool,
     /// Enable or disable IPv6 address assignment
-    #[arg(long, num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", value_name = "true|false", hide_possible_values = true)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_value = "false")]
+    #[arg(default_missing_value = "true", value_name = "true|false", hide_possible_values = true)]
     ipv6: bool,
     /// Enable or disable IPv4 address assignment
-    #[arg(long, num_args = 0..=1, require_equals = true, default_value = "true", default_missing_value = "true", value_name = "true|false", hide_possible_values = true)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_value = "true")]
+    #[arg(default_missing_value = "true", value_name = "true|false", hide_possible_values = true)]
     ipv4: bool,
     /// Driver option, such as encrypted, mtu=1400 or parent=eth0
     #[arg(short, long = "opt", value_name = "KEY[=VALUE]", value_parser = key_value)]
@@ -78,6 +80,7 @@ pub(crate) struct Create {
     scope: Option<String>,
     /// IP address management driver
     #[arg(long, value_name = "DRIVER", value_parser = ["default"], default_value = "default")]
+    // Only accepted for compatibility with Docker, and never read.
     ipam_driver: String,
     /// In a swarm, also create a network of this node unless the flags need the swarm, as Docker does
     #[arg(long, hide = true)]
@@ -102,13 +105,13 @@ impl Create {
         let needs_swarm = (has_driver_flag && spec.driver == NetworkDriver::Overlay)
             || spec.ingress
             || spec.encrypted;
-        // Without --scope, the network is local only outside a swarm or with --prefer-local, and
-        // only if no flag requires a swarm.
+        // Without --scope, the network is local only outside a swarm or with --prefer-local on a
+        // node (not a remote client), and only if no flag requires a swarm.
         let is_local = match scope.as_deref() {
             Some(scope) => scope == "local",
             None => !needs_swarm && (!scopes.has_swarm || (prefers_local && scopes.has_local())),
         };
-        scopes.check_name(&spec.name, is_local).await?;
+        scopes.check_name_is_free(&spec.name, is_local).await?;
         if is_local {
             if !has_driver_flag {
                 spec.driver = NetworkDriver::Bridge;
@@ -120,13 +123,12 @@ impl Create {
         let request = CreateNetworkRequest { spec: Some((&spec).into()) };
         let created = scopes.swarm.create_network(request).await?;
         created.warnings.iter().for_each(|warning| output::note(format!("warning: {warning}")));
-        output::line(created.network.unwrap_or_default().id)?;
-        Ok(())
+        Ok(output::line(created.network.unwrap_or_default().id)?)
     }
 
     fn into_spec(self) -> Result<NetworkSpec, Error> {
         let mut options: types::Labels = self.opt.into_iter().collect();
-        // In Docker, `encrypted` is a driver option; here it becomes a field of the spec.
+        // In Docker, `encrypted` is a driver option, usually without a value. Here it is a field.
         let encrypted = match options.remove("encrypted").as_deref() {
             None | Some("false") => false,
             Some("" | "true") => true,
@@ -136,12 +138,13 @@ impl Create {
                 )));
             }
         };
-        let pools = pools(PoolFlags {
+        let address_pools = pools(PoolFlags {
             subnets: self.subnet,
             ranges: self.ip_range,
             gateways: self.gateway,
             aux: self.aux_address,
-        });
+        })
+        .map_err(Error::Usage)?;
         Ok(NetworkSpec {
             name: self.name,
             labels: self.label.into_iter().collect(),
@@ -153,7 +156,7 @@ impl Create {
             attachable: self.attachable,
             ingress: self.ingress,
             encrypted,
-            pools: pools.map_err(Error::Usage)?,
+            pools: address_pools,
             config_from: self.config_from,
             config_only: self.config_only,
         })
@@ -182,30 +185,10 @@ mod tests {
         let plain = spec(&["web"]).unwrap();
         let expected = NetworkSpec { name: "web".into(), ..NetworkSpec::default() };
         assert_eq!(plain, expected, "overlay is the default");
-        let full = spec(&[
-            "-d",
-            "overlay",
-            "--subnet",
-            "10.1.0.0/24",
-            "--subnet=fd00::/64",
-            "--gateway",
-            "10.1.0.9",
-            "--ip-range",
-            "10.1.0.128/25",
-            "--aux-address",
-            "r=10.1.0.2",
-            "--attachable",
-            "--internal",
-            "--ipv6",
-            "-o",
-            "encrypted",
-            "-o",
-            "mtu=1400",
-            "--label",
-            "a=b",
-            "db",
-        ])
-        .unwrap();
+        let line = "-d overlay --subnet 10.1.0.0/24 --subnet=fd00::/64 --gateway 10.1.0.9 \
+                    --ip-range 10.1.0.128/25 --aux-address r=10.1.0.2 --attachable --internal \
+                    --ipv6 -o encrypted -o mtu=1400 --label a=b db";
+        let full = spec(&line.split(' ').collect::<Vec<_>>()).unwrap();
         assert!(full.encrypted && full.attachable && full.internal && full.ipv6 && full.ipv4);
         assert_eq!(full.pools.len(), 2);
         assert_eq!(full.options, [("mtu".into(), "1400".into())].into());

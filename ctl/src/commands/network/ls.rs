@@ -8,7 +8,6 @@ use serde_json::Value;
 use types::id::short_id;
 use types::{Network, filter};
 
-use super::scope;
 use super::scopes::Scopes;
 use crate::connection::connect::Host;
 use crate::error::Error;
@@ -50,7 +49,7 @@ pub(crate) struct Ls {
 
 impl Ls {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let filters = checked(&self.list.filters, filter::NETWORK)?;
+        let swarm_filters = checked(&self.list.filters, filter::NETWORK)?;
         let scopes = Scopes::connect(host).await?;
         let mut networks = vec![];
         let local_filters = Filters::new(&self.list.filters, filter::NETWORK)?;
@@ -66,7 +65,7 @@ impl Ls {
             }
         }
         if scopes.has_manager {
-            let request = ListNetworksRequest { filters };
+            let request = ListNetworksRequest { filters: swarm_filters };
             let list = scopes.swarm.list_networks(request).await?;
             for view in list.networks {
                 let listed = ListedNetwork::try_from(view)?;
@@ -77,7 +76,7 @@ impl Ls {
                 }
             }
         }
-        self.list.print(&COLUMNS, rows(networks, self.no_trunc))
+        self.list.print(&COLUMNS, network_rows(networks, self.no_trunc))
     }
 }
 
@@ -114,32 +113,34 @@ impl TryFrom<NetworkView> for ListedNetwork {
         Ok(Self {
             network: view.to_network()?,
             is_predefined: view.predefined,
+            // The managers list the predefined networks too, although their scope is local.
             is_local: view.predefined,
         })
     }
 }
 
-fn rows(mut networks: Vec<ListedNetwork>, no_trunc: bool) -> Vec<Row> {
-    networks.sort_by(|a, b| natural::order(&a.network.spec.name, &b.network.spec.name));
-    let rows = networks.into_iter().map(|listed| {
-        let ListedNetwork { network, is_predefined, is_local } = listed;
+fn network_rows(mut networks: Vec<ListedNetwork>, no_trunc: bool) -> Vec<Row> {
+    networks
+        .sort_by(|left, right| natural::order(&left.network.spec.name, &right.network.spec.name));
+    let rows = networks.into_iter().map(|ListedNetwork { network, is_predefined, is_local }| {
         let spec = &network.spec;
         let id = selection::network::id(&network, is_predefined).to_string();
+        let shown_id = if no_trunc { id.as_str() } else { short_id(&id) };
+        let scope = if is_local { "local" } else { "swarm" };
         let created = network.meta.created_at;
-        row(
-            &COLUMNS,
-            [
-                if no_trunc { id } else { short_id(&id).to_owned() }.into(),
-                spec.name.as_str().into(),
-                spec.driver.to_string().into(),
-                scope(is_local).into(),
-                Value::from(spec.ipv4),
-                Value::from(spec.ipv6),
-                Value::from(spec.internal),
-                labels(&spec.labels),
-                if created.is_set() { created.to_string() } else { String::new() }.into(),
-            ],
-        )
+        let created_text = if created.is_set() { created.to_string() } else { String::new() };
+        let cells = [
+            shown_id.into(),
+            spec.name.as_str().into(),
+            spec.driver.to_string().into(),
+            scope.into(),
+            Value::from(spec.ipv4),
+            Value::from(spec.ipv6),
+            Value::from(spec.internal),
+            labels(&spec.labels),
+            created_text.into(),
+        ];
+        row(&COLUMNS, cells)
     });
     rows.collect()
 }
@@ -174,12 +175,13 @@ mod tests {
         ];
         let format: Format = format.parse().unwrap();
         let networks = views.into_iter().map(|view| view.try_into().unwrap());
-        let rows = rows(networks.collect(), false);
+        let rows = network_rows(networks.collect(), false);
         list(&COLUMNS, rows, Some(&format), false).unwrap()
     }
 
     #[test]
     fn table_matches_docker() {
+        // The IDs of the test are small numbers that begin with zeros. `host` has a fixed ID.
         let expected = [
             "NETWORK ID     NAME      DRIVER    SCOPE",
             "000000000000   db        overlay   swarm",

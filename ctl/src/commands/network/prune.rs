@@ -39,6 +39,7 @@ impl Prune {
             return Ok(());
         }
         if self.node.key().is_some() {
+            // `--node` only concerns the local networks of that node, and not those of the swarm.
             let connection = self.node.connect(host).await?;
             return self.prune_local(&connection.local_networks()?).await;
         }
@@ -66,11 +67,11 @@ impl Prune {
     }
 
     async fn prune_swarm(&self, scopes: &Scopes) -> Result<(), Error> {
-        if scopes.has_manager {
-            let filters = self.flags.filters.iter().map(Into::into).collect();
-            let pruned = scopes.swarm.prune_networks(PruneNetworksRequest { filters }).await?;
-            pruned.names.into_iter().try_for_each(output::line)?;
+        if !scopes.has_manager {
+            return Ok(());
         }
-        Ok(())
+        let filters = self.flags.filters.iter().map(Into::into).collect();
+        let pruned = scopes.swarm.prune_networks(PruneNetworksRequest { filters }).await?;
+        Ok(pruned.names.into_iter().try_for_each(output::line)?)
     }
 }

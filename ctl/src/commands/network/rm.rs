@@ -48,20 +48,20 @@ enum Outcome {
     Declined,
 }
 
+/// Removes the network of this node or of the swarm that `key` selects.
 async fn remove(scopes: &Scopes, key: &str) -> Result<Outcome, Error> {
     let found = scopes.find(key).await?;
-    let unique_key = found.key().to_owned();
+    let unique_key = found.unique_key().to_owned();
     match found {
         Found::Local(_) => {
             let request = local::RemoveNetworkRequest { key: unique_key };
             scopes.local()?.remove(request).await?;
         }
-        Found::Swarm(found) => {
-            let spec = found.network.and_then(|network| network.network?.spec);
+        Found::Swarm(response) => {
+            let spec = response.network.and_then(|view| view.network?.spec);
+            let is_ingress = spec.is_some_and(|spec| spec.ingress);
             let warning = format!("This will remove {key}, which published ports need.");
-            let needs_confirmation =
-                io::stdin().is_terminal() && spec.is_some_and(|spec| spec.ingress);
-            if needs_confirmation && !output::confirm(&warning)? {
+            if is_ingress && io::stdin().is_terminal() && !output::confirm(&warning)? {
                 return Ok(Outcome::Declined);
             }
             let request = RemoveNetworkRequest { key: unique_key };

@@ -17,18 +17,17 @@ use types::network::predefined::canonical_key;
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 
-/// How long a command about this node waits to learn whether the swarm has a network of the same
-/// name.
-const SWARM_LOOKUP_MAX: Duration = Duration::from_secs(1);
+/// How long a command for a local network waits to learn whether the swarm has one of that name.
+const SWARM_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Clients for the networks that a command can use.
 pub(crate) struct Scopes {
     /// `None` for a remote cluster.
     local: Option<LocalNetworksClient>,
     pub(super) swarm: ControlClient,
-    /// Whether the node is in a swarm.
+    /// Whether the node is in a swarm. Always true for a remote cluster.
     pub(super) has_swarm: bool,
-    /// Whether the node is a manager, or might be one because it is not active yet.
+    /// Whether the daemon is a manager, also a remote one, or might be one as it is not active yet.
     pub(super) has_manager: bool,
 }
 
@@ -42,7 +41,7 @@ impl Found {
     fn object(&self) -> Option<&objects::Network> {
         match self {
             Self::Local(local) => local.network.as_ref(),
-            Self::Swarm(found) => found.network.as_ref()?.network.as_ref(),
+            Self::Swarm(response) => response.network.as_ref()?.network.as_ref(),
         }
     }
 
@@ -60,7 +59,7 @@ impl Found {
     }
 
     /// A key that names no other network.
-    pub(super) fn key(&self) -> &str {
+    pub(super) fn unique_key(&self) -> &str {
         match self.id() {
             "" => self.name(),
             id => id,
@@ -119,10 +118,11 @@ impl Scopes {
         }
     }
 
+    /// The only network that `key` selects. The swarm is not searched for a predefined one.
     pub(super) async fn find(&self, key: &str) -> Result<Found, Error> {
         let key = canonical_key(key);
         let local = self.find_local(key).await?;
-        let swarm = if is_predefined(&local) { None } else { self.find_in_swarm(key).await? };
+        let swarm = if is_one_predefined(&local) { None } else { self.find_in_swarm(key).await? };
         select_one(local.into_iter().chain(swarm), key)?.ok_or_else(|| {
             let hint = if self.has_swarm && !self.has_manager {
                 " on this node: only managers know the networks of the swarm"
@@ -134,23 +134,23 @@ impl Scopes {
     }
 
     /// The key to send to the daemon for attaching a local container. The daemon would prefer a
-    /// local match, so a key that selects a swarm network instead is replaced with its ID.
+    /// local match, so a key that selects a swarm network is replaced with the ID of that network.
     pub(crate) async fn key_for_container(&self, key: &str) -> Result<String, Error> {
         let key = canonical_key(key);
         let local = self.find_local(key).await?;
-        if local.is_empty() || is_predefined(&local) {
+        if local.is_empty() || is_one_predefined(&local) {
             return Ok(key.to_owned());
         }
         let swarm = self.find_in_swarm_if_available(key).await;
         Ok(match select_one(local.into_iter().chain(swarm), key)? {
-            Some(found @ Found::Swarm(_)) => found.key().to_owned(),
+            Some(found @ Found::Swarm(_)) => found.unique_key().to_owned(),
             Some(Found::Local(_)) | None => key.to_owned(),
         })
     }
 
-    /// Fails if the other scope has a network with this name. Each scope only checks its own names.
-    pub(super) async fn check_name(&self, name: &str, is_local: bool) -> Result<(), Error> {
-        let (conflicts, place) = if is_local {
+    /// Fails if the other scope has a new network's name. Each scope only checks its own names.
+    pub(super) async fn check_name_is_free(&self, name: &str, is_local: bool) -> Result<(), Error> {
+        let (matching, place) = if is_local {
             let found = self.find_in_swarm_if_available(name).await;
             (found.into_iter().collect(), "in the swarm")
         } else {
@@ -158,7 +158,7 @@ impl Scopes {
             let found = self.find_local(name).await;
             (found.unwrap_or_default(), "on this node")
         };
-        if is_predefined(&conflicts) || conflicts.iter().all(|other| other.name() != name) {
+        if is_one_predefined(&matching) || matching.iter().all(|other| other.name() != name) {
             return Ok(());
         }
         Err(Error::Failed(format!(
@@ -168,9 +168,8 @@ impl Scopes {
     }
 
     async fn find_local(&self, key: &str) -> Result<Vec<Found>, Error> {
-        let all =
-            self.local_networks().await?.into_iter().map(|network| Found::Local(Box::new(network)));
-        Ok(select(all, key))
+        let listed = self.local_networks().await?;
+        Ok(select(listed.into_iter().map(|network| Found::Local(Box::new(network))), key))
     }
 
     async fn find_in_swarm(&self, key: &str) -> Result<Option<Found>, Error> {
@@ -188,13 +187,13 @@ impl Scopes {
     /// Like `find_in_swarm`, but an error or a timeout counts as no match: local networks must stay
     /// usable while the manager is locked or has no quorum.
     async fn find_in_swarm_if_available(&self, key: &str) -> Option<Found> {
-        let found = tokio::time::timeout(SWARM_LOOKUP_MAX, self.find_in_swarm(key)).await;
+        let found = tokio::time::timeout(SWARM_LOOKUP_TIMEOUT, self.find_in_swarm(key)).await;
         found.ok()?.ok()?
     }
 }
 
 /// Whether the matches are exactly one network, which is predefined.
-fn is_predefined(networks: &[Found]) -> bool {
+fn is_one_predefined(networks: &[Found]) -> bool {
     matches!(networks, [Found::Local(local)] if local.predefined)
 }
 
@@ -289,7 +288,7 @@ mod tests {
             ("front", "on this node and in the swarm: use ID ab12 or cd56"),
         ] {
             let outcome = match select_one(networks(), key) {
-                Ok(found) => found.as_ref().map_or("none", Found::key).to_owned(),
+                Ok(found) => found.as_ref().map_or("none", Found::unique_key).to_owned(),
                 Err(error) => error.to_string(),
             };
             assert!(outcome.contains(expected), "{key}: {outcome}");

@@ -1,5 +1,5 @@
-//! `swarmctl network verify`. Each node reports *stale* records, which differed from those of the
-//! managers, and *differences* between its actual and desired networks, which it tries to repair.
+//! `swarmctl network verify`. Each node reports *stale* records, its copies of network data that
+//! differed from the managers', and *differences* between its actual and desired networks.
 
 use clap::Args;
 use proto::control::VerifyNetworksRequest;
@@ -49,19 +49,20 @@ pub(crate) struct Verify {
 impl Verify {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let control = host.connect().await?.control();
+        // An empty key selects all networks.
         let request =
             VerifyNetworksRequest { key: self.network.unwrap_or_default(), with_hosts: false };
         let response = control.verify_networks(request).await?;
-        let checks =
+        let reports =
             response.nodes.into_iter().map(NodeCheck::try_from).collect::<Result<Vec<_>, _>>()?;
-        let rows = checks.iter().map(table_row).collect();
+        let rows = reports.iter().map(table_row).collect();
         print_rows(&COLUMNS, rows, self.format.as_ref())?;
         if matches!(self.format, None | Some(Format::Table(_))) {
-            for line in checks.iter().flat_map(detail_lines) {
+            for line in reports.iter().flat_map(detail_lines) {
                 output::line(line)?;
             }
         }
-        exit_result(&checks)
+        exit_result(&reports)
     }
 }
 
@@ -108,33 +109,27 @@ fn details_json(report: &NodeCheck) -> Value {
 /// One line for each difference or error.
 fn detail_lines(report: &NodeCheck) -> Vec<String> {
     let name = &report.hostname;
-    let problem = Some(&report.problem)
-        .filter(|problem| !problem.is_empty())
-        .map(|problem| format!("{name}: {problem}"));
+    let has_problem = !report.problem.is_empty();
+    let problem = has_problem.then(|| format!("{name}: {}", report.problem));
     let stale = report.stale.iter().map(|text| format!("{name}: missed update: {text}"));
-    let differences = report
-        .check
-        .differences
-        .iter()
-        .map(|difference| format!("{name}: {}: {}", difference.kind, difference.description));
+    let found = &report.check.differences;
+    let differences =
+        found.iter().map(|item| format!("{name}: {}: {}", item.kind, item.description));
     let unrepaired =
         report.check.unrepaired.iter().map(|text| format!("{name}: not repaired: {text}"));
     problem.into_iter().chain(stale).chain(differences).chain(unrepaired).collect()
 }
 
-fn exit_result(checks: &[NodeCheck]) -> Result<(), Error> {
-    let failed_hosts: Vec<&str> = checks
-        .iter()
-        .filter(|check| !check.is_good())
-        .map(|check| check.hostname.as_str())
-        .collect();
+fn exit_result(reports: &[NodeCheck]) -> Result<(), Error> {
+    let failed = reports.iter().filter(|report| !report.is_good());
+    let failed_hosts: Vec<&str> = failed.map(|report| report.hostname.as_str()).collect();
     if failed_hosts.is_empty() {
         return Ok(());
     }
     Err(Error::Failed(format!(
         "{} of {} nodes had differences: {}",
         failed_hosts.len(),
-        checks.len(),
+        reports.len(),
         failed_hosts.join(", ")
     )))
 }
@@ -177,8 +172,8 @@ mod tests {
         let mut unreachable = check("n4");
         unreachable.problem = "the node is down".to_owned();
         assert!(exit_result(std::slice::from_ref(&good)).is_ok());
-        let checks = [good, repaired, stuck, unreachable];
-        let rows = checks.iter().map(table_row).collect();
+        let reports = [good, repaired, stuck, unreachable];
+        let rows = reports.iter().map(table_row).collect();
         let table = list(&COLUMNS, rows, None, false).unwrap();
         let expected = [
             "NODE      STATE         DIFFERENCES   UNREPAIRED   STALE     RECORDS   REPAIRS",
@@ -188,7 +183,7 @@ mod tests {
             "n4        no response   0             0            0         12        0",
         ];
         assert_eq!(table.lines().collect::<Vec<_>>(), expected);
-        let lines: Vec<String> = checks.iter().flat_map(detail_lines).collect();
+        let lines: Vec<String> = reports.iter().flat_map(detail_lines).collect();
         let expected = [
             "n2: link: add link sw-x4096",
             "n3: missed update: service abc",
@@ -197,7 +192,7 @@ mod tests {
         ];
         assert_eq!(lines, expected);
         assert_eq!(
-            exit_result(&checks).unwrap_err().to_string(),
+            exit_result(&reports).unwrap_err().to_string(),
             "3 of 4 nodes had differences: n2, n3, n4"
         );
     }

@@ -69,8 +69,7 @@ fn progress(key: &str, active: &[&Task]) -> String {
     };
     let mut parts = vec![];
     if !waiting.is_empty() {
-        let names = names(&waiting);
-        parts.push(format!("{} until replacements run ({names})", waiting.len()));
+        parts.push(format!("{} until replacements run ({})", waiting.len(), names(&waiting)));
     }
     if !stopping.is_empty() {
         parts.push(format!("{} stopping ({})", stopping.len(), names(&stopping)));

@@ -36,48 +36,46 @@ pub(crate) struct Inspect {
 impl Inspect {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        let cluster = cluster(&connection).await;
-        let mut objects = vec![];
-        let mut texts = vec![];
+        let cluster = cluster_or_default(&connection).await;
+        let mut views = vec![];
         let mut errors = vec![];
         for key in self.nodes {
-            match get(&connection, key).await {
-                Ok(view) => {
-                    texts.push(pretty(&view));
-                    objects.push(object(&view, &cluster));
-                }
+            match get_view(&connection, key).await {
+                Ok(view) => views.push(view),
                 Err(error) => errors.push(error),
             }
         }
         if self.pretty {
+            let texts: Vec<_> = views.iter().map(pretty).collect();
             output::write(&texts.join("\n"))?;
         } else {
+            let objects: Vec<_> = views.iter().map(|view| docker_json(view, &cluster)).collect();
             print_objects(&objects, self.format.as_ref())?;
         }
         Error::join(errors)
     }
 }
 
-async fn get(connection: &Connection, key: String) -> Result<NodeView, Error> {
+async fn get_view(connection: &Connection, key: String) -> Result<NodeView, Error> {
     Ok(connection.control().get_node(GetNodeRequest { key }).await?.into_view()?)
 }
 
 pub(crate) async fn find(connection: &Connection, key: String) -> Result<Value, Error> {
-    let view = get(connection, key).await?;
-    Ok(object(&view, &cluster(connection).await))
+    let view = get_view(connection, key).await?;
+    Ok(docker_json(&view, &cluster_or_default(connection).await))
 }
 
 /// Reads the cluster for its root CA certificates. Errors such as missing permissions are ignored;
 /// the output then lacks only the field `TLSInfo.TrustRoot`.
-async fn cluster(connection: &Connection) -> ClusterView {
+async fn cluster_or_default(connection: &Connection) -> ClusterView {
     let response = connection.control().get_cluster(GetClusterRequest {}).await;
     response.ok().and_then(|response| response.cluster).unwrap_or_default()
 }
 
-/// The node in the format of Docker's API.
-fn object(view: &NodeView, cluster: &ClusterView) -> Value {
+/// The node in the format of Docker's API, with its forms of `Description` and `ManagerStatus`.
+fn docker_json(view: &NodeView, cluster: &ClusterView) -> Value {
     let node = &view.node;
-    // During a rotation of the root CA, a node can trust the new root or the old one.
+    // The digest and PEM of each root CA. During a rotation, a node can trust either of two.
     let new_root =
         cluster.root_rotation.iter().map(|root| (&root.trust_root_digest, &root.cert_pem));
     let roots = new_root.chain([(&cluster.trust_root_digest, &cluster.root_cert_pem)]);
@@ -112,8 +110,8 @@ fn object(view: &NodeView, cluster: &ClusterView) -> Value {
 
 fn pretty(view: &NodeView) -> String {
     let node = &view.node;
-    let mut out = String::new();
-    let mut push_line = |line: String| output::push_line(&mut out, line);
+    let mut text = String::new();
+    let mut push_line = |line: String| output::push_line(&mut text, line);
     push_line(format!("ID:\t\t\t{}", node.id));
     if !node.spec.labels.is_empty() {
         push_line("Labels:".to_owned());
@@ -159,7 +157,7 @@ fn pretty(view: &NodeView) -> String {
             }
         }
     }
-    out
+    text
 }
 
 #[cfg(test)]
@@ -178,7 +176,7 @@ mod tests {
         let mut description = NodeDescription::default();
         description.network.machine_subnets = vec!["10.1.0.0/24".parse().unwrap()];
         let node = Node { description: Some(description), ..Node::new(NodeId::from_number(1)) };
-        let shown = object(&worker(node), &ClusterView::default());
+        let shown = docker_json(&worker(node), &ClusterView::default());
         let subnets = &shown["Description"]["MachineSubnets"];
         assert_eq!(*subnets, json!(["10.1.0.0/24"]));
     }
@@ -200,7 +198,7 @@ mod tests {
             ..ClusterView::default()
         };
         assert_eq!(
-            object(&worker(node), &cluster)["Description"]["TLSInfo"],
+            docker_json(&worker(node), &cluster)["Description"]["TLSInfo"],
             json!({"TrustRoot": "root", "CertIssuerSubject": "subject", "CertIssuerPublicKey": "key"})
         );
     }

@@ -15,7 +15,7 @@ use crate::output::natural;
 use crate::output::task_list::capital;
 
 const COLUMNS: [Column; 8] = [
-    // An asterisk marks the current node.
+    // An asterisk marks the current node. Templates and JSON lack this column.
     table_only("MarkedID", "ID"),
     shown("Hostname", "HOSTNAME"),
     shown("Status", "STATUS"),
@@ -48,32 +48,32 @@ impl Ls {
         let request = ListNodesRequest { filters };
         let list = control.list_nodes(request).await?;
         let self_id = list.self_id.clone();
-        self.list.print(&COLUMNS, rows(list.into_views()?, &self_id))
+        self.list.print(&COLUMNS, node_rows(list.into_views()?, &self_id))
     }
 }
 
-fn rows(mut views: Vec<NodeView>, self_id: &str) -> Vec<Row> {
-    views.sort_by(|a, b| {
-        natural::order(&a.node.hostname(), &b.node.hostname()).then(a.node.id.cmp(&b.node.id))
+fn node_rows(mut views: Vec<NodeView>, self_id: &str) -> Vec<Row> {
+    views.sort_by(|left, right| {
+        natural::order(&left.node.hostname(), &right.node.hostname())
+            .then(left.node.id.cmp(&right.node.id))
     });
     let rows = views.iter().map(|view| {
         let node = &view.node;
         let is_self = node.id.as_str() == self_id;
         let version =
             node.description.as_ref().map_or("", |description| &description.engine_version);
-        row(
-            &COLUMNS,
-            [
-                format!("{} {}", node.id, if is_self { "*" } else { " " }).into(),
-                node.hostname().into(),
-                capital(&node.status.state.to_string()).into(),
-                capital(&node.spec.availability.to_string()).into(),
-                manager_status(view).into(),
-                version.into(),
-                node.id.to_string().into(),
-                Value::from(is_self),
-            ],
-        )
+        let marked_id = format!("{} {}", node.id, if is_self { "*" } else { " " });
+        let cells = [
+            marked_id.into(),
+            node.hostname().into(),
+            capital(&node.status.state.to_string()).into(),
+            capital(&node.spec.availability.to_string()).into(),
+            manager_status(view).into(),
+            version.into(),
+            node.id.to_string().into(),
+            Value::from(is_self),
+        ];
+        row(&COLUMNS, cells)
     });
     rows.collect()
 }
@@ -123,7 +123,7 @@ mod tests {
         ];
         let self_id = NodeId::from_number(2).to_string();
         let format: Option<Format> = format.map(|format| format.parse().unwrap());
-        list(&COLUMNS, rows(views, &self_id), format.as_ref(), false).unwrap()
+        list(&COLUMNS, node_rows(views, &self_id), format.as_ref(), false).unwrap()
     }
 
     #[test]
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn templates_have_all_fields() {
+    fn templates_have_hidden_columns_and_json_lacks_the_mark() {
         assert!(!show(Some("json")).contains("MarkedID"));
         let format = Some("{{.Hostname}}:{{.ManagerStatus}}{{if .Self}}*{{end}}");
         assert_eq!(show(format), "n1:Leader\nn2:Reachable*\nn3:Unreachable\nn10:\n");

@@ -33,9 +33,10 @@ impl Ps {
                 Err(status) => errors.push(status.into()),
             }
         }
-        let all_services = vec![];
+        let any_service = vec![];
+        // An empty list of nodes would select the tasks of all nodes.
         if !existing_nodes.is_empty()
-            && let Err(error) = self.list.print(&connection, all_services, existing_nodes).await
+            && let Err(error) = self.list.print(&connection, any_service, existing_nodes).await
         {
             errors.push(error);
         }

@@ -27,15 +27,14 @@ impl Rm {
         let control = host.connect().await?.control();
         // `each` prints the key of every removed node, and collects the errors of the others.
         output::each(self.nodes, async |key| {
-            let force = self.force;
-            let removed = control.remove_node(RemoveNodeRequest { key, force }).await?;
-            for volume in removed.lost_volumes.into_iter().flat_map(LostVolume::try_from) {
+            let response =
+                control.remove_node(RemoveNodeRequest { key, force: self.force }).await?;
+            for volume in response.lost_volumes.into_iter().flat_map(LostVolume::try_from) {
+                let LostVolume { name, hostname, node } = &volume;
+                let command = abandon_command(*node, &[name]);
                 output::note(format!(
-                    "warning: tasks keep waiting for volume {} of node {}: to start them without its \
-                     data, run `{}`",
-                    volume.name,
-                    volume.hostname,
-                    abandon_command(volume.node, &[&volume.name])
+                    "warning: tasks keep waiting for volume {name} of node {hostname}: to start \
+                     them without its data, run `{command}`"
                 ));
             }
             Ok(())

@@ -9,7 +9,7 @@ use types::volume::is_old_copy_name;
 
 use super::{drain, update_spec};
 use crate::commands::swarm::{AvailabilityFlag, RoleFlag};
-use crate::commands::volume::mv::{empty_node, needed_volumes};
+use crate::commands::volume::mv::{empty_node as move_volumes_away, needed_volumes};
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::parse::key_value;
@@ -55,6 +55,7 @@ pub(crate) struct Update {
 
 impl Update {
     pub(crate) async fn run(mut self, host: &Host) -> Result<(), Error> {
+        // `--timeout` implies `--wait`.
         self.wait |= self.timeout.is_set();
         let is_drain = self.availability == Some(AvailabilityFlag::Drain);
         if self.move_volumes && !is_drain {
@@ -63,9 +64,8 @@ impl Update {
         }
         let changes_labels = !self.label_add.is_empty() || !self.label_rm.is_empty();
         if self.availability.is_none() && self.role.is_none() && !changes_labels {
-            return Err(Error::Usage(
-                "nothing to change: see 'swarmctl node update --help'".to_owned(),
-            ));
+            let problem = "nothing to change: see 'swarmctl node update --help'";
+            return Err(Error::Usage(problem.to_owned()));
         }
         let connection = host.connect().await?;
         if self.wait && !is_drain {
@@ -74,15 +74,16 @@ impl Update {
         }
         let apply = |spec: &mut NodeSpec| self.apply(spec);
         if self.plan.plan {
-            return self.plan.print(&update_spec::plan(&connection, &self.node, apply).await?);
+            let plan = update_spec::plan(&connection, &self.node, apply).await?;
+            return self.plan.print(&plan);
         }
-        let mut moved = BTreeSet::new();
+        let mut moved_volumes = BTreeSet::new();
         if self.move_volumes {
             // Planning validates the change, so that an invalid one moves no volume.
             update_spec::plan(&connection, &self.node, apply).await?;
             // The volumes move before the drain: services keep running during the copy, and can
             // start on this node again if a move fails.
-            moved = empty_node(&connection, &self.node).await?;
+            moved_volumes = move_volumes_away(&connection, &self.node).await?;
         }
         // The plan only provides warnings. Older managers cannot plan, so a failure must not
         // prevent the change.
@@ -96,12 +97,12 @@ impl Update {
         update_spec::change(&connection, &self.node, apply).await?;
         if self.move_volumes {
             // A task can have created another volume on the node during the first moves.
-            moved.extend(empty_node(&connection, &self.node).await?);
+            moved_volumes.extend(move_volumes_away(&connection, &self.node).await?);
             let description = update_spec::read(&connection, &self.node).await?.description;
             let volumes = description.unwrap_or_default().volumes;
-            warnings.extend(volumes_warning(&self.node, &volumes, &moved));
+            warnings.extend(volumes_warning(&self.node, &volumes, &moved_volumes));
         } else if is_drain && !warnings.is_empty() {
-            // After an error there is no hint: managers that refuse this cannot move volumes.
+            // An error gives no hint: older managers refuse this query, and cannot move volumes.
             let needed = needed_volumes(&connection, &self.node).await;
             if needed.is_ok_and(|volumes| !volumes.is_empty()) {
                 let hint =
@@ -164,13 +165,14 @@ mod tests {
     use super::*;
 
     #[derive(clap::Parser)]
-    struct Line {
+    struct CommandLine {
         #[command(flatten)]
         update: Update,
     }
 
-    fn apply(flags: &[&str]) -> Result<NodeSpec, String> {
-        let line = Line::try_parse_from(["update"].iter().chain(flags).chain(&["n1"]))
+    /// The result of the flags for a spec with the label `zone=a`.
+    fn update(flags: &[&str]) -> Result<NodeSpec, String> {
+        let line = CommandLine::try_parse_from(["update"].iter().chain(flags).chain(&["n1"]))
             .map_err(|error| error.to_string())?;
         let mut spec = NodeSpec {
             labels: Labels::from([("zone".to_owned(), "a".to_owned())]),
@@ -196,15 +198,15 @@ mod tests {
 
     #[test]
     fn flags_update_the_spec() {
-        let spec = apply(&["--availability", "DRAIN", "--role", "manager"]).unwrap();
+        let spec = update(&["--availability", "DRAIN", "--role", "manager"]).unwrap();
         assert_eq!((spec.availability, spec.role), (Availability::Drain, NodeRole::Manager));
-        let spec = apply(&["--label-rm", "zone", "--label-add", "zone=b", "--label-add", "ssd"]);
-        let labels = spec.unwrap().labels;
+        let result = update(&["--label-rm", "zone", "--label-add", "zone=b", "--label-add", "ssd"]);
+        let labels = result.unwrap().labels;
         assert_eq!((labels["zone"].as_str(), labels["ssd"].as_str()), ("b", ""));
         assert_eq!(
-            apply(&["--label-rm", "nope"]).unwrap_err(),
+            update(&["--label-rm", "nope"]).unwrap_err(),
             "key \"nope\" doesn't exist in node's labels"
         );
-        assert!(apply(&["--availability", "gone"]).unwrap_err().contains("possible values"));
+        assert!(update(&["--availability", "gone"]).unwrap_err().contains("possible values"));
     }
 }

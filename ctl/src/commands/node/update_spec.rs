@@ -54,16 +54,12 @@ pub(super) async fn read(connection: &Connection, key: &str) -> Result<Node, Err
     Ok(connection.control().get_node(request).await?.into_view()?.node)
 }
 
-/// Sets the role of nodes and prints the result for each.
+/// Sets the role of nodes and prints the result for each. A failure does not stop the others.
 pub(crate) async fn set_role(
     connection: &Connection,
     keys: &[String],
     role: NodeRole,
 ) -> Result<(), Error> {
-    let result_text = match role {
-        NodeRole::Manager => "promoted to a manager in the swarm.",
-        NodeRole::Worker => "demoted in the swarm.",
-    };
     let mut errors = vec![];
     for key in keys {
         let assign_role = |spec: &mut NodeSpec| {
@@ -71,10 +67,10 @@ pub(crate) async fn set_role(
             Ok(())
         };
         match change(connection, key, assign_role).await {
-            Ok(UpdateOutcome::Updated) => {
-                let kind = if role == NodeRole::Worker { "Manager" } else { "Node" };
-                output::line(format!("{kind} {key} {result_text}"))?;
-            }
+            Ok(UpdateOutcome::Updated) => output::line(match role {
+                NodeRole::Manager => format!("Node {key} promoted to a manager in the swarm."),
+                NodeRole::Worker => format!("Manager {key} demoted in the swarm."),
+            })?,
             Ok(UpdateOutcome::Unchanged) => {
                 output::line(format!("Node {key} is already a {role}."))?
             }

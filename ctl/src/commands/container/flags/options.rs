@@ -1,5 +1,5 @@
 //! Tests that each option of a container means the same as a flag, as a compose key and in Docker's
-//! API. A row of `OPTIONS` has the three forms of one option.
+//! API, and that no conversion loses it. A row of `OPTIONS` has the three forms of one option.
 
 mod table;
 
@@ -23,9 +23,9 @@ use table::{NO_KEY, OF_SERVICES, OPTIONS};
 const IMAGE: &str = "web:1";
 
 /// A compose file with one service.
-struct File(String);
+struct ComposeFile(String);
 
-impl Source for File {
+impl Source for ComposeFile {
     fn read(&self, path: &Path, _: usize) -> io::Result<Vec<u8>> {
         match path.to_str() {
             Some("/app/compose.yaml") => Ok(self.0.clone().into_bytes()),
@@ -43,11 +43,8 @@ impl Source for File {
 fn project(keys: &str, dialect: Dialect) -> Result<Project, compose::Errors> {
     // `run` uses the default bridge, while compose uses a network of the project. So the bridge is
     // selected unless the row sets a network itself; the `swarm.network-*` labels do not count.
-    let mode = if keys.replace("swarm.network", "").contains("network") {
-        ""
-    } else {
-        "network_mode: bridge, "
-    };
+    let sets_network = keys.replace("swarm.network", "").contains("network");
+    let mode = if sets_network { "" } else { "network_mode: bridge, " };
     let file = format!(
         "services: {{app: {{image: '{IMAGE}', {mode}{keys}}}}}\n\
          networks: {{front: {{external: true}}}}\n\
@@ -59,24 +56,24 @@ fn project(keys: &str, dialect: Dialect) -> Result<Project, compose::Errors> {
         dialect,
         ..Input::default()
     };
-    compose::load(&input, &File(file))
+    compose::load(&input, &ComposeFile(file))
 }
 
 fn flags_spec(flags: &str) -> LocalSpec {
     let image = if flags.contains(IMAGE) { "" } else { IMAGE };
     let parsed = try_spec(&format!("{flags} {image}"));
-    let (spec, _) = parsed.unwrap_or_else(|error| panic!("{flags}: {error}"));
+    let (spec, _task) = parsed.unwrap_or_else(|error| panic!("{flags}: {error}"));
     normalized(spec)
 }
 
-/// The container without the labels and the alias that compose adds.
+/// The first container of the service, without the labels and the alias that compose adds.
 fn compose_spec(keys: &str) -> LocalSpec {
     let project =
         project(keys, Dialect::Compose).unwrap_or_else(|errors| panic!("{keys}: {errors}"));
     let mut spec = project.container(&project.services[0], 1).spec;
     let task = Arc::make_mut(&mut spec.task);
-    // Compose sets the task's restart policy, which only services use. It cannot omit it, because
-    // the hash of existing containers includes it.
+    // Compose sets the task's restart policy, which only services use. The policy is part of the
+    // hash by which `up` recognizes unchanged containers, so compose must keep setting it.
     task.restart_policy = types::task::RestartPolicy::default();
     let labels = &mut task.container.labels;
     labels.retain(|name, _| !name.starts_with("com.docker.compose."));
@@ -130,7 +127,8 @@ fn values(spec: &LocalSpec) -> BTreeSet<String> {
     for line in format!("{spec:#?}").lines().skip(1) {
         let text = line.trim_start();
         // The debug output is indented by four spaces per level.
-        path.truncate(((line.len() - text.len()) / 4).saturating_sub(1));
+        let depth = (line.len() - text.len()) / 4;
+        path.truncate(depth.saturating_sub(1));
         match text.strip_suffix(',') {
             Some(")" | "]" | "}") => {}
             Some(value) => {
@@ -150,12 +148,10 @@ fn assert_same(other_spec: impl Fn(&LocalSpec, &str, &str) -> Option<LocalSpec>)
     let mut differences = vec![];
     for (flags, keys, request) in OPTIONS {
         let expected = flags_spec(flags);
-        if let Some(found) = other_spec(&expected, keys, request).filter(|found| *found != expected)
-        {
-            let expected = values(&expected);
-            let found = values(&found);
-            let missing = &expected - &found;
-            let instead = &found - &expected;
+        let Some(found) = other_spec(&expected, keys, request) else { continue };
+        if found != expected {
+            let missing = &values(&expected) - &values(&found);
+            let instead = &values(&found) - &values(&expected);
             differences.push(format!("{flags}: expected {missing:?}, found {instead:?}"));
         }
     }
@@ -192,30 +188,30 @@ fn dockers_request_gives_the_spec_of_the_flags() {
 }
 
 #[test]
-fn description_creates_the_same_container() {
+fn output_of_inspect_creates_the_same_container() {
     assert_same(|spec, _, _| Some(request_spec(request_from_inspect(spec))));
 }
 
 #[test]
-fn message_has_the_whole_spec() {
+fn protobuf_message_has_the_whole_spec() {
     assert_same(|spec, _, _| Some(proto::local::ContainerSpec::from(spec).try_into().unwrap()));
 }
 
 #[test]
 fn stacks_have_a_key_or_report_it() {
     // A key must change the service of a stack, or cause a warning or an error (`None`).
-    let service = |keys| {
+    let services_and_warning_count = |keys| {
         project(keys, Dialect::Stack)
             .ok()
             .map(|project| (project.stack().services, project.warnings.len()))
     };
-    let default = service("");
+    let default = services_and_warning_count("");
     assert!(default.is_some());
     // Services expose all ports on their networks, and always have the namespaces of these rows.
     let without_effect = ["expose:", "ipc: shareable", "userns_mode: host"];
     for (_, keys, _) in OPTIONS.iter().filter(|(_, keys, _)| *keys != NO_KEY) {
         let is_without_effect = without_effect.iter().any(|key| keys.starts_with(key));
-        assert_eq!(service(keys) == default, is_without_effect, "{keys}");
+        assert_eq!(services_and_warning_count(keys) == default, is_without_effect, "{keys}");
     }
 }
 

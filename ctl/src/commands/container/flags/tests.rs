@@ -8,7 +8,7 @@ use types::local::NetworkMode;
 use super::*;
 
 #[derive(clap::Parser)]
-struct Line {
+struct CommandLine {
     #[command(flatten)]
     flags: SpecFlags,
 }
@@ -17,10 +17,10 @@ struct Line {
 /// The only environment variable is `HOME=/root`.
 pub(crate) fn try_spec(line: &str) -> Result<(LocalSpec, TaskSpec), String> {
     let words = crate::flags::parse::words::words(line).unwrap();
-    let words = std::iter::once("run".to_owned()).chain(words);
-    let line = Line::try_parse_from(words).map_err(|error| error.to_string())?;
-    let variable = |name: &str| (name == "HOME").then(|| "/root".to_owned());
-    let spec = line.flags.into_spec(variable).map_err(|error| error.to_string())?;
+    let arguments = std::iter::once("run".to_owned()).chain(words);
+    let parsed = CommandLine::try_parse_from(arguments).map_err(|error| error.to_string())?;
+    let lookup_variable = |name: &str| (name == "HOME").then(|| "/root".to_owned());
+    let spec = parsed.flags.into_spec(lookup_variable).map_err(|error| error.to_string())?;
     let task = TaskSpec::clone(&spec.task);
     Ok((spec, task))
 }
@@ -32,19 +32,20 @@ fn parse(line: &str) -> (LocalSpec, TaskSpec) {
 #[test]
 fn image_alone_keeps_defaults() {
     let (spec, task) = parse("web:1");
-    let mut expected = TaskSpec::default();
-    expected.container.image = "web:1".into();
-    assert_eq!(task, expected);
-    let expected = LocalSpec {
+    let mut expected_task = TaskSpec::default();
+    expected_task.container.image = "web:1".into();
+    assert_eq!(task, expected_task);
+    let expected_spec = LocalSpec {
         task: spec.task.clone(),
         network_mode: NetworkMode::Bridge,
         ..LocalSpec::default()
     };
-    assert_eq!(spec, expected);
+    assert_eq!(spec, expected_spec);
 }
 
 #[test]
 fn flags_have_the_names_of_docker() {
+    // Flags without an assertion only need to parse: the tests in `options` check their values.
     let (_, task) = parse(
         "-itw /srv -u 1000 -e A=1 -e HOME -h web --domainname example.org -l tier=front \
          --add-host db:10.0.0.5 --dns 10.0.0.53 --dns-opt ndots:2 --group-add audio --read-only \
@@ -79,15 +80,15 @@ fn flags_have_the_names_of_docker() {
 }
 
 #[test]
-fn mounts_are_on_this_machine() {
+fn mount_flags_become_mounts() {
     let (spec, task) = parse(
         "-v ./src:/src -v data:/data -v /anonymous --volume-driver nfs --tmpfs /run:size=1m \
          --mount type=bind,source=/srv,target=/srv --volumes-from db:ro web:1",
     );
     let mounts = &task.container.mounts;
     let mount_at = |target: &str| mounts.iter().find(|mount| &*mount.target == target).unwrap();
-    let here = std::env::current_dir().unwrap().join("src");
-    assert_eq!(mount_at("/src").source, here.to_str().unwrap());
+    let absolute_src = std::env::current_dir().unwrap().join("src");
+    assert_eq!(mount_at("/src").source, absolute_src.to_str().unwrap());
     // As in Docker, only `--volume` creates a missing directory.
     assert!(mount_at("/src").bind.create_mountpoint && !mount_at("/srv").bind.create_mountpoint);
     assert_eq!(mount_at("/data").volume.driver_config.name, "nfs");
@@ -109,7 +110,7 @@ fn entrypoint_is_a_single_program() {
 }
 
 #[test]
-fn namespaces_can_be_shared() {
+fn flags_set_namespaces_privileges_and_restarts() {
     let (spec, _) = parse("--pid host --ipc container:db --uts host --privileged --rm web");
     assert_eq!(spec.pid_mode, PidMode::Host);
     assert_eq!(spec.ipc_mode, IpcMode::Container("db".to_owned()));

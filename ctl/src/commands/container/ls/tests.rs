@@ -6,7 +6,7 @@ use super::*;
 use crate::output::format::{Format, list};
 
 #[derive(clap::Parser)]
-struct Line {
+struct CommandLine {
     #[command(flatten)]
     ls: Ls,
 }
@@ -28,6 +28,7 @@ fn web() -> Container {
         started: at(110),
         state: State::Running,
         labels: [("tier".to_owned(), "front".to_owned())].into(),
+        // A bind mount, and a volume whose name is too long for a table.
         mounts: vec!["/srv/www".to_owned(), "b".repeat(20)],
         ..Container::default()
     }
@@ -36,14 +37,15 @@ fn web() -> Container {
 /// The output of `ls` with these flags for one container.
 fn show(flags: &str, container: &Container) -> String {
     let words = ["ls"].into_iter().chain(flags.split_whitespace());
-    let ls = Line::parse_from(words).ls;
-    let rows = vec![ls.row(container, at(NOW_SECONDS))];
+    let ls = CommandLine::parse_from(words).ls;
+    let rows = vec![ls.container_row(container, at(NOW_SECONDS))];
     list(&COLUMNS, rows, ls.list.format.as_ref(), ls.list.quiet).unwrap()
 }
 
 #[test]
 fn table_matches_docker() {
-    let columns = |cells: [&str; 7]| {
+    let line = |cells: [&str; 7]| {
+        // Each width is that of the longest cell plus 3, but at least 10.
         let [id, image, command, created, status, ports, names] = cells;
         format!("{id:15}{image:10}{command:25}{created:21}{status:20}{ports:10}{names}\n")
     };
@@ -52,7 +54,7 @@ fn table_matches_docker() {
     let status = "Up About a minute";
     let command = "\"sh -c echo a long c…\"";
     let cells = ["a1a1a1a1a1a1", "nginx:1", command, created, status, "", "web"];
-    assert_eq!(show("", &web()), columns(header) + &columns(cells));
+    assert_eq!(show("", &web()), line(header) + &line(cells));
     let task = Container { is_task: true, ..web() };
     assert!(show("", &task).ends_with(" web (task)\n"));
     assert_eq!(show("--format {{.Names}}", &task), "web\n");
@@ -64,11 +66,10 @@ fn table_matches_docker() {
 
 #[test]
 fn templates_can_select_a_label() {
-    let container = web();
     let render = |template: &str| {
         let format: Format = template.parse().unwrap();
-        let ls = Line::parse_from(["ls"]).ls;
-        let rows = vec![ls.row(&container, at(NOW_SECONDS))];
+        let ls = CommandLine::parse_from(["ls"]).ls;
+        let rows = vec![ls.container_row(&web(), at(NOW_SECONDS))];
         list(&COLUMNS, rows, Some(&format), ls.list.quiet).unwrap()
     };
     assert_eq!(render("{{.Label \"tier\"}}|{{.Label \"x\"}}"), "front|\n");
@@ -100,5 +101,5 @@ fn status_names_state_and_duration() {
         assert_eq!(container.status(at(NOW_SECONDS)), expected);
     }
     let sized = Container { size_bytes: 1234, total_size_bytes: 5_000_000, ..web() };
-    assert_eq!(size(&sized), "1.23kB (virtual 5MB)");
+    assert_eq!(size_text(&sized), "1.23kB (virtual 5MB)");
 }

@@ -3,7 +3,8 @@
 /// The option has no key in the Compose Specification.
 pub(super) const NO_KEY: &str = "-";
 
-/// Paths of the fields of `LocalSpec` that no flag of `run` sets. Most only apply to services.
+/// The fields of `LocalSpec` that no flag of `run` sets, as prefixes of `path.of.field: value`.
+/// Most only apply to services.
 pub(super) const OF_SERVICES: &[&str] = &[
     "task.container.stop_delay:",
     "task.container.secrets:",
@@ -24,6 +25,7 @@ pub(super) const OF_SERVICES: &[&str] = &[
 /// Flags of `run`, keys of a service in a compose file, and the body of `POST /containers/create`.
 #[rustfmt::skip]
 pub(super) const OPTIONS: &[(&str, &str, &str)] = &[
+    // The program. A command follows the image, so this row names one; the others get a default.
     ("web:1 sleep 5", "command: sleep 5", r#"{"Cmd": ["sleep", "5"]}"#),
     ("--entrypoint /run", "entrypoint: /run", r#"{"Entrypoint": "/run"}"#),
     ("-h www", "hostname: www", r#"{"Hostname": "www"}"#),
@@ -57,10 +59,6 @@ pub(super) const OPTIONS: &[(&str, &str, &str)] = &[
         r#"{"HostConfig": {"SecurityOpt": ["seccomp=unconfined"]}}"#),
     ("--security-opt apparmor=own", "security_opt: ['apparmor=own']",
         r#"{"HostConfig": {"SecurityOpt": ["apparmor=own"]}}"#),
-    ("--network-receive-bps 2m", "labels: {swarm.network-receive-bps: 2m}",
-        r#"{"Labels": {"swarm.network-receive-bps": "2m"}}"#),
-    ("--network-send-bps 1m", "labels: {swarm.network-send-bps: 1m}",
-        r#"{"Labels": {"swarm.network-send-bps": "1m"}}"#),
     ("--security-opt apparmor=unconfined", "security_opt: ['apparmor=unconfined']",
         r#"{"HostConfig": {"SecurityOpt": ["apparmor=unconfined"]}}"#),
     ("--security-opt label=disable", "security_opt: ['label=disable']",
@@ -155,6 +153,10 @@ pub(super) const OPTIONS: &[(&str, &str, &str)] = &[
     ("--device-write-iops /dev/a:5", "blkio_config: {device_write_iops: [{path: /dev/a, rate: 5}]}",
         r#"{"HostConfig": {"BlkioDeviceWriteIOps": [{"Path": "/dev/a", "Rate": 5}]}}"#),
     // Networks
+    ("--network-receive-bps 2m", "labels: {swarm.network-receive-bps: 2m}",
+        r#"{"Labels": {"swarm.network-receive-bps": "2m"}}"#),
+    ("--network-send-bps 1m", "labels: {swarm.network-send-bps: 1m}",
+        r#"{"Labels": {"swarm.network-send-bps": "1m"}}"#),
     ("--network host", "network_mode: host", r#"{"HostConfig": {"NetworkMode": "host"}}"#),
     ("--network none", "network_mode: none", r#"{"NetworkDisabled": true}"#),
     ("--network container:db", "network_mode: 'container:db'",

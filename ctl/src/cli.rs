@@ -15,11 +15,12 @@ use crate::commands::{
     volume,
 };
 use crate::connection::connect::Host;
-use crate::connection::context::{ContextStore, DEFAULT};
+use crate::connection::context::{ContextStore, DEFAULT as DEFAULT_CONTEXT};
 use crate::connection::daemon_address::HOST_DEFAULT;
 use crate::error::Error;
 
-/// The full command line. `Program` is generic so that `command_line` can parse a faster subset.
+/// The full command line. `Program` is generic so that a container command such as `run` can start
+/// faster, with a parser that lacks all other commands.
 pub(crate) type Cli = Program<Command>;
 
 /// Manage a swarm of container hosts
@@ -40,19 +41,24 @@ pub(crate) type Cli = Program<Command>;
 Exit codes: 0 success, 1 daemon or cluster error, 2 usage error, 130 interrupted"
 )]
 pub(crate) struct Program<C: Subcommand> {
-    /// Daemon to connect to: unix:///PATH or ssh://[USER@]HOST [env: SWARM_HOST] [default: that of the current context]
+    /// Daemon to connect to: unix:///PATH or ssh://[USER@]HOST [env: SWARM_HOST] [default: that of
+    /// the current context]
     #[arg(short = 'H', long, value_name = "HOST", conflicts_with = "context")]
     host: Option<String>,
     /// Context to use [env: SWARM_CONTEXT] [default: the current context]
     #[arg(short, long, value_name = "NAME")]
     context: Option<String>,
-    /// Let the manager answer from its own copy of the cluster state, which can lack the latest changes
+    // The high display order lists this global flag after the flags of each command.
+    /// Let the manager answer from its own copy of the cluster state, which can lack the latest
+    /// changes
     #[arg(long, global = true, display_order = 900)]
     stale: bool,
     #[command(subcommand)]
     command: C,
 }
 
+// A variant without a comment takes its help from its struct. The flattened `TopCommand`s are
+// shortcuts, such as `swarmctl run` for `swarmctl container run`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     Init(swarm::init::Init),
@@ -199,14 +205,17 @@ pub(crate) enum Command {
 impl Cli {
     pub(crate) async fn run(self) -> Result<(), Error> {
         let target = self.target()?;
-        let host = match (&target, &self.command) {
-            // Context commands must work even if the current context is damaged.
-            (_, Command::Context { .. }) => Host::socket(HOST_DEFAULT.to_owned()),
-            (Target::Host(host), _) => Host::socket(host.clone()),
-            (Target::Context(name), _) if name == DEFAULT => Host::socket(HOST_DEFAULT.to_owned()),
-            (Target::Context(name), _) => Host::context(ContextStore::of_user()?.read(name)?),
+        // Context commands must work even if the current context is damaged.
+        let is_context_command = matches!(self.command, Command::Context { .. });
+        let selected_host = match &target {
+            Target::Host(address) if !is_context_command => Host::at_address(address.clone()),
+            Target::Context(name) if !is_context_command && name != DEFAULT_CONTEXT => {
+                Host::context(ContextStore::of_user()?.read(name)?)
+            }
+            Target::Host(_) | Target::Context(_) => Host::at_address(HOST_DEFAULT.to_owned()),
         };
-        let host = &host.with_stale(self.stale);
+        let host = &selected_host.with_stale(self.stale);
+        // The large futures are boxed, so that they do not enlarge the future of each command.
         match self.command {
             Command::Init(command) => command.run(host).await,
             Command::Join(command) => command.run(host).await,
@@ -286,7 +295,7 @@ impl Cli {
             Ok(store) => store.current()?,
             Err(_) => None,
         };
-        Ok(Target::Context(current.unwrap_or_else(|| DEFAULT.to_owned())))
+        Ok(Target::Context(current.unwrap_or_else(|| DEFAULT_CONTEXT.to_owned())))
     }
 }
 

@@ -6,16 +6,17 @@ use std::path::PathBuf;
 
 use proto::Reason;
 use template::TemplateError;
+use transport::tls::{CertificateRejection, refusal};
 
 use crate::output;
 
-/// Exit code of `run` if the program of the container was not executed. Few programs use this code
-/// themselves.
+/// Exit code of `run` if the container's program was not executed. Few programs use it themselves.
 pub(crate) const NOT_EXECUTED: u8 = 125;
+const EXIT_USAGE: u8 = 2;
+const EXIT_INTERRUPTED: u8 = 130;
 /// Maximum number of retries after concurrent changes to an object.
 const STALE_RETRIES_MAX: usize = 10;
 
-/// The reason why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     /// Usage error, with exit code 2.
@@ -43,7 +44,7 @@ pub(crate) enum Error {
     #[error("{}", lines(.0))]
     Several(Vec<Error>),
     /// A program in a container has exited with a code other than 0. `reason` says why it could not
-    /// be executed. It is empty if the program ran, because that reports its own errors.
+    /// be executed. It is empty if the program ran, because the program reports its own errors.
     #[error("{reason}")]
     Program { code: u8, reason: String },
     /// The user stopped waiting (exit code 130). The operation continues.
@@ -59,8 +60,8 @@ impl Error {
     /// interrupted, and the exit code of a program in a container.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
-            Self::Usage(_) | Self::Template(_) => 2,
-            Self::Interrupted(_) => 130,
+            Self::Usage(_) | Self::Template(_) => EXIT_USAGE,
+            Self::Interrupted(_) => EXIT_INTERRUPTED,
             Self::Program { code, .. } => *code,
             Self::Output(error) if error.kind() == std::io::ErrorKind::BrokenPipe => 0,
             Self::Several(errors) => errors.iter().map(Self::exit_code).max().unwrap_or(1),
@@ -100,7 +101,6 @@ impl Error {
         }
     }
 
-    /// True if the object does not exist.
     pub(crate) fn is_missing(&self) -> bool {
         matches!(self, Self::Refused(status) if status.code() == tonic::Code::NotFound)
     }
@@ -136,32 +136,31 @@ pub(crate) async fn retry_if_stale<T>(
 
 /// The text of a status for the user, with advice where the daemon cannot give it.
 fn message(status: &tonic::Status) -> String {
-    if let Some(transport::tls::CertificateRejection::OurCertificate) =
-        transport::tls::refusal(status)
-    {
-        return "certificate rejected: it expired or the root CA was rotated; create a new one with \
-                `swarmctl client create` on a manager"
+    if let Some(CertificateRejection::OurCertificate) = refusal(status) {
+        return "certificate rejected: it expired or the root CA was rotated; create a new one \
+                with `swarmctl client create` on a manager"
             .to_owned();
     }
-    if let Some(operation) = texts::unknown_operation(status) {
+    if let Some(rpc) = texts::unknown_rpc(status) {
         return format!(
-            "the daemon does not support this command ({operation}): it has an earlier version than \
+            "the daemon does not support this command ({rpc}): it has an earlier version than \
              swarmctl, upgrade it"
         );
     }
     // Only a status that the transport has created on this side has a source.
     let is_transport_error = std::error::Error::source(status).is_some()
         && matches!(status.code(), tonic::Code::Unavailable | tonic::Code::Unknown);
-    match status.message() {
-        "" => format!("the daemon returned {:?} without a message", status.code()),
-        _ if texts::is_lost_connection(status) => {
-            "lost the connection to the daemon: containers keep running".to_owned()
-        }
-        message if texts::is_denied_to_reader(status) => {
-            format!("{message}: use a client with the role operator, or run it on a manager")
-        }
-        message if is_transport_error => format!("lost the connection to the daemon: {message}"),
-        message => message.to_owned(),
+    let text = status.message();
+    if text.is_empty() {
+        format!("the daemon returned {:?} without a message", status.code())
+    } else if texts::is_lost_connection(status) {
+        "lost the connection to the daemon: containers keep running".to_owned()
+    } else if texts::is_denied_to_reader(status) {
+        format!("{text}: use a client with the role operator, or run it on a manager")
+    } else if is_transport_error {
+        format!("lost the connection to the daemon: {text}")
+    } else {
+        text.to_owned()
     }
 }
 

@@ -13,6 +13,7 @@ mod error;
 mod flags;
 mod home;
 mod output;
+// Compares a command line with that of the last release. The tests of other programs share it.
 #[cfg(test)]
 #[path = "../../tests/released/commands.rs"]
 mod released;
@@ -30,7 +31,8 @@ use crate::error::Error;
 pub fn main() -> ExitCode {
     // If a shell has called the program for tab completion, this responds and exits.
     completion::complete();
-    let result = if docker::is_called() { block_on(docker::run()) } else { run() };
+    let result =
+        if docker::is_called_as_docker() { block_on(docker::run()) } else { run_swarmctl() };
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -40,7 +42,7 @@ pub fn main() -> ExitCode {
     }
 }
 
-fn run() -> Result<(), Error> {
+fn run_swarmctl() -> Result<(), Error> {
     let matches = command_line::parse();
     let cli = cli::Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     block_on(async {

@@ -1,6 +1,6 @@
 //! All output of the program. Text from the cluster is untrusted, so everything is escaped here
-//! (see [`types::escape`]), except for container output that was requested with `--raw` and the
-//! output of `swarmctl exec`.
+//! (see [`types::escape`]), except for the output of containers with `--raw`, from `swarmctl exec`,
+//! or into files and pipes.
 
 pub(crate) mod archive;
 pub(crate) mod change_plan;
@@ -32,7 +32,7 @@ pub(crate) fn write(text: &str) -> io::Result<()> {
     write_all(&mut io::stdout().lock(), escape::text(text).as_bytes())
 }
 
-/// Writes a line to standard error. Ignores errors, which could not be reported anywhere.
+/// Writes a line to standard error.
 pub(crate) fn note(line: impl Display) {
     note_text(escape::line(&line.to_string()));
 }
@@ -42,11 +42,9 @@ pub(crate) fn note_text(text: impl Display) {
     prompt(format!("{text}\n"));
 }
 
-/// Writes a text to standard error without a line break.
+/// Writes a text to standard error without a line break. Errors are ignored.
 pub(crate) fn prompt(text: impl Display) {
-    let text = text.to_string();
-    let text = escape::text(&text);
-    drop(write_all(&mut io::stderr().lock(), text.as_bytes()));
+    drop(write_all(&mut io::stderr().lock(), escape::text(&text.to_string()).as_bytes()));
 }
 
 /// Performs a request for each key (a name or ID), and prints the keys for which it succeeds. A
@@ -67,11 +65,11 @@ pub(crate) async fn each<T>(
 
 /// Prompts the user for confirmation. Without a terminal, it fails and recommends `--force`.
 pub(crate) fn confirm(warning: &str) -> Result<bool, Error> {
-    confirm_or(warning, "--force")
+    confirm_or_recommend(warning, "--force")
 }
 
-/// Like [`confirm`], for a command in which `flag` skips the prompt.
-pub(crate) fn confirm_or(warning: &str, flag: &str) -> Result<bool, Error> {
+/// Like [`confirm`], but recommends `flag`, which skips the prompt in this command.
+pub(crate) fn confirm_or_recommend(warning: &str, flag: &str) -> Result<bool, Error> {
     if !io::stdin().is_terminal() {
         let problem = format!("cannot prompt for confirmation: use {flag}");
         return Err(Error::Usage(problem));
@@ -83,12 +81,12 @@ pub(crate) fn confirm_or(warning: &str, flag: &str) -> Result<bool, Error> {
     Ok(matches!(response.trim(), "y" | "Y" | "yes"))
 }
 
-/// Replaces the last `drawn` lines on a terminal of this width. The escape sequences move the
+/// Replaces the last `drawn_lines` lines on a terminal of this width. The escape sequences move the
 /// cursor up (`A`), erase a line (`2K`) and erase the rest of the screen (`J`).
-pub(crate) fn redraw(stream: Stream, drawn: usize, lines: &[String], width: usize) {
+pub(crate) fn redraw(stream: Stream, drawn_lines: usize, lines: &[String], width: usize) {
     let mut out = String::new();
-    if drawn > 0 {
-        out.push_str(&format!("\x1b[{drawn}A"));
+    if drawn_lines > 0 {
+        out.push_str(&format!("\x1b[{drawn_lines}A"));
     }
     for line in lines {
         // A line that wraps would count twice when the cursor moves up.
@@ -99,7 +97,6 @@ pub(crate) fn redraw(stream: Stream, drawn: usize, lines: &[String], width: usiz
     drop(program(stream, out.as_bytes()));
 }
 
-/// Standard output or standard error, for the output of containers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stream {
     Stdout,

@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory as _, Error, Subcommand as _};
 
-use crate::cli::groups::with_groups;
+use crate::cli::groups::with_command_groups;
 use crate::cli::{Cli, Program, hints};
 use crate::commands::container::TopCommand;
 use crate::error::NOT_EXECUTED;
@@ -32,13 +32,11 @@ fn parse_from(arguments: &[OsString]) -> Result<ArgMatches, Error> {
     }
     let parsed = with_boolean_values(Cli::command()).try_get_matches_from(arguments);
     parsed.map_err(|error| match error.kind() {
-        // Help comes from the unchanged flags, so that it shows booleans without a value.
         ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
-            with_groups(Cli::command())
-                .try_get_matches_from(arguments)
-                .err()
-                .filter(|help| help.kind() == error.kind())
-                .unwrap_or(error)
+            // Clap returns help as an error. It is rendered again from the unchanged flags, so that
+            // it shows booleans without a value.
+            let plain = with_command_groups(Cli::command()).try_get_matches_from(arguments);
+            plain.err().filter(|help| help.kind() == error.kind()).unwrap_or(error)
         }
         _ => with_advice(error, arguments),
     })
@@ -69,14 +67,15 @@ fn with_boolean_values(command: Command) -> Command {
                     .value_name("true|false")
                     .value_parser(boolean)
             }
-            ArgAction::Set if is_boolean(&argument) => argument.value_parser(boolean),
+            // Unlike the parser of clap, `boolean` accepts Docker's spellings, such as `1` and `F`.
+            ArgAction::Set if takes_boolean_value(&argument) => argument.value_parser(boolean),
             _ => argument,
         })
         // Deferred, so that only the command that runs is changed: there are hundreds of flags.
         .mut_subcommands(|command| command.defer(with_boolean_values))
 }
 
-fn is_boolean(argument: &Arg) -> bool {
+fn takes_boolean_value(argument: &Arg) -> bool {
     let values = argument.get_possible_values();
     let names = values.iter().map(|value| value.get_name());
     argument.get_action().takes_values() && names.eq(["true", "false"])
@@ -93,15 +92,15 @@ fn with_advice(mut error: Error, arguments: &[OsString]) -> Error {
         _ => return error,
     };
     let Some(ContextValue::String(word)) = error.get(invalid_kind).cloned() else { return error };
-    let arguments = arguments.iter().filter_map(|argument| argument.to_str());
-    let is_compose = arguments.clone().any(|argument| argument == "compose");
+    let words = arguments.iter().filter_map(|argument| argument.to_str());
+    let is_compose = words.clone().any(|argument| argument == "compose");
     let advice = match error.kind() {
         ErrorKind::InvalidSubcommand | ErrorKind::UnknownArgument if is_compose => {
             hints::for_compose(&word)
         }
         ErrorKind::InvalidSubcommand => hints::for_command(&word),
-        ErrorKind::UnknownArgument => hints::for_flag(&word, &subcommand(arguments)),
-        _ => hints::for_value(&word),
+        ErrorKind::UnknownArgument => hints::for_flag(&word, &subcommand(words)),
+        _ => hints::for_restart_policy(&word),
     };
     // Clap's tip to pass an unknown flag as an argument after `--` is never useful.
     error.remove(ContextKind::Suggested);
@@ -110,14 +109,14 @@ fn with_advice(mut error: Error, arguments: &[OsString]) -> Error {
         let advice = ContextValue::StyledStrs(vec![advice.into()]);
         error.insert(ContextKind::Suggested, advice);
     } else {
-        keep_typos(&mut error, suggestion_kind, &word);
+        keep_suggestion_for_typo(&mut error, suggestion_kind, &word);
     }
     error
 }
 
 /// Keeps a suggestion only if `word` looks like a typo of it: a prefix, one edit away, or different
 /// in at most a third of the characters. Clap alone also suggests unrelated words.
-fn keep_typos(error: &mut Error, kind: ContextKind, word: &str) {
+fn keep_suggestion_for_typo(error: &mut Error, kind: ContextKind, word: &str) {
     let suggested = match error.remove(kind) {
         Some(ContextValue::String(name)) => vec![name],
         Some(ContextValue::Strings(names)) => names,
@@ -127,6 +126,7 @@ fn keep_typos(error: &mut Error, kind: ContextKind, word: &str) {
         let distance = strsim::damerau_levenshtein(word, known);
         known.starts_with(word) || distance == 1 || distance * 3 <= known.len()
     };
+    // Clap lists the most similar word last.
     if let Some(known) = suggested.into_iter().rfind(is_typo) {
         error.insert(kind, ContextValue::String(known));
     }
@@ -147,7 +147,7 @@ mod tests {
         line.split(' ').map(OsString::from).collect()
     }
 
-    fn parse(line: &str) -> Result<ArgMatches, Error> {
+    fn parse_line(line: &str) -> Result<ArgMatches, Error> {
         parse_from(&split(&format!("swarmctl {line}")))
     }
 
@@ -162,48 +162,51 @@ mod tests {
 
     #[test]
     fn every_boolean_flag_accepts_a_value() {
-        fn check(parser: &mut Command, command: &Command, path: &str, count: &mut usize) {
+        fn check(parser: &mut Command, command: &Command, path: &str) -> usize {
+            let mut count = 0;
             for argument in command.get_arguments() {
                 let long = argument.get_long().map(|long| format!("--{long}"));
                 let short = argument.get_short().map(|short| format!("-{short}"));
-                if !matches!(argument.get_action(), ArgAction::SetTrue) && !is_boolean(argument) {
-                    continue;
-                }
-                for flag in long.into_iter().chain(short) {
-                    for value in ["", "=true", "=false", "=1", "=F"] {
-                        let line = format!("{path} {flag}{value}");
-                        let words = split(&line);
-                        let whole = parser.try_get_matches_from_mut(&words);
-                        if let Some(fast) = parse_for_containers(&words) {
-                            assert_eq!(whole.as_ref().ok(), Some(&fast), "{line}");
-                        }
-                        if let Err(error) = whole {
-                            let unrelated_errors = [
-                                ErrorKind::MissingRequiredArgument,
-                                ErrorKind::MissingSubcommand,
-                                ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand,
-                            ];
-                            assert!(unrelated_errors.contains(&error.kind()), "{line}: {error}");
-                        }
+                if matches!(argument.get_action(), ArgAction::SetTrue)
+                    || takes_boolean_value(argument)
+                {
+                    for flag in long.into_iter().chain(short) {
+                        check_flag(parser, &format!("{path} {flag}"));
+                        count += 1;
                     }
-                    *count += 1;
                 }
             }
-            for command in command.get_subcommands() {
-                let path = format!("{path} {}", command.get_name());
-                check(parser, command, &path, count);
+            for child in command.get_subcommands() {
+                count += check(parser, child, &format!("{path} {}", child.get_name()));
+            }
+            count
+        }
+        fn check_flag(parser: &mut Command, path_and_flag: &str) {
+            let unrelated_errors = [
+                ErrorKind::MissingRequiredArgument,
+                ErrorKind::MissingSubcommand,
+                ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand,
+            ];
+            for value in ["", "=true", "=false", "=1", "=F"] {
+                let line = format!("{path_and_flag}{value}");
+                let words = split(&line);
+                let whole = parser.try_get_matches_from_mut(&words);
+                if let Some(fast) = parse_for_containers(&words) {
+                    assert_eq!(whole.as_ref().ok(), Some(&fast), "{line}");
+                }
+                if let Err(error) = whole {
+                    assert!(unrelated_errors.contains(&error.kind()), "{line}: {error}");
+                }
             }
         }
-        let mut count = 0;
-        let mut parser = with_boolean_values(Cli::command());
-        check(&mut parser, &Cli::command(), "swarmctl", &mut count);
+        let count = check(&mut with_boolean_values(Cli::command()), &Cli::command(), "swarmctl");
         assert!(count > 50, "only {count} flags were found");
-        let error = parse("service update -d=maybe web").unwrap_err().to_string();
+        let error = parse_line("service update -d=maybe web").unwrap_err().to_string();
         assert!(error.contains("it must be true or false"), "{error}");
     }
 
     #[test]
-    fn errors_name_the_equivalent_of_docker() {
+    fn errors_have_tips_only_for_docker_equivalents_and_typos() {
         for (line, expected) in [
             ("run --limit-memory 1g web", "tip: use '--memory'"),
             ("run --host a:b web", "tip: use '--add-host'"),
@@ -221,12 +224,12 @@ mod tests {
             ("service update --add-host a:b web", "tip: use '--host-add'"),
             ("service create --replica 2 web", "tip: a similar argument exists: '--replicas'"),
         ] {
-            let error = parse(line).unwrap_err().to_string();
+            let error = parse_line(line).unwrap_err().to_string();
             assert!(error.contains(expected), "{line}: {error}");
             assert_eq!(error.matches("tip:").count(), 1, "{line}: {error}");
         }
         for line in ["foo", "service create --color red web", "node ls --size"] {
-            let error = parse(line).unwrap_err().to_string();
+            let error = parse_line(line).unwrap_err().to_string();
             assert!(!error.contains("tip:"), "{line}: {error}");
         }
     }
@@ -242,7 +245,7 @@ mod tests {
             // After the image, a flag belongs to the command of the container.
             ("run web:1 --stale", false),
         ] {
-            assert_eq!(parse(line).unwrap().get_flag("stale"), expected, "{line}");
+            assert_eq!(parse_line(line).unwrap().get_flag("stale"), expected, "{line}");
         }
     }
 
@@ -266,7 +269,7 @@ mod tests {
 
     #[test]
     fn help_shows_boolean_flags_without_a_value() {
-        let help = parse("node rm --help").unwrap_err().to_string();
+        let help = parse_line("node rm --help").unwrap_err().to_string();
         assert!(help.contains("--force") && !help.contains("--force["), "{help}");
     }
 }

@@ -32,32 +32,33 @@ fn with_name_completion(command: clap::Command) -> clap::Command {
         .mut_args(|argument| {
             let value_name = argument.get_value_names().and_then(<[_]>::first);
             // `NAME` is also the value name for new objects, so only `--context` completes it.
-            let is_context = argument.get_id() == "context";
-            let object = OBJECTS.iter().find(|(known, ..)| {
-                value_name.is_some_and(|name| name == known) && (*known != "NAME" || is_context)
+            let names_new_object =
+                value_name.is_some_and(|name| name == "NAME") && argument.get_id() != "context";
+            let object = OBJECTS.iter().find(|(object_value_name, ..)| {
+                value_name.is_some_and(|name| name == object_value_name)
             });
             match object {
-                Some((_, list, format)) => {
-                    argument.add(ArgValueCandidates::new(|| list_names(list, format)))
+                Some((_, list_command, format)) if !names_new_object => {
+                    argument.add(ArgValueCandidates::new(|| list_names(list_command, format)))
                 }
-                None => argument,
+                Some(_) | None => argument,
             }
         })
         .mut_subcommands(with_name_completion)
 }
 
 /// The names of the objects that an `ls` command lists. Without a daemon there are none.
-fn list_names(list: &str, format: &str) -> Vec<CompletionCandidate> {
+fn list_names(list_command: &str, format: &str) -> Vec<CompletionCandidate> {
     let Ok(program) = std::env::current_exe() else { return Vec::new() };
-    let output = Command::new(program)
-        .args(list.split(' '))
+    let result = Command::new(program)
+        .args(list_command.split(' '))
         .args(["--format", format])
         // With this variable, the child would complete a command line instead of listing.
         .env_remove("COMPLETE")
         .stderr(Stdio::null())
         .output();
-    let text = output.map_or_else(|_| Vec::new(), |output| output.stdout);
-    String::from_utf8_lossy(&text).lines().map(CompletionCandidate::new).collect()
+    let Ok(output) = result else { return Vec::new() };
+    String::from_utf8_lossy(&output.stdout).lines().map(CompletionCandidate::new).collect()
 }
 
 #[cfg(test)]
@@ -66,7 +67,7 @@ mod tests {
 
     #[test]
     fn names_are_completed_in_commands_that_use_objects() {
-        let command = with_name_completion(Cli::command());
+        let root = with_name_completion(Cli::command());
         for (path, argument, is_completed) in [
             (&["service", "rm"][..], "services", true),
             (&["node", "update"], "node", true),
@@ -74,12 +75,12 @@ mod tests {
             (&["service", "create"], "name", false),
             (&["container", "rm"], "containers", true),
         ] {
-            let command = path.iter().fold(&command, |command, name| {
-                command.find_subcommand(name).expect("the command exists")
+            let command = path.iter().fold(&root, |parent, name| {
+                parent.find_subcommand(name).expect("the command exists")
             });
             let found = command
                 .get_arguments()
-                .find(|found| found.get_id() == argument)
+                .find(|candidate| candidate.get_id() == argument)
                 .unwrap_or_else(|| panic!("{path:?} has no argument {argument}"));
             let completer = found.get::<ArgValueCandidates>();
             assert_eq!(completer.is_some(), is_completed, "{path:?} {argument}");

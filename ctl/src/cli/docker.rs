@@ -12,7 +12,7 @@ use tokio::net::UnixStream;
 
 use crate::commands::version::docker_version;
 use crate::connection::connect::open_socket;
-use crate::connection::context::DEFAULT;
+use crate::connection::context::DEFAULT as DEFAULT_CONTEXT;
 use crate::connection::daemon_address::{DaemonAddress, HOST_DEFAULT};
 use crate::error::Error;
 use crate::output;
@@ -47,7 +47,7 @@ struct Docker {
 }
 
 /// Whether this program was started through a link or copy with the name `docker`.
-pub(crate) fn is_called() -> bool {
+pub(crate) fn is_called_as_docker() -> bool {
     let program = std::env::args_os().next().unwrap_or_default();
     Path::new(&program).file_name() == Some(OsStr::new("docker"))
 }
@@ -67,14 +67,7 @@ pub(crate) async fn run() -> Result<(), Error> {
     }
     if let Some(host) = docker.host.take() {
         let swarm_host = variable("SWARM_HOST").unwrap_or_else(|| HOST_DEFAULT.to_owned());
-        let socket = swarmctl_socket(&host, &swarm_host).await;
-        if socket.is_none() && serves_http1(&host).await {
-            return Err(Error::Connect(format!(
-                "{host} serves Docker's API, but this program needs the --socket of swarmd: set \
-                 SWARM_HOST to it, or use Docker's client for another engine"
-            )));
-        }
-        docker.host = Some(socket.unwrap_or(host));
+        docker.host = Some(translate_host(host, &swarm_host).await?);
     }
     let failed = |error: std::io::Error| Error::Failed(format!("cannot run swarmctl: {error}"));
     let mut swarmctl = std::process::Command::new(std::env::current_exe().map_err(failed)?);
@@ -86,8 +79,20 @@ pub(crate) async fn run() -> Result<(), Error> {
     Err(failed(swarmctl.exec()))
 }
 
+/// The host for `swarmctl`. An SSH host, or a socket that is already swarmctl's, stays as it is.
+async fn translate_host(host: String, swarm_host: &str) -> Result<String, Error> {
+    let socket = swarmctl_socket(&host, swarm_host).await;
+    if socket.is_none() && serves_http1(&host).await {
+        return Err(Error::Connect(format!(
+            "{host} serves Docker's API, but this program needs the --socket of swarmd: set \
+             SWARM_HOST to it, or use Docker's client for another engine"
+        )));
+    }
+    Ok(socket.unwrap_or(host))
+}
+
 impl Docker {
-    /// Applies the values of `DOCKER_HOST` and `DOCKER_CONTEXT`, unless a flag selects the daemon.
+    /// Applies `DOCKER_HOST`, or else `DOCKER_CONTEXT`, unless a flag selects the daemon.
     fn select_target(&mut self, host: Option<String>, context: Option<String>) {
         if self.host.is_none() && self.context.is_none() {
             self.context = if host.is_some() { None } else { context };
@@ -98,7 +103,7 @@ impl Docker {
     /// The socket with Docker's API that `dial-stdio` connects to.
     fn docker_socket(&self) -> Result<PathBuf, Error> {
         let host = self.host.as_deref().unwrap_or(DOCKER_HOST_DEFAULT);
-        let is_local = self.context.as_deref().is_none_or(|name| name == DEFAULT);
+        let is_local = self.context.as_deref().is_none_or(|name| name == DEFAULT_CONTEXT);
         match DaemonAddress::parse(host)? {
             DaemonAddress::Socket(path) if is_local => Ok(path),
             DaemonAddress::Socket(_) | DaemonAddress::Ssh(_) => Err(Error::Usage(
@@ -113,32 +118,29 @@ impl Docker {
         let host = self.host.iter().map(|host| format!("--host={host}"));
         let context = self.context.iter().map(|name| format!("--context={name}"));
         let mut arguments: Vec<OsString> = host.chain(context).map(OsString::from).collect();
-        let (command, needs_help) = match self.command.split_first() {
-            Some((first, topic)) if first == "help" => (topic, true),
-            Some(_) => (self.command.as_slice(), self.help),
-            None => (self.command.as_slice(), true),
+        // `docker help TOPIC` and a bare `docker` both become `--help`.
+        let needs_help = self.help || self.command.first().is_none_or(|first| first == "help");
+        let command = match self.command.as_slice() {
+            [first, topic @ ..] if first == "help" => topic,
+            whole => whole,
         };
-        if let Some((name, mut rest)) = command.split_first() {
-            match name.to_str() {
-                // Unlike Docker, `swarmctl system prune --all` can delete named volumes.
-                Some("system") if rest.first().is_some_and(|verb| verb == "prune") => {
-                    arguments
-                        .extend(["system", "prune", "--keep-named-volumes"].map(OsString::from));
-                    rest = &rest[1..];
-                }
-                // Docker creates a local network by default. On a manager, `swarmctl` would create
-                // an overlay network, which local containers cannot join.
-                Some("network") if rest.first().is_some_and(|verb| verb == "create") => {
-                    arguments.extend(["network", "create", "--prefer-local"].map(OsString::from));
-                    rest = &rest[1..];
-                }
-                // `swarmctl update` changes the swarm.
-                Some("update") => arguments.extend(["container", "update"].map(OsString::from)),
-                Some("version") => arguments.extend(["version", "--docker"].map(OsString::from)),
-                _ => arguments.push(name.clone()),
+        let (translated, rest): (&[&str], _) = match command {
+            // Unlike Docker, `swarmctl system prune --all` can delete named volumes.
+            [name, verb, rest @ ..] if name == "system" && verb == "prune" => {
+                (&["system", "prune", "--keep-named-volumes"], rest)
             }
-            arguments.extend_from_slice(rest);
-        }
+            // Docker creates a local network by default. On a manager, `swarmctl` would create an
+            // overlay network, which local containers cannot join.
+            [name, verb, rest @ ..] if name == "network" && verb == "create" => {
+                (&["network", "create", "--prefer-local"], rest)
+            }
+            // `swarmctl update` changes the swarm.
+            [name, rest @ ..] if name == "update" => (&["container", "update"], rest),
+            [name, rest @ ..] if name == "version" => (&["version", "--docker"], rest),
+            unchanged => (&[], unchanged),
+        };
+        arguments.extend(translated.iter().copied().map(OsString::from));
+        arguments.extend_from_slice(rest);
         if needs_help {
             arguments.push("--help".into());
         }
@@ -152,10 +154,9 @@ impl Docker {
 async fn swarmctl_socket(host: &str, swarm_host: &str) -> Option<String> {
     let docker_socket = socket_path(host)?;
     let daemon_pid = listener_pid(&docker_socket).await?;
-    for path in [Some(docker_socket.with_file_name(SWARMCTL_SOCKET)), socket_path(swarm_host)] {
-        if let Some(path) = path
-            && listener_pid(&path).await == Some(daemon_pid)
-        {
+    let sibling = docker_socket.with_file_name(SWARMCTL_SOCKET);
+    for path in std::iter::once(sibling).chain(socket_path(swarm_host)) {
+        if listener_pid(&path).await == Some(daemon_pid) {
             return Some(format!("unix://{}", path.display()));
         }
     }
@@ -200,6 +201,7 @@ async fn relay(
         // The daemon can answer and close before it has read everything.
         drop(tokio::io::copy(&mut input, &mut to_daemon).await);
         drop(to_daemon.shutdown().await);
+        // This future never completes, so that only the end of the output ends the relay.
         std::future::pending::<std::convert::Infallible>().await
     };
     let received = tokio::select! {

@@ -2,7 +2,8 @@
 
 use clap::Command;
 
-/// Each heading with its commands. The man pages recognize a heading by its last word, `Commands`.
+/// Each heading with its commands, separated by spaces; a test checks these names. The man pages
+/// recognize a heading by its last word, `Commands`.
 const GROUPS: [(&str, &str); 6] = [
     (
         "Common Commands",
@@ -10,8 +11,8 @@ const GROUPS: [(&str, &str); 6] = [
     ),
     (
         "Management Commands",
-        "builder config container context image job manifest network plugin registry route secret system \
-         volume",
+        "builder config container context image job manifest network plugin registry route secret \
+         system volume",
     ),
     (
         "Swarm Commands",
@@ -27,8 +28,9 @@ const GROUPS: [(&str, &str); 6] = [
 ];
 
 /// Replaces the help text of the program, because clap lists all commands under one heading.
-pub(crate) fn with_groups(program: Command) -> Command {
+pub(crate) fn with_command_groups(program: Command) -> Command {
     let style = *program.get_styles().get_header();
+    // Names in braces are placeholders of clap. `{style}` starts a style, and `{style:#}` ends it.
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n\n".to_owned();
     for (heading, names) in GROUPS {
         let list = render_commands(&program, names);

@@ -70,7 +70,7 @@ impl PortForward {
             }
         });
         let ending = async {
-            let reason = container.ended().await;
+            let reason = container.wait_for_end().await;
             stop.cancel();
             reason
         };

@@ -1,4 +1,5 @@
-//! Credentials for registries: those of the user, and those that the nodes of the swarm use.
+//! `swarmctl registry`, which manages the credentials that the nodes use, and the access to the
+//! user's own credentials for all commands that name an image.
 
 pub(crate) mod login;
 pub(crate) mod logout;
@@ -10,7 +11,7 @@ use seal::CREDENTIALS_CONTEXT;
 use types::image::ImageName;
 use types::{ServiceSpec, Timestamp};
 
-use crate::commands::secret::seal;
+use crate::commands::secret::{seal_for_manager, seal_key, seal_with};
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::output;
@@ -45,31 +46,29 @@ impl ImageFlags {
         spec: &ServiceSpec,
     ) -> Result<wire::ImageOptions, Error> {
         let image = &spec.task.container.image;
-        let credentials = match image.value() {
+        let user_credentials = match image.value() {
             Ok(ImageName::Reference(image)) if self.with_registry_auth => {
-                required_credentials(image.domain())?
+                read_credentials(image.domain())?
             }
-            // The manager may need credentials to resolve the tag to a digest.
+            // The manager only contacts the registry, and needs credentials, to resolve a tag.
             Ok(ImageName::Reference(image)) if image.digest().is_none() => {
                 credentials(image.domain())
             }
             Ok(_) | Err(_) => None,
         };
-        // `seal` encrypts the credentials for the manager that receives the request.
-        let plaintext = credentials.map(|credentials| json(&credentials));
+        let plaintext = user_credentials.as_ref().map(json);
         Ok(wire::ImageOptions {
             no_resolve: self.no_resolve_image,
-            credentials: seal(connection, CREDENTIALS_CONTEXT, plaintext).await?,
+            credentials: seal_for_manager(connection, CREDENTIALS_CONTEXT, plaintext).await?,
             store_credentials: self.with_registry_auth,
         })
     }
 }
 
-/// A client for commands that reach a registry without the daemon. `is_insecure` is the value of
-/// their flag `--insecure`.
+/// A client that reaches a registry without the daemon. `is_insecure` is the flag `--insecure`.
 pub(crate) fn direct_client(registry: &str, is_insecure: bool) -> Client {
     Client::new(Options {
-        insecure_registries: Vec::from_iter(is_insecure.then(|| registry.to_owned())),
+        insecure_registries: if is_insecure { vec![registry.to_owned()] } else { vec![] },
         insecure_advice: |_| "use --insecure".to_owned(),
         ..Options::default()
     })
@@ -78,29 +77,29 @@ pub(crate) fn direct_client(registry: &str, is_insecure: bool) -> Client {
 /// The user's credentials for a registry. Most images need none, so a failure to read them is only
 /// a warning: a configuration from another machine often names a missing credential helper.
 pub(crate) fn credentials(registry: &str) -> Option<Credentials> {
-    required_credentials(registry).unwrap_or_else(|error| {
+    read_credentials(registry).unwrap_or_else(|error| {
         output::note(format!("warning: no credentials are used: {error}"));
         None
     })
 }
 
-/// Like [`credentials`], but a failure to read them is an error.
-pub(crate) fn required_credentials(registry: &str) -> Result<Option<Credentials>, Error> {
+/// The user's credentials for a registry, if there are any. A failure to read them is an error.
+pub(crate) fn read_credentials(registry: &str) -> Result<Option<Credentials>, Error> {
     let config = match DockerConfig::load() {
         Ok(config) => config,
         // System services have no home directory and no credentials.
         Err(registry::ConfigError::NoHome) => return Ok(None),
-        Err(error) => return Err(failed(&error)),
+        Err(error) => return Err(config_error(&error)),
     };
-    config.credentials(registry).map_err(|error| failed(&error))
+    config.credentials(registry).map_err(|error| config_error(&error))
 }
 
-/// The credentials as the daemon reads them.
+/// The credentials as JSON, the form in which requests carry them to the daemon.
 pub(crate) fn json(credentials: &Credentials) -> Vec<u8> {
     serde_json::to_vec(credentials).expect("texts become JSON")
 }
 
-fn failed(error: &registry::ConfigError) -> Error {
+fn config_error(error: &registry::ConfigError) -> Error {
     Error::Failed(error.to_string())
 }
 
@@ -130,16 +129,16 @@ impl Command {
   swarmctl registry login -u ci --password-stdin registry.example.com < password")]
 pub(crate) struct SwarmLogin {
     #[command(flatten)]
-    user: login::UserFlags,
+    user: login::LoginFlags,
 }
 
 impl SwarmLogin {
     async fn run(self, host: &Host) -> Result<(), Error> {
         let (registry, credentials) = self.user.read()?;
         let connection = host.connect().await?;
-        let credentials = seal(&connection, CREDENTIALS_CONTEXT, Some(json(&credentials))).await?;
-        let request =
-            wire::LoginRegistryRequest { registry, credentials: credentials.unwrap_or_default() };
+        let key = seal_key(&connection).await?;
+        let sealed = seal_with(key, CREDENTIALS_CONTEXT, json(&credentials))?;
+        let request = wire::LoginRegistryRequest { registry, credentials: sealed };
         connection.control().login_registry(request).await?;
         output::line("Login Succeeded")?;
         Ok(())
@@ -159,7 +158,7 @@ pub(crate) struct SwarmLogout {
 impl SwarmLogout {
     async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        let registry = login::registry(&self.server);
+        let registry = login::registry_of_server(&self.server);
         let request = wire::LogoutRegistryRequest { registry };
         connection.control().logout_registry(request).await?;
         output::line(format!("Removed the credentials for {}", self.server))?;
@@ -187,9 +186,9 @@ impl Ls {
         let request = wire::ListRegistriesRequest {};
         let list = connection.control().list_registries(request).await?;
         let now = Timestamp::now();
-        let rows = list.registries.into_iter().map(|registry| {
-            let updated = human::ago(now, Timestamp(registry.updated_at));
-            let cells = [registry.registry.into(), registry.username.into(), updated.into()];
+        let rows = list.registries.into_iter().map(|login| {
+            let updated = human::ago(now, Timestamp(login.updated_at));
+            let cells = [login.registry.into(), login.username.into(), updated.into()];
             row(&COLUMNS, cells)
         });
         print_list(&COLUMNS, rows.collect(), self.format.as_ref(), self.quiet)

@@ -1,5 +1,5 @@
 //! `swarmctl route`. A route is a host name and path that lead to a service, and a proxy is the
-//! process on a node that serves routes. An *order* requests a certificate from its authority.
+//! process on a node that serves routes. An *order* requests a certificate from an ACME authority.
 
 use std::time::Duration;
 
@@ -25,6 +25,7 @@ const COLUMNS: [Column; 6] = [
 ];
 
 const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_millis(250);
+const SECS_PER_DAY: u64 = 24 * 3600;
 
 /// The subcommands of `swarmctl route`.
 #[derive(Debug, Subcommand)]
@@ -39,10 +40,10 @@ impl Command {
         let connection = host.connect().await?;
         match self {
             Self::Ls(command) => command.run(&connection).await,
-            Self::Retry(Retry { name }) => {
-                let request = RetryCertificateRequest { host: name.clone() };
+            Self::Retry(Retry { name: host_name }) => {
+                let request = RetryCertificateRequest { host: host_name.clone() };
                 connection.control().retry_certificate(request).await?;
-                Ok(output::line(name)?)
+                Ok(output::line(host_name)?)
             }
         }
     }
@@ -77,46 +78,44 @@ pub(crate) struct Ls {
 
 impl Ls {
     async fn run(self, connection: &Connection) -> Result<(), Error> {
-        let list = list(connection).await?;
+        let listed = list(connection).await?;
         let now = Timestamp::now();
-        let rows = list.routes.iter().map(|status| {
+        let rows = listed.routes.iter().map(|status| {
+            let expires = status.not_after.is_set().then(|| status.not_after.to_string());
             let cells = [
                 status.route.name(),
                 format!("{}:{}", status.service, status.route.port),
                 format!("{}/{}", status.running_tasks, status.desired_tasks),
                 certificate(status, now),
                 status.route.tls.to_string(),
-                if status.not_after.is_set() {
-                    status.not_after.to_string()
-                } else {
-                    String::new()
-                },
+                expires.unwrap_or_default(),
             ];
             row(&COLUMNS, cells.map(Into::into))
         });
         print_list(&COLUMNS, rows.collect(), self.format.as_ref(), self.quiet)?;
-        if self.format.is_none() && !self.quiet && !list.proxies.is_empty() {
-            output::text(format!("\nAddresses for DNS: {}", addresses(&list)))?;
-            if !list.proxies.iter().filter_map(|proxy| proxy.addr).all(types::node::is_public) {
+        if self.format.is_none() && !self.quiet && !listed.proxies.is_empty() {
+            output::text(format!("\nAddresses for DNS: {}", addresses(&listed)))?;
+            let mut proxy_addresses = listed.proxies.iter().filter_map(|proxy| proxy.addr);
+            if !proxy_addresses.all(types::node::is_public) {
                 output::line("Behind NAT or a load balancer, use its public address instead.")?;
             }
         }
-        warn_of_proxies(&list);
+        warn_of_proxies(&listed);
         Ok(())
     }
 }
 
 pub(crate) async fn list(connection: &Connection) -> Result<RouteList, Error> {
-    decode(connection.control().list_routes(ListRoutesRequest { checks_dns: false }).await)
+    routes_or_empty(connection.control().list_routes(ListRoutesRequest { checks_dns: false }).await)
 }
 
 /// Like [`list`], but the manager also checks the DNS records of the hosts.
 pub(crate) async fn list_with_dns(connection: &Connection) -> Result<RouteList, Error> {
-    decode(connection.control().list_routes(ListRoutesRequest { checks_dns: true }).await)
+    routes_or_empty(connection.control().list_routes(ListRoutesRequest { checks_dns: true }).await)
 }
 
-/// Older managers refuse the request, which means that they have no routes.
-fn decode(response: Result<ListRoutesResponse, Status>) -> Result<RouteList, Error> {
+/// Managers from before routes existed deny the RPC as unknown, which means that there are none.
+fn routes_or_empty(response: Result<ListRoutesResponse, Status>) -> Result<RouteList, Error> {
     match response {
         Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {
             Ok(RouteList::default())
@@ -125,23 +124,21 @@ fn decode(response: Result<ListRoutesResponse, Status>) -> Result<RouteList, Err
     }
 }
 
-/// Prints the state of the routes of deployed services. The deployment has already succeeded, so
-/// errors are ignored.
-pub(crate) async fn report(connection: &Connection, specs: &[ServiceSpec]) {
+/// Prints the states of the routes. The deployment has succeeded, so errors are ignored.
+pub(crate) async fn print_states(connection: &Connection, specs: &[ServiceSpec]) {
     if specs.iter().any(ServiceSpec::has_routes)
-        && let Ok(list) = list(connection).await
+        && let Ok(listed) = list(connection).await
     {
-        for status in
-            list.routes.iter().filter(|status| specs.iter().any(|spec| spec.name == status.service))
-        {
-            output::note(format!(
-                "route {}, certificate: {}",
-                status.route.name(),
-                certificate(status, Timestamp::now())
-            ));
+        for status in listed.routes.iter().filter(|status| belongs_to(status, specs)) {
+            let state = certificate(status, Timestamp::now());
+            output::note(format!("route {}, certificate: {state}", status.route.name()));
         }
-        warn_of_proxies(&list);
+        warn_of_proxies(&listed);
     }
+}
+
+fn belongs_to(status: &RouteStatus, specs: &[ServiceSpec]) -> bool {
+    specs.iter().any(|spec| spec.name == status.service)
 }
 
 /// The routes of these services that use TLS but have no valid certificate. Unlike [`list`], this
@@ -154,9 +151,8 @@ async fn without_certificate(
     let listed = connection.control().list_routes(ListRoutesRequest { checks_dns: false }).await?;
     let mut routes = RouteList::try_from(listed)?.routes;
     routes.retain(|status| {
-        status.route.tls != Tls::Off
-            && status.not_after <= now
-            && specs.iter().any(|spec| spec.name == status.service)
+        // Without a certificate, `not_after` is zero, and so counts as expired.
+        status.route.tls != Tls::Off && status.not_after <= now && belongs_to(status, specs)
     });
     Ok(routes)
 }
@@ -180,7 +176,10 @@ pub(crate) async fn warn_of_certificates(
 
 /// Waits until each route of these services has a valid certificate. Fails as soon as an order
 /// fails, or a route lacks a certificate that is not ordered automatically.
-pub(crate) async fn wait(connection: &Connection, specs: &[ServiceSpec]) -> Result<(), Error> {
+pub(crate) async fn wait_for_certificates(
+    connection: &Connection,
+    specs: &[ServiceSpec],
+) -> Result<(), Error> {
     if !specs.iter().any(ServiceSpec::has_routes) {
         return Ok(());
     }
@@ -234,7 +233,7 @@ pub(super) fn settings(settings: &RouteSettings) -> Vec<String> {
     lines
 }
 
-/// The addresses of the nodes with a proxy.
+/// The addresses and hostnames of the nodes with a proxy, separated by commas.
 pub(crate) fn addresses(list: &RouteList) -> String {
     let known = list
         .proxies
@@ -245,25 +244,29 @@ pub(crate) fn addresses(list: &RouteList) -> String {
 
 /// Describes the state of a route's certificate. `not_after` is unset if it has none yet.
 pub(crate) fn certificate(status: &RouteStatus, now: Timestamp) -> String {
-    let until = |time: Timestamp| match time.since(now).as_secs() / (24 * 3600) {
+    if status.route.tls == Tls::Off {
+        return "none".to_owned();
+    }
+    let time_until = |time: Timestamp| match time.since(now).as_secs() / SECS_PER_DAY {
         days @ 2.. => format!("{days} days"),
         _ => human::duration(time.since(now)).to_lowercase(),
     };
+    let next_order_in = (status.next_order_at > now).then(|| time_until(status.next_order_at));
     let problem = &status.certificate_problem;
-    let next_order = Some(status.next_order_at).filter(|at| *at > now).map(until);
-    let attempt_suffix =
-        next_order.as_ref().map(|time| format!("; next attempt in {time}")).unwrap_or_default();
-    let validity = match (status.not_after, next_order) {
-        _ if status.route.tls == Tls::Off => return "none".to_owned(),
-        (expiry, _) if !expiry.is_set() && problem.is_empty() => return "ordering".to_owned(),
-        (expiry, _) if !expiry.is_set() => return format!("failed: {problem}{attempt_suffix}"),
-        (expiry, _) if expiry <= now => "expired".to_owned(),
-        (_, Some(time)) if problem.is_empty() => format!("valid, renewal in {time}"),
-        (expiry, _) => format!("valid for {}", until(expiry)),
+    let failure = (!problem.is_empty()).then(|| match &next_order_in {
+        Some(period) => format!("failed: {problem}; next attempt in {period}"),
+        None => format!("failed: {problem}"),
+    });
+    if !status.not_after.is_set() {
+        return failure.unwrap_or_else(|| "ordering".to_owned());
+    }
+    let validity = match next_order_in {
+        _ if status.not_after <= now => "expired".to_owned(),
+        Some(period) if failure.is_none() => format!("valid, renewal in {period}"),
+        Some(_) | None => format!("valid for {}", time_until(status.not_after)),
     };
-    if problem.is_empty() {
-        validity
-    } else {
-        format!("{validity}, renewal failed: {problem}{attempt_suffix}")
+    match failure {
+        Some(failure) => format!("{validity}, renewal {failure}"),
+        None => validity,
     }
 }

@@ -76,26 +76,16 @@ impl Search {
         let description = repository.description.replace(['\n', '\r'], " ");
         let is_long = description.chars().count() > DESCRIPTION_LEN && !self.no_trunc;
         let is_table = matches!(self.format, None | Some(Format::Table(_)));
-        let cells = [
-            match registry {
-                DOCKER_HUB => repository.name,
-                registry => format!("{registry}/{}", repository.name),
-            }
-            .into(),
-            if is_long {
-                format!("{}…", truncate(&description, DESCRIPTION_LEN - 1))
-            } else {
-                description
-            }
-            .into(),
-            repository.star_count.into(),
-            match (is_table, repository.is_official) {
-                (true, true) => "[OK]".into(),
-                (true, false) => "".into(),
-                (false, is_official) => is_official.into(),
-            },
-        ];
-        row(&COLUMNS, cells)
+        let name = match registry {
+            DOCKER_HUB => repository.name,
+            registry => format!("{registry}/{}", repository.name),
+        };
+        let shown_description =
+            if is_long { truncate(&description, DESCRIPTION_LEN - 1) + "…" } else { description };
+        let mark = if repository.is_official { "[OK]" } else { "" };
+        let official = if is_table { mark.into() } else { repository.is_official.into() };
+        let stars = repository.star_count.into();
+        row(&COLUMNS, [name.into(), shown_description.into(), stars, official])
     }
 }
 
@@ -146,7 +136,8 @@ mod tests {
         let show = |registry, format| {
             let search = search(format);
             let rows = vec![search.row(registry, redis.clone())];
-            list(&COLUMNS, rows, search.format.as_ref(), false).unwrap()
+            let quiet = false;
+            list(&COLUMNS, rows, search.format.as_ref(), quiet).unwrap()
         };
         let truncated = format!("{}…", "d".repeat(DESCRIPTION_LEN - 1));
         assert_eq!(

@@ -14,7 +14,6 @@ use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::flags::parse::key_value;
 
-/// The subcommands of `swarmctl secret`.
 pub(crate) type Command = commands::Command<SecretId>;
 
 /// Create a secret from a file or standard input
@@ -47,6 +46,7 @@ pub(crate) struct Create {
 impl ContentKind for SecretId {
     type Create = Create;
 
+    // These texts appear in the help of the subcommands that secrets and configs share.
     const COMMAND: &'static str = "secret";
     const VALUE_NAME: &'static str = "SECRET";
     const EXAMPLE: &'static str = "db-password";
@@ -79,9 +79,10 @@ impl ContentKind for SecretId {
         spec: &SecretSpec,
         data: Option<Vec<u8>>,
     ) -> Result<String, Error> {
-        let sealed = seal(connection, &spec.name, data).await?;
+        let sealed = seal_for_manager(connection, &spec.name, data).await?;
         let request = wire::CreateSecretRequest { spec: Some(spec.into()), sealed };
-        Ok(connection.control().create_secret(request).await?.secret.unwrap_or_default().id)
+        let response = connection.control().create_secret(request).await?;
+        Ok(response.secret.unwrap_or_default().id)
     }
 
     async fn list(
@@ -103,7 +104,7 @@ impl ContentKind for SecretId {
         data: Option<Vec<u8>>,
         services: Option<wire::ServiceSelection>,
     ) -> Result<Vec<Service>, Error> {
-        let sealed = seal(connection, &changed.spec.name, data).await?;
+        let sealed = seal_for_manager(connection, &changed.spec.name, data).await?;
         let request = wire::UpdateSecretRequest {
             id: changed.id.to_string(),
             version: changed.meta.version.index,
@@ -120,31 +121,30 @@ impl ContentKind for SecretId {
     }
 }
 
-/// Encrypts the content for the manager that handles the request, so that nothing that relays it
+/// Encrypts the data for the manager that handles the request, so that nothing that relays it
 /// can read it. The result can only be decrypted together with the same `name`.
-pub(crate) async fn seal(
+pub(crate) async fn seal_for_manager(
     connection: &Connection,
     name: &str,
-    content: Option<Vec<u8>>,
+    data: Option<Vec<u8>>,
 ) -> Result<Option<Vec<u8>>, Error> {
-    match content {
-        Some(content) => seal_with(seal_key(connection).await?, name, content).map(Some),
+    match data {
+        Some(data) => seal_with(seal_key(connection).await?, name, data).map(Some),
         None => Ok(None),
     }
 }
 
-/// Requests the key with which content is sealed for the connected manager.
+/// Requests the public key with which data is sealed for the connected manager.
 pub(crate) async fn seal_key(connection: &Connection) -> Result<SealKey, Error> {
     let request = wire::GetSealKeyRequest {};
-    let key = connection.control().get_seal_key(request).await?;
-    SealKey::try_from(&key.seal_key[..]).map_err(failed)
+    let response = connection.control().get_seal_key(request).await?;
+    SealKey::try_from(&response.seal_key[..]).map_err(seal_error)
 }
 
-/// Seals the content of a secret with this name.
-pub(crate) fn seal_with(key: SealKey, name: &str, content: Vec<u8>) -> Result<Vec<u8>, Error> {
-    key.seal(name.as_bytes(), Plain::new(content)).map_err(failed)
+pub(crate) fn seal_with(key: SealKey, name: &str, data: Vec<u8>) -> Result<Vec<u8>, Error> {
+    key.seal(name.as_bytes(), Plain::new(data)).map_err(seal_error)
 }
 
-fn failed(error: seal::Error) -> Error {
+fn seal_error(error: seal::Error) -> Error {
     Error::Failed(format!("failed to seal the secret: {error}"))
 }

@@ -47,6 +47,7 @@ pub(crate) enum Command {
 
 impl Command {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        // The large futures are boxed, so that they do not enlarge the future of each command.
         match self {
             Self::Config(command) => command.run(),
             Self::Deploy(command) => Box::pin(command.run(host)).await,
@@ -67,7 +68,6 @@ async fn all_services(connection: &Connection, stack: &str) -> Result<Vec<Servic
     matching_services(connection, stack, vec![]).await
 }
 
-/// The services of a stack that also match `filters`.
 async fn matching_services(
     connection: &Connection,
     stack: &str,
@@ -89,6 +89,7 @@ async fn service_ids(connection: &Connection, stack: &str) -> Result<Vec<String>
     }
 }
 
+/// Whether an object of a plan, whose kind the managers name as a text, is a service.
 fn is_service(object: &ObjectPlan) -> bool {
     Object::named(&object.kind) == Some(Object::Service)
 }

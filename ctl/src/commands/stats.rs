@@ -8,7 +8,7 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use clap::Args;
-use terminal_size::terminal_size_of;
+use terminal_size::{Height, Width, terminal_size_of};
 use tokio::time::interval;
 
 use crate::connection::connect::Host;
@@ -19,8 +19,7 @@ use sources::{Event, Sources};
 use table::Table;
 
 /// Time between two updates of the output, as in Docker.
-const PERIOD: Duration = Duration::from_secs(1);
-/// Time between two searches for new nodes and tasks.
+const UPDATE_PERIOD: Duration = Duration::from_secs(1);
 const SEARCH_PERIOD: Duration = Duration::from_secs(5);
 
 /// Display a live stream of the resource usage of containers
@@ -60,7 +59,7 @@ impl Stats {
         // The error of each node whose stream has failed. The other nodes continue.
         let mut problems = BTreeMap::new();
         let mut screen = Screen::default();
-        let mut updates = interval(PERIOD);
+        let mut updates = interval(UPDATE_PERIOD);
         let mut searches = interval(SEARCH_PERIOD);
         loop {
             tokio::select! {
@@ -70,13 +69,17 @@ impl Stats {
                         table.update(node, containers);
                     }
                     Event::Ended(node, result) => {
-                        table.end_stream(&node, self.no_stream);
+                        // With `--no-stream`, the rows of the node are the result, so they stay.
+                        if !self.no_stream {
+                            table.remove_node(&node);
+                        }
                         if let Err(error) = result {
                             problems.insert(node, error);
                         }
-                        // A live view that still has rows waits for the next search.
+                        // A live view only ends once it has no rows left to show.
                         if sources.have_all_ended() && (self.no_stream || table.is_empty()) {
-                            if !table.is_empty() || problems.is_empty() {
+                            let has_only_errors = table.is_empty() && !problems.is_empty();
+                            if !has_only_errors {
                                 output::write(&self.text(&table)?)?;
                             }
                             return Error::join(problems.into_values().collect());
@@ -100,8 +103,7 @@ impl Stats {
 /// Standard output. A terminal shows the latest values only.
 #[derive(Default)]
 struct Screen {
-    /// Number of lines on the terminal.
-    drawn: usize,
+    drawn_lines: usize,
 }
 
 impl Screen {
@@ -112,14 +114,13 @@ impl Screen {
     ) -> Result<(), Error> {
         let stdout = std::io::stdout();
         let size = if stdout.is_terminal() { terminal_size_of(&stdout) } else { None };
-        let Some((width, height)) = size else { return Ok(output::write(text)?) };
+        let Some((Width(width), Height(height))) = size else { return Ok(output::write(text)?) };
         let problems = problems.map(|problem| format!("warning: {problem}"));
         let lines: Vec<String> = text.lines().map(str::to_owned).chain(problems).collect();
-        // The cursor cannot return to lines that have left the screen.
-        let visible = lines.len().min(usize::from(height.0).saturating_sub(1));
-        let lines = &lines[..visible];
-        output::redraw(Stream::Stdout, self.drawn, lines, width.0.into());
-        self.drawn = visible;
+        // The cursor needs a line of its own, and cannot return to lines that have left the screen.
+        let visible = lines.len().min(usize::from(height).saturating_sub(1));
+        output::redraw(Stream::Stdout, self.drawn_lines, &lines[..visible], width.into());
+        self.drawn_lines = visible;
         Ok(())
     }
 }

@@ -1,4 +1,5 @@
-//! `swarmctl swarm`: initialize, join, leave and update the swarm.
+//! `swarmctl swarm`: membership, settings, CA, join tokens and unlocking, with the flag values and
+//! instructions that these commands share.
 
 pub(crate) mod ca;
 mod force_new_cluster;
@@ -49,11 +50,8 @@ impl Command {
 /// Node availability, as a flag value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum AvailabilityFlag {
-    // Accepts tasks
     Active,
-    // Keeps its tasks and accepts no new ones
     Pause,
-    // Its tasks are rescheduled
     Drain,
 }
 
@@ -68,8 +66,7 @@ impl From<AvailabilityFlag> for Availability {
 }
 
 impl AvailabilityFlag {
-    /// The protobuf value.
-    pub(crate) fn number(self) -> i32 {
+    pub(crate) fn to_wire(self) -> i32 {
         proto::objects::Availability::from(Availability::from(self)).into()
     }
 }
@@ -77,9 +74,7 @@ impl AvailabilityFlag {
 /// Node role, as a flag or argument value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum RoleFlag {
-    // Runs tasks
     Worker,
-    // Runs tasks and is a member of the Raft group
     Manager,
 }
 
@@ -92,16 +87,15 @@ impl From<RoleFlag> for types::NodeRole {
     }
 }
 
-/// Instructions for unlocking a manager.
 pub(crate) fn unlock_instructions(key: &str) -> String {
     format!(
-        "To unlock a swarm manager after it restarts, run the `swarmctl swarm unlock`\ncommand and \
-         provide the following key:\n\n    {key}\n\nRemember to store this key in a password manager, \
-         since without it you\nwill not be able to restart the manager.\n"
+        "To unlock a swarm manager after it restarts, run the `swarmctl swarm unlock`\n\
+         command and provide the following key:\n\n    {key}\n\n\
+         Remember to store this key in a password manager, since without it you\n\
+         will not be able to restart the manager.\n"
     )
 }
 
-/// Instructions for joining the swarm.
 pub(crate) fn join_instructions(role: &str, token: &str, addr: &str) -> String {
     format!(
         "To add a {role} to this swarm, run the following command:\n\n    swarmctl join --token \
@@ -109,7 +103,7 @@ pub(crate) fn join_instructions(role: &str, token: &str, addr: &str) -> String {
     )
 }
 
-/// Prints the problems that the daemon has found while it entered a swarm.
+/// Prints the problems that the daemon has found while it initialized or joined a swarm.
 fn print_warnings(warnings: &[proto::objects::Finding]) {
     for warning in warnings {
         crate::output::note(format!("warning: {}: {}", warning.problem, warning.remedy));

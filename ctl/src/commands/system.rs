@@ -1,4 +1,4 @@
-//! `swarmctl system`: disk space of a node.
+//! `swarmctl system`: disk space, events and status of a node, and the far end of SSH hosts.
 
 mod df;
 mod prune;
@@ -47,6 +47,7 @@ impl DialStdio {
             Some(DaemonAddress::Socket(path)) => {
                 ssh::serve_stdio(connect::open_socket(&path).await?).await
             }
+            // `None` means that the context connects to remote managers.
             Some(DaemonAddress::Ssh(_)) | None => Err(Error::Usage(
                 "the current context is not the daemon on this machine: run `swarmctl context use \
                  default`"

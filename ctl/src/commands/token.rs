@@ -19,6 +19,14 @@ use crate::output;
 use crate::output::format::{Column, Format, Row, print_list, row, shown};
 use crate::output::human;
 
+const COLUMNS: [Column; 5] = [
+    shown("Name", "NAME"),
+    shown("Role", "ROLE"),
+    shown("Created", "CREATED"),
+    shown("Expires", "EXPIRES"),
+    shown("Uses", "USES"),
+];
+
 /// The subcommands of `swarmctl token`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -70,11 +78,13 @@ pub(crate) struct Create {
 impl Create {
     async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+        let saturating_nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+        let role = types::NodeRole::from(self.role);
+        // In the request, an empty text stands for a flag that is not given.
         let request = CreateJoinTokenRequest {
             name: self.name.unwrap_or_default(),
-            role: NodeRole::from(types::NodeRole::from(self.role)).into(),
-            expires_in: self.expires.map(nanos),
+            role: NodeRole::from(role).into(),
+            expires_in: self.expires.map(saturating_nanos),
             uses_max: self.uses,
             node: self.node.unwrap_or_default(),
         };
@@ -97,25 +107,18 @@ async fn print_token(
     }
     let response = connection.control().get_cluster(GetClusterRequest {}).await?;
     let managers = response.cluster.unwrap_or_default().managers;
-    let addr = managers.into_iter().next().unwrap_or_default();
-    if !view.node_id.is_empty() {
+    let manager_addr = managers.into_iter().next().unwrap_or_default();
+    let replaces_node = !view.node_id.is_empty();
+    if replaces_node {
         return Ok(output::text(format!(
-            "To replace node {}, run the following command on the new machine:\n\n    swarmctl join \
-             --token {} {addr}\n",
+            "To replace node {}, run the following command on the new machine:\n\n    \
+             swarmctl join --token {} {manager_addr}\n",
             view.node_id, view.token
         ))?);
     }
     let role = types::NodeRole::from(view.role()).to_string();
-    Ok(output::text(join_instructions(&role, &view.token, &addr))?)
+    Ok(output::text(join_instructions(&role, &view.token, &manager_addr))?)
 }
-
-const COLUMNS: [Column; 5] = [
-    shown("Name", "NAME"),
-    shown("Role", "ROLE"),
-    shown("Created", "CREATED"),
-    shown("Expires", "EXPIRES"),
-    shown("Uses", "USES"),
-];
 
 /// List additional join tokens
 #[derive(Args, Debug)]
@@ -186,8 +189,8 @@ impl Show {
             .ok_or_else(|| Error::Failed(format!("join token {} not found", self.name)))?;
         // The manager redacts the token for callers whose role may not read it.
         if view.token.is_empty() {
-            let text = "permission denied: join tokens require the operator role";
-            return Err(Error::Failed(text.to_owned()));
+            let problem = "permission denied: join tokens require the operator role";
+            return Err(Error::Failed(problem.to_owned()));
         }
         print_token(&connection, &view, self.quiet).await
     }

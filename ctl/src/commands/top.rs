@@ -7,7 +7,7 @@ use types::escape;
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::output;
-use crate::output::table::table_with;
+use crate::output::table::table_with_min_width;
 
 /// Minimum width of a column, as in Docker.
 const WIDTH_MIN: usize = 20;
@@ -28,7 +28,7 @@ pub(crate) struct Top {
 }
 
 impl Top {
-    /// The command for a container, without options.
+    /// The command for a container, without options of `ps`, as `compose top` runs it.
     pub(crate) fn of(container: &str) -> Self {
         Self { task: container.to_owned(), ps_args: vec![] }
     }
@@ -38,11 +38,12 @@ impl Top {
         let request = ListProcessesRequest { ps_args: self.ps_args };
         let list = container.list_processes(request).await?;
         let processes = list.processes.into_iter().map(|process| process.values);
-        let cell = |text: String| escape::value(&text).into_owned();
+        // The texts come from the container, and must not control the terminal.
+        let escape_cell = |text: String| escape::value(&text).into_owned();
         let rows: Vec<Vec<String>> = std::iter::once(list.titles)
             .chain(processes)
-            .map(|row| row.into_iter().map(cell).collect())
+            .map(|row| row.into_iter().map(escape_cell).collect())
             .collect();
-        Ok(output::write(&table_with(&rows, WIDTH_MIN))?)
+        Ok(output::write(&table_with_min_width(&rows, WIDTH_MIN))?)
     }
 }

@@ -1,5 +1,7 @@
 //! `swarmctl version`
 
+use std::env::consts::{ARCH, OS};
+
 use clap::Args;
 use docker_wire::release::{API_VERSION, engine_version};
 use proto::daemon::GetStatusRequest;
@@ -29,41 +31,36 @@ pub(crate) struct Version {
 
 impl Version {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let response = match host.connect().await {
+        let server_version = match host.connect().await {
             Ok(connection) => of_server(&connection).await,
             Err(error) => Err(error),
         };
-        // Without a daemon, the version of the client is still useful.
+        // Without a daemon, the version of the client is still useful, so the error comes last.
         let client = self.displayed_version(this_process::version());
-        let server = response.as_deref().ok().map(|version| self.displayed_version(version));
+        let server = server_version.as_deref().ok().map(|version| self.displayed_version(version));
         match &self.format {
-            None => output::write(&page(&client, server.as_deref()))?,
+            None => output::write(&plain_text(&client, server.as_deref()))?,
             Some(format) => {
-                let object = self.object(&client, server.as_deref());
-                print_objects(&[object], Some(format))?;
+                print_objects(&[self.json_of(&client, server.as_deref())], Some(format))?
             }
         }
-        response.map(drop)
+        server_version.map(drop)
     }
 
     /// The version as it is, or with `--docker` in the form in which Docker reports its own.
     fn displayed_version(&self, version: &str) -> String {
         if self.docker {
-            // `engine_version` adds build metadata, and a semantic version has only one `+`.
+            // The commit after `+` is removed: `engine_version` adds the only `+` that is allowed.
             engine_version(version.split('+').next().unwrap_or(version))
         } else {
             version.to_owned()
         }
     }
 
-    fn object(&self, client: &str, server: Option<&str>) -> Value {
+    fn json_of(&self, client_version: &str, server_version: Option<&str>) -> Value {
         let mut object = json!({
-            "Client": {
-                "Version": client,
-                "Os": std::env::consts::OS,
-                "Arch": std::env::consts::ARCH,
-            },
-            "Server": server.map(|version| json!({ "Version": version })),
+            "Client": { "Version": client_version, "Os": OS, "Arch": ARCH },
+            "Server": server_version.map(|version| json!({ "Version": version })),
         });
         for side in ["Client", "Server"] {
             if self.docker && object[side].is_object() {
@@ -90,15 +87,11 @@ pub(crate) async fn of_server(connection: &Connection) -> Result<String, Error> 
     Ok(status.version)
 }
 
-fn platform() -> String {
-    format!("{}/{}", std::env::consts::OS, std::env::consts::ARCH)
-}
-
-fn page(client: &str, server: Option<&str>) -> String {
-    let mut page = format!("Client:\n Version: {client}\n OS/Arch: {}\n", platform());
-    if let Some(version) = server {
-        page.push_str("\nServer:\n");
-        output::push_line(&mut page, format!(" Version: {version}"));
+fn plain_text(client_version: &str, server_version: Option<&str>) -> String {
+    let mut text = format!("Client:\n Version: {client_version}\n OS/Arch: {OS}/{ARCH}\n");
+    if let Some(version) = server_version {
+        text.push_str("\nServer:\n");
+        output::push_line(&mut text, format!(" Version: {version}"));
     }
-    page
+    text
 }

@@ -53,7 +53,7 @@ impl Command {
 }
 
 /// The properties of a volume that filters compare.
-pub(crate) fn candidate(volume: &Volume) -> Candidate<'_> {
+pub(crate) fn filter_properties(volume: &Volume) -> Candidate<'_> {
     Candidate {
         name: &volume.name,
         driver: &volume.driver,
@@ -63,14 +63,16 @@ pub(crate) fn candidate(volume: &Volume) -> Candidate<'_> {
     }
 }
 
-/// The names of the prunable volumes that no task uses and that match the filters.
-pub(crate) async fn unused(
+/// The names of the unused volumes that pruning with these filters removes. Without
+/// `includes_named`, only anonymous volumes count.
+pub(crate) async fn prunable_names(
     connection: &Connection,
     includes_named: bool,
     filters: &Filters<'_>,
 ) -> Result<Vec<String>, Error> {
-    let mut volumes = connection.volumes()?.list(ListVolumesRequest::default()).await?.volumes;
-    volumes.retain(|volume| candidate(volume).is_pruned(includes_named, filters));
+    let response = connection.volumes()?.list(ListVolumesRequest::default()).await?;
+    let mut volumes = response.volumes;
+    volumes.retain(|volume| filter_properties(volume).is_pruned(includes_named, filters));
     Ok(volumes.into_iter().map(|volume| volume.name).collect())
 }
 

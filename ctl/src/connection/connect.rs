@@ -39,21 +39,20 @@ const RESPONSE_BYTES_MAX: usize = 512 << 20;
 /// its own smaller window, so that a slow one does not delay the others.
 const UNREAD_BYTES_MAX: u32 = 1 << 30;
 
-/// The server for the requests of a command. Connects only when needed, so that usage errors are
-/// reported first.
+/// The choice of server for the requests of a command. It connects only when needed, so that usage
+/// errors are reported first.
 #[derive(Clone, Debug)]
 pub(crate) struct Host {
     transport: Transport,
     permits_stale: bool,
-    /// The node whose containers, images and volumes the command manages, if the user has selected
-    /// one.
+    /// The node that the user has selected for commands about containers, images and volumes.
     node: Option<String>,
 }
 
 #[derive(Clone)]
 enum Transport {
     /// The address of a daemon, such as `unix:///path` or `ssh://host`.
-    Socket(String),
+    Address(String),
     /// A context: a saved daemon address, or saved addresses of managers with credentials.
     Context(Box<Document>),
 }
@@ -61,19 +60,17 @@ enum Transport {
 impl std::fmt::Debug for Transport {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Socket(host) => f.write_str(host),
+            Self::Address(host) => f.write_str(host),
             Self::Context(document) => document.fmt(f),
         }
     }
 }
 
 impl Host {
-    /// Uses the daemon at this socket.
-    pub(crate) fn socket(host: String) -> Self {
-        Self::new(Transport::Socket(host))
+    pub(crate) fn at_address(address: String) -> Self {
+        Self::new(Transport::Address(address))
     }
 
-    /// Uses the cluster of a context.
     pub(crate) fn context(document: Document) -> Self {
         Self::new(Transport::Context(Box::new(document)))
     }
@@ -82,7 +79,6 @@ impl Host {
         Self { transport, permits_stale: false, node: None }
     }
 
-    /// Sets whether a manager may answer from its own, possibly stale, copy of the state.
     pub(crate) fn with_stale(self, permits_stale: bool) -> Self {
         Self { permits_stale, ..self }
     }
@@ -92,16 +88,15 @@ impl Host {
         Self { node: node.map(str::to_owned), ..self.clone() }
     }
 
-    /// The node of [`Self::with_node`].
     pub(crate) fn selected_node(&self) -> Option<&str> {
         self.node.as_deref()
     }
 
-    /// The flag that selects this host, with its value.
+    /// The name and the value of the flag that selects this host.
     pub(crate) fn flag(&self) -> (&'static str, &str) {
         match &self.transport {
-            Transport::Socket(host) if host == HOST_DEFAULT => ("--context", context::DEFAULT),
-            Transport::Socket(host) => ("-H", host),
+            Transport::Address(host) if host == HOST_DEFAULT => ("--context", context::DEFAULT),
+            Transport::Address(host) => ("-H", host),
             Transport::Context(document) => ("--context", &document.name),
         }
     }
@@ -117,7 +112,7 @@ impl Host {
     /// The address of the daemon. `None` for remote managers.
     pub(crate) fn daemon(&self) -> Result<Option<DaemonAddress>, Error> {
         let host = match &self.transport {
-            Transport::Socket(host) => host,
+            Transport::Address(host) => host,
             Transport::Context(document) => match &document.endpoint {
                 context::Endpoint::Socket { host } => host,
                 context::Endpoint::Remote { .. } => return Ok(None),
@@ -127,16 +122,16 @@ impl Host {
     }
 
     pub(crate) async fn connect(&self) -> Result<Connection, Error> {
-        let connection = match &self.transport {
-            Transport::Socket(host) => Connection::to_daemon(host).await,
+        let established = match &self.transport {
+            Transport::Address(host) => Connection::to_daemon(host).await?,
             Transport::Context(document) => match &document.endpoint {
-                context::Endpoint::Socket { host } => Connection::to_daemon(host).await,
+                context::Endpoint::Socket { host } => Connection::to_daemon(host).await?,
                 context::Endpoint::Remote { managers, .. } => {
-                    Connection::to_managers(document, managers).await
+                    Connection::to_managers(document, managers).await?
                 }
             },
         };
-        let connection = Connection { permits_stale: self.permits_stale, ..connection? };
+        let connection = Connection { permits_stale: self.permits_stale, ..established };
         let Some(node) = &self.node else { return Ok(connection) };
         connection.check_reaches_nodes().await?;
         Ok(connection.on_node(node))
@@ -150,9 +145,9 @@ pub(crate) struct Traced;
 impl Interceptor for Traced {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         if let Some(header) = trace::header()
-            && let Ok(header) = MetadataValue::try_from(header)
+            && let Ok(value) = MetadataValue::try_from(header)
         {
-            request.metadata_mut().insert(trace::HEADER, header);
+            request.metadata_mut().insert(trace::HEADER, value);
         }
         Ok(request)
     }
@@ -166,6 +161,7 @@ pub(crate) struct Target(Option<(&'static str, MetadataValue<Ascii>)>);
 impl Target {
     fn new(header: &'static str, key: &str) -> Result<Self, Error> {
         let invalid = || Error::Usage(format!("{key:?} is not a name or an ID"));
+        // `try_from` also accepts bytes above 127, which the receiver could not read as a text.
         if !key.is_ascii() {
             return Err(invalid());
         }
@@ -188,7 +184,7 @@ impl Interceptor for Target {
 pub(crate) struct Connection {
     channel: Channel,
     /// Name of the context if the server is a remote manager.
-    remote: Option<String>,
+    remote_context: Option<String>,
     permits_stale: bool,
     /// The selected node. Otherwise, requests concern the machine of the daemon.
     node: Option<String>,
@@ -204,12 +200,8 @@ impl Connection {
         for addr in managers {
             match transport::tls::client_channel(addr, &credential).await {
                 Ok(channel) => {
-                    return Ok(Self {
-                        channel,
-                        remote: Some(document.name.clone()),
-                        permits_stale: false,
-                        node: None,
-                    });
+                    let remote_context = Some(document.name.clone());
+                    return Ok(Self { channel, remote_context, permits_stale: false, node: None });
                 }
                 Err(error) => problems.push(failure::chain(&error)),
             }
@@ -227,16 +219,16 @@ impl Connection {
                 let stream = open_socket(&path).await?;
                 connect_with(stream, move || UnixStream::connect(path.clone())).await
             }
-            DaemonAddress::Ssh(host) => {
+            DaemonAddress::Ssh(ssh_host) => {
                 // An SSH connection is not opened again after an interruption.
-                let closed = || std::future::ready(Err(ErrorKind::ConnectionAborted.into()));
-                connect_with(host.connect().await?, closed).await
+                let refuse = || std::future::ready(Err(ErrorKind::ConnectionAborted.into()));
+                connect_with(ssh_host.connect().await?, refuse).await
             }
         };
         let channel = connected.map_err(|error| {
             Error::Connect(format!("the daemon at {host} closed the connection: {error}"))
         })?;
-        Ok(Self { channel, remote: None, permits_stale: false, node: None })
+        Ok(Self { channel, remote_context: None, permits_stale: false, node: None })
     }
 
     pub(crate) fn control(&self) -> ControlClient {
@@ -251,9 +243,8 @@ impl Connection {
         Self { permits_stale: true, ..self }
     }
 
-    /// True if the server is a remote manager.
     pub(crate) fn is_remote(&self) -> bool {
-        self.remote.is_some()
+        self.remote_context.is_some()
     }
 
     /// Fails if the daemon is too old to forward requests to other nodes: it would change its own
@@ -277,7 +268,6 @@ impl Connection {
         Self { node: Some(node.to_owned()), ..self.clone() }
     }
 
-    /// The selected node.
     pub(crate) fn node(&self) -> Option<&str> {
         self.node.as_deref()
     }
@@ -288,7 +278,6 @@ impl Connection {
         Ok(DaemonClient::new(self.channel.clone()))
     }
 
-    /// Client for the images of the node.
     pub(crate) fn images(&self) -> Result<ImagesClient, Error> {
         let client = ImagesClient::new(self.channel_to(self.machine_target()?));
         Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
@@ -296,29 +285,28 @@ impl Connection {
 
     /// Client for image builds on a node; `None` for the one that receives the requests.
     pub(crate) fn builds(&self, node: Option<&str>) -> Result<BuildsClient, Error> {
-        let target = node.map_or(Ok(Target(None)), |node| Target::new(proto::NODE_KEY, node))?;
+        let target = match node {
+            Some(node) => Target::new(proto::NODE_KEY, node)?,
+            None => Target(None),
+        };
         let client = BuildsClient::new(self.channel_to(target));
         Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
     }
 
-    /// Client for the build cache of the node.
     pub(crate) fn build_cache(&self) -> Result<BuildsClient, Error> {
         Ok(BuildsClient::new(self.channel_to(self.machine_target()?)))
     }
 
-    /// Client for the volumes of the node.
     pub(crate) fn volumes(&self) -> Result<VolumesClient, Error> {
         let client = VolumesClient::new(self.channel_to(self.machine_target()?));
         Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
     }
 
-    /// Client for the plugins of the node.
     pub(crate) fn plugins(&self) -> Result<PluginsClient, Error> {
         let client = PluginsClient::new(self.channel_to(self.machine_target()?));
         Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
     }
 
-    /// Client for the networks of the node.
     pub(crate) fn local_networks(&self) -> Result<LocalNetworksClient, Error> {
         Ok(LocalNetworksClient::new(self.channel_to(self.machine_target()?)))
     }
@@ -344,16 +332,11 @@ impl Connection {
 
     /// Client for a container, wherever it runs.
     pub(crate) fn container(&self, key: &str) -> Result<ContainersClient, Error> {
-        self.containers(proto::CONTAINER_KEY, key)
+        Ok(self.containers_at(Target::new(proto::CONTAINER_KEY, key)?))
     }
 
-    /// Client for the containers of a node.
     pub(crate) fn containers_of(&self, node: &str) -> Result<ContainersClient, Error> {
-        self.containers(proto::NODE_KEY, node)
-    }
-
-    fn containers(&self, header: &'static str, key: &str) -> Result<ContainersClient, Error> {
-        Ok(self.containers_at(Target::new(header, key)?))
+        Ok(self.containers_at(Target::new(proto::NODE_KEY, node)?))
     }
 
     /// Client for the containers of the node that receives the requests.
@@ -373,7 +356,7 @@ impl Connection {
     /// The selected node, or else the machine of the daemon. A remote context has several managers
     /// and therefore no default node, so it fails without a selected one.
     fn machine_target(&self) -> Result<Target, Error> {
-        match (&self.node, &self.remote) {
+        match (&self.node, &self.remote_context) {
             (Some(node), _) => Target::new(proto::NODE_KEY, node),
             (None, None) => Ok(Target(None)),
             (None, Some(context)) => Err(Error::Usage(format!(
@@ -385,7 +368,7 @@ impl Connection {
 
     /// Fails for a remote context, because requests about the daemon must be sent to its socket.
     fn check_is_local(&self) -> Result<(), Error> {
-        match &self.remote {
+        match &self.remote_context {
             None => Ok(()),
             Some(context) => Err(Error::Usage(format!(
                 "this command manages the local node, but context {context} is a remote cluster: \
@@ -406,15 +389,16 @@ where
 {
     let initial_stream = Arc::new(Mutex::new(Some(initial_stream)));
     let connect = move |_: tonic::transport::Uri| {
-        // The first call gets the open stream. Later calls get a future that reconnects.
-        let stream = initial_stream.lock().take().ok_or_else(&reconnect);
+        // The first call takes the open stream. For later calls, `Err` is a future that reconnects.
+        let stream_or_future = initial_stream.lock().take().ok_or_else(&reconnect);
         async move {
-            match stream {
+            match stream_or_future {
                 Ok(stream) => Ok(TokioIo::new(stream)),
                 Err(reconnecting) => reconnecting.await.map(TokioIo::new),
             }
         }
     };
+    // The URI is a placeholder, which the connector ignores. Large frames speed up archives.
     let endpoint = Endpoint::from_static("http://swarmd")
         .initial_connection_window_size(UNREAD_BYTES_MAX)
         .max_frame_size(transport::tls::BULK_BYTES);
@@ -422,7 +406,6 @@ where
     endpoint.connect_with_connector(connector).await
 }
 
-/// Connects to the socket of the daemon on this machine.
 pub(crate) async fn open_socket(path: &Path) -> Result<UnixStream, Error> {
     UnixStream::connect(path).await.map_err(|error| socket_error(path, &error))
 }

@@ -6,29 +6,27 @@ use std::str::FromStr;
 
 use crate::error::Error;
 
-/// Default socket of the daemon.
 pub(crate) const HOST_DEFAULT: &str = "unix:///run/swarm/swarmd.sock";
 
-/// The address of a daemon.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum DaemonAddress {
     /// `unix:///path`, or a plain absolute path.
     Socket(PathBuf),
-    /// `ssh://[user@]host[:port][/path]`.
+    /// Another machine, which `ssh` reaches.
     Ssh(SshHost),
 }
 
 impl DaemonAddress {
-    pub(crate) fn parse(host: &str) -> Result<Self, Error> {
-        if host.starts_with("ssh://") {
-            return host.parse().map(Self::Ssh);
+    pub(crate) fn parse(text: &str) -> Result<Self, Error> {
+        if text.starts_with("ssh://") {
+            return text.parse().map(Self::Ssh);
         }
-        let path = host.strip_prefix("unix://").unwrap_or(host);
+        let path = text.strip_prefix("unix://").unwrap_or(text);
         if path.starts_with('/') {
             return Ok(Self::Socket(PathBuf::from(path)));
         }
         Err(Error::Usage(format!(
-            "invalid host {host:?}: use unix:///PATH for the daemon on this machine, \
+            "invalid host {text:?}: use unix:///PATH for the daemon on this machine, \
              ssh://USER@HOST for another one, or a context for remote managers (see `swarmctl \
              context --help`)"
         )))
@@ -55,18 +53,15 @@ impl FromStr for SshHost {
             ))
         };
         let rest = text.strip_prefix("ssh://").ok_or_else(invalid)?;
-        let (authority, socket) = match rest.find('/') {
-            Some(slash) => {
-                (&rest[..slash], Some(rest[slash..].to_owned()).filter(|path| path != "/"))
-            }
-            None => (rest, None),
-        };
+        let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        // Like a missing path, a lone `/` selects the default socket.
+        let socket = (!matches!(path, "" | "/")).then(|| path.to_owned());
         let (user, address) = match authority.rsplit_once('@') {
             Some((user, address)) => (Some(user.to_owned()), address),
             None => (None, authority),
         };
         let (host, port_suffix) = match address.strip_prefix('[') {
-            Some(address) => address.split_once(']').ok_or_else(invalid)?,
+            Some(bracketed) => bracketed.split_once(']').ok_or_else(invalid)?,
             None => address.split_at(address.find(':').unwrap_or(address.len())),
         };
         let port = match port_suffix.strip_prefix(':') {
@@ -74,16 +69,10 @@ impl FromStr for SshHost {
             None if port_suffix.is_empty() => None,
             None => return Err(invalid()),
         };
-        // `ssh` must not read these parts as options, nor the remote shell as commands.
-        let is_word = |word: &str, extra_chars: &str| {
-            let is_allowed =
-                |c: char| c.is_ascii_alphanumeric() || "._-".contains(c) || extra_chars.contains(c);
-            !word.is_empty() && !word.starts_with('-') && word.chars().all(is_allowed)
-        };
         // A host can be an IPv6 address with a zone, and a user can be `DOMAIN\user`.
-        let is_valid = is_word(host, ":%")
-            && user.as_deref().is_none_or(|user| is_word(user, "+\\"))
-            && socket.as_deref().is_none_or(|path| is_word(path, "/"));
+        let is_valid = is_safe_word(host, ":%")
+            && user.as_deref().is_none_or(|user| is_safe_word(user, "+\\"))
+            && socket.as_deref().is_none_or(|path| is_safe_word(path, "/"));
         if !is_valid {
             return Err(invalid());
         }
@@ -91,6 +80,17 @@ impl FromStr for SshHost {
     }
 }
 
+/// Whether `ssh` cannot read `word` as an option, nor the remote shell as a command.
+fn is_safe_word(word: &str, extra_chars: &str) -> bool {
+    let is_allowed = |character: char| {
+        character.is_ascii_alphanumeric()
+            || "._-".contains(character)
+            || extra_chars.contains(character)
+    };
+    !word.is_empty() && !word.starts_with('-') && word.chars().all(is_allowed)
+}
+
+/// Shows only the host, for messages. This is not the syntax that `from_str` reads.
 impl fmt::Display for SshHost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.host)
@@ -103,9 +103,8 @@ mod tests {
 
     #[test]
     fn hosts_are_sockets_or_use_ssh() {
-        for (host, path) in [("unix:///run/x.sock", "/run/x.sock"), ("/run/x.sock", "/run/x.sock")]
-        {
-            let expected = DaemonAddress::Socket(path.into());
+        for host in ["unix:///run/x.sock", "/run/x.sock"] {
+            let expected = DaemonAddress::Socket("/run/x.sock".into());
             assert_eq!(DaemonAddress::parse(host).unwrap(), expected);
         }
         let ssh = DaemonAddress::parse("ssh://root@m1").unwrap();
@@ -134,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn ssh_hosts_cannot_contain_options_or_commands() {
+    fn unsafe_and_malformed_ssh_hosts_are_rejected() {
         for text in [
             "ssh://",
             "ssh://-oProxyCommand=x",

@@ -39,18 +39,14 @@ pub(crate) use syntax::detach_keys::DetachKeys;
 pub(crate) use terminal::size;
 use terminal::{RawTerminal, SignalEvent, SignalListener};
 
-/// Bytes per read of standard input.
 const READ_BYTES: usize = 32 << 10;
 
 /// Number of interrupts, such as Ctrl-C, that are forwarded. The next one ends the session.
 const INTERRUPTS_MAX: u32 = 2;
 
-/// The user's side of a [`Session`].
 #[derive(Clone, Debug)]
 pub(crate) struct SessionOptions {
-    /// Whether the program receives standard input.
     pub(crate) has_input: bool,
-    /// Whether the program has a terminal.
     pub(crate) has_terminal: bool,
     /// Keys that end the session, but not the program.
     pub(crate) detach_keys: DetachKeys,
@@ -82,19 +78,16 @@ pub(crate) struct Session {
     /// Requests that wait for room in `requests`. Blocking on that channel would delay the output.
     pending: VecDeque<Request>,
     responses: Streaming<ExecResponse>,
-    /// The streams whose output is discarded.
-    hidden: Vec<Stream>,
+    hidden_streams: Vec<Stream>,
     /// Whether standard input is still read. This ends with the input, or with the detach keys.
     is_input_open: bool,
     /// Size of the input that the program has not received yet.
     unconfirmed_bytes: usize,
-    /// Whether the user has pressed the detach keys.
     is_detached: bool,
     /// Number of [`SignalEvent::Interrupt`]s so far.
     interrupts: u32,
 }
 
-/// The end of a [`Session`].
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum SessionEnd {
     /// The program has exited, or was not executed.
@@ -104,14 +97,13 @@ pub(crate) enum SessionEnd {
 }
 
 impl Session {
-    /// Executes a program in a container.
     pub(crate) async fn exec(
         containers: &ContainersClient,
         start: StartExec,
         options: SessionOptions,
     ) -> Result<Self, Error> {
-        let (requests, queue) = request_channel(Request::Start(start));
-        let responses = containers.exec(queue).await?;
+        let (requests, request_stream) = request_channel(Request::Start(start));
+        let responses = containers.exec(request_stream).await?;
         Ok(Self::new(options, requests, responses))
     }
 
@@ -121,31 +113,32 @@ impl Session {
         containers: &ContainersClient,
         options: SessionOptions,
     ) -> Result<Self, Error> {
-        let (requests, queue) = request_channel(Request::Attach(StartAttach {
+        let (requests, request_stream) = request_channel(Request::Attach(StartAttach {
             has_input: options.has_input,
             terminal: options.has_terminal.then(size),
             with_logs: false,
         }));
-        let responses = containers.attach(queue).await?;
+        let responses = containers.attach(request_stream).await?;
         Ok(Self::new(options, requests, responses))
     }
 
-    /// Connects to the shell for debugging a failed build. The node has sent `key` to identify it.
+    /// Connects to the shell for debugging a failed build, which the node names `shell_key`.
     pub(crate) async fn shell(
         builds: &BuildsClient,
-        key: &str,
+        shell_key: &str,
         options: SessionOptions,
     ) -> Result<Self, Error> {
         // The shell already runs, so the first request only sets its size, or has no effect.
-        let (requests, queue) = request_channel(if options.has_terminal {
+        let (requests, request_stream) = request_channel(if options.has_terminal {
             Request::Resize(size())
         } else {
             Request::Input(Vec::new())
         });
-        let key = key
+        let header_value = shell_key
             .parse()
             .map_err(|_| Error::Failed("the node has sent an invalid key".to_owned()))?;
-        let responses = builds.clone().with_metadata(proto::SHELL_KEY, key).shell(queue).await?;
+        let client = builds.clone().with_metadata(proto::SHELL_KEY, header_value);
+        let responses = client.shell(request_stream).await?;
         Ok(Self::new(options, requests, responses))
     }
 
@@ -160,32 +153,32 @@ impl Session {
             requests,
             pending: VecDeque::new(),
             responses,
-            hidden: vec![],
+            hidden_streams: vec![],
             unconfirmed_bytes: 0,
             is_detached: false,
             interrupts: 0,
         }
     }
 
-    /// Discards the output of the program on these streams.
     pub(crate) fn hide(&mut self, streams: Vec<Stream>) {
-        self.hidden = streams;
+        self.hidden_streams = streams;
     }
 
     /// Makes a full-screen program redraw its screen. Programs only do so when the size changes, so
     /// this adds a row and removes it again.
     pub(crate) fn redraw(&mut self) {
         if self.options.has_terminal {
-            let size = size();
-            let taller = proto::containers::TerminalSize { rows: size.rows + 1, ..size };
-            self.pending.extend([taller, size].map(Request::Resize));
+            let current = size();
+            let taller = proto::containers::TerminalSize { rows: current.rows + 1, ..current };
+            self.pending.extend([taller, current].map(Request::Resize));
         }
     }
 
     /// Transfers input and output until the program has exited or the user detaches from it.
     pub(crate) async fn run(mut self) -> Result<SessionEnd, Error> {
         let failed = |error| Error::Failed(format!("failed to use the terminal: {error}"));
-        // In raw mode, SIGHUP is not forwarded, so that closing the terminal ends this process.
+        // The other signals are SIGHUP, SIGUSR1 and SIGUSR2. In raw mode, they are not forwarded,
+        // so that closing the terminal ends this process.
         let handles_other_signals = self.options.forwards_signals && !self.options.is_raw();
         let mut signals = SignalListener::new(handles_other_signals).map_err(failed)?;
         // The terminal stays in raw mode until this guard is dropped.
@@ -193,6 +186,7 @@ impl Session {
             if self.options.is_raw() { Some(RawTerminal::enter().map_err(failed)?) } else { None };
         let mut stdin = tokio::io::stdin();
         let mut input = vec![0; READ_BYTES];
+        // A permit borrows its sender, so this clone leaves `self` free for the other branches.
         let requests = self.requests.clone();
         loop {
             let reads_input = self.is_input_open
@@ -200,8 +194,10 @@ impl Session {
                 && self.unconfirmed_bytes < EXEC_INPUT_BYTES_MAX;
             tokio::select! {
                 response = self.responses.message() => {
-                    if let Some(result) = self.receive(response?)? {
-                        return Ok(if self.is_detached { SessionEnd::Detached } else { SessionEnd::Exited(result) });
+                    match self.receive(response?)? {
+                        Some(_) if self.is_detached => return Ok(SessionEnd::Detached),
+                        Some(result) => return Ok(SessionEnd::Exited(result)),
+                        None => {}
                     }
                 }
                 Ok(permit) = requests.reserve(), if !self.pending.is_empty() => {
@@ -244,19 +240,23 @@ impl Session {
     }
 
     fn print(&self, stream: Stream, bytes: &[u8]) -> Result<(), Error> {
-        if self.hidden.contains(&stream) { Ok(()) } else { Ok(output::program(stream, bytes)?) }
+        if self.hidden_streams.contains(&stream) {
+            Ok(())
+        } else {
+            Ok(output::program(stream, bytes)?)
+        }
     }
 
     /// Sends input, without the keys that detach from the program.
     fn forward_input(&mut self, input: &[u8]) {
-        let (input, is_detached) = if self.options.is_raw() {
+        let (bytes, is_detached) = if self.options.is_raw() {
             self.options.detach_keys.filter(input)
         } else {
             (input.to_owned(), false)
         };
-        if !input.is_empty() {
-            self.unconfirmed_bytes += input.len();
-            self.pending.push_back(Request::Input(input));
+        if !bytes.is_empty() {
+            self.unconfirmed_bytes += bytes.len();
+            self.pending.push_back(Request::Input(bytes));
         }
         if is_detached {
             self.is_detached = true;
@@ -286,10 +286,9 @@ impl Session {
 
 /// Creates the channel for the requests of a session, with `first` already in it.
 fn request_channel(first: Request) -> (mpsc::Sender<ExecRequest>, ReceiverStream<ExecRequest>) {
-    let (requests, queue) = mpsc::channel(1);
-    // This cannot fail, because the new channel has room for one request.
-    drop(requests.try_send(message(first)));
-    (requests, ReceiverStream::new(queue))
+    let (requests, receiver) = mpsc::channel(1);
+    requests.try_send(message(first)).expect("a new channel has room");
+    (requests, ReceiverStream::new(receiver))
 }
 
 pub(crate) fn message(request: Request) -> ExecRequest {

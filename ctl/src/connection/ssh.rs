@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::process::{ChildStdin, ChildStdout, Command};
 
-use crate::connection::context::DEFAULT;
+use crate::connection::context;
 use crate::connection::daemon_address::SshHost;
 use crate::error::Error;
 
@@ -22,13 +22,14 @@ const SSH_FAILED: i32 = 255;
 /// Exit code of a shell that does not find a program.
 const COMMAND_NOT_FOUND: i32 = 127;
 
-/// The standard input and output of a remote daemon.
+/// The standard output and input of `ssh`, which carry the connection to a remote daemon.
 pub(crate) type SshStream = tokio::io::Join<ChildStdout, ChildStdin>;
 
 impl SshHost {
     /// The `ssh` command that runs `swarmctl` with these arguments on the other machine.
     fn command(&self, arguments: &[&str]) -> Command {
         let mut ssh = Command::new("ssh");
+        // `-T` prevents a remote terminal, which would alter the binary data.
         ssh.args(["-T", "-o", "ConnectTimeout=30"]);
         if let Some(user) = &self.user {
             ssh.args(["-l", user]);
@@ -39,26 +40,26 @@ impl SshHost {
         ssh.args(["--", &self.host, "swarmctl"]);
         match &self.socket {
             Some(socket) => ssh.args(["-H", &format!("unix://{socket}")]),
-            None => ssh.args(["--context", DEFAULT]),
+            // The current context of the remote user must not redirect the command.
+            None => ssh.args(["--context", context::DEFAULT]),
         };
         ssh.args(arguments);
         ssh
     }
 
-    /// Runs `swarmctl` with these arguments on the other machine, with the terminal of this one.
+    /// Runs `swarmctl` with these arguments on the other machine, with our standard streams.
     pub(crate) async fn run(&self, arguments: &[&str]) -> Result<(), Error> {
         let status = self.command(arguments).status().await.map_err(cannot_run_ssh)?;
         match status.code() {
             Some(0) => Ok(()),
-            // These are the exit codes of the remote `swarmctl`, which has printed its error. An
-            // empty list makes this command fail without another message.
+            // The remote `swarmctl` has printed its error, and exits with 1, or 2 for its usage.
+            // An empty list makes this command fail without another message.
             Some(1 | 2) => Err(Error::Several(vec![])),
             code => Err(self.exit_error(code)),
         }
     }
 
-    /// Connects to the daemon. `ssh` can ask for a password on the terminal, and prints its own
-    /// errors.
+    /// Connects to the daemon. `ssh` can prompt for a password, and prints its own errors.
     pub(crate) async fn connect(&self) -> Result<SshStream, Error> {
         let mut ssh = self
             .command(&["system", "dial-stdio"])
@@ -73,6 +74,7 @@ impl SshHost {
         while !greeting.ends_with(CONNECTED_MARKER) {
             match stdout.read_u8().await {
                 Ok(byte) if greeting.len() < GREETING_BYTES_MAX => greeting.push(byte),
+                // The output is too long for a greeting, or `ssh` has ended before the marker.
                 Ok(_) | Err(_) => {
                     // Closing its pipes makes `ssh` exit.
                     drop((stdin, stdout));

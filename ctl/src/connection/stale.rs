@@ -1,5 +1,5 @@
-//! Stale reads, which a manager answers from its own copy of the state. The user can request them.
-//! A manager without a leader does so on its own, and the user then gets one warning per command.
+//! Stale reads, which a manager answers from its own copy of the state. Users request them with
+//! `--stale`. A manager without a leader answers in this way anyway, which causes a warning.
 
 use std::sync::Once;
 use std::task::{Context, Poll};
@@ -15,7 +15,10 @@ use tower::Service;
 use crate::output;
 use crate::output::human;
 
-/// A channel for the control API.
+/// Limits the warning to one per command.
+static WARNED: Once = Once::new();
+
+/// A channel for the control API that requests stale reads if permitted, and warns of stale data.
 #[derive(Clone, Debug)]
 pub(crate) struct ControlChannel {
     pub(crate) channel: Channel,
@@ -37,16 +40,11 @@ impl Service<Request<Body>> for ControlChannel {
             let value = HeaderValue::from_static("true");
             request.headers_mut().insert(proto::STALE_KEY, value);
         }
-        let response = self.channel.call(request);
+        let call = self.channel.call(request);
         async move {
-            let response = response.await?;
-            // Only responses that no quorum has confirmed have this header.
-            let header = response.headers().get(proto::AGE_KEY);
-            if let Some(age) = header.and_then(|millis| millis.to_str().ok()?.parse().ok()) {
-                static ONCE: Once = Once::new();
-                ONCE.call_once(|| {
-                    output::note(format!("warning: {}", warning(Duration::from_millis(age))))
-                });
+            let response = call.await?;
+            if let Some(time) = leaderless_time(&response) {
+                WARNED.call_once(|| output::note(format!("warning: {}", warning(time))));
             }
             Ok(response)
         }
@@ -54,13 +52,18 @@ impl Service<Request<Body>> for ControlChannel {
     }
 }
 
-/// The warning about stale data. `age` is the time for which the manager has had no leader, or zero
-/// if it has a leader that does not respond.
-pub(crate) fn warning(age: Duration) -> String {
-    let cause = if age.is_zero() {
+/// The time from a header that only responses without the confirmation of a quorum have.
+fn leaderless_time(response: &Response<Body>) -> Option<Duration> {
+    let millis = response.headers().get(proto::AGE_KEY)?.to_str().ok()?;
+    millis.parse().ok().map(Duration::from_millis)
+}
+
+/// The warning about stale data. `leaderless_for` is zero if a leader exists but does not respond.
+pub(crate) fn warning(leaderless_for: Duration) -> String {
+    let cause = if leaderless_for.is_zero() {
         "the leader does not respond".to_owned()
     } else {
-        let time = human::duration(age).to_lowercase();
+        let time = human::duration(leaderless_for).to_lowercase();
         format!("this manager has had no leader for {time}")
     };
     format!("the data can be old, because {cause}")

@@ -19,17 +19,18 @@ pub(super) fn reason(status: &Status) -> Option<Reason> {
     }
 }
 
-/// The RPC that a daemon has denied because its version does not know it.
-pub(super) fn unknown_operation(status: &Status) -> Option<&str> {
-    // Users of the socket may call every known RPC, and remote clients with the role operator all
-    // those of the packages below. These denials can therefore only mean that the RPC is unknown.
-    const DENIALS: [&str; 4] = [
+/// The RPC that a daemon has denied because its version does not know it: its whole path for a
+/// local user, and the end of its path for a remote operator.
+pub(super) fn unknown_rpc(status: &Status) -> Option<&str> {
+    // Users of the socket may call every known RPC. Remote operators may call every known RPC of
+    // the packages below. These denials can therefore only mean that the RPC is unknown.
+    const DENIAL_PREFIXES: [&str; 4] = [
         "a local user may not call ",
         "a remote operator may not call /swarm.containers.",
         "a remote operator may not call /swarm.daemon.v1.",
         "a remote operator may not call /swarm.local.v1.",
     ];
-    DENIALS.into_iter().find_map(|denial| status.message().strip_prefix(denial))
+    DENIAL_PREFIXES.into_iter().find_map(|prefix| status.message().strip_prefix(prefix))
 }
 
 /// Whether the request was denied because the certificate only permits reading.
@@ -42,7 +43,7 @@ pub(super) fn is_lost_connection(status: &Status) -> bool {
     status.message().starts_with("h2 protocol error") || status.message() == "transport error"
 }
 
-/// Whether the error of a registry client advises to allow plain HTTP.
+/// Whether the error of a registry client advises plain HTTP, with a flag such as `--insecure`.
 pub(crate) fn advises_plain_http(text: &str) -> bool {
     text.contains("insecure")
 }
@@ -52,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_of_earlier_daemons_have_reasons() {
+    fn messages_of_older_daemons_have_reasons() {
         for (code, text, expected) in [
             (
                 Code::FailedPrecondition,
@@ -69,14 +70,14 @@ mod tests {
     }
 
     #[test]
-    fn only_denials_of_permitted_callers_mean_an_unknown_operation() {
+    fn only_denials_of_permitted_callers_mean_an_unknown_rpc() {
         for (text, expected) in [
             ("a local user may not call /a.B/C", Some("/a.B/C")),
             ("a remote operator may not call /swarm.local.v1.B/C", Some("B/C")),
             ("a remote operator may not call /swarm.raft.v1.B/C", None),
             ("a remote reader may not call /swarm.local.v1.B/C", None),
         ] {
-            assert_eq!(unknown_operation(&Status::permission_denied(text)), expected, "{text}");
+            assert_eq!(unknown_rpc(&Status::permission_denied(text)), expected, "{text}");
         }
     }
 

@@ -14,7 +14,7 @@ use types::{ContainerSpec, Text};
 use crate::flags::edit::set;
 use crate::flags::parse::amount::bytes;
 
-/// Flags with a single value. A flag that is not given does not change the spec.
+/// Flags that are optional in an update: one that is not given does not change the spec.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct ContainerFlags {
     /// Username or UID, with optional group
@@ -23,21 +23,26 @@ pub(crate) struct ContainerFlags {
     /// Working directory inside the container
     #[arg(short, long, value_name = "PATH")]
     workdir: Option<Text<WorkingDirectory>>,
+    // Each `Option<bool>` accepts `--flag` and `--flag=false`, and is `None` without the flag.
     /// Mount the container's root filesystem as read only
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "true|false", hide_possible_values = true)]
+    #[arg(long, value_name = "true|false", hide_possible_values = true)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     read_only: Option<bool>,
     /// Security option: no-new-privileges, seccomp=FILE, seccomp=unconfined, apparmor=PROFILE,
     /// apparmor=unconfined, label=disable or label=type:TYPE
     #[arg(long, value_name = "OPTION", value_parser = security_option)]
     security_opt: Vec<SecurityOption>,
     /// Use an init inside the container to forward signals and reap processes
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "true|false", hide_possible_values = true)]
+    #[arg(long, value_name = "true|false", hide_possible_values = true)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     init: Option<bool>,
     /// Allocate a pseudo-TTY
-    #[arg(short, long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "true|false", hide_possible_values = true)]
+    #[arg(short, long, value_name = "true|false", hide_possible_values = true)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     tty: Option<bool>,
     /// Keep standard input open
-    #[arg(short, long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "true|false", hide_possible_values = true)]
+    #[arg(short, long, value_name = "true|false", hide_possible_values = true)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     interactive: Option<bool>,
     /// Tune host's OOM preferences (-1000 to 1000)
     #[arg(long, value_name = "NUMBER", allow_hyphen_values = true)]
@@ -49,15 +54,15 @@ pub(crate) struct ContainerFlags {
     #[arg(long, value_name = "SIGNAL")]
     stop_signal: Option<Text<Signal>>,
     /// Limit bytes received per second (0 = unlimited); the container label swarm.network-receive-bps
-    #[arg(long, value_name = "BYTES", value_parser = rate, help_heading = "Resources")]
+    #[arg(long, value_name = "BYTES", value_parser = parse_rate, help_heading = "Resources")]
     network_receive_bps: Option<String>,
     /// Limit bytes sent per second (0 = unlimited); the container label swarm.network-send-bps
-    #[arg(long, value_name = "BYTES", value_parser = rate, help_heading = "Resources")]
+    #[arg(long, value_name = "BYTES", value_parser = parse_rate, help_heading = "Resources")]
     network_send_bps: Option<String>,
 }
 
 /// Validates a rate, and returns it as the user wrote it, because the label stores that text.
-fn rate(text: &str) -> Result<String, String> {
+fn parse_rate(text: &str) -> Result<String, String> {
     bytes(text).map(|_| text.to_owned())
 }
 
@@ -77,7 +82,7 @@ pub(crate) fn local_security_option(text: &str) -> Result<SecurityOption, String
 }
 
 impl ContainerFlags {
-    /// With `systempaths=unconfined`, empty lists of masked and read-only paths; otherwise `None`.
+    /// With `systempaths=unconfined`, paths of which none is masked or read-only; otherwise `None`.
     pub(crate) fn system_paths(&self) -> Option<SystemPaths> {
         let is_unconfined = self.security_opt.contains(&SecurityOption::UnconfinedPaths);
         is_unconfined.then(SystemPaths::default)
@@ -88,7 +93,6 @@ impl ContainerFlags {
         (self.interactive.unwrap_or_default(), self.tty.unwrap_or_default())
     }
 
-    /// Applies the given flags to the spec.
     pub(crate) fn apply(self, container: &mut ContainerSpec) {
         // The pattern has no `..`, so that a new field of the spec cannot be forgotten here.
         let ContainerSpec {
@@ -142,10 +146,11 @@ impl ContainerFlags {
         for (label, rate) in
             [(RECEIVE_LABEL, self.network_receive_bps), (SEND_LABEL, self.network_send_bps)]
         {
-            match rate {
-                Some(rate) if bytes(&rate) == Ok(0) => drop(labels.remove(label)),
-                Some(rate) => drop(labels.insert(label.to_owned(), rate)),
-                None => {}
+            let Some(rate) = rate else { continue };
+            if bytes(&rate) == Ok(0) {
+                labels.remove(label);
+            } else {
+                labels.insert(label.to_owned(), rate);
             }
         }
     }

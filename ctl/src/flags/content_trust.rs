@@ -1,5 +1,5 @@
-//! Docker's flag `--disable-content-trust`. It is only accepted for compatibility, because Notary
-//! signatures are never checked.
+//! Docker's flag `--disable-content-trust`, which concerns its former signing service Notary. Those
+//! signatures are never checked, so the flag is only parsed for compatibility, and never read.
 
 use clap::Args;
 
@@ -8,7 +8,9 @@ use crate::flags::parse::boolean;
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct ContentTrustFlag {
     /// Only true is possible, because there is no Notary
-    #[arg(long = "disable-content-trust", hide = true, value_name = "true", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = only_true)]
+    #[arg(long = "disable-content-trust", hide = true, value_name = "true")]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(value_parser = only_true)]
     _is_disabled: Option<bool>,
 }
 

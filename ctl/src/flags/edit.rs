@@ -8,24 +8,24 @@ pub(crate) fn set<T>(field: &mut T, flag_value: Option<T>) {
 }
 
 /// Removes and adds items. Keeps the order and skips duplicates.
-pub(crate) fn change<T: Clone + PartialEq>(items: &mut Vec<T>, removed: &[T], new: &[T]) {
+pub(crate) fn edit_list<T: Clone + PartialEq>(items: &mut Vec<T>, removed: &[T], added: &[T]) {
     items.retain(|item| !removed.contains(item));
-    for item in new {
+    for item in added {
         if !items.contains(item) {
             items.push(item.clone());
         }
     }
 }
 
-/// Removes and adds items with a key. A new item replaces one with the same key.
-pub(crate) fn replace<T: Clone, K: PartialEq>(
+/// Removes and adds items with a key. An added item replaces one with the same key.
+pub(crate) fn edit_by_key<T: Clone, K: PartialEq>(
     items: &mut Vec<T>,
-    removed: &[K],
-    new: &[T],
+    removed_keys: &[K],
+    added: &[T],
     key: impl Fn(&T) -> &K,
 ) {
-    items.retain(|item| !removed.contains(key(item)));
-    for item in new {
+    items.retain(|item| !removed_keys.contains(key(item)));
+    for item in added {
         match items.iter_mut().find(|existing| key(existing) == key(item)) {
             Some(existing) => *existing = item.clone(),
             None => items.push(item.clone()),

@@ -19,6 +19,7 @@ impl From<selection::Error> for Error {
 
 /// Checks the keys before the program connects, and converts the filters to messages.
 pub(crate) fn checked(filters: &[Filter], valid_keys: &[&str]) -> Result<Vec<wire::Filter>, Error> {
+    // This only validates the keys, because the managers apply the filters.
     Filters::new(filters, valid_keys)?;
     Ok(filters.iter().map(Into::into).collect())
 }

@@ -18,6 +18,7 @@ const CONCURRENT_NODES_MAX: usize = 32;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for each node that must add up the sizes of files.
 const SIZES_TIMEOUT: Duration = Duration::from_secs(120);
+const NODE_COLUMN: Column = shown("Node", "NODE");
 
 /// The flag of commands that manage one node.
 #[derive(Args, Debug, Default)]
@@ -28,7 +29,6 @@ pub(crate) struct NodeFlag {
 }
 
 impl NodeFlag {
-    /// The name or ID of the selected node.
     pub(crate) fn key(&self) -> Option<&str> {
         self.node.as_deref()
     }
@@ -38,7 +38,7 @@ impl NodeFlag {
     }
 }
 
-/// The flags of lists.
+/// The flags of commands that list the objects of one node or of all nodes.
 #[derive(Args, Debug, Default)]
 pub(crate) struct NodesFlags {
     #[command(flatten)]
@@ -78,19 +78,19 @@ impl NodesFlags {
             return print(&columns, rows);
         }
         connection.check_reaches_nodes().await?;
-        let nodes = nodes(&connection).await?;
+        let all_nodes = nodes(&connection).await?;
         let limit = match sizes {
             Sizes::Omitted => RESPONSE_TIMEOUT,
             Sizes::Computed => SIZES_TIMEOUT,
         };
-        let results = nodes.iter().map(async |node| {
-            let connection = connection.on_node(node.id.as_str());
-            let rows = with_timeout(limit, Box::pin(read(&connection))).await;
+        let reads = all_nodes.iter().map(async |node| {
+            let node_connection = connection.on_node(node.id.as_str());
+            let rows = with_timeout(limit, Box::pin(read(&node_connection))).await;
             (node.hostname(), rows)
         });
-        let results = futures::stream::iter(results).buffer_unordered(CONCURRENT_NODES_MAX);
+        let results = futures::stream::iter(reads).buffer_unordered(CONCURRENT_NODES_MAX);
         let (rows, errors) = combine(results.collect().await);
-        columns.insert(0, shown("Node", "NODE"));
+        columns.insert(0, NODE_COLUMN);
         print(&columns, rows)?;
         Error::join(errors)
     }
@@ -109,7 +109,6 @@ async fn with_timeout(
     })
 }
 
-/// All nodes of the swarm.
 pub(crate) async fn nodes(connection: &Connection) -> Result<Vec<Node>, Error> {
     let list = connection.control().list_nodes(ListNodesRequest::default()).await?;
     Ok(list.into_views()?.into_iter().map(|view| view.node).collect())
@@ -117,14 +116,15 @@ pub(crate) async fn nodes(connection: &Connection) -> Result<Vec<Node>, Error> {
 
 /// The rows of all nodes in the order of their hostnames, and an error for each missing node.
 fn combine(mut results: Vec<(String, Result<Vec<Row>, Error>)>) -> (Vec<Row>, Vec<Error>) {
-    results.sort_by(|(a, _), (b, _)| natural::order(a, b));
+    results.sort_by(|(left, _), (right, _)| natural::order(left, right));
     let mut rows = vec![];
     let mut errors = vec![];
     for (hostname, result) in results {
         match result {
             Ok(node_rows) => {
                 for mut row in node_rows {
-                    row.insert("Node".to_owned(), hostname.as_str().into());
+                    row.insert(NODE_COLUMN.name.to_owned(), hostname.as_str().into());
+                    // The keys of a JSON row are sorted, as in Docker.
                     row.sort_keys();
                     rows.push(row);
                 }
@@ -148,9 +148,9 @@ mod tests {
 
     #[test]
     fn missing_nodes_are_named_next_to_the_rows_of_the_others() {
-        let rows = |name: &str| Ok(vec![row(&[shown("Name", "NAME")], [name.into()])]);
+        let one_row = |name: &str| Ok(vec![row(&[shown("Name", "NAME")], [name.into()])]);
         let down = Err(Error::Failed("node n3 is down".to_owned()));
-        let results = [("n10", rows("db")), ("n3", down), ("n2", rows("web"))]
+        let results = [("n10", one_row("db")), ("n3", down), ("n2", one_row("web"))]
             .map(|(hostname, result)| (hostname.to_owned(), result));
         let (rows, errors) = combine(results.into());
         let columns = [shown("Node", "NODE"), shown("Name", "NAME")];

@@ -10,18 +10,17 @@ pub(crate) use syntax::{
 
 use types::preference::Preference;
 
-/// Parses `spread=node.labels.X` and returns the label.
+/// Parses `spread=node.labels.X` into a preference, which consists of the label.
 pub(crate) fn placement_preference(text: &str) -> Result<Preference, String> {
-    match text.split_once('=') {
-        Some((strategy, label)) if strategy.eq_ignore_ascii_case("spread") && !label.is_empty() => {
-            Ok(label.into())
-        }
-        Some((strategy, _)) if !strategy.eq_ignore_ascii_case("spread") => Err(format!(
+    let malformed = || "it must be spread=node.labels.NAME".to_owned();
+    let (strategy, label) = text.split_once('=').ok_or_else(malformed)?;
+    if !strategy.eq_ignore_ascii_case("spread") {
+        return Err(format!(
             "unknown strategy {strategy:?}: use spread=node.labels.NAME or \
-                         spread=engine.labels.NAME"
-        )),
-        Some(_) | None => Err("it must be spread=node.labels.NAME".to_owned()),
+             spread=engine.labels.NAME"
+        ));
     }
+    if label.is_empty() { Err(malformed()) } else { Ok(label.into()) }
 }
 
 #[cfg(test)]
@@ -29,7 +28,7 @@ mod tests {
     use super::placement_preference;
 
     #[test]
-    fn preferences() {
+    fn only_spread_with_a_label_is_accepted() {
         assert_eq!(placement_preference("spread=node.labels.zone"), Ok("node.labels.zone".into()));
         for text in ["node.labels.zone", "binpack=x", "spread="] {
             assert!(placement_preference(text).is_err(), "{text}");

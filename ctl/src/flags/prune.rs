@@ -7,7 +7,7 @@ use crate::flags::filter::{Filter, Filters};
 use crate::output;
 use crate::output::human;
 
-/// `--filter` and `--force`. [`help`] describes the filters.
+/// `--filter` and `--force`. Each command describes its own filters with [`help`].
 #[derive(Args, Debug, Default)]
 pub(crate) struct PruneFlags {
     #[arg(long = "filter", value_name = "KEY=VALUE")]
@@ -51,14 +51,15 @@ pub(crate) fn selects_all(
             "false" | "0" => !value_for_all,
             _ => return Err(invalid("valid values are true, false, 1, 0")),
         };
-        if *selected.get_or_insert(is_all) != is_all {
+        if selected.is_some_and(|earlier| earlier != is_all) {
             return Err(invalid("it contradicts --all or another filter"));
         }
+        selected = Some(is_all);
     }
     Ok(selected.unwrap_or(false))
 }
 
-/// Completes the help of a command with the keys of its filters.
+/// A function for clap's `mut_args` that completes the help with the keys of the filters.
 pub(crate) fn help(keys: &str) -> impl FnMut(Arg) -> Arg {
     move |flag| match flag.get_id().as_str() {
         "filters" => flag.help(format!("Only remove what matches a filter: {keys}")),
@@ -76,7 +77,6 @@ pub(crate) fn print_deleted(title: &str, names: &[String]) -> Result<(), Error> 
     Ok(output::line("")?)
 }
 
-/// Prints the size of all removed files.
 pub(crate) fn print_reclaimed(bytes: u64) -> Result<(), Error> {
     let size = human::size(bytes);
     Ok(output::line(format!("Total reclaimed space: {size}"))?)

@@ -1,6 +1,7 @@
-//! Input of tokens and keys from files, standard input or a terminal without echo. These are safer
-//! than command-line arguments, which other processes can read.
+//! Input of tokens, keys, passwords and passphrases from files, standard input or a terminal
+//! without echo. These are safer than command-line arguments, which other processes can read.
 
+use std::fs::File;
 use std::io::{IsTerminal as _, Read as _};
 use std::path::Path;
 
@@ -14,18 +15,18 @@ use zeroize::Zeroizing;
 use crate::error::Error;
 use crate::output;
 
-/// Maximum input size in bytes. Tokens and keys are a single short line.
-const LEN_MAX: u64 = 4096;
-/// Maximum size of a password in bytes. Some registries use key files as passwords.
+// Input beyond a maximum is silently cut off. All sizes are in bytes.
+/// Maximum size of a token, a key or a prompted password, which are a single short line.
+const LINE_LEN_MAX: u64 = 4096;
+/// Maximum size of a password from standard input. Some registries use key files as passwords.
 const PASSWORD_LEN_MAX: u64 = 64 << 10;
-/// Size limits for the passphrase or key file of a backup, in bytes.
 const BACKUP_KEY_LEN_MIN: usize = 8;
 const BACKUP_KEY_LEN_MAX: u64 = 64 << 10;
 /// The character that Ctrl-C sends.
 const INTERRUPT: char = '\x03';
 
 /// Reads a token or key from the flag `--INPUT_NAME` or its `-file` variant; `-` is standard input.
-pub(crate) fn secret(
+pub(crate) fn from_flag_or_file(
     input_name: &str,
     value: Option<String>,
     file: Option<&Path>,
@@ -35,32 +36,34 @@ pub(crate) fn secret(
         (Some(_), _) => standard_input(input_name),
         (None, Some(path)) if path == Path::new("-") => standard_input(input_name),
         (None, Some(path)) => {
-            let file = std::fs::File::open(path);
-            let read = file.and_then(read_bounded);
-            let text = read.map_err(|source| Error::File { path: path.to_owned(), source })?;
+            let text = File::open(path)
+                .and_then(read_bounded)
+                .map_err(|source| Error::File { path: path.to_owned(), source })?;
             single_word(input_name, &text)
         }
         (None, None) => Err(Error::Usage(format!(
-            "a {input_name} is required: use --{input_name} TEXT, --{input_name} - or --{input_name}-file FILE"
+            "a {input_name} is required: use --{input_name} TEXT, --{input_name} - or \
+             --{input_name}-file FILE"
         ))),
     }
 }
 
-/// Reads a password from standard input. It can contain spaces and line breaks, such as a key file
-/// in JSON.
+/// Reads a password from standard input. It can have spaces and line breaks, like a JSON key file.
 pub(crate) fn password_from_stdin() -> Result<String, Error> {
     let mut text = String::new();
     let read = std::io::stdin().take(PASSWORD_LEN_MAX).read_to_string(&mut text);
     read.map_err(|error| unreadable("password", &error))?;
-    let password = text.strip_suffix('\n').unwrap_or(&text);
-    let password = password.strip_suffix('\r').unwrap_or(password);
+    let line = text.strip_suffix('\n').unwrap_or(&text);
+    non_empty_password(line.strip_suffix('\r').unwrap_or(line))
+}
+
+fn non_empty_password(password: &str) -> Result<String, Error> {
     if password.is_empty() {
         return Err(Error::Usage("the password is empty".to_owned()));
     }
     Ok(password.to_owned())
 }
 
-/// The purpose for which the key of a backup is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum KeyUse {
     /// The key must have a minimum length, and a terminal prompts for it twice.
@@ -82,9 +85,9 @@ pub(crate) fn backup_key(
             read.map_err(|error| unreadable("passphrase", &error))?;
         }
         Some(path) => {
-            let file = std::fs::File::open(path);
-            let read = file.and_then(|file| file.take(BACKUP_KEY_LEN_MAX).read_to_end(&mut key));
-            read.map_err(|source| Error::File { path: path.to_owned(), source })?;
+            File::open(path)
+                .and_then(|opened| opened.take(BACKUP_KEY_LEN_MAX).read_to_end(&mut key))
+                .map_err(|source| Error::File { path: path.to_owned(), source })?;
         }
         None if !std::io::stdin().is_terminal() => {
             let problem = "cannot prompt for the passphrase: use --key-file FILE";
@@ -109,22 +112,16 @@ pub(crate) fn backup_key(
     Ok(key)
 }
 
-/// Reads a password from a terminal without echo.
-pub(crate) fn password() -> Result<String, Error> {
+pub(crate) fn password_from_prompt() -> Result<String, Error> {
     if !std::io::stdin().is_terminal() {
         let problem = "cannot prompt for the password: use --password-stdin";
         return Err(Error::Usage(problem.to_owned()));
     }
-    let line = prompt("password")?;
-    let password = line.trim_end_matches(['\r', '\n']);
-    if password.is_empty() {
-        return Err(Error::Usage("the password is empty".to_owned()));
-    }
-    Ok(password.to_owned())
+    non_empty_password(prompt("password")?.trim_end_matches(['\r', '\n']))
 }
 
 /// Reads a token or key from a terminal without echo, or from standard input.
-pub(crate) fn hidden(input_name: &str) -> Result<String, Error> {
+pub(crate) fn from_prompt_or_stdin(input_name: &str) -> Result<String, Error> {
     if !std::io::stdin().is_terminal() {
         return standard_input(input_name);
     }
@@ -138,13 +135,13 @@ pub(crate) fn prompt(input_name: &str) -> Result<String, Error> {
     output::prompt(format!("Enter {input_name}: "));
     let no_echo = NoEcho::new().map_err(failed)?;
     // A terminal returns one line at a time.
-    let mut line = vec![0; usize::try_from(LEN_MAX).expect("it fits")];
-    let read = input.read(&mut line);
+    let mut buffer = vec![0; usize::try_from(LINE_LEN_MAX).expect("the limit is only a few KiB")];
+    let read = input.read(&mut buffer);
     drop(no_echo);
-    // The user's line break was not echoed.
+    // The user's line break was not echoed, so an empty note ends the line of the prompt.
     output::note("");
-    line.truncate(read.map_err(failed)?);
-    let line = String::from_utf8_lossy(&line).into_owned();
+    let count = read.map_err(failed)?;
+    let line = String::from_utf8_lossy(&buffer[..count]).into_owned();
     if line.contains(INTERRUPT) {
         return Err(Error::Interrupted("canceled".to_owned()));
     }
@@ -155,7 +152,6 @@ fn unreadable(input_name: &str, error: &std::io::Error) -> Error {
     Error::Failed(format!("failed to read the {input_name} from standard input: {error}"))
 }
 
-/// Disables the echo of the terminal until it is dropped.
 struct NoEcho {
     original: Termios,
 }
@@ -191,7 +187,7 @@ fn standard_input(input_name: &str) -> Result<String, Error> {
 
 fn read_bounded(from: impl std::io::Read) -> std::io::Result<String> {
     let mut text = String::new();
-    from.take(LEN_MAX).read_to_string(&mut text)?;
+    from.take(LINE_LEN_MAX).read_to_string(&mut text)?;
     Ok(text)
 }
 
@@ -223,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn backup_keys_end_before_the_line_break() {
+    fn backup_keys_lose_their_line_break_and_have_a_minimum_length() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("key");
         for (text, expected) in [
@@ -242,14 +238,14 @@ mod tests {
     }
 
     #[test]
-    fn missing_files_are_reported() {
+    fn token_comes_from_a_flag_or_an_existing_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("token");
         std::fs::write(&path, "SWMTKN-1-x\n").unwrap();
-        assert_eq!(secret("token", None, Some(&path)).unwrap(), "SWMTKN-1-x");
-        let missing = secret("token", None, Some(&dir.path().join("nope"))).unwrap_err();
+        assert_eq!(from_flag_or_file("token", None, Some(&path)).unwrap(), "SWMTKN-1-x");
+        let missing = from_flag_or_file("token", None, Some(&dir.path().join("nope"))).unwrap_err();
         assert!(missing.to_string().contains("nope"), "{missing}");
-        assert!(matches!(secret("token", None, None), Err(Error::Usage(_))));
-        assert_eq!(secret("token", Some("x".into()), None).unwrap(), "x");
+        assert!(matches!(from_flag_or_file("token", None, None), Err(Error::Usage(_))));
+        assert_eq!(from_flag_or_file("token", Some("x".into()), None).unwrap(), "x");
     }
 }

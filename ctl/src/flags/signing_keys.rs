@@ -1,4 +1,4 @@
-//! Reads the keys that sign and verify images.
+//! Reads the keys that sign and verify images, and describes the keys that the swarm trusts.
 
 use std::io::{IsTerminal as _, Read as _};
 use std::path::Path;
@@ -13,16 +13,15 @@ use crate::flags::secret_input;
 
 /// The variable with the password of a private key, as for cosign.
 const PASSWORD_VARIABLE: &str = "COSIGN_PASSWORD";
-/// Maximum number of bytes that are read from a key file.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
 pub(crate) fn public(path: &Path) -> Result<PublicKey, Error> {
-    parse(path)
+    read_key(path)
 }
 
 /// Reads a private key. Prompts for the password of an encrypted key unless the variable is set.
 pub(crate) fn private(path: &Path) -> Result<PrivateKey, Error> {
-    let file: KeyFile = parse(path)?;
+    let file: KeyFile = read_key(path)?;
     let password = Zeroizing::new(match std::env::var(PASSWORD_VARIABLE) {
         Ok(password) => password,
         Err(_) if !file.is_encrypted() => String::new(),
@@ -32,11 +31,11 @@ pub(crate) fn private(path: &Path) -> Result<PrivateKey, Error> {
             return Err(Error::Usage(problem));
         }
     });
-    let key = file.open(password.trim_end_matches(['\r', '\n']));
-    key.map_err(|error| invalid(path, &error))
+    // A prompted password ends with its line break.
+    file.open(password.trim_end_matches(['\r', '\n'])).map_err(|error| invalid(path, &error))
 }
 
-/// The ID of a key, and the images for which it is trusted.
+/// The ID of a key, and the images for which it is trusted. An invalid scope is shown as stored.
 pub(crate) fn describe(key: &TrustedKey) -> String {
     let scope = key.scope.value().map_or_else(|_| key.scope.to_string(), ToString::to_string);
     format!("{} for {scope}", id(key))
@@ -44,15 +43,15 @@ pub(crate) fn describe(key: &TrustedKey) -> String {
 
 /// The ID of the public key, or `unknown` if it cannot be parsed.
 pub(crate) fn id(key: &TrustedKey) -> String {
-    let key = key.public_key.parse::<PublicKey>();
-    key.map_or_else(|_| "unknown".to_owned(), |key| key.id())
+    let parsed = key.public_key.parse::<PublicKey>();
+    parsed.map_or_else(|_| "unknown".to_owned(), |public_key| public_key.id())
 }
 
-fn parse<T: FromStr<Err = KeyError>>(path: &Path) -> Result<T, Error> {
+fn read_key<T: FromStr<Err = KeyError>>(path: &Path) -> Result<T, Error> {
     let mut bytes = Zeroizing::new(Vec::new());
-    let file = std::fs::File::open(path);
-    let read = file.and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
-    read.map_err(|source| Error::File { path: path.to_owned(), source })?;
+    std::fs::File::open(path)
+        .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
+        .map_err(|source| Error::File { path: path.to_owned(), source })?;
     // A file that is not UTF-8 is parsed as an empty text, which fails as an invalid key.
     let text = std::str::from_utf8(&bytes).unwrap_or_default();
     text.parse().map_err(|error| invalid(path, &error))

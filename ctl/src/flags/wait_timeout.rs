@@ -29,16 +29,18 @@ impl WaitTimeout {
         progress_command: &str,
     ) -> Result<T, Error> {
         // A command that waits for several services has one limit for all of them.
-        static START: OnceLock<Instant> = OnceLock::new();
+        static FIRST_WAIT_START: OnceLock<Instant> = OnceLock::new();
+        // The box keeps the future of this function small.
         let wait = Box::pin(wait);
-        let Some(limit) = self.wait_timeout.filter(|limit| !limit.is_zero()) else {
+        let Some(timeout) = self.wait_timeout.filter(|timeout| !timeout.is_zero()) else {
             return wait.await;
         };
-        let remaining = limit.saturating_sub(START.get_or_init(Instant::now).elapsed());
-        tokio::time::timeout(remaining, wait).await.unwrap_or_else(|_| {
+        let elapsed = FIRST_WAIT_START.get_or_init(Instant::now).elapsed();
+        tokio::time::timeout(timeout.saturating_sub(elapsed), wait).await.unwrap_or_else(|_| {
             Err(Error::Failed(format!(
-                "timed out after {}: the operation continues; use `swarmctl {progress_command}` to check progress",
-                go_duration(limit)
+                "timed out after {}: the operation continues; use `swarmctl {progress_command}` to \
+                 check progress",
+                go_duration(timeout)
             )))
         })
     }

@@ -2,14 +2,13 @@
 
 use clap::Args;
 use types::ChangePlan;
-use types::change_plan::{ObjectEffect, ObjectPlan, TaskEffect};
+use types::change_plan::{ObjectEffect, ObjectPlan, TaskEffect, TaskPlan};
 
 use crate::error::Error;
 use crate::output::format::{Format, json, print_objects};
 use crate::output::table::table;
 use crate::output::{self, push_line};
 
-/// Maximum number of tasks in the text output.
 const TASKS_SHOWN_MAX: usize = 50;
 
 #[derive(Args, Clone, Debug, Default)]
@@ -29,9 +28,10 @@ impl PlanFlags {
 }
 
 pub(crate) fn print(plan: &ChangePlan, format: Option<&Format>) -> Result<(), Error> {
-    match format {
-        None => Ok(output::write(&text(plan))?),
-        format => print_objects(&[json(plan)], format),
+    if format.is_some() {
+        print_objects(&[json(plan)], format)
+    } else {
+        Ok(output::write(&text(plan))?)
     }
 }
 
@@ -49,33 +49,35 @@ pub(crate) fn objects_text(plan: &ChangePlan) -> String {
 
 fn text(plan: &ChangePlan) -> String {
     let mut page = objects_text(plan);
-    let count = |effect| plan.tasks.iter().filter(|task| task.effect == effect).count();
     if !plan.tasks.is_empty() {
-        let header = ["TASK", "EFFECT", "NODE", "REASON"].map(str::to_owned);
-        let mut rows = vec![header.to_vec()];
-        for task in plan.tasks.iter().take(TASKS_SHOWN_MAX) {
-            let effect = match task.effect {
-                TaskEffect::Stop => "stop",
-                TaskEffect::Start => "start",
-                TaskEffect::Wait => "wait",
-            };
-            let cells = [&task.name, effect, &task.node, &task.reason];
-            rows.push(cells.map(|cell| types::escape::value(cell).into_owned()).to_vec());
-        }
-        page.push('\n');
-        page.push_str(&table(&rows));
-        if let Some(more @ 1..) = plan.tasks.len().checked_sub(TASKS_SHOWN_MAX) {
-            push_line(&mut page, format!("... and {more} more: use --format json"));
-        }
+        push_tasks(&mut page, &plan.tasks);
     }
+    let count = |effect| plan.tasks.iter().filter(|task| task.effect == effect).count();
     let stops = count(TaskEffect::Stop);
     let starts = count(TaskEffect::Start);
     let waits = count(TaskEffect::Wait);
     let kept = plan.kept_tasks;
-    let summary = format!("\nTasks: {starts} start, {stops} stop, {waits} wait, {kept} continue.");
-    page.push_str(&summary);
-    page.push_str(" Nothing was changed.\n");
-    page
+    let summary = format!("{starts} start, {stops} stop, {waits} wait, {kept} continue");
+    format!("{page}\nTasks: {summary}. Nothing was changed.\n")
+}
+
+fn push_tasks(page: &mut String, tasks: &[TaskPlan]) {
+    let mut rows = vec![["TASK", "EFFECT", "NODE", "REASON"].map(str::to_owned).to_vec()];
+    for task in tasks.iter().take(TASKS_SHOWN_MAX) {
+        let effect = match task.effect {
+            TaskEffect::Stop => "stop",
+            TaskEffect::Start => "start",
+            TaskEffect::Wait => "wait",
+        };
+        let cells = [&task.name, effect, &task.node, &task.reason];
+        rows.push(cells.map(|cell| types::escape::value(cell).into_owned()).to_vec());
+    }
+    page.push('\n');
+    page.push_str(&table(&rows));
+    if tasks.len() > TASKS_SHOWN_MAX {
+        let more = tasks.len() - TASKS_SHOWN_MAX;
+        push_line(page, format!("... and {more} more: use --format json"));
+    }
 }
 
 fn push_object(page: &mut String, object: &ObjectPlan) {
@@ -99,7 +101,7 @@ fn push_object(page: &mut String, object: &ObjectPlan) {
 
 #[cfg(test)]
 mod tests {
-    use types::change_plan::{FieldChange, TaskPlan};
+    use types::change_plan::FieldChange;
 
     use super::*;
 
@@ -122,6 +124,7 @@ mod tests {
                 name: "web".to_owned(),
                 effect: ObjectEffect::Update,
                 fields: vec![
+                    // The sequence would clear the screen, so it must be escaped.
                     change("Image", Some("web:1"), Some("web:2\x1b[2J")),
                     change("Env", None, Some("A=1")),
                     change("Env", Some("B=1"), None),

@@ -27,6 +27,7 @@ impl FromStr for Format {
     fn from_str(text: &str) -> Result<Self, TemplateError> {
         match text.strip_prefix("table") {
             Some("") => return Ok(Self::Table(None)),
+            // A backslash begins the sequence `\t`, which stands for a tab.
             Some(rest) if rest.starts_with([' ', '\t', '\\']) => {
                 return Ok(Self::Table(Some(parse(rest.trim_start())?)));
             }
@@ -52,7 +53,6 @@ pub(crate) struct Column {
     visibility: Visibility,
 }
 
-/// The outputs that contain a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Visibility {
     Everywhere,
@@ -60,7 +60,7 @@ enum Visibility {
     TemplatesOnly,
 }
 
-/// A column for the default table and for templates.
+/// A column for the default table, for JSON and for templates.
 pub(crate) const fn shown(name: &'static str, header: &'static str) -> Column {
     Column { name, header, visibility: Visibility::Everywhere }
 }
@@ -70,7 +70,7 @@ pub(crate) const fn table_only(name: &'static str, header: &'static str) -> Colu
     Column { name, header, visibility: Visibility::TableOnly }
 }
 
-/// A column for templates only.
+/// A column for JSON and templates, which the default table omits.
 pub(crate) const fn hidden(name: &'static str, header: &'static str) -> Column {
     Column { name, header, visibility: Visibility::TemplatesOnly }
 }
@@ -80,7 +80,7 @@ pub(crate) fn row<const N: usize>(columns: &[Column; N], values: [Value; N]) -> 
     let mut pairs: Vec<_> =
         columns.iter().map(|column| column.name.to_owned()).zip(values).collect();
     // The keys of a JSON row are sorted, as in Docker.
-    pairs.sort_by(|(a, _), (b, _)| a.cmp(b));
+    pairs.sort_by(|(left, _), (right, _)| left.cmp(right));
     pairs.into_iter().collect()
 }
 
@@ -115,7 +115,6 @@ pub(crate) fn is_default_table(format: Option<&Format>) -> bool {
     matches!(format, None | Some(Format::Table(None)))
 }
 
-/// The text of a list.
 pub(crate) fn list(
     columns: &[Column],
     mut rows: Vec<Row>,
@@ -142,6 +141,14 @@ pub(crate) fn list(
         let key = ["ID", "Name"].into_iter().find(has_column).unwrap_or(first_column);
         return Ok(join_lines(rows.iter().map(|row| cell(row, key)).collect()));
     }
+    render_rows(columns, rows, format)
+}
+
+fn render_rows(
+    columns: &[Column],
+    rows: Vec<Row>,
+    format: Option<&Format>,
+) -> Result<String, Error> {
     match format {
         None | Some(Format::Table(None)) => {
             let visible =
@@ -186,10 +193,9 @@ fn join_lines(lines: Vec<String>) -> String {
     lines.into_iter().map(|line| line + "\n").collect()
 }
 
-/// Prints objects: a JSON array with an indent of four spaces, or each object with the given
-/// format.
-pub(crate) fn print_objects(objects: &[Value], format: Option<&Format>) -> Result<(), Error> {
-    Ok(output::write(&self::objects(objects, format)?)?)
+/// Prints each object with the given format, or else a JSON array with an indent of four spaces.
+pub(crate) fn print_objects(values: &[Value], format: Option<&Format>) -> Result<(), Error> {
+    Ok(output::write(&objects(values, format)?)?)
 }
 
 /// JSON with one field in each line.
@@ -197,38 +203,24 @@ pub(crate) fn indented(value: &(impl Serialize + ?Sized), indent: &str) -> Strin
     let mut text = vec![];
     let formatter = serde_json::ser::PrettyFormatter::with_indent(indent.as_bytes());
     let mut serializer = serde_json::Serializer::with_formatter(&mut text, formatter);
-    let written = value.serialize(&mut serializer);
-    written.expect("JSON values can be serialized");
+    value.serialize(&mut serializer).expect("JSON values can be serialized");
     String::from_utf8_lossy(&text).into_owned()
 }
 
-/// The text of objects.
-pub(crate) fn objects(objects: &[Value], format: Option<&Format>) -> Result<String, Error> {
-    let mut out = String::new();
-    match format {
-        None => {
-            out.push_str(&indented(objects, "    "));
-            out.push('\n');
-        }
-        Some(Format::Json) => {
-            for object in objects {
-                out.push_str(&object.to_string());
-                out.push('\n');
-            }
-        }
+pub(crate) fn objects(values: &[Value], format: Option<&Format>) -> Result<String, Error> {
+    let lines = match format {
+        None => vec![indented(values, "    ")],
+        Some(Format::Json) => values.iter().map(Value::to_string).collect(),
         Some(Format::Template(template)) => {
-            for object in objects {
-                out.push_str(&template.execute(object)?);
-                out.push('\n');
-            }
+            values.iter().map(|value| template.execute(value)).collect::<Result<_, _>>()?
         }
         Some(Format::Table(_)) => {
             return Err(Error::Usage(
                 "table format is not available for objects: use json or a template".to_owned(),
             ));
         }
-    }
-    Ok(out)
+    };
+    Ok(join_lines(lines))
 }
 
 /// An object as JSON, with the field names of Docker's API.
@@ -252,10 +244,10 @@ mod tests {
         ]
     }
 
-    /// The list in this format. An error is shown as `! MESSAGE`.
     fn show(format: &str) -> String {
+        let quiet = false;
         match format.parse::<Format>() {
-            Ok(format) => list(&COLUMNS, rows(), Some(&format), false)
+            Ok(format) => list(&COLUMNS, rows(), Some(&format), quiet)
                 .unwrap_or_else(|error| format!("! {error}")),
             Err(error) => format!("! {error}"),
         }
@@ -264,7 +256,8 @@ mod tests {
     #[test]
     fn lists_follow_format() {
         let plain = "ID        NAME\na1        web\nb2        api\n";
-        assert_eq!(list(&COLUMNS, rows(), None, false).unwrap(), plain);
+        let quiet = false;
+        assert_eq!(list(&COLUMNS, rows(), None, quiet).unwrap(), plain);
         for (format, expected) in [
             ("table", plain),
             (
@@ -289,10 +282,11 @@ mod tests {
 
     #[test]
     fn quiet_lists_have_ids_or_names() {
-        let quiet = |columns: &[Column]| list(columns, rows(), None, true).unwrap();
-        assert_eq!(quiet(&COLUMNS), "a1\nb2\n");
-        assert_eq!(quiet(&COLUMNS[1..]), "web\napi\n");
-        assert_eq!(quiet(&COLUMNS[2..]), "true\nfalse\n");
+        let quiet = true;
+        let keys = |columns: &[Column]| list(columns, rows(), None, quiet).unwrap();
+        assert_eq!(keys(&COLUMNS), "a1\nb2\n");
+        assert_eq!(keys(&COLUMNS[1..]), "web\napi\n");
+        assert_eq!(keys(&COLUMNS[2..]), "true\nfalse\n");
     }
 
     #[test]

@@ -26,17 +26,18 @@ pub(crate) async fn print_each(
     Error::join(errors)
 }
 
-/// Inspects a container, wherever it runs, and returns the typed document.
+/// Inspects the container to which the client is bound, and returns the typed document.
 pub(crate) async fn described(containers: &ContainersClient) -> Result<ContainerDocument, Error> {
     let with_size = false;
-    docker_wire::json::convert(container(containers, with_size).await?).map_err(|error| {
+    let json = container(containers, with_size).await?;
+    docker_wire::json::convert(json).map_err(|error| {
         Error::Failed(format!(
             "invalid description of a container in the daemon's response: {error}"
         ))
     })
 }
 
-/// Inspects a container, and returns untyped JSON, which keeps the fields of newer daemons.
+/// Like [`described`], but returns untyped JSON, which keeps the fields of newer daemons.
 pub(crate) async fn container(
     containers: &ContainersClient,
     with_size: bool,

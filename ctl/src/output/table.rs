@@ -1,24 +1,23 @@
 //! Text tables with the column spacing of Docker.
 
-/// Minimum number of spaces between columns.
 const PADDING: usize = 3;
 /// Minimum width of a column, including padding.
 const WIDTH_MIN: usize = 10;
 
 /// Formats rows, the first of which is the header. Lines have no trailing spaces.
 pub(crate) fn table(rows: &[Vec<String>]) -> String {
-    table_with(rows, WIDTH_MIN)
+    table_with_min_width(rows, WIDTH_MIN)
 }
 
 /// Like [`table`], with this minimum width of columns, including padding.
-pub(crate) fn table_with(rows: &[Vec<String>], width_min: usize) -> String {
-    let columns = rows.iter().map(Vec::len).max().unwrap_or_default();
-    let width = |column: usize| {
+pub(crate) fn table_with_min_width(rows: &[Vec<String>], width_min: usize) -> String {
+    let column_count = rows.iter().map(Vec::len).max().unwrap_or_default();
+    let width_of = |column: usize| {
         let cells = rows.iter().filter_map(|row| row.get(column));
         let longest = cells.map(|cell| cell.chars().count()).max().unwrap_or_default();
         (longest + PADDING).max(width_min)
     };
-    let widths: Vec<usize> = (0..columns).map(width).collect();
+    let widths: Vec<usize> = (0..column_count).map(width_of).collect();
     let mut out = String::new();
     for row in rows {
         let mut line = String::new();

@@ -4,8 +4,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use proto::control::{Filter, ListNodesRequest, ListServicesRequest, ListTasksRequest};
-use serde_json::Value;
+use proto::control::{Filter, ListServicesRequest, ListTasksRequest};
 use types::id::SHORT_ID_LEN;
 use types::network::PublishedPort;
 use types::node::{NodeState, NodeStatus};
@@ -17,6 +16,7 @@ use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::flags::filter::checked;
 use crate::flags::list::{ListFlags, help};
+use crate::flags::node;
 use crate::output::format::{Column, Format, Row, row, shown};
 use crate::output::{human, natural};
 
@@ -31,8 +31,7 @@ const COLUMNS: [Column; 8] = [
     shown("Ports", "PORTS"),
 ];
 
-/// Maximum length of an error in tables.
-const ERROR_LEN: usize = 30;
+const ERROR_CHARS_MAX: usize = 30;
 
 /// Output options of task lists.
 #[derive(Args, Debug)]
@@ -54,20 +53,15 @@ impl TaskListOptions {
         &self,
         connection: &Connection,
         services: Vec<String>,
-        nodes: Vec<String>,
+        node_keys: Vec<String>,
     ) -> Result<(), Error> {
         let request = ListTasksRequest {
             services,
-            nodes,
+            nodes: node_keys,
             filters: checked(&self.list.filters, filter::TASK)?,
         };
-        let control = connection.control();
-        let tasks = control.list_tasks(request).await?.into_tasks()?;
-        let mut nodes = Nodes::default();
-        for view in control.list_nodes(ListNodesRequest::default()).await?.into_views()? {
-            let node = view.node;
-            nodes.0.insert(node.id, (node.hostname(), node.status));
-        }
+        let tasks = connection.control().list_tasks(request).await?.into_tasks()?;
+        let nodes = Nodes::fetch(connection).await?;
         let trials = trials(connection).await?;
         let rows = self.rows(tasks, &nodes, &trials, Timestamp::now());
         self.list.print(&COLUMNS, rows)
@@ -77,39 +71,35 @@ impl TaskListOptions {
         // Tasks are grouped by name. All unassigned tasks of a global service form one group.
         let mut tasks: Vec<(String, Task)> =
             tasks.into_iter().map(|task| (task.name(), task)).collect();
-        tasks.sort_by(|(name_a, a), (name_b, b)| {
-            natural::order(name_a, name_b)
+        tasks.sort_by(|(left_name, left), (right_name, right)| {
+            natural::order(left_name, right_name)
                 // After a rollback, the task that should run can be older than the failed tasks.
-                .then(b.is_runnable().cmp(&a.is_runnable()))
-                .then(b.meta.created_at.cmp(&a.meta.created_at))
-                .then(b.meta.version.cmp(&a.meta.version))
+                .then(right.is_runnable().cmp(&left.is_runnable()))
+                .then(right.meta.created_at.cmp(&left.meta.created_at))
+                .then(right.meta.version.cmp(&left.meta.version))
         });
         let mut previous_name = None;
         let mut rows = vec![];
         for (name, task) in tasks {
             let continues_slot = previous_name.as_ref() == Some(&name);
-            let mut row = self.row(&task, &name, continues_slot, nodes, now);
-            if let Some(remark) = trial_remark(&task, trials)
-                && let Some(Value::String(state)) = row.get_mut("CurrentState")
-            {
-                *state += &remark;
-            }
-            rows.push(row);
+            rows.push(self.task_row(&task, &name, continues_slot, nodes, trials, now));
             previous_name = Some(name);
         }
         rows
     }
 
-    fn row(
+    fn task_row(
         &self,
         task: &Task,
         name: &str,
         continues_slot: bool,
         nodes: &Nodes,
+        trials: &Trials,
         now: Timestamp,
     ) -> Row {
         // Templates receive the name without prefix.
-        let indent = continues_slot && matches!(self.list.format, None | Some(Format::Table(_)));
+        let is_table = matches!(self.list.format, None | Some(Format::Table(_)));
+        let prefix = if continues_slot && is_table { " \\_ " } else { "" };
         let node = match task.node_id {
             Some(id) if self.no_resolve => id.to_string(),
             Some(id) => nodes.name(id),
@@ -124,32 +114,31 @@ impl TaskListOptions {
         } else {
             without_digest(&task.spec.container.image)
         };
-        let state = format!(
-            "{} {}",
-            capital(task.status.state.as_str()),
-            human::ago(now, task.status.timestamp).to_lowercase()
-        );
-        row(
-            &COLUMNS,
-            [
-                id.into(),
-                if indent { format!(" \\_ {name}") } else { name.to_owned() }.into(),
-                image.into(),
-                node.into(),
-                capital(task.desired_state.as_str()).into(),
-                format!("{}{}", state.trim_end(), nodes.stale_state_remark(task)).into(),
-                self.error_cell(&task.status.err).into(),
-                ports(task).into(),
-            ],
-        )
+        let age = human::ago(now, task.status.timestamp).to_lowercase();
+        // The age is empty if the time is not set.
+        let mut state =
+            format!("{} {age}", capital(task.status.state.as_str())).trim_end().to_owned();
+        state += nodes.stale_state_remark(task);
+        state.extend(trial_remark(task, trials));
+        let cells = [
+            id.into(),
+            format!("{prefix}{name}").into(),
+            image.into(),
+            node.into(),
+            capital(task.desired_state.as_str()).into(),
+            state.into(),
+            self.error_cell(&task.status.err).into(),
+            ports(task).into(),
+        ];
+        row(&COLUMNS, cells)
     }
 
-    fn error_cell(&self, err: &str) -> String {
-        let err = err.replace(['\n', '\r'], " ");
-        match err.chars().count() {
+    fn error_cell(&self, error: &str) -> String {
+        let one_line = error.replace(['\n', '\r'], " ");
+        match one_line.chars().count() {
             0 => String::new(),
-            count if self.no_trunc || count <= ERROR_LEN => format!("\"{err}\""),
-            _ => format!("\"{}…\"", truncate(&err, ERROR_LEN - 1)),
+            count if self.no_trunc || count <= ERROR_CHARS_MAX => format!("\"{one_line}\""),
+            _ => format!("\"{}…\"", truncate(&one_line, ERROR_CHARS_MAX - 1)),
         }
     }
 }
@@ -176,7 +165,8 @@ fn trial_remark(task: &Task, trials: &Trials) -> Option<String> {
     let service = trials.get(&task.service_id)?;
     match service.side(task) {
         Side::Stable => {
-            Some(format!(" (stable: {}%)", 100_u8.saturating_sub(service.open_trial()?.share)))
+            let stable_share = 100_u8.saturating_sub(service.open_trial()?.share);
+            Some(format!(" (stable: {stable_share}%)"))
         }
         Side::Candidate => Some(format!(" (candidate, {})", service.trial_position()?)),
         Side::Withdrawn => None,
@@ -185,8 +175,7 @@ fn trial_remark(task: &Task, trials: &Trials) -> Option<String> {
 
 /// Published ports of the node that forward to this task only, such as `*:32768->80/tcp`.
 fn ports(task: &Task) -> String {
-    let container = task.status.container_status.iter();
-    let opened = container.flat_map(|container| &container.ports);
+    let opened = task.status.container_status.iter().flat_map(|container| &container.ports);
     let texts: Vec<String> = opened
         .map(|port| {
             let host_ip = port.host_ip.map_or("*".to_owned(), |ip| match ip {
@@ -201,10 +190,15 @@ fn ports(task: &Task) -> String {
 }
 
 /// Hostnames and statuses by node ID.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Nodes(BTreeMap<NodeId, (String, NodeStatus)>);
 
 impl Nodes {
+    async fn fetch(connection: &Connection) -> Result<Self, Error> {
+        let nodes = node::nodes(connection).await?.into_iter();
+        Ok(Self(nodes.map(|node| (node.id, (node.hostname(), node.status))).collect()))
+    }
+
     /// The hostname of a node, or the ID if the node was removed.
     fn name(&self, id: NodeId) -> String {
         let node = self.0.get(&id);
@@ -231,7 +225,6 @@ pub(crate) fn truncate(text: &str, len: usize) -> String {
     text.chars().take(len).collect()
 }
 
-/// Capitalizes the first letter.
 pub(crate) fn capital(text: &str) -> String {
     let mut chars = text.chars();
     chars

@@ -1,4 +1,11 @@
 //! The accepted differences from Docker in `differences.txt`, and the page that lists them.
+//!
+//! ```text
+//! == SECTION
+//! DESCRIPTION, which a line with four spaces can continue
+//!   why REASON
+//!   at FILE/SCENARIO: FACT = VALUE
+//! ```
 
 use anyhow::{Context, Result, bail, ensure};
 
@@ -9,7 +16,7 @@ use crate::facts::{covers, matches};
 #[derive(Debug)]
 struct Row {
     section: String,
-    text: String,
+    description: String,
     reason: String,
     locations: Vec<Location>,
 }
@@ -32,7 +39,6 @@ impl Accepted {
     pub(crate) fn parse(text: &str) -> Result<Self> {
         let mut rows: Vec<Row> = vec![];
         let mut section = "";
-        // Four spaces continue the previous line.
         let text = text.replace("\n    ", " ");
         for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
             if let Some(name) = line.strip_prefix("== ") {
@@ -42,21 +48,17 @@ impl Accepted {
             match (line.strip_prefix("  "), rows.last_mut()) {
                 (None, _) => rows.push(Row {
                     section: section.to_owned(),
-                    text: line.to_owned(),
+                    description: line.to_owned(),
                     reason: String::new(),
                     locations: vec![],
                 }),
-                (Some(detail), Some(row)) => row.add(detail)?,
+                (Some(detail), Some(row)) => row.add_detail(detail)?,
                 (Some(_), None) => bail!("{line:?} belongs to no difference"),
             }
         }
         for row in &rows {
-            ensure!(
-                !row.reason.is_empty(),
-                "{}: {:?} needs a line `why REASON`",
-                row.section,
-                row.text
-            );
+            let Row { section, description, reason, .. } = row;
+            ensure!(!reason.is_empty(), "{section}: {description:?} needs a line `why REASON`");
         }
         Ok(Self(rows))
     }
@@ -66,7 +68,7 @@ impl Accepted {
     }
 
     /// Removes the accepted differences of a scenario, and returns the locations that accept them.
-    pub(crate) fn remove(
+    pub(crate) fn remove_from(
         &self,
         scenario: &str,
         differences: &mut Vec<Difference>,
@@ -75,9 +77,10 @@ impl Accepted {
             self.locations().filter(|location| matches(&location.scenario, scenario)).collect();
         let mut used = vec![];
         differences.retain(|difference| {
-            let used_before = used.len();
-            used.extend(locations.iter().copied().filter(|location| location.accepts(difference)));
-            used.len() == used_before
+            let accepting: Vec<_> =
+                locations.iter().copied().filter(|location| location.accepts(difference)).collect();
+            used.extend_from_slice(&accepting);
+            accepting.is_empty()
         });
         used
     }
@@ -86,10 +89,11 @@ impl Accepted {
     #[cfg(test)]
     pub(crate) fn tables(&self) -> String {
         let mut page = String::new();
-        for rows in self.0.chunk_by(|a, b| a.section == b.section) {
+        for rows in self.0.chunk_by(|row, next| row.section == next.section) {
             page += &format!("\n## {}\n\n| difference | reason |\n|---|---|\n", rows[0].section);
             for row in rows {
-                let [text, reason] = [&row.text, &row.reason].map(|cell| cell.replace('|', r"\|"));
+                let [text, reason] =
+                    [&row.description, &row.reason].map(|cell| cell.replace('|', r"\|"));
                 page += &format!("| {text} | {reason} |\n");
             }
         }
@@ -98,23 +102,23 @@ impl Accepted {
 }
 
 impl Location {
-    /// Whether the fact of a difference, and swarmd's value for it, match this location.
+    /// Whether the fact of a difference, or an object around it, and swarmd's value match.
     pub(crate) fn accepts(&self, difference: &Difference) -> bool {
         covers(&self.fact, &difference.fact) && matches(&self.value, &difference.ours)
     }
 }
 
 impl Row {
-    fn add(&mut self, detail: &str) -> Result<()> {
+    fn add_detail(&mut self, detail: &str) -> Result<()> {
         if let Some(reason) = detail.strip_prefix("why ") {
             reason.clone_into(&mut self.reason);
             return Ok(());
         }
         let location = detail.strip_prefix("at ").and_then(|location| location.split_once(": "));
-        let (scenario, fact) = location.with_context(|| {
+        let (scenario, fact_and_value) = location.with_context(|| {
             format!("{detail:?} must be `why REASON` or `at FILE/SCENARIO: FACT`")
         })?;
-        let (fact, value) = fact.split_once(" = ").unwrap_or((fact, "*"));
+        let (fact, value) = fact_and_value.split_once(" = ").unwrap_or((fact_and_value, "*"));
         self.locations.push(Location {
             scenario: scenario.to_owned(),
             fact: fact.to_owned(),
@@ -146,7 +150,7 @@ mod tests {
                 docker: "1".to_owned(),
                 ours: ours.to_owned(),
             }];
-            accepted.remove(scenario, &mut differences);
+            accepted.remove_from(scenario, &mut differences);
             assert_eq!(differences.is_empty(), is_accepted, "{scenario} {fact} {ours}");
         }
     }

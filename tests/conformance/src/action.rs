@@ -13,8 +13,8 @@ use crate::scenario::first_word;
 
 /// Prints the variables, privileges, mounts, limits and addresses of a container as `NAME\tVALUE`.
 const PROBE: &str = include_str!("probe.sh");
+const EXIT_SUCCESS: i32 = 0;
 
-/// A program that reads compose files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Compose {
     Docker,
@@ -22,6 +22,9 @@ pub(crate) enum Compose {
 }
 
 impl Compose {
+    /// Docker's program for both commands of scenarios, `compose` and `other_compose`.
+    pub(crate) const ONLY_DOCKER: [Self; 2] = [Self::Docker; 2];
+
     fn command(self) -> &'static str {
         match self {
             Self::Docker => "docker compose",
@@ -30,10 +33,10 @@ impl Compose {
     }
 }
 
-/// The actions of one scenario.
 pub(crate) struct Actions<'a> {
     engine: &'a Engine,
-    /// The programs behind the commands `compose` and `other_compose`.
+    /// The programs behind the commands `compose` and `other_compose`, in this order. With the
+    /// second, a scenario can continue a project that the other program has created.
     compose_programs: [Compose; 2],
     /// The ID and start time of each object, by `KIND.NAME`, as the last `changes` step saw them.
     seen: BTreeMap<String, (String, Value)>,
@@ -44,34 +47,38 @@ impl<'a> Actions<'a> {
         Self { engine, compose_programs, seen: BTreeMap::new() }
     }
 
+    /// Performs `METHOD PATH BODY`, `$ COMMAND`, `exec CONTAINER SCRIPT`, `probe CONTAINER`,
+    /// `changes` or `file PATH CONTENT`. The parser has already expanded the named definitions.
     pub(crate) fn perform(&mut self, action: &str) -> Result<Answer> {
         let (verb, rest) = first_word(action);
         let (subject, text) = first_word(rest);
         match verb {
             "GET" | "HEAD" | "POST" | "PUT" | "DELETE" => self.call(verb, subject, text),
             "$" => self.shell(rest),
-            "exec" => self.exec(subject, text, response::output),
+            "exec" => self.exec(subject, text, response::parse_output),
             "probe" => self.exec(subject, PROBE, |stdout, _| parse_probe(stdout)),
             "changes" => self.changes(),
             "file" => {
                 let path = self.engine.dir().join(subject);
                 std::fs::create_dir_all(path.parent().context("a file has a directory")?)?;
                 std::fs::write(path, format!("{text}\n"))?;
-                Ok(Answer::of_program(0, Value::Null))
+                Ok(Answer::of_program(EXIT_SUCCESS, Value::Null))
             }
             _ => bail!("{verb:?} is neither an action nor a definition"),
         }
     }
 
-    /// Calls the API. A body of the form `<FILE` stands for the content of that file.
+    /// Calls the API. The body is `<FILE` for the content of a file, or JSON documents to merge.
     fn call(&self, method: &str, target: &str, body: &str) -> Result<Answer> {
         let body = match body.strip_prefix('<') {
             Some(file) => std::fs::read(self.engine.dir().join(file)).context(file.to_owned())?,
-            None => merged(body).map_or(body.into(), |json| json.to_string().into()),
+            None => merge_documents(body).map_or(body.into(), |json| json.to_string().into()),
         };
-        let is_closed = |error: &io::Error| error.kind() == io::ErrorKind::UnexpectedEof;
+        let is_eof = |error: &io::Error| error.kind() == io::ErrorKind::UnexpectedEof;
         match self.engine.request(method, target, &body) {
-            Err(error) if error.downcast_ref().is_some_and(is_closed) => Ok(Answer::of_closing()),
+            Err(error) if error.downcast_ref().is_some_and(is_eof) => {
+                Ok(Answer::without_response())
+            }
             response => Answer::of_response(target, &response?),
         }
     }
@@ -83,7 +90,8 @@ impl<'a> Actions<'a> {
         let output = self.engine.shell(&format!("{functions}\n{line}")).output()?;
         let code = output.status.code().context("a signal has ended the shell")?;
         // Standard error only counts after a failure: otherwise it has just progress and hints.
-        let mut document = response::output(&output.stdout, &[]);
+        let no_stderr = &[];
+        let mut document = response::parse_output(&output.stdout, no_stderr);
         if code != 0 && !output.stderr.is_empty() && !document.is_array() {
             let errors = String::from_utf8_lossy(&output.stderr);
             let mut lines = errors.lines().filter(|line| !line.is_empty());
@@ -103,14 +111,15 @@ impl<'a> Actions<'a> {
         if created.is_failure {
             return Ok(created);
         }
-        let exec = format!("/exec/{}", plain(&created.document["Id"]));
-        let start = format!("{exec}/start");
+        let exec_path = format!("/exec/{}", plain(&created.document["Id"]));
+        let start = format!("{exec_path}/start");
         let response = self.engine.request("POST", &start, b"{}")?;
-        let Some([stdout, stderr]) = response::streams(&response.body) else {
+        let Some([stdout, stderr]) = response::split_streams(&response.body) else {
             return Answer::of_response(&start, &response);
         };
-        let code = self.engine.get(&format!("{exec}/json"))?["ExitCode"].as_i64();
-        let code = i32::try_from(code.unwrap_or(-1))?;
+        // A missing exit code is recorded as -1, which no program returns.
+        let inspected = self.engine.get(&format!("{exec_path}/json"))?;
+        let code = i32::try_from(inspected["ExitCode"].as_i64().unwrap_or(-1))?;
         Ok(Answer::of_program(code, read(&stdout, &stderr)))
     }
 
@@ -143,13 +152,12 @@ impl<'a> Actions<'a> {
         }
         changes.extend(before.into_keys().map(|key| (key, "removed".into())));
         // Anonymous volumes have random names, which must not decide the order.
-        let mut changes: Vec<_> = changes.into_iter().collect();
-        changes.sort_by_key(|(_, change)| change.to_string());
-        Ok(Answer::of_program(0, changes.into_iter().collect()))
+        let mut sorted: Vec<_> = changes.into_iter().collect();
+        sorted.sort_by_key(|(_, change)| change.to_string());
+        Ok(Answer::of_program(EXIT_SUCCESS, sorted.into_iter().collect()))
     }
 }
 
-/// Turns the output of [`PROBE`] into an object.
 fn parse_probe(stdout: &[u8]) -> Value {
     let text = String::from_utf8_lossy(stdout);
     let pairs = text.lines().filter_map(|line| line.split_once('\t'));
@@ -157,7 +165,7 @@ fn parse_probe(stdout: &[u8]) -> Value {
 }
 
 /// Merges consecutive JSON documents, in which later fields win. `None` if the text is not JSON.
-fn merged(text: &str) -> Option<Value> {
+fn merge_documents(text: &str) -> Option<Value> {
     let documents: Vec<Value> =
         serde_json::Deserializer::from_str(text).into_iter().collect::<Result<_, _>>().ok()?;
     documents.into_iter().reduce(merge)
@@ -182,9 +190,9 @@ mod tests {
 
     #[test]
     fn later_documents_of_a_body_win() {
-        let body = merged(r#"{"a": {"b": 1, "c": [1]}} {"a": {"c": [2]}, "d": 3}"#);
+        let body = merge_documents(r#"{"a": {"b": 1, "c": [1]}} {"a": {"c": [2]}, "d": 3}"#);
         assert_eq!(body, Some(json!({"a": {"b": 1, "c": [2]}, "d": 3})));
-        assert_eq!(merged("{"), None);
-        assert_eq!(merged(""), None);
+        assert_eq!(merge_documents("{"), None);
+        assert_eq!(merge_documents(""), None);
     }
 }

@@ -1,9 +1,10 @@
-//! Finds the differences between the outcomes of a scenario on two engines.
+//! Finds the differences between the outcomes (status and values) of a scenario's steps, each a
+//! call or a command, on two engines.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
-use crate::facts::ABSENT;
+use crate::facts::{ABSENT, MESSAGE};
 use crate::recording::Outcome;
 
 /// The name under which the status of a step is compared.
@@ -19,35 +20,36 @@ pub(crate) struct Difference {
 }
 
 /// Compares the steps that both engines have run. A different status hides the step's other facts.
-pub(crate) fn compare(docker: &[Outcome], ours: &[Outcome]) -> Vec<Difference> {
+pub(crate) fn compare(docker_outcomes: &[Outcome], our_outcomes: &[Outcome]) -> Vec<Difference> {
     let mut differences = vec![];
-    for (docker, ours) in docker.iter().zip(ours) {
-        let mut add = |fact: &str, values: [String; 2]| {
+    for (docker, ours) in docker_outcomes.iter().zip(our_outcomes) {
+        let mut add = |fact: &str, docker_value: String, our_value: String| {
             let step = docker.line.clone();
             let fact = fact.to_owned();
-            let [docker, ours] = values;
-            differences.push(Difference { step, fact, docker, ours });
+            differences.push(Difference { step, fact, docker: docker_value, ours: our_value });
         };
         if docker.status != ours.status {
-            add(STATUS, [docker, ours].map(status));
+            add(STATUS, status_with_message(docker), status_with_message(ours));
             continue;
         }
         // A step `ACTION <> NAME` omits the facts that equal those of the saved answer `NAME`.
-        let placeholder = if docker.line.contains(" <> ") { "unchanged" } else { ABSENT };
+        let omits_unchanged = docker.line.contains(" <> ");
+        let missing_text = if omits_unchanged { "unchanged" } else { ABSENT };
+        let shown = |value: Option<&String>| value.map_or(missing_text, String::as_str).to_owned();
         let paths: BTreeSet<_> = docker.facts.keys().chain(ours.facts.keys()).collect();
         for path in paths {
-            let values = [docker, ours].map(|outcome| outcome.facts.get(path));
-            if values[0] != values[1] {
-                add(path, values.map(|value| value.map_or(placeholder, String::as_str).to_owned()));
+            let docker_value = docker.facts.get(path);
+            let our_value = ours.facts.get(path);
+            if docker_value != our_value {
+                add(path, shown(docker_value), shown(our_value));
             }
         }
     }
     differences
 }
 
-/// The status, followed by the error that explains it.
-pub(crate) fn status(outcome: &Outcome) -> String {
-    match outcome.facts.get(crate::facts::MESSAGE) {
+pub(crate) fn status_with_message(outcome: &Outcome) -> String {
+    match outcome.facts.get(MESSAGE) {
         Some(message) => format!("{} {message}", outcome.status),
         None => outcome.status.to_string(),
     }
@@ -59,12 +61,11 @@ impl fmt::Display for Difference {
     }
 }
 
-/// Lists differences below their steps.
 pub(crate) fn describe(differences: &[Difference]) -> String {
     let mut text = String::new();
-    for step in differences.chunk_by(|a, b| a.step == b.step) {
-        text += &format!("  {}\n", step[0].step);
-        text.extend(step.iter().map(|difference| format!("    {difference}\n")));
+    for of_one_step in differences.chunk_by(|difference, next| difference.step == next.step) {
+        text += &format!("  {}\n", of_one_step[0].step);
+        text.extend(of_one_step.iter().map(|difference| format!("    {difference}\n")));
     }
     text
 }

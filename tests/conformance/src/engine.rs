@@ -16,10 +16,10 @@ use serde_json::Value;
 use crate::facts::plain;
 
 /// The version of the API for calls that name none.
-const API: &str = "/v1.51";
+const API_VERSION_PREFIX: &str = "/v1.51";
 
 /// The images that exist at the start of each scenario, with their Dockerfile instructions. `bb` is
-/// plain busybox. Their stop signal is SIGKILL, so that stopping a container takes no time.
+/// plain busybox, and `rich` has defaults for a container to inherit. SIGKILL stops them at once.
 const IMAGES: [(&str, &[&str]); 2] = [
     ("bb", &[r#"CMD ["sleep", "1000"]"#, "STOPSIGNAL SIGKILL"]),
     (
@@ -38,11 +38,14 @@ const IMAGES: [(&str, &[&str]); 2] = [
     ),
 ];
 
-/// Paths and contents of the files in the images, besides busybox and its user accounts.
+/// Paths and contents of the images' files, besides busybox. A final slash makes a directory.
 const FILES: &[(&str, &str)] = &[("data/", ""), ("data/seed", "seed\n"), ("tmp/", "")];
 
 /// Networks that cannot be removed, or that a swarm needs.
-const PREDEFINED: [&str; 5] = ["bridge", "host", "none", "ingress", "docker_gwbridge"];
+const PREDEFINED_NETWORKS: [&str; 5] = ["bridge", "host", "none", "ingress", "docker_gwbridge"];
+
+/// The IDs of swarm networks are shorter than this length of local IDs.
+const LOCAL_ID_LENGTH: usize = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Daemon {
@@ -50,7 +53,6 @@ pub(crate) enum Daemon {
     Swarmd,
 }
 
-/// An object of the engine.
 pub(crate) struct Object {
     /// The first part of its URL, such as `containers`.
     pub(crate) kind: &'static str,
@@ -61,8 +63,8 @@ pub(crate) struct Object {
 pub(crate) struct Engine {
     registry: LabRegistry,
     lab: Lab,
-    /// Docker's clients. Declared after `lab` to be dropped after it: otherwise its drop would
-    /// report the unknown API calls that scenarios make on purpose.
+    /// Docker's clients. Dropping them while the lab exists would report the unknown API calls that
+    /// scenarios make on purpose, so this field is declared, and thus dropped, after `lab`.
     docker: Docker,
 }
 
@@ -125,38 +127,40 @@ impl Engine {
         command
     }
 
-    pub(crate) fn request(&self, method: &str, target: &str, body: &[u8]) -> Result<Response> {
-        let version = if target.starts_with("/v1.") { "" } else { API };
-        let call = format!("{method} {version}{}", http::escape(target));
+    pub(crate) fn request(&self, method: &str, path: &str, body: &[u8]) -> Result<Response> {
+        let version = if path.starts_with("/v1.") { "" } else { API_VERSION_PREFIX };
+        let call = format!("{method} {version}{}", http::escape(path));
         http::request(self.node(), &call, body)
     }
 
-    pub(crate) fn get(&self, target: &str) -> Result<Value> {
-        let response = self.request("GET", target, &[])?;
-        ensure!(response.status == 200, "GET {target}: {}", response.text());
+    pub(crate) fn get(&self, path: &str) -> Result<Value> {
+        let response = self.request("GET", path, &[])?;
+        ensure!(response.status == 200, "GET {path}: {}", response.text());
         response.json()
     }
 
-    /// The versions of the engine and the clients.
     pub(crate) fn versions(&self) -> Result<String> {
         let engine = self.get("/version")?;
         let [version, api, kernel] =
             ["Version", "ApiVersion", "KernelVersion"].map(|field| plain(&engine[field]));
         let cgroups = plain(&self.get("/info")?["CgroupVersion"]);
         let cli = self.docker.run(&["version", "-f", "{{.Client.Version}}"])?;
-        // The build of conda-forge does not know its version, but its directory is named after it.
-        let [_, compose_client] = clients();
-        let compose_path = compose_client.install().unwrap_or_default();
-        let mut dirs = compose_path.iter().filter_map(|name| name.to_str());
-        let compose = match dirs.find_map(|name| name.strip_prefix("docker-compose-")) {
-            Some(version) => version.to_owned(),
-            None => self.docker.run(&["compose", "version", "--short"])?,
-        };
         Ok(format!(
             "dockerd {version} (API {api}), docker {}, Compose {}, Linux {kernel}, cgroup v{cgroups}",
             cli.trim(),
-            compose.trim()
+            self.compose_version()?.trim()
         ))
+    }
+
+    /// The build of conda-forge does not know its version, but its directory is named after it.
+    fn compose_version(&self) -> Result<String> {
+        let [_cli, compose] = clients();
+        let path = compose.install().unwrap_or_default();
+        let mut dirs = path.iter().filter_map(|name| name.to_str());
+        match dirs.find_map(|name| name.strip_prefix("docker-compose-")) {
+            Some(version) => Ok(version.to_owned()),
+            None => self.docker.run(&["compose", "version", "--short"]),
+        }
     }
 
     /// All objects, in an order in which they can be removed: each before the objects that it uses.
@@ -174,16 +178,16 @@ impl Engine {
             ("volumes", "", "Name", "/Name"),
             ("images", "/json", "Id", "/RepoTags"),
         ] {
-            // Outside of a swarm, the lists of its objects give 503.
+            // Only swarm objects spell `ID` in capitals. Without a swarm, their lists give 503.
             let is_swarm_object = id_field == "ID";
             if is_swarm_object && !has_swarm {
                 continue;
             }
             let response = self.request("GET", &format!("/{kind}{list_suffix}"), &[])?;
             has_swarm &= response.status != 503;
-            let list = response.json()?;
-            let list = list.get("Volumes").unwrap_or(&list).as_array();
-            for item in list.into_iter().flatten() {
+            let document = response.json()?;
+            let items = document.get("Volumes").unwrap_or(&document).as_array();
+            for item in items.into_iter().flatten() {
                 let mut names = match item.pointer(names_pointer) {
                     Some(Value::Array(names)) => names.iter().map(plain).collect(),
                     Some(Value::String(name)) => vec![name.clone()],
@@ -200,19 +204,19 @@ impl Engine {
 
     /// Removes all that a scenario has left, and restores the images. A swarm remains.
     pub(crate) fn reset(&self) -> Result<()> {
-        let images = wait_for("the removal of all objects", || {
-            let mut images = vec![];
+        let remaining_tags = wait_for("the removal of all objects", || {
+            let mut tags = vec![];
             let mut obstacles = vec![];
             for object in self.objects()? {
                 obstacles.extend(self.remove(&object)?);
                 if object.kind == "images" {
-                    images.extend(object.names);
+                    tags.extend(object.names);
                 }
             }
-            Ok(if obstacles.is_empty() { Ok(images) } else { Err(obstacles.join("; ")) })
+            Ok(if obstacles.is_empty() { Ok(tags) } else { Err(obstacles.join("; ")) })
         })?;
         for (name, instructions) in IMAGES {
-            if !images.contains(&format!("{name}:latest")) {
+            if !remaining_tags.contains(&format!("{name}:latest")) {
                 dockerd::import(self.node(), name, &busybox::archive(FILES)?, instructions)?;
             }
         }
@@ -228,25 +232,28 @@ impl Engine {
             return Ok(vec![format!("task {} has not ended with its service", object.id)]);
         }
         let is_shared = |name: &&String| match object.kind {
-            "networks" => PREDEFINED.contains(&name.as_str()),
-            "images" => IMAGES.iter().any(|(own, _)| **name == format!("{own}:latest")),
-            kind => kind == "nodes",
+            "networks" => PREDEFINED_NETWORKS.contains(&name.as_str()),
+            "images" => IMAGES.iter().any(|(image, _)| **name == format!("{image}:latest")),
+            "nodes" => true,
+            _ => false,
         };
-        let mut targets: Vec<_> = object.names.iter().filter(|name| !is_shared(name)).collect();
+        let mut keys: Vec<_> = object.names.iter().filter(|name| !is_shared(name)).collect();
         // An image is removed tag by tag, so that a shared tag stays. Others are removed by ID.
-        if object.names.is_empty() || (object.kind != "images" && !targets.is_empty()) {
-            targets = vec![&object.id];
+        let is_removable_by_id = object.kind != "images" && !keys.is_empty();
+        if object.names.is_empty() || is_removable_by_id {
+            keys = vec![&object.id];
         }
-        let mut reasons = vec![];
-        for target in targets {
-            let target = format!("/{}/{target}?force=1", object.kind);
-            let response = self.request("DELETE", &target, &[])?;
-            // Swarm networks, whose IDs have fewer than 64 characters, leave the node with a delay.
-            let is_delayed = object.kind == "networks" && object.id.len() < 64;
-            if is_delayed || (response.status >= 400 && response.status != 404) {
-                reasons.push(format!("{target}: {}", response.text()));
+        let mut obstacles = vec![];
+        for key in keys {
+            let path = format!("/{}/{key}?force=1", object.kind);
+            let response = self.request("DELETE", &path, &[])?;
+            // A swarm network leaves the node with a delay, so even its removal is an obstacle.
+            let is_delayed = object.kind == "networks" && object.id.len() < LOCAL_ID_LENGTH;
+            let has_failed = response.status >= 400 && response.status != 404;
+            if is_delayed || has_failed {
+                obstacles.push(format!("{path}: {}", response.text()));
             }
         }
-        Ok(reasons)
+        Ok(obstacles)
     }
 }

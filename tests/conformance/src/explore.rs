@@ -1,4 +1,5 @@
-//! Looks for unknown differences: runs random options and sequences of calls on both engines.
+//! Looks for unknown differences: runs random options and sequences of calls on dockerd and swarmd.
+//! Steps such as `defaults`, and saved answers such as `created`, come from `definitions.txt`.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -10,11 +11,11 @@ use crate::action::Compose;
 use crate::compare::{Difference, STATUS, compare, describe};
 use crate::engine::Daemon;
 use crate::files;
-use crate::known::{Precedents, call};
+use crate::known::{Precedents, method_and_path};
 use crate::run::Runner;
 use crate::scenario::first_word;
 
-/// The file of scenarios from which the options of containers are taken: each scenario tests one.
+/// The file from which the options of containers are taken. Each scenario in it tests one option.
 const OPTIONS_SUITE: &str = "fields";
 
 /// Values that replace the numbers of an option.
@@ -52,51 +53,53 @@ const CALLS: &[&str] = &[
 
 /// Tries one seed after the other for some time. Prints each new kind of difference with a scenario
 /// that shows it.
-pub fn explore(first_seed: u64, time: Duration) -> Result<()> {
+pub fn explore(first_seed: u64, duration: Duration) -> Result<()> {
     let start = Instant::now();
     let accepted = files::accepted()?;
     let precedents = Precedents::read()?;
-    let options = options(&files::read(&format!("scenarios/{OPTIONS_SUITE}.txt"))?);
+    let options = parse_options(&files::read(&format!("scenarios/{OPTIONS_SUITE}.txt"))?);
     let mut runners = [Runner::start(Daemon::Dockerd)?, Runner::start(Daemon::Swarmd)?];
     let mut run = |text: &str| {
         let scenario = &files::parse(OPTIONS_SUITE, text)?.scenarios[0];
         let [docker, ours] =
-            runners.each_mut().map(|runner| runner.run(scenario, [Compose::Docker; 2]));
+            runners.each_mut().map(|runner| runner.run(scenario, Compose::ONLY_DOCKER));
         let mut differences = compare(&docker?, &ours?);
-        accepted.remove(&format!("{OPTIONS_SUITE}/{}", scenario.name), &mut differences);
+        accepted.remove_from(&format!("{OPTIONS_SUITE}/{}", scenario.name), &mut differences);
         // After a different status, the states of the engines differ, so later steps are ignored.
         if let Some(index) = differences.iter().position(|difference| difference.fact == STATUS) {
             differences.truncate(index + 1);
         }
         let lines: Vec<&str> = scenario.steps.iter().map(|step| &*step.line).collect();
         let steps = lines.join("\n");
-        differences.retain(|difference| !precedents.cover(&accepted, &steps, difference));
+        differences.retain(|difference| !precedents.covers(&accepted, &steps, difference));
         anyhow::Ok(differences)
     };
     // Saves the answers for a plain container, which `<>` refers to. Differences in these answers
     // are ignored here, because the recorded scenarios cover them.
     run("== defaults\ndefaults")?;
-    let mut kinds = HashSet::new();
+    let mut reported_kinds = HashSet::new();
     let mut seed = first_seed;
-    while seed == first_seed || start.elapsed() < time {
+    // The first seed always runs, even if the start of the engines has used up the time.
+    while seed == first_seed || start.elapsed() < duration {
         let text = generate(seed, &options);
         let mut differences = run(&text)?;
-        differences.retain(|difference| kinds.insert(kind(difference)));
+        differences.retain(|difference| reported_kinds.insert(kind(difference)));
         if !differences.is_empty() {
             println!("{text}\nshows:\n{}", describe(&differences));
         }
         seed += 1;
     }
     let summary = format!("seeds {first_seed} to {}", seed - 1);
-    ensure!(kinds.is_empty(), "{summary} show {} kinds of differences", kinds.len());
+    let count = reported_kinds.len();
+    ensure!(count == 0, "{summary} show {count} kinds of differences");
     println!("{summary} show no new differences");
     Ok(())
 }
 
 /// The options, as JSON, of the scenarios whose first step is `config FIELDS` or `host FIELDS`.
-fn options(text: &str) -> Vec<String> {
-    let scenarios = text.split("\n== ").filter_map(|scenario| scenario.lines().nth(1));
-    let options = scenarios.filter_map(|line| match first_word(line) {
+fn parse_options(text: &str) -> Vec<String> {
+    let first_steps = text.split("\n== ").filter_map(|scenario| scenario.lines().nth(1));
+    let options = first_steps.filter_map(|line| match first_word(line) {
         ("config", fields) => Some(format!("{{{fields}}}")),
         ("host", fields) => Some(format!(r#"{{"HostConfig":{{{fields}}}}}"#)),
         _ => None,
@@ -114,7 +117,8 @@ fn options(text: &str) -> Vec<String> {
 fn generate(seed: u64, options: &[String]) -> String {
     let mut random = Random::new(seed);
     let mut body = vec![];
-    for _ in 0..=random.below(4) {
+    let option_count = 1 + random.below(4);
+    for _ in 0..option_count {
         let option = &options[random.below(options.len())];
         let number = NUMBERS[random.below(NUMBERS.len())];
         let is_changed = random.below(3) == 0;
@@ -126,7 +130,8 @@ fn generate(seed: u64, options: &[String]) -> String {
         format!("create box {}", body.join(" ")),
         "GET /containers/box/json <> created => last".to_owned(),
     ];
-    for _ in 0..3 + random.below(8) {
+    let call_count = 3 + random.below(8);
+    for _ in 0..call_count {
         lines.push(CALLS[random.below(CALLS.len())].to_owned());
         lines.push("GET /containers/box/json <> last created running => last".to_owned());
     }
@@ -135,8 +140,8 @@ fn generate(seed: u64, options: &[String]) -> String {
 
 /// Replaces the first number that is the value of a field.
 fn with_number(option: &str, number: &str) -> String {
-    let is_in_number = |letter: char| letter.is_ascii_digit() || letter == '-';
-    let starts = option.match_indices("\":").map(|(index, _)| index + 2);
+    let is_in_number = |character: char| character.is_ascii_digit() || character == '-';
+    let starts = option.match_indices("\":").map(|(index, name_end)| index + name_end.len());
     let mut parts = starts.map(|start| option.split_at(start));
     match parts.find(|(_, rest)| rest.starts_with(is_in_number)) {
         Some((before, rest)) => {
@@ -149,10 +154,11 @@ fn with_number(option: &str, number: &str) -> String {
 /// Differences of the same kind probably have the same cause.
 fn kind(difference: &Difference) -> String {
     if difference.fact == STATUS {
-        let reasons = format!("{} {}", difference.docker, difference.ours)
-            .replace(|letter: char| letter.is_ascii_digit(), "");
-        let (_method, path) = call(&difference.step);
-        format!("{path} {reasons}")
+        // Without digits, messages that differ only in a number are of the same kind.
+        let messages = format!("{} {}", difference.docker, difference.ours)
+            .replace(|character: char| character.is_ascii_digit(), "");
+        let (_method, path) = method_and_path(&difference.step);
+        format!("{path} {messages}")
     } else {
         difference.fact.clone()
     }
@@ -164,7 +170,7 @@ mod tests {
 
     #[test]
     fn seed_determines_a_valid_scenario() {
-        let options = options(&files::read("scenarios/fields.txt").unwrap());
+        let options = parse_options(&files::read("scenarios/fields.txt").unwrap());
         assert!(options.len() > 40, "{options:?}");
         assert_eq!(generate(1, &options), generate(1, &options));
         let after_title = "== seed 1\n".len();

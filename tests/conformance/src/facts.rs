@@ -30,8 +30,8 @@ const UNORDERED: &[&str] = &[
     "VolumesDeleted",
 ];
 
-/// Groups of fields that identify an object in an unordered list. An object is named by the first
-/// group whose first field it has.
+/// Groups of fields, as JSON pointers, that identify an object in an unordered list. An object is
+/// named by the first group whose first field it has.
 const IDENTITIES: &[&[&str]] = &[
     &["/Destination"],
     &["/Name"],
@@ -43,16 +43,19 @@ const IDENTITIES: &[&[&str]] = &[
     &["/ID"],
 ];
 
-/// Lists the facts of a document.
 pub(crate) fn flatten(document: &Value) -> Facts {
     let mut facts = Facts::new();
     add(&mut facts, "", document);
     facts
 }
 
+/// Adds the facts of `value`, which is at `path`. Objects with fields, and lists that contain
+/// objects, are expanded. Anything else is one fact, named `body` if it is the whole answer.
 fn add(facts: &mut Facts, path: &str, value: &Value) {
-    let child_path = |key: &str| format!("{path}{}{key}", if path.is_empty() { "" } else { "." });
-    let is_unordered = || UNORDERED.contains(&path.rsplit('.').next().unwrap_or_default());
+    let separator = if path.is_empty() { "" } else { "." };
+    let child_path = |key: &str| format!("{path}{separator}{key}");
+    let field = path.rsplit('.').next().unwrap_or_default();
+    let is_unordered = UNORDERED.contains(&field);
     let text = match value {
         Value::Object(fields) if !fields.is_empty() => {
             for (key, value) in fields {
@@ -63,24 +66,25 @@ fn add(facts: &mut Facts, path: &str, value: &Value) {
         Value::Array(items) if items.iter().any(Value::is_object) => {
             let mut keys = vec![];
             for (index, item) in items.iter().enumerate() {
-                let name = if is_unordered() { identity(item) } else { None };
-                let key = unique(name.unwrap_or(index.to_string()), |key| keys.contains(key));
+                let name = if is_unordered { identity(item) } else { None };
+                let key = unique(name.unwrap_or(index.to_string()), |taken| keys.contains(taken));
                 add(facts, &child_path(&key), item);
                 keys.push(key);
             }
             return;
         }
-        Value::Array(items) if is_unordered() => {
+        Value::Array(items) if is_unordered => {
             let mut items = items.clone();
             items.sort_by_key(Value::to_string);
             Value::Array(items).to_string()
         }
         other => other.to_string(),
     };
-    facts.insert(if path.is_empty() { "body" } else { path }.to_owned(), text);
+    let name = if path.is_empty() { "body" } else { path };
+    facts.insert(name.to_owned(), text);
 }
 
-/// The sorted names of the objects in a list, as JSON.
+/// The sorted names of the objects in a list, as JSON. The list of volumes is wrapped in an object.
 pub(crate) fn names(list: &Value) -> String {
     let items = list.get("Volumes").unwrap_or(list).as_array();
     let mut names: Vec<_> = items.into_iter().flatten().map(identity).collect();
@@ -90,9 +94,9 @@ pub(crate) fn names(list: &Value) -> String {
 
 /// The name of an object in an unordered list, made from its fields in [`IDENTITIES`].
 fn identity(object: &Value) -> Option<String> {
-    let has_first = |fields: &&&[&str]| object.pointer(fields[0]).is_some();
-    let fields = IDENTITIES.iter().find(has_first)?.iter();
-    let values: Vec<String> = fields.filter_map(|field| object.pointer(field).map(plain)).collect();
+    let fields = IDENTITIES.iter().find(|fields| object.pointer(fields[0]).is_some())?;
+    let values: Vec<_> =
+        fields.iter().filter_map(|field| object.pointer(field)).map(plain).collect();
     Some(values.join("/"))
 }
 
@@ -114,10 +118,10 @@ pub(crate) fn unique(key: String, is_taken: impl Fn(&String) -> bool) -> String 
 
 /// Whether a text matches a pattern in which `*` stands for any characters.
 pub(crate) fn matches(pattern: &str, text: &str) -> bool {
-    let Some((start, pattern)) = pattern.split_once('*') else { return pattern == text };
-    text.strip_prefix(start).is_some_and(|text| {
-        let mut starts = text.char_indices().map(|(index, _)| index).chain([text.len()]);
-        starts.any(|index| matches(pattern, &text[index..]))
+    let Some((start, after_star)) = pattern.split_once('*') else { return pattern == text };
+    text.strip_prefix(start).is_some_and(|rest| {
+        let mut starts = rest.char_indices().map(|(index, _)| index).chain([rest.len()]);
+        starts.any(|index| matches(after_star, &rest[index..]))
     })
 }
 
@@ -128,22 +132,23 @@ pub(crate) fn covers(pattern: &str, path: &str) -> bool {
 }
 
 /// Keeps the facts that a pattern covers, and the error message. Without such patterns, it keeps
-/// all except the headers. Then it removes the facts that a pattern with a leading `!` covers.
+/// all except the headers (`header.*`). Then it removes those that a pattern after a `!` covers.
 pub(crate) fn select(facts: &mut Facts, patterns: &[String]) {
-    let (excluded, included): (Vec<_>, Vec<_>) =
-        patterns.iter().partition(|pattern| pattern.starts_with('!'));
+    let included: Vec<_> = patterns.iter().filter(|pattern| !pattern.starts_with('!')).collect();
+    let excluded: Vec<_> =
+        patterns.iter().filter_map(|pattern| pattern.strip_prefix('!')).collect();
     facts.retain(|path, _| {
         let is_included = if included.is_empty() {
             !path.starts_with("header.")
         } else {
             path == MESSAGE || included.iter().any(|pattern| covers(pattern, path))
         };
-        is_included && !excluded.iter().any(|pattern| covers(&pattern[1..], path))
+        is_included && !excluded.iter().any(|pattern| covers(pattern, path))
     });
 }
 
-/// Reduces `facts` to those that differ from all `bases`, which are earlier answers. A path that
-/// all bases have and `facts` lacks gets the value [`ABSENT`].
+/// The facts that differ from all `bases`, which are the saved answers that a step names with `<>`.
+/// A path that all bases have and `facts` lacks gets the value [`ABSENT`].
 pub(crate) fn changes_from(facts: &Facts, bases: &[Facts]) -> Facts {
     let mut changed = facts.clone();
     changed.retain(|path, value| !bases.iter().any(|base| base.get(path) == Some(value)));
@@ -156,7 +161,7 @@ pub(crate) fn changes_from(facts: &Facts, bases: &[Facts]) -> Facts {
         if facts.contains_key(path) || !bases.iter().all(|base| base.contains_key(path)) {
             continue;
         }
-        // An object that is filled or emptied already appears among the changes.
+        // If `a = null` becomes `a.b = 1`, or the reverse, the changes already show it.
         let mut others = changed.keys();
         if !others.any(|other| is_inside(other, path) || is_inside(path, other)) {
             removed.push((outermost_absent(facts, path), ABSENT.to_owned()));
@@ -168,9 +173,10 @@ pub(crate) fn changes_from(facts: &Facts, bases: &[Facts]) -> Facts {
 
 /// The shortest prefix of a path below which there are no facts.
 fn outermost_absent(facts: &Facts, path: &str) -> String {
-    let mut starts = path.match_indices('.').map(|(index, _)| &path[..=index]);
-    let start = starts.find(|start| !facts.keys().any(|other| other.starts_with(start)));
-    start.map_or(path, |start| &start[..start.len() - 1]).to_owned()
+    let has_facts =
+        |prefix: &str| facts.keys().any(|other| other.starts_with(&format!("{prefix}.")));
+    let mut prefixes = path.match_indices('.').map(|(index, _)| &path[..index]);
+    prefixes.find(|prefix| !has_facts(prefix)).unwrap_or(path).to_owned()
 }
 
 #[cfg(test)]
@@ -180,8 +186,7 @@ mod tests {
     use super::*;
 
     fn lines(facts: &Facts) -> Vec<String> {
-        let lines = facts.iter().map(|(path, value)| format!("{path}={value}"));
-        lines.collect()
+        facts.iter().map(|(path, value)| format!("{path}={value}")).collect()
     }
 
     #[test]
@@ -209,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn changed_and_removed_facts_remain_beyond_a_base() {
+    fn only_changed_and_removed_facts_differ_from_a_base() {
         let base = json!({"same": 1, "new": 1, "gone": {"a": 1, "b": 1}, "filled": null});
         let answer = json!({"same": 1, "new": 2, "filled": {"a": 1}});
         let changed = changes_from(&flatten(&answer), &[flatten(&base)]);

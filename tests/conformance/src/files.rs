@@ -8,12 +8,14 @@ use crate::accepted::Accepted;
 use crate::recording::Recording;
 use crate::scenario::Suite;
 
-pub(crate) fn path(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join(name)
+pub(crate) const ALL_SUITES: &[&str] = &[];
+
+pub(crate) fn path(relative_path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(relative_path)
 }
 
-pub(crate) fn read(name: &str) -> Result<String> {
-    let path = path(name);
+pub(crate) fn read(relative_path: &str) -> Result<String> {
+    let path = path(relative_path);
     std::fs::read_to_string(&path).with_context(|| path.display().to_string())
 }
 
@@ -35,25 +37,27 @@ pub(crate) fn suites(names: &[&str]) -> Result<Vec<Suite>> {
         let exists = suites.iter().any(|suite| suite.name == *name);
         ensure!(exists, "{} has no file {name}.txt", path("scenarios").display());
     }
-    suites.retain(|suite| names.is_empty() || names.contains(&&*suite.name));
+    suites.retain(|suite| names.is_empty() || names.contains(&suite.name.as_str()));
     let step_count =
         |suite: &Suite| suite.scenarios.iter().map(|scenario| scenario.steps.len()).sum::<usize>();
+    // Starting with the largest lets the threads that run the suites end at about the same time.
     suites.sort_by_key(|suite| (std::cmp::Reverse(step_count(suite)), suite.name.clone()));
     Ok(suites)
 }
 
-pub(crate) fn recording_name(suite: &Suite) -> String {
+pub(crate) fn recording_path(suite: &Suite) -> String {
     format!("scenarios/{}.recorded", suite.name)
 }
 
 /// Docker's recorded answers for a suite. Fails unless they are for the same scenarios and steps.
 pub(crate) fn recording(suite: &Suite) -> Result<Recording> {
     let outdated = || format!("the recording is outdated: run `cargo xtask record {}`", suite.name);
-    let recording = Recording::parse(&read(&recording_name(suite)).with_context(outdated)?)?;
+    let text = read(&recording_path(suite)).with_context(outdated)?;
+    let recording = Recording::parse(&text)?;
     let recorded = recording
         .scenarios
         .iter()
-        .flat_map(|(name, outcomes)| outcomes.iter().map(move |step| (name, &step.line)));
+        .flat_map(|(name, outcomes)| outcomes.iter().map(move |outcome| (name, &outcome.line)));
     let written = suite
         .scenarios
         .iter()

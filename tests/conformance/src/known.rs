@@ -1,13 +1,13 @@
-//! Recognizes the accepted differences of recorded scenarios in the random ones of the explorer.
+//! Decides whether a difference in a random scenario of `explore` is already accepted.
 //!
-//! A line `at FILE/SCENARIO: FACT` in `differences.txt` accepts a difference in one scenario.
-//! Applied to all random scenarios, it would hide too much, such as each status 400. So the
-//! recorded scenario that the line names must also show the same cause as the random one.
+//! A *location*, a line `at FILE/SCENARIO: FACT` in `differences.txt`, accepts a difference of one
+//! value (FACT) in one scenario. Applied to all random scenarios, it would hide too much, such as
+//! each status 400. So the recorded scenario that it names must also show the same cause.
 
 use anyhow::Result;
 
 use crate::accepted::Accepted;
-use crate::compare::{Difference, STATUS, status};
+use crate::compare::{Difference, STATUS, status_with_message};
 use crate::facts::{MESSAGE, matches};
 use crate::files;
 use crate::recording::Outcome;
@@ -15,70 +15,78 @@ use crate::scenario::first_word;
 
 /// The start of the step that creates the container. Its options follow.
 const CREATE: &str = r#"POST /containers/create?name=box {"Image":"bb"}"#;
+const PREPARATION_MARKER: &str = "- ";
 
 /// Docker's outcomes of all recorded scenarios, by `FILE/SCENARIO`.
-pub(crate) struct Precedents(Vec<(String, Vec<Outcome>)>);
+pub(crate) struct Precedents {
+    scenarios: Vec<(String, Vec<Outcome>)>,
+}
 
 impl Precedents {
     pub(crate) fn read() -> Result<Self> {
         let mut scenarios = vec![];
-        for suite in files::suites(&[])? {
+        for suite in files::suites(files::ALL_SUITES)? {
             for (name, outcomes) in files::recording(&suite)?.scenarios {
                 scenarios.push((format!("{}/{name}", suite.name), outcomes));
             }
         }
-        Ok(Self(scenarios))
+        Ok(Self { scenarios })
     }
 
     /// Whether a difference is accepted for a recorded scenario with the same cause. `steps` are
     /// the lines of the random scenario.
-    pub(crate) fn cover(&self, accepted: &Accepted, steps: &str, difference: &Difference) -> bool {
+    pub(crate) fn covers(&self, accepted: &Accepted, steps: &str, difference: &Difference) -> bool {
         let mut locations = accepted.locations().filter(|location| location.accepts(difference));
         locations.any(|location| {
-            self.0.iter().any(|(name, outcomes)| {
+            self.scenarios.iter().any(|(name, outcomes)| {
                 matches(&location.scenario, name) && has_cause(name, outcomes, steps, difference)
             })
         })
     }
 }
 
-/// Whether the recorded scenario `name` has the cause of a difference: Docker has refused the same
-/// call with the same words, or the random `steps` repeat the recorded ones.
+/// Whether the recorded scenario `name` has the cause of a difference. For a value, the random
+/// `steps` must repeat it. For a status, Docker must have answered the same call in the same way,
+/// either with a refusal or after the same steps.
 fn has_cause(name: &str, outcomes: &[Outcome], steps: &str, difference: &Difference) -> bool {
     if difference.fact != STATUS {
         return is_repeated(name, outcomes, steps);
     }
     outcomes.iter().enumerate().any(|(index, outcome)| {
-        // The first step, the creation, always counts: its own options can cause its status.
+        // The creation is included even at index 0, because its own options can cause its status.
         let before = &outcomes[..index.max(1)];
-        call(&outcome.line) == call(&difference.step)
-            && status(outcome) == difference.docker
-            && (outcome.facts.contains_key(MESSAGE) || is_repeated(name, before, steps))
+        let is_refusal = outcome.facts.contains_key(MESSAGE);
+        method_and_path(&outcome.line) == method_and_path(&difference.step)
+            && status_with_message(outcome) == difference.docker
+            && (is_refusal || is_repeated(name, before, steps))
     })
 }
 
 /// Whether `steps` repeat a recorded scenario. For one of `fields.txt`, they must contain its
 /// option; for one of `sequences.txt`, its POST and DELETE calls in the same order.
 fn is_repeated(name: &str, outcomes: &[Outcome], steps: &str) -> bool {
-    let mut lines = outcomes.iter().map(|outcome| outcome.line.trim_start_matches("- "));
+    let mut lines =
+        outcomes.iter().map(|outcome| outcome.line.trim_start_matches(PREPARATION_MARKER));
     if name.starts_with("fields/") {
         let option = lines.next().and_then(|line| line.strip_prefix(CREATE));
         return option.is_some_and(|option| !option.is_empty() && steps.contains(option));
     }
     // Calls of `start` are not required, because a restart starts the container too.
-    let is_change =
-        |line: &&str| ["POST", "DELETE"].contains(&first_word(line).0) && !line.ends_with("/start");
-    let rest = lines.filter(is_change).try_fold(steps, |rest, line| {
+    let is_change = |line: &&str| {
+        let (method, _) = first_word(line);
+        ["POST", "DELETE"].contains(&method) && !line.ends_with("/start")
+    };
+    let after_last = lines.filter(is_change).try_fold(steps, |rest, line| {
         let text = line.strip_prefix(CREATE).unwrap_or(line);
         rest.split_once(text).map(|(_, after)| after)
     });
-    name.starts_with("sequences/") && rest.is_some()
+    name.starts_with("sequences/") && after_last.is_some()
 }
 
-/// The method and the path of a step, without the `- ` that marks it as a preparation.
-pub(crate) fn call(step: &str) -> (&str, &str) {
-    let (method, rest) = first_word(step.trim_start_matches("- "));
-    (method, first_word(rest).0)
+pub(crate) fn method_and_path(step: &str) -> (&str, &str) {
+    let (method, rest) = first_word(step.trim_start_matches(PREPARATION_MARKER));
+    let (path, _body) = first_word(rest);
+    (method, path)
 }
 
 #[cfg(test)]
@@ -99,8 +107,8 @@ mod tests {
             docker: docker.to_owned(),
             ours: ours.to_owned(),
         };
-        let precedents = Precedents(Recording::parse(RECORDING).unwrap().scenarios);
-        precedents.cover(&Accepted::parse(ROWS).unwrap(), steps, &difference)
+        let precedents = Precedents { scenarios: Recording::parse(RECORDING).unwrap().scenarios };
+        precedents.covers(&Accepted::parse(ROWS).unwrap(), steps, &difference)
     }
 
     #[test]

@@ -7,8 +7,8 @@ use serde_json::{Map, Value};
 
 use crate::facts::unique;
 
-/// Fields of which only the type counts, and whether they are empty or zero.
-const VARYING: &[&str] = &[
+/// Fields whose values vary between runs. Only an empty text or a zero is kept as it is.
+const VARYING_FIELDS: &[&str] = &[
     "Created",
     "HostnamePath",
     "HostsPath",
@@ -28,13 +28,14 @@ const VARYING: &[&str] = &[
 ];
 
 /// Fields whose text depends on the kernel and the processor.
-const HOST_DEPENDENT: &[&str] = &["AppArmorProfile", "Architecture", "MountLabel", "ProcessLabel"];
+const HOST_DEPENDENT_FIELDS: &[&str] =
+    &["AppArmorProfile", "Architecture", "MountLabel", "ProcessLabel"];
 
 /// Fields with ports. A port in [`CHOSEN_PORTS`] is the engine's choice, and so varies.
-const PORTS: &[&str] = &["HostPort", "PublicPort", "PublishedPort"];
+const PORT_FIELDS: &[&str] = &["HostPort", "PublicPort", "PublishedPort"];
 const CHOSEN_PORTS: std::ops::Range<u64> = 30000..61000;
 
-/// Scenarios take their addresses from these ranges. All others are the engine's choice.
+/// Prefixes of the addresses that tests choose. All others are chosen by dockerd or swarmd.
 const SCENARIO_ADDRESSES: &[&str] =
     &["0.", "127.", "169.254.", "192.0.2.", "198.51.100.", "2001:db8:"];
 const SCENARIO_MAC_PREFIX: &str = "02:00:00:";
@@ -67,69 +68,76 @@ impl Normalizer {
         }
         // The container of a task has the ID of the task at the end of its name.
         let parts = name.trim_start_matches('/').split('.');
-        let name: Vec<&str> = parts.filter(|part| !is_id(part)).collect();
-        let name = name.join(".");
+        let name = parts.filter(|part| !is_id(part)).collect::<Vec<_>>().join(".");
         if name.is_empty() {
             return;
         }
         if let Some(short) = id.get(..SHORT_ID_LENGTH) {
-            self.names.insert(short.to_owned(), Some(format!("{name}:12")));
+            self.names.insert(short.to_owned(), Some(format!("{name}:{SHORT_ID_LENGTH}")));
         }
         self.names.insert(id.to_owned(), Some(name));
     }
 
-    /// Whether an ID has appeared for the first time since the last call.
+    /// Whether a new ID has appeared since the last call. The caller then looks up its name.
     pub(crate) fn take_new_id(&mut self) -> bool {
         std::mem::take(&mut self.has_new_id)
     }
 
-    pub(crate) fn document(&mut self, value: &Value) -> Value {
-        self.value("", value)
+    pub(crate) fn normalize(&mut self, value: &Value) -> Value {
+        self.normalize_field("", value)
     }
 
-    fn value(&mut self, field: &str, value: &Value) -> Value {
+    fn normalize_field(&mut self, field: &str, value: &Value) -> Value {
         match value {
             Value::Object(fields) => {
                 let mut normalized = Map::new();
                 for (key, value) in fields {
-                    let name = unique(self.text(key), |name| normalized.contains_key(name));
-                    normalized.insert(name, self.value(key, value));
+                    let name =
+                        unique(self.normalize_text(key), |name| normalized.contains_key(name));
+                    normalized.insert(name, self.normalize_field(key, value));
                 }
                 Value::Object(normalized)
             }
-            Value::Array(items) => items.iter().map(|item| self.value(field, item)).collect(),
+            Value::Array(items) => {
+                items.iter().map(|item| self.normalize_field(field, item)).collect()
+            }
             Value::Number(number) => match number.as_u64() {
-                Some(1..) if VARYING.contains(&field) => "<number>".into(),
+                Some(1..) if VARYING_FIELDS.contains(&field) => "<number>".into(),
                 Some(port) if is_chosen_port(field, port) => "<port number>".into(),
                 _ => value.clone(),
             },
-            Value::String(_) if HOST_DEPENDENT.contains(&field) => "<host>".into(),
-            Value::String(text) => Value::String(match text.parse() {
-                Ok(port) if is_chosen_port(field, port) => "<port>".to_owned(),
-                _ if VARYING.contains(&field) && !text.is_empty() && !is_time(text) => {
-                    "<text>".to_owned()
-                }
-                _ => self.text(text),
-            }),
+            Value::String(_) if HOST_DEPENDENT_FIELDS.contains(&field) => "<host>".into(),
+            Value::String(text) if text.parse().is_ok_and(|port| is_chosen_port(field, port)) => {
+                "<port>".into()
+            }
+            Value::String(text)
+                if VARYING_FIELDS.contains(&field) && !text.is_empty() && !is_time(text) =>
+            {
+                "<text>".into()
+            }
+            Value::String(text) => self.normalize_text(text).into(),
             Value::Null | Value::Bool(_) => value.clone(),
         }
     }
 
-    fn text(&mut self, text: &str) -> String {
+    fn normalize_text(&mut self, text: &str) -> String {
         // A shortcut: a text that is too short for an ID and has no digits has nothing to replace.
-        if text.len() < SHORT_ID_LENGTH && !text.contains(|letter: char| letter.is_ascii_digit()) {
+        if text.len() < SHORT_ID_LENGTH
+            && !text.contains(|character: char| character.is_ascii_digit())
+        {
             return text.to_owned();
         }
         if text.starts_with(&self.state_dir) {
             return "<state>".to_owned();
         }
-        let mut text = text.to_owned();
+        let mut replaced = text.to_owned();
         for (original, placeholder) in &self.texts {
-            text = text.replace(original, placeholder);
+            replaced = replaced.replace(original, placeholder);
         }
-        let is_in_value = |letter: char| letter.is_ascii_alphanumeric() || ".:+-".contains(letter);
-        let text = replace_words(&text, is_in_value, time_or_address);
-        replace_words(&text, char::is_alphanumeric, |word| self.id_placeholder(word))
+        let is_in_time_or_address =
+            |character: char| character.is_ascii_alphanumeric() || ".:+-".contains(character);
+        replaced = replace_words(&replaced, is_in_time_or_address, time_or_address);
+        replace_words(&replaced, char::is_alphanumeric, |word| self.id_placeholder(word))
     }
 
     fn id_placeholder(&mut self, word: &str) -> Option<String> {
@@ -140,7 +148,8 @@ impl Normalizer {
         if !is_short && !is_id(word) {
             return None;
         }
-        self.has_new_id |= self.names.insert(word.to_owned(), None).is_none();
+        let is_new = self.names.insert(word.to_owned(), None).is_none();
+        self.has_new_id |= is_new;
         Some(if is_short { "<id:12>" } else { "<id>" }.to_owned())
     }
 }
@@ -151,8 +160,8 @@ fn replace_words(
     mut replace: impl FnMut(&str) -> Option<String>,
 ) -> String {
     let mut replaced = String::new();
-    for piece in text.split_inclusive(|letter| !is_in_word(letter)) {
-        let word = piece.trim_end_matches(|letter| !is_in_word(letter));
+    for piece in text.split_inclusive(|character| !is_in_word(character)) {
+        let word = piece.trim_end_matches(|character| !is_in_word(character));
         replaced += replace(word).as_deref().unwrap_or(word);
         replaced += &piece[word.len()..];
     }
@@ -160,20 +169,23 @@ fn replace_words(
 }
 
 fn time_or_address(word: &str) -> Option<String> {
-    let is_mac = word.len() == 17 && word.split(':').all(|part| part.len() == 2 && is_hex(part));
-    let placeholder = match word.parse::<IpAddr>() {
-        // Go's zero time means "never".
-        _ if is_time(word) && !word.starts_with("0001") => "<time>",
-        _ if is_mac && !word.starts_with(SCENARIO_MAC_PREFIX) => "<mac>",
-        _ if SCENARIO_ADDRESSES.iter().any(|start| word.starts_with(start)) => return None,
-        Ok(IpAddr::V4(_)) => "<ipv4>",
-        Ok(IpAddr::V6(address)) if is_chosen_by_engine(address) => "<ipv6>",
-        _ => {
-            let port = word.parse::<SocketAddrV4>().ok()?.port();
-            return Some(format!("<ipv4>:{port}"));
-        }
-    };
-    Some(placeholder.to_owned())
+    let is_mac =
+        word.split(':').count() == 6 && word.split(':').all(|part| part.len() == 2 && is_hex(part));
+    // Go's zero time, in the year 1, means "never".
+    if is_time(word) && !word.starts_with("0001") {
+        return Some("<time>".to_owned());
+    }
+    if is_mac && !word.starts_with(SCENARIO_MAC_PREFIX) {
+        return Some("<mac>".to_owned());
+    }
+    if SCENARIO_ADDRESSES.iter().any(|start| word.starts_with(start)) {
+        return None;
+    }
+    match word.parse::<IpAddr>() {
+        Ok(IpAddr::V4(_)) => Some("<ipv4>".to_owned()),
+        Ok(IpAddr::V6(address)) => is_chosen_by_engine(address).then(|| "<ipv6>".to_owned()),
+        Err(_) => Some(format!("<ipv4>:{}", word.parse::<SocketAddrV4>().ok()?.port())),
+    }
 }
 
 fn is_chosen_by_engine(address: Ipv6Addr) -> bool {
@@ -181,7 +193,7 @@ fn is_chosen_by_engine(address: Ipv6Addr) -> bool {
 }
 
 fn is_chosen_port(field: &str, port: u64) -> bool {
-    PORTS.contains(&field) && CHOSEN_PORTS.contains(&port)
+    PORT_FIELDS.contains(&field) && CHOSEN_PORTS.contains(&port)
 }
 
 /// Whether a word starts like a time of RFC 3339.
@@ -232,7 +244,7 @@ mod tests {
             ("HostPort", json!("8080"), json!("8080")),
             ("Memory", json!(32768), json!(32768)),
         ] {
-            assert_eq!(normalizer.value(field, &value), expected, "{field}");
+            assert_eq!(normalizer.normalize_field(field, &value), expected, "{field}");
         }
     }
 }

@@ -3,7 +3,7 @@
 //! A *shape* is one property of a request or response, such as `method PUT` (`proxies/shapes.txt`).
 //! A *case* combines shapes and is sent through each proxy. Its *facts* are what the client and the
 //! server behind the proxy have seen. Our proxy must show the facts on which nginx and Traefik, the
-//! *peers*, agree, unless a shape of the case has a reason to differ.
+//! *peers*, agree, unless `shapes.txt` gives a reason to differ for a shape of the case.
 
 mod client;
 mod lab;
@@ -21,10 +21,12 @@ use self::lab::{Lab, Proxy};
 use self::shape::{Case, Shape};
 use crate::files;
 
+/// Each line has a case, a tab, and the facts on which the peers agree as JSON.
 const RECORDING: &str = "proxies/exchanges.recorded";
 /// Number of random cases in the recording, in addition to those with a single shape.
-const COMBINATIONS: usize = 150;
+const RANDOM_CASES: usize = 150;
 
+/// Values by their names, such as `status` with `200`, or `request.body` with `10 bytes`.
 type Facts = BTreeMap<String, String>;
 
 /// The facts on which nginx and Traefik agree. Empty if even their statuses differ.
@@ -47,8 +49,9 @@ fn differences(lab: &Lab, case: &Case<'_>, expected: &Facts) -> Result<Vec<Strin
 pub fn record() -> Result<()> {
     let shapes = shape::read()?;
     let mut cases = shape::each_alone(&shapes);
-    let mut random = Random::new(1);
-    cases.extend((0..COMBINATIONS).map(|_| Case::random(&shapes, &mut random)));
+    let fixed_seed = 1;
+    let mut random = Random::new(fixed_seed);
+    cases.extend((0..RANDOM_CASES).map(|_| Case::random(&shapes, &mut random)));
     lab::with_peers(|lab| {
         let mut text =
             format!("# Written by `cargo xtask record --proxies` with {}\n", lab.versions);
@@ -66,66 +69,67 @@ pub fn record() -> Result<()> {
 pub fn replay() -> Result<usize> {
     let shapes = shape::read()?;
     let recording = files::read(RECORDING)?;
+    // The shapes that have a reason to differ, but have not differed in any case yet.
     let mut unused_reasons: BTreeSet<&Shape> =
         shapes.iter().filter(|shape| shape.reason.is_some()).collect();
     let mut failures = String::new();
-    let mut agreeing = 0;
+    let mut agreeing_count = 0;
     lab::without_peers(|lab| {
         for line in recording.lines().filter(|line| !line.starts_with('#')) {
-            let (name, facts) = line.rsplit_once('\t').context("a line has no facts")?;
-            let case = Case::named(&shapes, name)?;
-            let found = differences(lab, &case, &serde_json::from_str(facts)?)?;
-            if found.is_empty() {
-                agreeing += 1;
+            let (case_text, facts) = line.rsplit_once('\t').context("a line has no facts")?;
+            let case = Case::parse(&shapes, case_text)?;
+            let case_differences = differences(lab, &case, &serde_json::from_str(facts)?)?;
+            if case_differences.is_empty() {
+                agreeing_count += 1;
             } else if case.may_differ() {
                 unused_reasons.retain(|shape| !case.shapes.contains(shape));
             } else {
-                writeln!(failures, "{case}\n  {}", found.join("\n  "))?;
+                writeln!(failures, "{case}\n  {}", case_differences.join("\n  "))?;
             }
         }
         Ok(())
     })?;
     ensure!(failures.is_empty(), "{failures}");
     ensure!(unused_reasons.is_empty(), "these differences no longer exist: {unused_reasons:?}");
-    Ok(agreeing)
+    Ok(agreeing_count)
 }
 
-/// Compares random cases, and prints the smallest form of each kind of difference.
+/// Compares random cases, and prints each distinct minimal case that shows a difference.
 pub fn explore(seed: u64, duration: Duration) -> Result<()> {
     let mut shapes = shape::read()?;
     shapes.retain(|shape| shape.reason.is_none());
     let mut random = Random::new(seed);
-    let mut kinds = BTreeSet::new();
-    let mut count = 0;
+    let mut minimal_cases = BTreeSet::new();
+    let mut case_count = 0;
     lab::with_peers(|lab| {
         let compare = |case: &Case<'_>| differences(lab, case, &agreed_facts(lab, case)?);
         let start = Instant::now();
         while start.elapsed() < duration {
             let mut case = Case::random(&shapes, &mut random);
-            count += 1;
-            let mut found = compare(&case)?;
+            case_count += 1;
+            let mut case_differences = compare(&case)?;
             // A difference must appear twice, because both peers can time out on a busy machine.
-            if found.is_empty() || compare(&case)?.is_empty() {
+            if case_differences.is_empty() || compare(&case)?.is_empty() {
                 continue;
             }
             // Removes each shape without which the case still shows a difference.
             for index in (0..case.shapes.len()).rev() {
                 let mut smaller = case.clone();
                 smaller.shapes.remove(index);
-                let remaining = compare(&smaller)?;
-                if !remaining.is_empty() {
+                let smaller_differences = compare(&smaller)?;
+                if !smaller_differences.is_empty() {
                     case = smaller;
-                    found = remaining;
+                    case_differences = smaller_differences;
                 }
             }
-            if kinds.insert(case.to_string()) {
-                println!("{case}\n  {}", found.join("\n  "));
+            if minimal_cases.insert(case.to_string()) {
+                println!("{case}\n  {}", case_differences.join("\n  "));
             }
         }
         Ok(())
     })?;
-    println!("{count} cases");
-    ensure!(kinds.is_empty(), "{} kinds of differences", kinds.len());
+    println!("{case_count} cases");
+    ensure!(minimal_cases.is_empty(), "{} kinds of differences", minimal_cases.len());
     Ok(())
 }
 
@@ -139,11 +143,11 @@ mod tests {
         if let Err(error) = harness::Programs::find() {
             return harness::missing(&format!("{error:#}; run `cargo xtask test`"));
         }
-        assert!(super::replay().unwrap() >= 200, "the recording has enough agreeing cases");
+        assert!(super::replay().unwrap() >= 200, "the recording has too few agreeing cases");
     }
 
     #[test]
-    fn manual_has_the_reason_of_each_difference() {
+    fn routes_page_quotes_the_reason_of_each_difference() {
         let page = crate::files::read("../../docs/design/routes.md").unwrap();
         for reason in super::shape::read().unwrap().into_iter().filter_map(|shape| shape.reason) {
             assert!(page.contains(&reason), "{reason}");

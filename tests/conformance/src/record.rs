@@ -14,7 +14,7 @@ use crate::{files, workers};
 /// Records the suites (files of scenarios) with these names, or all if `names` is empty.
 pub fn record(names: &[&str]) -> Result<()> {
     let suites = files::suites(names)?;
-    let failed_names = workers::for_each(&suites, |suite| {
+    let failures = workers::for_each(&suites, |suite| {
         let start = Instant::now();
         let result = record_suite(suite);
         let name = &suite.name;
@@ -25,25 +25,26 @@ pub fn record(names: &[&str]) -> Result<()> {
         }
         result.is_err().then(|| name.clone())
     });
-    let failures: Vec<_> = failed_names.into_iter().flatten().collect();
-    ensure!(failures.is_empty(), "failed to record {}", failures.join(" "));
+    let failed_names: Vec<_> = failures.into_iter().flatten().collect();
+    ensure!(failed_names.is_empty(), "failed to record {}", failed_names.join(" "));
     Ok(())
 }
 
 fn record_suite(suite: &Suite) -> Result<()> {
     let mut runner = Runner::start(Daemon::Dockerd)?;
     let mut recording = Recording { versions: runner.engine.versions()?, scenarios: vec![] };
-    let mut incomplete = String::new();
+    let mut incomplete = vec![];
     for scenario in &suite.scenarios {
-        let outcomes = runner.run(scenario, [Compose::Docker; 2])?;
+        let outcomes = runner.run(scenario, Compose::ONLY_DOCKER)?;
         let last = outcomes.last().expect("a scenario has steps");
-        if outcomes.len() < scenario.steps.len() || last.facts.contains_key(TIMEOUT) {
-            incomplete += &format!("\n  {}: {}: {:?}", scenario.name, last.line, last.facts);
+        let has_timed_out = last.facts.contains_key(TIMEOUT);
+        if outcomes.len() < scenario.steps.len() || has_timed_out {
+            incomplete.push(format!("{}: {}: {:?}", scenario.name, last.line, last.facts));
         }
         recording.scenarios.push((scenario.name.clone(), outcomes));
     }
     // An incomplete recording is written too, because it shows where a scenario has stopped.
-    std::fs::write(files::path(&files::recording_name(suite)), recording.to_string())?;
-    ensure!(incomplete.is_empty(), "scenarios end early:{incomplete}");
+    std::fs::write(files::path(&files::recording_path(suite)), recording.to_string())?;
+    ensure!(incomplete.is_empty(), "scenarios end early:\n  {}", incomplete.join("\n  "));
     Ok(())
 }

@@ -1,5 +1,6 @@
-//! The files with Docker's answers. `== NAME` starts a scenario. A line `STATUS STEP` is followed
-//! by the facts of the answer, which are indented lines `PATH: VALUE`.
+//! The files with Docker's answers. `== NAME` starts a scenario. Each of its steps, a call or a
+//! command, is a line `STATUS STEP`. Indented lines `PATH: VALUE` follow with the facts, which are
+//! the values of the answer.
 
 use std::fmt;
 
@@ -7,7 +8,7 @@ use anyhow::{Context, Result};
 
 use crate::facts::Facts;
 
-/// The answer to one step.
+/// The recorded part of the answer to one step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Outcome {
     /// The step, as one line.
@@ -30,13 +31,14 @@ impl Recording {
     pub(crate) fn parse(text: &str) -> Result<Self> {
         let mut recording = Self::default();
         for line in text.lines().filter(|line| !line.is_empty()) {
-            let added = recording.add(line);
-            added.with_context(|| format!("{line:?} is not a valid line of a recording"))?;
+            let invalid = || format!("{line:?} is not a valid line of a recording");
+            recording.add_line(line).with_context(invalid)?;
         }
         Ok(recording)
     }
 
-    fn add(&mut self, line: &str) -> Option<()> {
+    /// Returns `None` if the line is malformed.
+    fn add_line(&mut self, line: &str) -> Option<()> {
         if let Some(versions) = line.strip_prefix(HEADING) {
             versions.clone_into(&mut self.versions);
         } else if let Some(name) = line.strip_prefix("== ") {
@@ -46,10 +48,10 @@ impl Recording {
             let (_, outcomes) = self.scenarios.last_mut()?;
             outcomes.last_mut()?.facts.insert(path.to_owned(), value.to_owned());
         } else {
-            let (status, line) = line.split_once(' ')?;
+            let (status, step) = line.split_once(' ')?;
             let (_, outcomes) = self.scenarios.last_mut()?;
             outcomes.push(Outcome {
-                line: line.trim_start().to_owned(),
+                line: step.trim_start().to_owned(),
                 status: status.parse().ok()?,
                 facts: Facts::new(),
             });

@@ -1,4 +1,5 @@
-//! Runs scenarios on swarmd and compares its answers with the recordings.
+//! Runs scenarios on swarmd, and compares its answers with Docker's recorded ones. A *suite* is
+//! one file of scenarios. `differences.txt` lists the differences that are accepted.
 
 use std::time::Instant;
 
@@ -13,51 +14,49 @@ use crate::run::Runner;
 use crate::scenario::{Scenario, Suite};
 use crate::{files, workers};
 
-/// The result of a replay.
 #[derive(Debug, Default)]
 pub struct Report {
     /// Number of scenarios that have only accepted differences.
     pub agreeing: usize,
-    /// Each scenario that differs, each file that cannot run, and each outdated accepted difference.
+    /// Each scenario that differs, suite that cannot run, and outdated accepted difference.
     pub failures: Vec<String>,
 }
 
-/// Replays the scenarios whose `FILE/NAME` starts with a pattern. The first scenario of their files
-/// runs too, because the others use the answers that it saves.
-pub fn replay(pattern: &str) -> Result<Report> {
+/// Replays the scenarios whose `FILE/NAME` starts with `prefix`, in which `*` is any text.
+pub fn replay(prefix: &str) -> Result<Report> {
     let accepted = files::accepted()?;
-    let mut suites = files::suites(&[])?;
-    let pattern = format!("{pattern}*");
+    let mut suites = files::suites(files::ALL_SUITES)?;
+    let pattern = format!("{prefix}*");
     let is_selected = |suite: &Suite, scenario: &Scenario| {
         matches(&pattern, &format!("{}/{}", suite.name, scenario.name))
     };
     suites.retain(|suite| suite.scenarios.iter().any(|scenario| is_selected(suite, scenario)));
     ensure!(!suites.is_empty(), "no scenario matches {pattern}");
-    let results = workers::for_each(&suites, |suite| {
+    let suite_runs = workers::for_each(&suites, |suite| {
         let start = Instant::now();
-        let mut replay = Replay { accepted: &accepted, report: Report::default(), used: vec![] };
-        if let Err(error) = replay.suite(suite, |scenario| is_selected(suite, scenario)) {
-            replay.report.failures.push(format!("{}: {error:#}\n", suite.name));
+        let mut run = SuiteRun { accepted: &accepted, report: Report::default(), used: vec![] };
+        if let Err(error) = run.run_suite(suite, |scenario| is_selected(suite, scenario)) {
+            run.report.failures.push(format!("{}: {error:#}\n", suite.name));
         }
-        let agreeing = replay.report.agreeing;
+        let agreeing = run.report.agreeing;
         let seconds = start.elapsed().as_secs();
         println!("{}: {agreeing} scenarios agree after {seconds} s", suite.name);
-        replay
+        run
     });
     let mut total = Report::default();
     let mut used = vec![];
-    for replay in results {
-        total.agreeing += replay.report.agreeing;
-        total.failures.extend(replay.report.failures);
-        used.extend(replay.used);
+    for run in suite_runs {
+        total.agreeing += run.report.agreeing;
+        total.failures.extend(run.report.failures);
+        used.extend(run.used);
     }
-    if pattern == "*" {
+    if prefix.is_empty() {
         // After a complete run, an accepted difference that has not appeared is outdated. Those in
         // `builds/` are checked by the tests of the builder instead.
-        let locations =
-            accepted.locations().filter(|location| !location.scenario.starts_with("builds/"));
-        for Location { scenario, fact, .. } in locations.filter(|location| !used.contains(location))
-        {
+        let is_outdated = |location: &&Location| {
+            !location.scenario.starts_with("builds/") && !used.contains(location)
+        };
+        for Location { scenario, fact, .. } in accepted.locations().filter(is_outdated) {
             let failure =
                 format!("differences.txt: remove `at {scenario}: {fact}`, which agrees\n");
             total.failures.push(failure);
@@ -66,18 +65,19 @@ pub fn replay(pattern: &str) -> Result<Report> {
     Ok(total)
 }
 
-struct Replay<'a> {
+struct SuiteRun<'a> {
     accepted: &'a Accepted,
     report: Report,
     /// The accepted differences that have appeared.
     used: Vec<&'a Location>,
 }
 
-impl Replay<'_> {
-    fn suite(&mut self, suite: &Suite, is_selected: impl Fn(&Scenario) -> bool) -> Result<()> {
+impl SuiteRun<'_> {
+    fn run_suite(&mut self, suite: &Suite, is_selected: impl Fn(&Scenario) -> bool) -> Result<()> {
         let recording = files::recording(suite)?;
         let mut runner = Runner::start(Daemon::Swarmd)?;
         for (index, scenario) in suite.scenarios.iter().enumerate() {
+            // The first scenario always runs, because the others use the answers that it saves.
             if index > 0 && !is_selected(scenario) {
                 continue;
             }
@@ -86,13 +86,15 @@ impl Replay<'_> {
             for (programs, suffix) in variants(scenario) {
                 let name = format!("{}/{}{suffix}", suite.name, scenario.name);
                 let mut differences = compare(recorded, &runner.run(scenario, *programs)?);
-                self.used.extend(self.accepted.remove(&name, &mut differences));
+                let accepting_locations = self.accepted.remove_from(&name, &mut differences);
+                self.used.extend(accepting_locations);
                 if !differences.is_empty() {
                     let failure = format!("{name}\n{}", describe(&differences));
                     self.report.failures.push(failure);
                 }
             }
-            self.report.agreeing += usize::from(self.report.failures.len() == earlier_failures);
+            let agrees = self.report.failures.len() == earlier_failures;
+            self.report.agreeing += usize::from(agrees);
         }
         Ok(())
     }

@@ -9,10 +9,11 @@ use serde_json::{Map, Value, json};
 use crate::facts::{MESSAGE, plain, unique};
 
 /// Longer output is recorded by its length and its number of lines.
-const TEXT_MAX: usize = 2000;
+const TEXT_BYTES_MAX: usize = 2000;
+/// The position of the text `ustar`, which identifies a tar archive.
 const TAR_MAGIC_RANGE: std::ops::Range<usize> = 257..262;
 
-/// The status of HTTP or the exit code, and all else that a client sees.
+/// The result of a step: an HTTP response, or the exit code and output of a program.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: i32,
@@ -33,13 +34,13 @@ impl Answer {
             let error = response.json().unwrap_or_default();
             json!({ MESSAGE: error[MESSAGE].as_str().unwrap_or(&response.text()) })
         } else if target.contains("/events?") {
-            events(&response.body)?
+            parse_events(&response.body)?
         } else if response.body.get(TAR_MAGIC_RANGE) == Some(b"ustar") {
-            archive(&response.body)?
-        } else if let Some([stdout, stderr]) = streams(&response.body) {
-            output(&stdout, &stderr)
+            parse_archive(&response.body)?
+        } else if let Some([stdout, stderr]) = split_streams(&response.body) {
+            parse_output(&stdout, &stderr)
         } else {
-            output(&response.body, &[])
+            parse_output(&response.body, &[])
         };
         Ok(Self {
             status: response.status.into(),
@@ -49,8 +50,8 @@ impl Answer {
         })
     }
 
-    /// A connection that ends without a response, as when a call makes Docker panic.
-    pub(crate) fn of_closing() -> Self {
+    /// A connection that ends without a response, as when Docker panics. Its status is 0.
+    pub(crate) fn without_response() -> Self {
         Self {
             status: 0,
             document: json!({ MESSAGE: "the engine closed the connection" }),
@@ -64,21 +65,20 @@ impl Answer {
     }
 }
 
-/// The JSON that a program or a call has written, or otherwise its texts.
-pub(crate) fn output(stdout: &[u8], stderr: &[u8]) -> Value {
-    let json = serde_json::from_slice::<Value>(stdout).ok();
-    if let Some(json) = json.filter(|json| json.is_object() || json.is_array()) {
+/// The JSON object or array that a program or a call has written, or otherwise its texts.
+pub(crate) fn parse_output(stdout: &[u8], stderr: &[u8]) -> Value {
+    if let Ok(json @ (Value::Object(_) | Value::Array(_))) = serde_json::from_slice(stdout) {
         return json;
     }
     let texts =
         [("stdout", stdout), ("stderr", stderr)].into_iter().filter(|(_, bytes)| !bytes.is_empty());
     let fields: Map<_, _> =
-        texts.map(|(name, bytes)| (name.to_owned(), text(bytes).into())).collect();
+        texts.map(|(name, bytes)| (name.to_owned(), to_text(bytes).into())).collect();
     if fields.is_empty() { Value::Null } else { fields.into() }
 }
 
-fn text(bytes: &[u8]) -> String {
-    if bytes.len() > TEXT_MAX {
+fn to_text(bytes: &[u8]) -> String {
+    if bytes.len() > TEXT_BYTES_MAX {
         let lines = bytes.split_inclusive(|byte| *byte == b'\n').count();
         return format!("<{} bytes in {lines} lines>", bytes.len());
     }
@@ -87,7 +87,7 @@ fn text(bytes: &[u8]) -> String {
 
 /// Standard output and standard error, if the bytes are Docker's multiplexed stream. Each frame has
 /// its stream (1 output, 2 error, 3 engine error), three zeros, a 32-bit length, and the data.
-pub(crate) fn streams(mut bytes: &[u8]) -> Option<[Vec<u8>; 2]> {
+pub(crate) fn split_streams(mut bytes: &[u8]) -> Option<[Vec<u8>; 2]> {
     let mut stdout: Vec<u8> = vec![];
     let mut stderr: Vec<u8> = vec![];
     while !bytes.is_empty() {
@@ -95,15 +95,14 @@ pub(crate) fn streams(mut bytes: &[u8]) -> Option<[Vec<u8>; 2]> {
             return None;
         };
         let (frame, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
-        let output = if *stream == 1 { &mut stdout } else { &mut stderr };
-        output.extend_from_slice(frame);
+        let destination = if *stream == 1 { &mut stdout } else { &mut stderr };
+        destination.extend_from_slice(frame);
         bytes = rest;
     }
     Some([stdout, stderr])
 }
 
-/// The entries of an archive by their names.
-fn archive(bytes: &[u8]) -> Result<Value> {
+fn parse_archive(bytes: &[u8]) -> Result<Value> {
     let mut entries = Map::new();
     for entry in tar::Archive::new(bytes).entries()? {
         let mut entry = entry?;
@@ -114,36 +113,37 @@ fn archive(bytes: &[u8]) -> Result<Value> {
         let mode = header.mode()? & 0o7777;
         let user = header.uid()?;
         let group = header.gid()?;
-        let described = format!("{kind:?} {mode:o} {user}:{group} {}", text(&content));
-        entries.insert(text(&entry.path_bytes()), described.trim_end().into());
+        let described = format!("{kind:?} {mode:o} {user}:{group} {}", to_text(&content));
+        entries.insert(to_text(&entry.path_bytes()), described.trim_end().into());
     }
     Ok(entries.into())
 }
 
-/// Events by type, object and action, and the order for each object. The order between objects
-/// varies in Docker.
-fn events(bytes: &[u8]) -> Result<Value> {
+/// Events as `{TYPE: {ID: {ACTION: ATTRIBUTES, "order": ACTIONS}}}`. The order is only kept for
+/// each ID, because it varies between objects in Docker. A repeated action gets `#2` and so on.
+fn parse_events(bytes: &[u8]) -> Result<Value> {
     let mut all = json!({});
     for event in serde_json::Deserializer::from_slice(bytes).into_iter::<Value>() {
         let event = event?;
         let actor = &event["Actor"];
         let action = plain(&event["Action"]);
-        let object = &mut all[plain(&event["Type"])][plain(&actor["ID"])];
+        let actions = &mut all[plain(&event["Type"])][plain(&actor["ID"])];
         let mut attributes: Vec<_> =
             actor["Attributes"].as_object().into_iter().flatten().collect();
         attributes.sort_by_key(|(name, _)| *name);
-        let described = attributes.into_iter().map(|(name, value)| match &**name {
+        let attribute_texts = attributes.into_iter().map(|(name, value)| match name.as_str() {
             // Its value differs between runs.
             "execDuration" => name.clone(),
             _ => format!("{name}={}", plain(value)),
         });
-        let described: Vec<_> = [plain(&event["scope"])].into_iter().chain(described).collect();
+        let described: Vec<_> =
+            [plain(&event["scope"])].into_iter().chain(attribute_texts).collect();
         // Some actions include a command, as in `exec_start: sh`.
         let (name, detail) = action.split_once(": ").unwrap_or((&action, ""));
-        let key = unique(name.to_owned(), |key| object.get(key).is_some());
-        object[key] = format!("{} {detail}", described.join(" ")).trim_end().into();
-        let earlier = object["order"].as_str().unwrap_or_default();
-        object["order"] = format!("{earlier} {name}").trim_start().into();
+        let key = unique(name.to_owned(), |taken| actions.get(taken).is_some());
+        actions[key] = format!("{} {detail}", described.join(" ")).trim_end().into();
+        let earlier = actions["order"].as_str().unwrap_or_default();
+        actions["order"] = format!("{earlier} {name}").trim_start().into();
     }
     Ok(all)
 }
@@ -155,9 +155,9 @@ mod tests {
     #[test]
     fn frames_are_divided_into_streams() {
         let frames = b"\x01\0\0\0\0\0\0\x01a\x02\0\0\0\0\0\0\x01b\x01\0\0\0\0\0\0\x01c";
-        assert_eq!(streams(frames), Some([b"ac".to_vec(), b"b".to_vec()]));
-        assert_eq!(streams(&frames[..10]), None, "the second frame is incomplete");
-        assert_eq!(streams(b"plain text"), None);
+        assert_eq!(split_streams(frames), Some([b"ac".to_vec(), b"b".to_vec()]));
+        assert_eq!(split_streams(&frames[..10]), None, "the second frame is incomplete");
+        assert_eq!(split_streams(b"plain text"), None);
     }
 
     #[test]
@@ -167,7 +167,7 @@ mod tests {
             json!({"Type": "volume", "Action": action, "Actor": actor, "scope": "local"})
         };
         let lines = ["mount", "unmount", "mount"].map(|action| event(action).to_string());
-        let volume = &events(lines.join("\n").as_bytes()).unwrap()["volume"]["v"];
+        let volume = &parse_events(lines.join("\n").as_bytes()).unwrap()["volume"]["v"];
         assert_eq!(volume["order"], "mount unmount mount");
         assert_eq!(volume["mount#2"], "local a=1 b=2");
     }

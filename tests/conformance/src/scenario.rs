@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail, ensure};
 /// Maximum nesting of definitions that use other definitions. It stops an endless recursion.
 const DEPTH_MAX: usize = 8;
 
-/// The scenarios of a file. The answers that the first one saves remain for the others.
+/// The scenarios of a file. The first is the setup: all can use what it saves with `=> NAME`.
 #[derive(Debug)]
 pub(crate) struct Suite {
     pub(crate) name: String,
@@ -31,11 +31,11 @@ pub(crate) struct Step {
     /// `ACTION :: PATTERN...`: the facts (values of the answer, named by their paths) to keep.
     pub(crate) selection: Vec<String>,
     /// `ACTION <> NAME...`: saved answers whose facts are not repeated.
-    pub(crate) bases: Vec<String>,
+    pub(crate) baselines: Vec<String>,
     /// `ACTION => NAME`: saves the answer.
-    pub(crate) name: Option<String>,
+    pub(crate) saved_as: Option<String>,
     /// `ACTION ?? TEXT`: words that clients look for in an error.
-    pub(crate) phrase: Option<String>,
+    pub(crate) error_phrase: Option<String>,
     /// `ACTION ... TEXT`: repeats the action until its answer contains the text.
     pub(crate) condition: Option<String>,
 }
@@ -48,8 +48,8 @@ struct Section {
 
 impl Suite {
     /// Parses a file, which may use the definitions (named lists of steps) in `shared`.
-    pub(crate) fn parse(name: &str, shared: &str, text: &str) -> Result<Self> {
-        let sections = sections(&format!("{shared}\n{text}"))?;
+    pub(crate) fn parse(suite_name: &str, shared: &str, text: &str) -> Result<Self> {
+        let sections = parse_sections(&format!("{shared}\n{text}"))?;
         let definitions = sections
             .iter()
             .filter_map(|section| {
@@ -64,26 +64,26 @@ impl Suite {
                 ensure!(names.insert(name.clone()), "two scenarios are named {name}");
                 let mut steps = vec![];
                 for line in &section.lines {
-                    expand(&line.replace("${each}", each), &definitions, 0, &mut steps)?;
+                    let depth = 0;
+                    expand(&line.replace("${each}", each), &definitions, depth, &mut steps)?;
                 }
                 ensure!(!steps.is_empty(), "scenario {name} has no steps");
                 scenarios.push(Scenario { name, steps });
             }
         }
-        Ok(Self { name: name.to_owned(), scenarios })
+        Ok(Self { name: suite_name.to_owned(), scenarios })
     }
 }
 
 impl Scenario {
     /// Whether a shell step (`$ COMMAND`) contains the name of this program as a word.
     pub(crate) fn runs(&self, program: &str) -> bool {
-        let mut commands =
-            self.steps.iter().map(|step| &step.action).filter(|action| action.starts_with("$ "));
-        commands.any(|command| command.split([' ', '(']).any(|word| word == program))
+        let has_program = |command: &str| command.split([' ', '(']).any(|word| word == program);
+        self.steps.iter().any(|step| step.action.starts_with("$ ") && has_program(&step.action))
     }
 }
 
-fn sections(text: &str) -> Result<Vec<Section>> {
+fn parse_sections(text: &str) -> Result<Vec<Section>> {
     let mut sections: Vec<Section> = vec![];
     for line in text.lines() {
         if line.is_empty() || line.starts_with('#') {
@@ -106,14 +106,10 @@ fn sections(text: &str) -> Result<Vec<Section>> {
 
 /// Expands a title like `stop {created,running}` to scenario names, each with its `${each}` word.
 fn variants(title: &str) -> Vec<(String, &str)> {
-    let parts = title.split_once('{');
-    match parts.and_then(|(before, rest)| Some((before, rest.split_once('}')?))) {
-        Some((before, (words, after))) => {
-            let variant = |word| (format!("{before}{word}{after}"), word);
-            words.split(',').map(variant).collect()
-        }
-        None => vec![(title.to_owned(), "")],
-    }
+    let plain = || vec![(title.to_owned(), "")];
+    let Some((before, rest)) = title.split_once('{') else { return plain() };
+    let Some((words, after)) = rest.split_once('}') else { return plain() };
+    words.split(',').map(|word| (format!("{before}{word}{after}"), word)).collect()
 }
 
 /// Adds the step in `line` to `steps`, or all steps of the definition that its first word names.
@@ -129,16 +125,18 @@ fn expand(
         steps.push(Step::parse(line));
         return Ok(());
     };
+    // In a definition, `${args}` are all arguments, which `${first}` and `${rest}` divide.
     let (first, rest) = first_word(arguments);
-    for line in *lines {
-        let line =
-            line.replace("${first}", first).replace("${rest}", rest).replace("${args}", arguments);
-        expand(line.trim_end(), definitions, depth + 1, steps)?;
+    for template in *lines {
+        let filled = template
+            .replace("${first}", first)
+            .replace("${rest}", rest)
+            .replace("${args}", arguments);
+        expand(filled.trim_end(), definitions, depth + 1, steps)?;
     }
     Ok(())
 }
 
-/// Splits a text into its first word and the rest.
 pub(crate) fn first_word(text: &str) -> (&str, &str) {
     text.split_once([' ', '\n']).unwrap_or((text, ""))
 }
@@ -161,9 +159,9 @@ impl Step {
             let text = rest[start + marker.len()..].trim();
             match marker.trim() {
                 "::" => step.selection = words(text),
-                "<>" => step.bases = words(text),
-                "=>" => step.name = Some(text.to_owned()),
-                "??" => step.phrase = Some(text.to_owned()),
+                "<>" => step.baselines = words(text),
+                "=>" => step.saved_as = Some(text.to_owned()),
+                "??" => step.error_phrase = Some(text.to_owned()),
                 _ => step.condition = Some(text.to_owned()),
             }
             rest = &rest[..start];
@@ -192,10 +190,10 @@ mod tests {
         let step = Step::parse("- $ a | b => c :: d !e ?? No such <> f g ... h: 1");
         assert!(step.is_preparation);
         assert_eq!(step.action, "$ a | b");
-        assert_eq!(step.name.unwrap(), "c");
+        assert_eq!(step.saved_as.unwrap(), "c");
         assert_eq!(step.selection, ["d", "!e"]);
-        assert_eq!(step.phrase.unwrap(), "No such");
-        assert_eq!(step.bases, ["f", "g"]);
+        assert_eq!(step.error_phrase.unwrap(), "No such");
+        assert_eq!(step.baselines, ["f", "g"]);
         assert_eq!(step.condition.unwrap(), "h: 1");
     }
 

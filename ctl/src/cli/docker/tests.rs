@@ -1,5 +1,5 @@
-//! Tests of the translation of Docker's command lines, and a comparison with `commands.txt`, in
-//! which `record.sh` has recorded Docker's commands as lines of `NAME,ALIAS,…: FLAGS`.
+//! Tests of the program as `docker`: its sockets, its relay and the translation of command lines.
+//! In `commands.txt`, `record.sh` has recorded Docker's commands as lines of `NAME,ALIAS,…: FLAGS`.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::cli::Cli;
 
 /// Commands and groups of Docker that have no equivalent, under any of their names.
 const MISSING_COMMANDS: [&str; 13] = [
-    // Checkpoints and Notary do not exist, and plugins are only installed.
+    // Checkpoints and Notary do not exist. Plugins cannot be created, pushed or upgraded.
     "checkpoint",
     "plugin create",
     "plugin push",
@@ -55,17 +55,16 @@ const MISSING_FLAGS: [&str; 21] = [
     "volume update: --availability",
 ];
 
-/// Each command of Docker, with its names and its flags.
+/// Each command of Docker: its main name followed by its aliases, and its flags.
 fn recorded_commands() -> Vec<(Vec<&'static str>, &'static str)> {
     let lines = include_str!("commands.txt").lines().filter(|line| !line.starts_with('#'));
-    let parts = lines.map(|line| line.split_once(':').unwrap());
+    let names_and_flags = lines.map(|line| line.split_once(':').unwrap());
     let commands: Vec<_> =
-        parts.map(|(names, flags)| (names.split(',').collect(), flags)).collect();
+        names_and_flags.map(|(names, flags)| (names.split(',').collect(), flags)).collect();
     assert!(commands.len() > 100, "the recording must be complete");
     commands
 }
 
-/// The command of `swarmctl` that a name of Docker selects.
 fn equivalent<'a>(program: &'a Command, name: &str) -> Option<&'a Command> {
     let line = translated(&parse(name));
     let mut words = line.split(' ').filter(|word| !word.starts_with('-'));
@@ -75,9 +74,10 @@ fn equivalent<'a>(program: &'a Command, name: &str) -> Option<&'a Command> {
 fn has_flag(command: &Command, flag: &str) -> bool {
     command.get_arguments().any(|argument| {
         let aliases = argument.get_all_aliases().unwrap_or_default();
-        let long = aliases.into_iter().chain(argument.get_long());
-        let short = argument.get_short().map(|letter| format!("-{letter}"));
-        long.map(|name| format!("--{name}")).chain(short).any(|name| name == flag)
+        let long_flags =
+            aliases.into_iter().chain(argument.get_long()).map(|name| format!("--{name}"));
+        let short_flag = argument.get_short().map(|letter| format!("-{letter}"));
+        long_flags.chain(short_flag).any(|name| name == flag)
     })
 }
 
@@ -100,7 +100,7 @@ fn every_name_of_a_docker_command_selects_the_same_command() {
     // `builder` is an alias of `buildx`. The added spaces make only whole words match.
     let is_missing = |name: &&str| {
         let name = format!("{name} ").replace("builder ", "buildx ");
-        MISSING_COMMANDS.iter().any(|start| name.starts_with(&format!("{start} ")))
+        MISSING_COMMANDS.iter().any(|missing| name.starts_with(&format!("{missing} ")))
     };
     for (names, _) in recorded_commands() {
         let expected = description(names[0]);
@@ -159,13 +159,14 @@ fn flags_select_the_daemon_before_variables() {
         ("ps", None, "--context=variable ps"),
     ] {
         let mut docker = parse(line);
-        docker.select_target(host_variable.map(str::to_owned), Some("variable".to_owned()));
+        let context_variable = Some("variable".to_owned());
+        docker.select_target(host_variable.map(str::to_owned), context_variable);
         assert_eq!(translated(&docker), expected, "{line}");
     }
 }
 
 #[tokio::test]
-async fn docker_socket_selects_the_other_socket_of_its_daemon() {
+async fn docker_socket_selects_the_swarmctl_socket_of_its_daemon() {
     let dir = tempfile::tempdir().unwrap();
     let host = |name: &str| format!("unix://{}", dir.path().join(name).display());
     let listen = |name: &str| UnixListener::bind(dir.path().join(name)).unwrap();
@@ -202,14 +203,14 @@ async fn socket_with_dockers_api_is_recognized() {
 
 #[tokio::test]
 async fn relay_delivers_output_after_the_end_of_the_input() {
-    let (ours, mut daemon) = UnixStream::pair().unwrap();
+    let (client, mut daemon) = UnixStream::pair().unwrap();
     let echoing = async move {
         let mut request = vec![];
         daemon.read_to_end(&mut request).await.unwrap();
         daemon.write_all(&request).await.unwrap();
     };
     let mut output: Vec<u8> = vec![];
-    let (relayed, ()) = tokio::join!(relay(ours, &b"request"[..], &mut output), echoing);
+    let (relayed, ()) = tokio::join!(relay(client, &b"request"[..], &mut output), echoing);
     relayed.unwrap();
     assert_eq!(output, b"request");
 }

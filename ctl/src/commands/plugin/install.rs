@@ -41,31 +41,32 @@ impl Install {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         // The API calls the name of the plugin in its registry `remote`.
         let remote = self.plugin.clone();
-        let reference = remote.parse::<Reference>();
-        let invalid = |error| Error::Usage(format!("{remote:?} is not a plugin name: {error}"));
-        let credentials = user_credentials(&reference.map_err(invalid)?);
+        let reference = remote
+            .parse::<Reference>()
+            .map_err(|error| Error::Usage(format!("{remote:?} is not a plugin name: {error}")))?;
+        let credentials = user_credentials(&reference);
         let plugins = host.connect().await?.plugins()?;
-        let request =
+        let privileges_request =
             GetPluginPrivilegesRequest { remote: remote.clone(), credentials: credentials.clone() };
-        let requested = plugins.get_privileges(request).await?;
-        self.confirm(&requested.privileges)?;
-        let request = InstallPluginRequest {
+        let privileges = plugins.get_privileges(privileges_request).await?.privileges;
+        self.confirm(&privileges)?;
+        let install_request = InstallPluginRequest {
             remote,
             alias: self.alias.unwrap_or_default(),
             credentials,
-            granted: requested.privileges,
+            granted: privileges,
             settings: self.settings,
         };
-        let name = plugins.install(request).await?.name;
-        // A timeout of 0 selects the default of the daemon.
-        let request = EnablePluginRequest { name: name.clone(), timeout_seconds: 0 };
-        if !self.disable
-            && let Err(status) = plugins.enable(request).await
-        {
-            output::note(format!(
-                "Plugin {name} is installed, but disabled: use `plugin set` and `plugin enable`"
-            ));
-            return Err(status.into());
+        let name = plugins.install(install_request).await?.name;
+        if !self.disable {
+            // A timeout of 0 selects the default of the daemon.
+            let enable_request = EnablePluginRequest { name: name.clone(), timeout_seconds: 0 };
+            if let Err(status) = plugins.enable(enable_request).await {
+                output::note(format!(
+                    "Plugin {name} is installed, but disabled: use `plugin set` and `plugin enable`"
+                ));
+                return Err(status.into());
+            }
         }
         Ok(output::line(format!("Installed plugin {name}"))?)
     }
@@ -74,13 +75,12 @@ impl Install {
         if self.grant_all_permissions || privileges.is_empty() {
             return Ok(());
         }
-        let name = &self.plugin;
-        output::note(format!("Plugin {name:?} is requesting the following privileges:"));
+        output::note(format!("Plugin {:?} is requesting the following privileges:", self.plugin));
         for PluginPrivilege { name, values } in privileges {
             output::note(format!(" - {name}: [{}]", values.join(" ")));
         }
         let warning = "They can give it full control of the node.";
-        if output::confirm_or(warning, "--grant-all-permissions")? {
+        if output::confirm_or_recommend(warning, "--grant-all-permissions")? {
             Ok(())
         } else {
             Err(Error::Failed("canceled".to_owned()))

@@ -3,7 +3,7 @@
 use clap::Args;
 use docker_wire::plugin::{FILTER_KEYS, Plugin};
 use proto::daemon::ListPluginsRequest;
-use types::id::SHORT_ID_LEN;
+use types::id::short_id;
 
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
@@ -53,7 +53,7 @@ impl Ls {
                     Error::Failed(format!("invalid plugin in the daemon's response: {error}"))
                 })?;
                 if plugin.matches(&filters) {
-                    rows.push(self.row(plugin));
+                    rows.push(self.plugin_row(plugin));
                 }
             }
             Ok(rows)
@@ -62,17 +62,18 @@ impl Ls {
         self.nodes.list(host, COLUMNS.into(), Sizes::Omitted, read, print).await
     }
 
-    fn row(&self, plugin: Plugin) -> Row {
+    fn plugin_row(&self, plugin: Plugin) -> Row {
         let shorten = |text: String| {
             if !self.no_trunc && text.chars().count() > TEXT_LEN {
+                // One character is reserved for the ellipsis.
                 truncate(&text, TEXT_LEN - 1) + "…"
             } else {
                 text
             }
         };
-        let id_len = if self.no_trunc { usize::MAX } else { SHORT_ID_LEN };
+        let id = if self.no_trunc { plugin.id.as_str() } else { short_id(&plugin.id) };
         let values = [
-            truncate(&plugin.id, id_len).into(),
+            id.into(),
             plugin.name.into(),
             shorten(plugin.config.description).into(),
             plugin.enabled.into(),

@@ -24,15 +24,9 @@ pub(crate) struct Rm {
 
 impl Rm {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let plugins = host.connect().await?.plugins()?;
-        let mut errors = vec![];
-        for name in self.plugins {
-            let request = RemovePluginRequest { name: name.clone(), force: self.force };
-            match plugins.remove(request).await {
-                Ok(_) => output::line(name)?,
-                Err(status) => errors.push(status.into()),
-            }
-        }
-        Error::join(errors)
+        let client = host.connect().await?.plugins()?;
+        let force = self.force;
+        let remove = async |name| client.remove(RemovePluginRequest { name, force }).await;
+        output::each(self.plugins, remove).await
     }
 }

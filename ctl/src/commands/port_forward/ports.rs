@@ -3,9 +3,12 @@
 use std::fmt;
 use std::str::FromStr;
 
+/// The local port with which the kernel chooses a free one.
+const ANY_PORT: u16 = 0;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Ports {
-    /// 0 for any free port.
+    /// [`ANY_PORT`] if the user has left it empty.
     pub(super) local: u16,
     pub(super) remote: u16,
     pub(super) is_udp: bool,
@@ -21,14 +24,15 @@ impl FromStr for Ports {
             "udp" => true,
             _ => return Err(format!("{protocol:?} is not a protocol: use tcp or udp")),
         };
-        let port = |text: &str| {
-            let port = text.parse::<u16>();
-            port.map_err(|_| format!("{text:?} is not a port: use a number up to 65535"))
+        let parse_port = |number: &str| {
+            number
+                .parse::<u16>()
+                .map_err(|_| format!("{number:?} is not a port: use a number up to 65535"))
         };
         let (local, remote) = match numbers.split_once(':') {
-            Some(("", remote)) => (0, port(remote)?),
-            Some((local, remote)) => (port(local)?, port(remote)?),
-            None => (port(numbers)?, port(numbers)?),
+            Some(("", remote)) => (ANY_PORT, parse_port(remote)?),
+            Some((local, remote)) => (parse_port(local)?, parse_port(remote)?),
+            None => (parse_port(numbers)?, parse_port(numbers)?),
         };
         if remote == 0 {
             return Err("the port of the container must not be 0".to_owned());
@@ -51,13 +55,13 @@ mod tests {
 
     #[test]
     fn ports_are_parsed() {
-        // A result is the local port, the remote port, and whether the protocol is UDP.
+        let tcp = |local, remote| Ports { local, remote, is_udp: false };
         for (text, expected) in [
-            ("80", Ok((80, 80, false))),
-            ("8080:80", Ok((8080, 80, false))),
-            ("8080:80/tcp", Ok((8080, 80, false))),
-            (":53/udp", Ok((0, 53, true))),
-            ("0:53", Ok((0, 53, false))),
+            ("80", Ok(tcp(80, 80))),
+            ("8080:80", Ok(tcp(8080, 80))),
+            ("8080:80/tcp", Ok(tcp(8080, 80))),
+            (":53/udp", Ok(Ports { local: ANY_PORT, remote: 53, is_udp: true })),
+            ("0:53", Ok(tcp(ANY_PORT, 53))),
             ("80:0", Err("must not be 0")),
             ("0", Err("must not be 0")),
             ("65536", Err("\"65536\" is not a port")),
@@ -66,9 +70,7 @@ mod tests {
             ("", Err("\"\" is not a port")),
         ] {
             match (text.parse::<Ports>(), expected) {
-                (Ok(ports), Ok(expected)) => {
-                    assert_eq!((ports.local, ports.remote, ports.is_udp), expected, "{text}");
-                }
+                (Ok(ports), Ok(expected)) => assert_eq!(ports, expected, "{text}"),
                 (Err(problem), Err(expected)) => assert!(problem.contains(expected), "{problem}"),
                 (found, _) => panic!("{text}: {found:?}"),
             }

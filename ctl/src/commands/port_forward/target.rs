@@ -16,66 +16,69 @@ use super::ports::Ports;
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 
+/// Small, so that a slow container holds back its local client instead of filling memory.
 const QUEUED_REQUESTS_MAX: usize = 2;
 
-/// A container whose ports are forwarded.
 #[derive(Clone)]
 pub(super) struct Container {
     host: Host,
     /// The name or ID with which the user has selected it.
     key: String,
-    /// The generation, which counts the reconnects, and the current connection to the daemon.
-    connection: Arc<Mutex<(u64, Connection)>>,
+    daemon: Arc<Mutex<DaemonLink>>,
 }
 
-/// A port of a container.
+#[derive(Clone)]
+struct DaemonLink {
+    connection: Connection,
+    /// Counts the reconnects.
+    generation: u64,
+}
+
+/// A container with one pair of a local and a remote port.
 #[derive(Clone)]
 pub(super) struct Target {
     pub(super) container: Container,
     pub(super) ports: Ports,
 }
 
-/// Both directions of a connection to the program that listens in the container.
+/// The sender of data to the program that listens in the container, and the stream of its replies.
 pub(super) type ForwardStreams = (mpsc::Sender<ForwardRequest>, Streaming<ForwardResponse>);
 
 impl Container {
     /// Connects to the daemon, and checks that the container runs.
     pub(super) async fn find(host: &Host, key: &str) -> Result<Self, Error> {
-        let container = Self {
-            host: host.clone(),
-            key: key.to_owned(),
-            connection: Arc::new(Mutex::new((0, host.connect().await?))),
-        };
+        let link = DaemonLink { connection: host.connect().await?, generation: 0 };
+        let daemon = Arc::new(Mutex::new(link));
+        let container = Self { host: host.clone(), key: key.to_owned(), daemon };
         container.check_running().await?;
         Ok(container)
     }
 
     async fn check_running(&self) -> Result<(), Error> {
-        // Listing the processes fails unless the container runs; the list itself is not needed.
-        let processes = ListProcessesRequest { ps_args: vec!["-opid".to_owned()] };
-        let (_, connection) = self.connection.lock().await.clone();
-        let client = connection.container(&self.key)?;
-        client.list_processes(processes).await?;
+        // Listing the processes fails unless the container runs. The list itself is not needed, so
+        // `ps` only prints the column of PIDs.
+        let request = ListProcessesRequest { ps_args: vec!["-opid".to_owned()] };
+        let connection = self.daemon.lock().await.connection.clone();
+        connection.container(&self.key)?.list_processes(request).await?;
         Ok(())
     }
 
-    /// Replaces the interrupted connection of this generation. The new one can lead to another
-    /// manager of the context.
+    /// Replaces the interrupted connection of this generation. If the client is configured with
+    /// several managers, the new connection can lead to another one.
     async fn reconnect(&self, generation: u64) -> Result<Connection, Error> {
-        let mut current = self.connection.lock().await;
-        let (current_generation, connection) = &mut *current;
+        let mut link = self.daemon.lock().await;
         // If the generations differ, another caller has already reconnected.
-        if *current_generation == generation {
-            *connection = self.host.connect().await?;
-            *current_generation += 1;
+        if link.generation == generation {
+            link.connection = self.host.connect().await?;
+            link.generation += 1;
         }
-        Ok(connection.clone())
+        Ok(link.connection.clone())
     }
 
     /// Waits until the container has exited or is no longer reachable, and returns the reason.
-    pub(super) async fn ended(&self) -> Error {
+    pub(super) async fn wait_for_end(&self) -> Error {
         loop {
-            let (generation, connection) = self.connection.lock().await.clone();
+            let DaemonLink { connection, generation } = self.daemon.lock().await.clone();
             match self.exit_code(&connection).await {
                 Ok(code) => {
                     let text = format!("container {} has exited with code {code}", self.key);
@@ -105,25 +108,21 @@ impl Target {
     /// Connects to the program in the container, and retries once after a lost daemon connection.
     pub(super) async fn connect(&self) -> Result<ForwardStreams, Error> {
         let container = &self.container;
-        let (generation, current) = container.connection.lock().await.clone();
-        match self.connect_through(&current).await {
+        let DaemonLink { connection, generation } = container.daemon.lock().await.clone();
+        match self.connect_through(&connection).await {
             Err(Error::Refused(status)) if is_lost(&status) => {}
-            connected => return connected,
+            result => return result,
         }
-        let new = container.reconnect(generation).await?;
-        self.connect_through(&new).await
+        let new_connection = container.reconnect(generation).await?;
+        self.connect_through(&new_connection).await
     }
 
     async fn connect_through(&self, connection: &Connection) -> Result<ForwardStreams, Error> {
         let client = connection.container(&self.container.key)?;
         let (requests, receiver) = mpsc::channel(QUEUED_REQUESTS_MAX);
-        let start = Request::Start(StartForward {
-            is_udp: self.ports.is_udp,
-            port: self.ports.remote.into(),
-        });
-        let start = ForwardRequest { request: Some(start) };
-        // The channel is new and empty, so this cannot fail.
-        drop(requests.try_send(start));
+        let start = StartForward { is_udp: self.ports.is_udp, port: self.ports.remote.into() };
+        let first_request = ForwardRequest { request: Some(Request::Start(start)) };
+        requests.try_send(first_request).expect("a new channel has room");
         let mut responses = client.forward(ReceiverStream::new(receiver)).await?;
         // The first response is empty, and confirms that the connection exists.
         match responses.message().await? {
@@ -138,7 +137,6 @@ fn is_lost(status: &Status) -> bool {
     status.code() == Code::Unavailable || status.source().is_some()
 }
 
-/// A message with data for the program in the container.
-pub(super) fn data(bytes: &[u8]) -> ForwardRequest {
+pub(super) fn data_request(bytes: &[u8]) -> ForwardRequest {
     ForwardRequest { request: Some(Request::Data(bytes.to_owned())) }
 }

@@ -22,7 +22,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::target::{Target, data};
+use super::target::{Target, data_request};
 use crate::error::Error;
 use crate::output;
 
@@ -95,9 +95,9 @@ async fn send(mut reader: ReadHalf<'_>, requests: mpsc::Sender<ForwardRequest>) 
             // The end of the requests closes this direction.
             Ok(0) => return Ok(()),
             // Sending fails only after the call has ended, which `receive` reports.
-            Ok(count) => drop(requests.send(data(&buffer[..count])).await),
+            Ok(count) => drop(requests.send(data_request(&buffer[..count])).await),
             Err(error) => {
-                let reset = data(&[]);
+                let reset = data_request(&[]);
                 drop(requests.send(reset).await);
                 return Err(error);
             }

@@ -2,7 +2,6 @@
 //! ends when it is idle.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -13,28 +12,28 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::target::{Target, data};
+use super::target::{Target, data_request};
 use crate::error::Error;
 use crate::output;
 
 /// Maximum number of clients, by source address. DNS resolvers use a new port for each query.
 const CLIENTS_MAX: usize = 100;
 /// Maximum number of datagrams that wait for the connection of their client.
-const DATAGRAMS_MAX: usize = 16;
+const QUEUED_DATAGRAMS_MAX: usize = 16;
 const DATAGRAM_BYTES_MAX: usize = 64 << 10;
 
-/// A local client, with its connection to the container.
 struct Client {
     datagrams: mpsc::Sender<ForwardRequest>,
     task: AbortHandle,
     last_used: Instant,
 }
 
+/// Forwards the datagrams that arrive at `socket`, and their replies, until `stop`.
 pub(super) async fn forward(socket: UdpSocket, target: Target, stop: &CancellationToken) {
     let socket = Arc::new(socket);
     let mut clients = BTreeMap::<SocketAddr, Client>::new();
     let mut tasks = JoinSet::new();
-    let mut last_problem = String::new();
+    let mut last_problem = None;
     let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
     loop {
         tokio::select! {
@@ -42,27 +41,27 @@ pub(super) async fn forward(socket: UdpSocket, target: Target, stop: &Cancellati
                 // An error here reports that an earlier datagram did not reach its client.
                 let Ok((count, address)) = received else { continue };
                 if !clients.contains_key(&address) && clients.len() == CLIENTS_MAX {
-                    remove_oldest(&mut clients);
+                    remove_most_idle(&mut clients);
                 }
+                let now = Instant::now();
                 let client = clients.entry(address).or_insert_with(|| {
-                    let (datagrams, receiver) = mpsc::channel(DATAGRAMS_MAX);
-                    let transfer = transfer(receiver, socket.clone(), address, target.clone());
-                    Client {
-                        datagrams,
-                        task: tasks.spawn(transfer),
-                        last_used: Instant::now(),
-                    }
+                    let (datagrams, queue) = mpsc::channel(QUEUED_DATAGRAMS_MAX);
+                    let forwarding = transfer(queue, socket.clone(), address, target.clone());
+                    Client { datagrams, task: tasks.spawn(forwarding), last_used: now }
                 });
-                client.last_used = Instant::now();
+                client.last_used = now;
                 // As in a network, the datagram is dropped if the queue is full.
-                drop(client.datagrams.try_send(data(&buffer[..count])));
+                drop(client.datagrams.try_send(data_request(&buffer[..count])));
             }
             Some(ended) = tasks.join_next() => {
                 clients.retain(|_, client| !client.task.is_finished());
+                // A task that `remove_most_idle` has aborted has no error to report.
+                let Ok(Err(error)) = ended else { continue };
+                let problem = error.to_string();
                 // Clients repeat their datagrams, so the same error is only printed once.
-                if let Ok(Err(error)) = ended && error.to_string() != last_problem {
-                    last_problem = error.to_string();
-                    output::note(format_args!("{}: {last_problem}", target.ports));
+                if last_problem.as_ref() != Some(&problem) {
+                    output::note(format_args!("{}: {problem}", target.ports));
+                    last_problem = Some(problem);
                 }
             }
             () = stop.cancelled() => return,
@@ -71,10 +70,10 @@ pub(super) async fn forward(socket: UdpSocket, target: Target, stop: &Cancellati
 }
 
 /// Disconnects the client that has been idle for the longest time.
-fn remove_oldest(clients: &mut BTreeMap<SocketAddr, Client>) {
-    let oldest =
+fn remove_most_idle(clients: &mut BTreeMap<SocketAddr, Client>) {
+    let most_idle =
         clients.iter().min_by_key(|(_, client)| client.last_used).map(|(address, _)| *address);
-    if let Some(client) = oldest.and_then(|address| clients.remove(&address)) {
+    if let Some(client) = most_idle.and_then(|address| clients.remove(&address)) {
         client.task.abort();
     }
 }
@@ -96,7 +95,7 @@ async fn transfer(
     let receiving = async {
         while let Some(response) = responses.message().await? {
             // A failed send loses only this datagram, so the transfer continues.
-            let _: io::Result<usize> = socket.send_to(&response.data, client).await;
+            drop(socket.send_to(&response.data, client).await);
         }
         Ok(())
     };

@@ -4,7 +4,7 @@ use clap::Args;
 use proto::daemon::LoginRequest;
 use registry::{Client, Credentials, DockerConfig, Options};
 
-use super::{DOCKER_HUB, failed};
+use super::{DOCKER_HUB, config_error, json as credentials_json};
 use crate::connection::connect::Host;
 use crate::error::{Error, texts};
 use crate::flags::secret_input;
@@ -17,12 +17,12 @@ use crate::output;
   swarmctl login -u ci --password-stdin registry.example.com < password")]
 pub(crate) struct Login {
     #[command(flatten)]
-    user: UserFlags,
+    user: LoginFlags,
 }
 
 /// A registry with a username and a password.
 #[derive(Args, Debug)]
-pub(crate) struct UserFlags {
+pub(crate) struct LoginFlags {
     /// Host and port of the registry
     #[arg(value_name = "SERVER", default_value = DOCKER_HUB)]
     server: String,
@@ -33,56 +33,52 @@ pub(crate) struct UserFlags {
     #[arg(long, requires = "username")]
     password_stdin: bool,
     /// Password; other users of this machine can see it
-    #[arg(
-        short,
-        long,
-        requires = "username",
-        conflicts_with = "password_stdin",
-        allow_hyphen_values = true,
-        hide = true
-    )]
+    #[arg(short, long, requires = "username", conflicts_with = "password_stdin")]
+    #[arg(allow_hyphen_values = true, hide = true)]
     password: Option<String>,
 }
 
 impl Login {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let (registry, credentials) = self.user.read()?;
-        let credentials = check(host, &registry, &credentials).await.map_err(|text| {
-            let hosts_file = format!("/etc/containerd/certs.d/{registry}/hosts.toml");
-            Error::Failed(if texts::advises_plain_http(&text) {
-                format!("{text}, or write server = \"http://{registry}\" to {hosts_file}")
-            } else {
-                text
-            })
-        })?;
-        let mut config = DockerConfig::load().map_err(|error| failed(&error))?;
-        config.store(&registry, &credentials).map_err(|error| failed(&error))?;
+        let (registry, entered) = self.user.read()?;
+        let credentials = log_in(host, &registry, &entered)
+            .await
+            .map_err(|message| Error::Failed(with_plain_http_hint(message, &registry)))?;
+        let mut config = DockerConfig::load().map_err(|error| config_error(&error))?;
+        config.store(&registry, &credentials).map_err(|error| config_error(&error))?;
         output::line("Login Succeeded")?;
         Ok(())
     }
 }
 
+fn with_plain_http_hint(message: String, registry: &str) -> String {
+    if !texts::advises_plain_http(&message) {
+        return message;
+    }
+    let hosts_file = format!("/etc/containerd/certs.d/{registry}/hosts.toml");
+    format!("{message}, or write server = \"http://{registry}\" to {hosts_file}")
+}
+
 /// Logs in to the registry, and returns the credentials to store. This uses the local daemon, so
 /// that its settings such as `--insecure-registry` apply, or else contacts the registry directly.
-async fn check(
+async fn log_in(
     host: &Host,
     registry: &str,
     credentials: &Credentials,
 ) -> Result<Credentials, String> {
-    let connection = host.connect().await;
-    let Ok(images) = connection.and_then(|connection| connection.images()) else {
+    // Any failure to reach the daemon counts as having none.
+    let Ok(images) = host.connect().await.and_then(|connection| connection.images()) else {
         let client = Client::new(Options::default());
-        let checked = client.login(registry, credentials).await;
-        return checked.map_err(|error| error.to_string());
+        return client.login(registry, credentials).await.map_err(|error| error.to_string());
     };
     let request =
-        LoginRequest { registry: registry.to_owned(), credentials: super::json(credentials) };
-    let checked = images.login(request).await.map_err(|status| status.message().to_owned())?;
-    let checked = serde_json::from_slice(&checked.credentials);
-    checked.map_err(|error| format!("the daemon returned invalid credentials: {error}"))
+        LoginRequest { registry: registry.to_owned(), credentials: credentials_json(credentials) };
+    let response = images.login(request).await.map_err(|status| status.message().to_owned())?;
+    serde_json::from_slice(&response.credentials)
+        .map_err(|error| format!("the daemon returned invalid credentials: {error}"))
 }
 
-impl UserFlags {
+impl LoginFlags {
     /// Prompts for a missing username or password. Returns the registry and the credentials.
     pub(crate) fn read(self) -> Result<(String, Credentials), Error> {
         let username = match self.username {
@@ -103,18 +99,18 @@ impl UserFlags {
         } else if self.password_stdin {
             secret_input::password_from_stdin()?
         } else {
-            secret_input::password()?
+            secret_input::password_from_prompt()?
         };
         let credentials = Credentials::Password { username, password };
-        Ok((registry(&self.server), credentials))
+        Ok((registry_of_server(&self.server), credentials))
     }
 }
 
 /// Normalizes a server, which may be a URL as in Docker, to the registry part of an image name.
-pub(crate) fn registry(server: &str) -> String {
-    let server = server.strip_prefix("https://").unwrap_or(server);
-    let server = server.strip_prefix("http://").unwrap_or(server);
-    let host = server.split('/').next().unwrap_or(server);
+pub(crate) fn registry_of_server(server: &str) -> String {
+    let without_https = server.strip_prefix("https://").unwrap_or(server);
+    let address = without_https.strip_prefix("http://").unwrap_or(without_https);
+    let host = address.split('/').next().unwrap_or(address);
     match host {
         "index.docker.io" | "registry-1.docker.io" | "" => DOCKER_HUB.to_owned(),
         host => host.to_owned(),
@@ -123,7 +119,7 @@ pub(crate) fn registry(server: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::registry;
+    use super::registry_of_server;
 
     #[test]
     fn servers_can_be_urls() {
@@ -134,7 +130,7 @@ mod tests {
             ("http://10.0.0.1:5000/", "10.0.0.1:5000"),
         ];
         for (server, expected) in table {
-            assert_eq!(registry(server), expected, "{server}");
+            assert_eq!(registry_of_server(server), expected, "{server}");
         }
     }
 }

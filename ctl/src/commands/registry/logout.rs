@@ -3,7 +3,7 @@
 use clap::Args;
 use registry::DockerConfig;
 
-use super::{DOCKER_HUB, failed, login};
+use super::{DOCKER_HUB, config_error, login};
 use crate::error::Error;
 use crate::output;
 
@@ -20,14 +20,14 @@ pub(crate) struct Logout {
 
 impl Logout {
     pub(crate) fn run(&self) -> Result<(), Error> {
-        let mut config = DockerConfig::load().map_err(|error| failed(&error))?;
-        let registry = login::registry(&self.server);
-        let was_logged_in = config.erase(&registry).map_err(|error| failed(&error))?;
-        output::line(if was_logged_in {
+        let mut config = DockerConfig::load().map_err(|error| config_error(&error))?;
+        let registry = login::registry_of_server(&self.server);
+        let was_logged_in = config.erase(&registry).map_err(|error| config_error(&error))?;
+        let message = if was_logged_in {
             format!("Removed the credentials for {registry}")
         } else {
             format!("Not logged in to {registry}")
-        })?;
-        Ok(())
+        };
+        Ok(output::line(message)?)
     }
 }

@@ -1,6 +1,5 @@
 //! `swarmctl service create`
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use clap::{Args, ValueEnum};
@@ -10,14 +9,16 @@ use types::ServiceSpec;
 use types::constraint::Constraint;
 use types::network::{NetworkAttachmentSpec, PublishedPort};
 use types::preference::Preference;
+use types::resources::GenericResources;
 use types::route::Route;
 use types::service::ServiceMode;
 
 use super::flags::SpecFlags;
 use super::local_ports;
 use super::wait::{Operation, WaitFlags};
-use crate::commands::content::reference::{Changes, Reference, reference};
+use crate::commands::content::reference::{Changes as ContentChanges, Reference, reference};
 use crate::commands::registry::ImageFlags;
+use crate::commands::route;
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::container::dns::DnsFlags;
@@ -102,6 +103,7 @@ pub(crate) struct Create {
     wait: WaitFlags,
 }
 
+// The variants have `//` comments, because clap would show doc comments in the help.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum ModeFlag {
     // `--replicas` tasks
@@ -116,6 +118,7 @@ enum ModeFlag {
 
 impl Create {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        // `into_spec` consumes `self`, so the flags that are needed afterwards are copied first.
         let wait_flags = self.wait;
         let plan_flags = self.plan.clone();
         let secrets = self.secret.clone();
@@ -124,9 +127,8 @@ impl Create {
         env::warn_unset(&self.lists.env);
         let mut spec = self.into_spec(|name| std::env::var(name).ok())?;
         let connection = host.connect().await?;
-        // Looks up the secrets and configs by name, and adds references to them to the spec.
-        Changes::find(&connection, &secrets, &configs).await?.apply(&mut spec);
-        super::settings::check_managers(&connection, std::slice::from_ref(&spec)).await?;
+        ContentChanges::find(&connection, &secrets, &configs).await?.apply(&mut spec);
+        super::settings::check_settings_supported(&connection, std::slice::from_ref(&spec)).await?;
         let request = CreateServiceRequest {
             spec: Some((&spec).into()),
             image: Some(image_flags.options(&connection, &spec).await?),
@@ -140,21 +142,24 @@ impl Create {
         let created = control.create_service(request).await?;
         created.warnings.iter().for_each(|warning| output::note(format!("warning: {warning}")));
         let service = created.into_service()?;
-        local_ports::warn(&connection, &service).await;
-        crate::commands::route::report(&connection, std::slice::from_ref(&service.spec)).await;
+        local_ports::warn_if_occupied(&connection, &service).await;
+        route::print_states(&connection, std::slice::from_ref(&service.spec)).await;
         output::line(service.id)?;
         wait_flags.wait(&connection, &service, Operation::Update).await
     }
 
     fn into_spec(self, getenv: impl Fn(&str) -> Option<String>) -> Result<ServiceSpec, Error> {
         let mut words = self.words.into_iter();
-        let image = words.next().unwrap_or_default();
+        let image = words.next().expect("clap requires the image");
         let mut spec = ServiceSpec {
+            // The managers replace an empty name by a random one.
             name: self.name.unwrap_or_default(),
-            labels: self.label.into_iter().collect::<BTreeMap<_, _>>(),
+            labels: self.label.into_iter().collect(),
             mode: match self.mode {
                 ModeFlag::Replicated => ServiceMode::default(),
                 ModeFlag::Global => ServiceMode::Global {},
+                // `SpecFlags::apply` sets both numbers from their flags. Without `--replicas`, the
+                // job has as many tasks as `--max-concurrent`.
                 ModeFlag::ReplicatedJob => ServiceMode::ReplicatedJob {
                     max_concurrent: 1,
                     total_completions: self.spec.max_concurrent.unwrap_or(1),
@@ -177,8 +182,8 @@ impl Create {
         container.groups = self.group;
         self.lists.apply(container, getenv)?;
         self.dns.apply(container);
-        let generic = &mut task.resources.reservations.generic;
-        generic.0 = self.generic_resource.into_iter().collect();
+        task.resources.reservations.generic =
+            GenericResources(self.generic_resource.into_iter().collect());
         self.spec.apply(&mut spec)?;
         Ok(spec)
     }

@@ -2,10 +2,11 @@
 
 use clap::Args;
 use types::container_spec::{Device, DeviceRule, Sysctl};
+use types::resources::GenericResources;
 use types::{TaskSpec, Text};
 
-use crate::flags::container::lists::sysctls;
-use crate::flags::edit::{change, replace};
+use crate::flags::container::lists::to_sysctls;
+use crate::flags::edit::{edit_by_key, edit_list};
 use crate::flags::parse::device::{device, generic_resource};
 use crate::flags::parse::key_value;
 
@@ -38,18 +39,18 @@ pub(super) struct DeviceUpdateFlags {
 }
 
 impl DeviceUpdateFlags {
+    /// In each list, removals come before additions. An added device replaces one with its path.
     pub(super) fn apply(&self, task: &mut TaskSpec) {
         let container = &mut task.container;
-        // Removals come before additions. An added device replaces one with the same path.
-        replace(&mut container.devices, &self.device_rm, &self.device_add, |device| {
+        edit_by_key(&mut container.devices, &self.device_rm, &self.device_add, |device| {
             &device.path_on_host
         });
         let rules = &mut container.device_cgroup_rules;
-        change(rules, &self.device_cgroup_rule_rm, &self.device_cgroup_rule_add);
+        edit_list(rules, &self.device_cgroup_rule_rm, &self.device_cgroup_rule_add);
         container.sysctls.retain(|name, _| !self.sysctl_rm.contains(name));
-        container.sysctls.extend(sysctls(&self.sysctl_add));
-        let generic = &mut task.resources.reservations.generic.0;
-        generic.retain(|kind, _| !self.generic_resource_rm.contains(kind));
-        generic.extend(self.generic_resource_add.iter().cloned());
+        container.sysctls.extend(to_sysctls(&self.sysctl_add));
+        let GenericResources(amounts) = &mut task.resources.reservations.generic;
+        amounts.retain(|kind, _| !self.generic_resource_rm.contains(kind));
+        amounts.extend(self.generic_resource_add.iter().cloned());
     }
 }

@@ -6,7 +6,7 @@ use clap::Args;
 use types::ContainerSpec;
 use types::container_spec::HostAlias;
 
-use crate::flags::edit;
+use crate::flags::edit::edit_list;
 use crate::flags::parse::host::{HostMatch, host, host_match};
 
 #[derive(Args, Clone, Debug, Default)]
@@ -40,14 +40,14 @@ pub(super) struct DnsUpdateFlags {
 
 impl DnsUpdateFlags {
     pub(super) fn apply(&self, container: &mut ContainerSpec) {
-        // `edit::change` takes a list, the items to remove from it, and the items to add.
         let dns = &mut container.dns;
-        edit::change(&mut dns.nameservers, &self.dns_rm, &self.dns_add);
-        edit::change(&mut dns.search, &self.dns_search_rm, &self.dns_search_add);
-        edit::change(&mut dns.options, &self.dns_option_rm, &self.dns_option_add);
+        edit_list(&mut dns.nameservers, &self.dns_rm, &self.dns_add);
+        edit_list(&mut dns.search, &self.dns_search_rm, &self.dns_search_add);
+        edit_list(&mut dns.options, &self.dns_option_rm, &self.dns_option_add);
+        // `--host-rm` can match by name alone, whereas `edit_list` only removes equal items.
         let is_removed =
             |alias: &HostAlias| self.host_rm.iter().any(|removed| removed.matches(alias));
         container.hosts.retain(|alias| !is_removed(alias));
-        edit::change(&mut container.hosts, &[], &self.host_add);
+        edit_list(&mut container.hosts, &[], &self.host_add);
     }
 }

@@ -43,25 +43,18 @@ impl Exec {
         let connection = host.connect().await?;
         let tasks = running_tasks(&connection, &self.service).await?;
         if !self.all {
-            return self.options.run(host, tasks[0].id.as_str()).await;
+            let first_task = tasks.first().expect("`running_tasks` returns at least one");
+            return self.options.run(host, first_task.id.as_str()).await;
         }
-        let width = tasks.iter().map(|task| task.name().len()).max();
+        let name_width = tasks.iter().map(|task| task.name().len()).max().unwrap_or_default();
+        // Each `async move` block gets its own copy of these references.
         let exec = &self;
         let connection = &connection;
         let runs = tasks.iter().map(|task| async move {
             let name = task.name();
-            let prefix = format!("{name:<width$} | ", width = width.unwrap_or_default());
+            let prefix = format!("{name:<name_width$} | ");
             let result = exec.run_in(connection, task, &prefix).await;
-            result.map_err(|error| match error {
-                // A plain exit code has no message that could be prefixed with the task.
-                Error::Program { code, reason } if reason.is_empty() => {
-                    Error::Program { code, reason }
-                }
-                Error::Program { code, reason } => {
-                    Error::Program { code, reason: format!("{name}: {reason}") }
-                }
-                error => Error::Failed(format!("{name}: {error}")),
-            })
+            result.map_err(|error| with_task_name(error, &name))
         });
         let results: Vec<Result<(), Error>> =
             futures::stream::iter(runs).buffered(CONCURRENT_TASKS_MAX).collect().await;
@@ -97,6 +90,17 @@ impl Exec {
     }
 }
 
+fn with_task_name(error: Error, name: &str) -> Error {
+    match error {
+        // A plain exit code has no message that could be prefixed with the task.
+        Error::Program { code, reason } if reason.is_empty() => Error::Program { code, reason },
+        Error::Program { code, reason } => {
+            Error::Program { code, reason: format!("{name}: {reason}") }
+        }
+        error => Error::Failed(format!("{name}: {error}")),
+    }
+}
+
 /// The running tasks of a service, at least one.
 async fn running_tasks(connection: &Connection, service: &str) -> Result<Vec<Task>, Error> {
     let control = connection.control();
@@ -129,9 +133,8 @@ impl<'a> Lines<'a> {
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {
-            let text = part.strip_suffix(b"\n");
-            self.line.extend_from_slice(text.unwrap_or(part));
-            if text.is_some() || self.line.len() >= LINE_BYTES_MAX {
+            self.line.extend_from_slice(part.strip_suffix(b"\n").unwrap_or(part));
+            if part.ends_with(b"\n") || self.line.len() >= LINE_BYTES_MAX {
                 self.end_line()?;
             }
         }

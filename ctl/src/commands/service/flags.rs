@@ -1,5 +1,4 @@
-//! Flags that `service create` and `service update` share. `set` overwrites a field only if its
-//! flag is given. The values of enums have plain comments, which keeps them out of the help texts.
+//! Flags that `service create` and `service update` share.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +20,7 @@ use crate::flags::container::health::HealthFlags;
 use crate::flags::edit::set;
 use crate::flags::parse::{count, key_value, words};
 
-/// Flags with a single value. A flag that is not given does not change the spec.
+/// Flags that replace a setting as a whole. A flag that is not given does not change the spec.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct SpecFlags {
     /// Number of tasks
@@ -48,6 +47,7 @@ pub(crate) struct SpecFlags {
     /// Time to wait before force killing a container [default: 10s]
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, allow_hyphen_values = true)]
     stop_grace_period: Option<Duration>,
+    // The longer default applies if clients can switch to another task when DNS records expire.
     /// Time between removal from load balancing and the stop signal [default: until clients notice,
     /// 750ms or 1.75s]
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, allow_hyphen_values = true)]
@@ -110,7 +110,7 @@ struct UpdateFlags {
     update_monitor: Option<Duration>,
     /// Action on update failure [default: pause]
     #[arg(long, value_name = "ACTION", value_enum)]
-    update_failure_action: Option<ActionFlag>,
+    update_failure_action: Option<UpdateActionFlag>,
     /// Failure rate to tolerate during an update
     #[arg(long, value_name = "RATIO", allow_hyphen_values = true)]
     update_max_failure_ratio: Option<f32>,
@@ -142,6 +142,7 @@ struct RollbackFlags {
     rollback_order: Option<OrderFlag>,
 }
 
+// The variants of these enums have `//` comments, because clap shows doc comments in the help.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum EndpointModeFlag {
     // Virtual IP with load balancing
@@ -160,37 +161,27 @@ enum AffinityFlag {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum ConditionFlag {
-    // Never
     None,
-    // Unless the container exited with code 0
     OnFailure,
-    // Always
     Any,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum ActionFlag {
-    // Stop the update
+enum UpdateActionFlag {
     Pause,
-    // Continue the update
     Continue,
-    // Roll back to the previous spec
     Rollback,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum RollbackActionFlag {
-    // Stop the rollback
     Pause,
-    // Continue the rollback
     Continue,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum OrderFlag {
-    // Stop the old task, then start the new one
     StopFirst,
-    // Start the new task, then stop the old one
     StartFirst,
 }
 
@@ -200,19 +191,13 @@ fn apply_counts(
     replicas: Option<u64>,
     max_concurrent: Option<u64>,
 ) -> Result<(), Error> {
+    let is_replicated_job = matches!(mode, ServiceMode::ReplicatedJob { .. });
     match mode {
         ServiceMode::ReplicatedJob { max_concurrent: at_once, total_completions: total } => {
             // A job that runs all tasks at once keeps doing so, unless --max-concurrent is given.
-            let is_parallel = at_once == total;
-            if let Some(replicas) = replicas {
-                *total = replicas;
-            }
-            if let Some(number) = max_concurrent {
-                *at_once = number;
-            } else if is_parallel {
-                *at_once = *total;
-            }
-            return Ok(());
+            let runs_all_at_once = at_once == total;
+            set(total, replicas);
+            set(at_once, max_concurrent.or(runs_all_at_once.then_some(*total)));
         }
         ServiceMode::Replicated { replicas: stored } => set(stored, replicas),
         ServiceMode::Global {} | ServiceMode::GlobalJob {} if replicas.is_some() => {
@@ -221,7 +206,7 @@ fn apply_counts(
         }
         ServiceMode::Global {} | ServiceMode::GlobalJob {} => {}
     }
-    if max_concurrent.is_some() {
+    if max_concurrent.is_some() && !is_replicated_job {
         let problem = "max-concurrent can only be used with replicated-job mode";
         return Err(Error::Usage(problem.to_owned()));
     }
@@ -229,7 +214,6 @@ fn apply_counts(
 }
 
 impl SpecFlags {
-    /// Applies the given flags to the spec.
     pub(crate) fn apply(self, spec: &mut ServiceSpec) -> Result<(), Error> {
         apply_counts(&mut spec.mode, self.replicas, self.max_concurrent)?;
         self.schedule.apply(spec)?;
@@ -257,23 +241,19 @@ impl SpecFlags {
         }
         let container = &mut task.container;
         if let Some(entrypoint) = self.entrypoint {
-            container.command = command("entrypoint", &entrypoint)?;
+            container.command = split_command("entrypoint", &entrypoint)?;
         }
         self.health.apply(container)?;
         set(&mut container.hostname, self.hostname);
         self.container.apply(container);
-        if self.stop_grace_period.is_some() {
-            container.stop_grace_period = self.stop_grace_period;
-        }
-        if self.stop_delay.is_some() {
-            container.stop_delay = self.stop_delay;
-        }
+        set(&mut container.stop_grace_period, self.stop_grace_period.map(Some));
+        set(&mut container.stop_delay, self.stop_delay.map(Some));
         Ok(())
     }
 }
 
-/// Splits the value of a flag into the words of a command.
-pub(crate) fn command(flag: &str, text: &str) -> Result<Vec<String>, Error> {
+/// Splits `text` into the words of a command. `flag` is the name of its flag, for the error.
+pub(crate) fn split_command(flag: &str, text: &str) -> Result<Vec<String>, Error> {
     words::words(text)
         .map_err(|problem| Error::Usage(format!("invalid value {text:?} for --{flag}: {problem}")))
 }
@@ -299,13 +279,13 @@ impl UpdateFlags {
         set(&mut config.delay, self.update_delay);
         set(&mut config.monitor, self.update_monitor);
         let action = self.update_failure_action.map(|action| match action {
-            ActionFlag::Pause => FailureAction::Pause,
-            ActionFlag::Continue => FailureAction::Continue,
-            ActionFlag::Rollback => FailureAction::Rollback,
+            UpdateActionFlag::Pause => FailureAction::Pause,
+            UpdateActionFlag::Continue => FailureAction::Continue,
+            UpdateActionFlag::Rollback => FailureAction::Rollback,
         });
         set(&mut config.failure_action, action);
         set(&mut config.max_failure_ratio, self.update_max_failure_ratio);
-        set(&mut config.order, self.update_order.map(order));
+        set(&mut config.order, self.update_order.map(to_update_order));
     }
 }
 
@@ -320,11 +300,11 @@ impl RollbackFlags {
         });
         set(&mut config.failure_action, action);
         set(&mut config.max_failure_ratio, self.rollback_max_failure_ratio);
-        set(&mut config.order, self.rollback_order.map(order));
+        set(&mut config.order, self.rollback_order.map(to_update_order));
     }
 }
 
-fn order(flag: OrderFlag) -> UpdateOrder {
+fn to_update_order(flag: OrderFlag) -> UpdateOrder {
     match flag {
         OrderFlag::StopFirst => UpdateOrder::StopFirst,
         OrderFlag::StartFirst => UpdateOrder::StartFirst,

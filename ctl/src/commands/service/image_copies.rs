@@ -10,7 +10,7 @@ use types::image_copies::Holders;
 
 use crate::connection::connect::Connection;
 use crate::error::Error;
-use crate::flags::node::nodes;
+use crate::flags::node;
 use crate::output;
 
 /// Time after which the command fails, because a node with a full disk never gets its copy.
@@ -19,7 +19,7 @@ const WAIT_MAX: Duration = Duration::from_secs(120);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Waits for a second copy of images that no registry has.
+/// Waits for a second copy of `images`, which no registry has. Fails after [`WAIT_MAX`].
 pub(crate) async fn wait(
     connection: &Connection,
     mut images: Vec<Reference>,
@@ -29,14 +29,15 @@ pub(crate) async fn wait(
     images.dedup();
     let deadline = Instant::now() + WAIT_MAX;
     let mut pause = PAUSE_MIN;
+    let mut needs_note = !is_quiet;
     while !images.is_empty() {
-        let nodes = nodes(connection).await?;
+        let nodes = node::nodes(connection).await?;
         images.retain(|image| awaits_second_copy(image, &nodes));
         if images.is_empty() || Instant::now() >= deadline {
             break;
         }
-        let is_first_check = pause == PAUSE_MIN;
-        if is_first_check && !is_quiet {
+        if needs_note {
+            needs_note = false;
             output::note("verify: Waiting for a second copy of images that no registry has...");
         }
         tokio::time::sleep(pause).await;
@@ -44,8 +45,8 @@ pub(crate) async fn wait(
     }
     let errors = images.iter().map(|image| {
         Error::Failed(format!(
-            "the change is applied, but image {image} is still on only one node after {} s: the swarm \
-             keeps trying to copy it; look for full disks with `swarmctl doctor`",
+            "the change is applied, but image {image} is still on only one node after {} s: the \
+             swarm keeps trying to copy it; look for full disks with `swarmctl doctor`",
             WAIT_MAX.as_secs()
         ))
     });
@@ -58,7 +59,7 @@ fn awaits_second_copy(image: &Reference, nodes: &[Node]) -> bool {
     let holders = Holders::of(image, nodes);
     holders.available().count() == 1
         && unsupporting_manager(nodes, IMAGE_COPIES_LEVEL).is_none()
-        && nodes.iter().any(|node| holders.can_supply(node))
+        && nodes.iter().any(|receiver| holders.can_supply(receiver))
 }
 
 #[cfg(test)]
@@ -72,7 +73,7 @@ mod tests {
     fn commands_wait_only_for_copies_that_can_arrive() {
         let digest = format!("sha256:{}", "a".repeat(64));
         let name: Reference = format!("web:1@{digest}").parse().unwrap();
-        let holder = |number: u128| {
+        let with_image = |number: u128| {
             let mut node = testing::node(number);
             let image = NodeImage { digests: vec![digest.clone()], ..NodeImage::default() };
             node.description.as_mut().unwrap().images.push(image);
@@ -80,16 +81,16 @@ mod tests {
         };
         let without_image = testing::node(2);
         let mut down = testing::node(3);
-        let mut old_manager = testing::node(4);
         down.status.state = NodeState::Down;
+        let mut old_manager = testing::node(4);
         old_manager.spec.role = NodeRole::Manager;
         old_manager.description.as_mut().unwrap().feature_level = IMAGE_COPIES_LEVEL - 1;
         for (nodes, expected, why) in [
-            (vec![holder(1), without_image.clone()], true, "one copy"),
-            (vec![holder(1), holder(5), without_image.clone()], false, "two copies"),
+            (vec![with_image(1), without_image.clone()], true, "one copy"),
+            (vec![with_image(1), with_image(5), without_image.clone()], false, "two copies"),
             (vec![without_image.clone()], false, "no copy"),
-            (vec![holder(1), down], false, "no other node runs"),
-            (vec![holder(1), without_image, old_manager], false, "a manager cannot copy images"),
+            (vec![with_image(1), down], false, "no other node runs"),
+            (vec![with_image(1), without_image, old_manager], false, "a manager is too old"),
         ] {
             assert_eq!(awaits_second_copy(&name, &nodes), expected, "{why}");
         }

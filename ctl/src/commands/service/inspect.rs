@@ -6,11 +6,11 @@ use serde_json::{Map, Value, json};
 use types::{Service, Timestamp};
 
 use super::pretty::{NetworkNames, pretty};
-use super::update_spec::read;
+use super::update_spec;
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::output;
-use crate::output::format::{Format, json, print_objects};
+use crate::output::format::{self, Format, print_objects};
 
 /// Display detailed information on one or more services
 #[derive(Args, Debug)]
@@ -35,21 +35,20 @@ impl Inspect {
         let connection = host.connect().await?;
         let networks =
             if self.pretty { network_names(&connection).await? } else { NetworkNames::new() };
-        let mut objects = vec![];
-        let mut texts = vec![];
+        let mut services = vec![];
         let mut errors = vec![];
         for key in self.services {
-            match read(&connection, &key).await {
-                Ok(service) => {
-                    texts.push(pretty(&service, &networks, Timestamp::now()));
-                    objects.push(object(&service));
-                }
+            match update_spec::read(&connection, &key).await {
+                Ok(service) => services.push(service),
                 Err(error) => errors.push(error),
             }
         }
         if self.pretty {
-            output::write(&texts.join("\n"))?;
+            let now = Timestamp::now();
+            let pages = services.iter().map(|service| pretty(service, &networks, now));
+            output::write(&pages.collect::<Vec<_>>().join("\n"))?;
         } else {
+            let objects: Vec<Value> = services.iter().map(docker_json).collect();
             print_objects(&objects, self.format.as_ref())?;
         }
         Error::join(errors)
@@ -57,7 +56,7 @@ impl Inspect {
 }
 
 pub(crate) async fn find(connection: &Connection, key: String) -> Result<Value, Error> {
-    Ok(object(&read(connection, &key).await?))
+    Ok(docker_json(&update_spec::read(connection, &key).await?))
 }
 
 async fn network_names(connection: &Connection) -> Result<NetworkNames, Error> {
@@ -70,16 +69,15 @@ async fn network_names(connection: &Connection) -> Result<NetworkNames, Error> {
     Ok(named.collect())
 }
 
-/// The service in the format of Docker's API.
-fn object(service: &Service) -> Value {
-    let mut value = json(service);
-    for spec in ["Spec", "PreviousSpec"] {
-        if value[spec].is_object() {
-            reshape_spec(&mut value[spec]);
+fn docker_json(service: &Service) -> Value {
+    let mut value = format::json(service);
+    for field in ["Spec", "PreviousSpec"] {
+        if value[field].is_object() {
+            reshape_spec(&mut value[field]);
         }
     }
     let status = service.update_status.as_ref();
-    // An unfinished update has no end, which would otherwise appear as a time.
+    // An unfinished update has no end. Its unset timestamp would be printed as a date.
     if status.is_some_and(|status| !status.completed_at.is_set()) {
         value["UpdateStatus"]["CompletedAt"] = Value::Null;
     }
@@ -95,14 +93,11 @@ fn reshape_spec(spec: &mut Value) {
         }
     }
     if let Value::Array(mounts) = &mut task["ContainerSpec"]["Mounts"] {
-        for mount in mounts {
-            if let Value::Object(mount) = mount {
-                reshape_mount(mount);
-            }
-        }
+        mounts.iter_mut().filter_map(Value::as_object_mut).for_each(reshape_mount);
     }
 }
 
+/// Nests the two tmpfs fields in a tmpfs mount, and drops them from mounts of other types.
 fn reshape_mount(mount: &mut Map<String, Value>) {
     let size = mount.shift_remove("TmpfsSizeBytes").unwrap_or_default();
     let mode = mount.shift_remove("TmpfsMode").unwrap_or_default();
@@ -131,7 +126,7 @@ mod tests {
                 update_status: Some(UpdateStatus { completed_at, ..UpdateStatus::default() }),
                 ..Service::new(ServiceId::from_number(1), ServiceSpec::default())
             };
-            assert_eq!(object(&service)["UpdateStatus"]["CompletedAt"], expected);
+            assert_eq!(docker_json(&service)["UpdateStatus"]["CompletedAt"], expected);
         }
     }
 
@@ -146,7 +141,7 @@ mod tests {
             tmpfs_size_bytes: 5,
             ..Mount::default()
         }];
-        let value = object(&Service {
+        let value = docker_json(&Service {
             previous_spec: Some(spec.clone()),
             ..Service::new(ServiceId::from_number(1), spec)
         });

@@ -1,4 +1,5 @@
-//! `swarmctl service logs`
+//! `swarmctl service logs`. The commands `logs`, `stack logs` and `compose logs` reuse its flags
+//! and its output.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +30,8 @@ pub(crate) struct Logs {
     #[arg(short, long)]
     follow: bool,
     /// Number of lines to show from the end of the logs
-    #[arg(short = 'n', long, default_value = "all", value_parser = tail, allow_hyphen_values = true, value_name = "NUMBER|all")]
+    #[arg(short = 'n', long, default_value = "all", value_name = "NUMBER|all")]
+    #[arg(value_parser = parse_tail, allow_hyphen_values = true)]
     tail: Tail,
     /// Show logs since a timestamp (2026-01-02T13:23:37Z) or relative time (42m)
     #[arg(long, value_name = "TIME")]
@@ -63,7 +65,7 @@ enum Tail {
     Last(u64),
 }
 
-fn tail(text: &str) -> Result<Tail, String> {
+fn parse_tail(text: &str) -> Result<Tail, String> {
     match text {
         // Docker accepts -1 for all lines.
         "all" | "-1" => Ok(Tail::All),
@@ -92,24 +94,25 @@ impl Logs {
     }
 
     pub(crate) fn options(&self) -> Result<LogOptions, Error> {
-        let time = |flag: &str, text: &Option<String>| match text {
+        // The request has times in nanoseconds since 1970, and 0 for a flag that is not given.
+        let parse_time = |flag: &str, text: &Option<String>| match text {
             None => Ok(Timestamp::default()),
             Some(text) => types::timestamp::point(text, Timestamp::now()).map_err(|problem| {
                 Error::Usage(format!("invalid value {text:?} for --{flag}: {problem}"))
             }),
         };
-        let since = time("since", &self.since)?;
-        let until = time("until", &self.until)?;
+        let Timestamp(since) = parse_time("since", &self.since)?;
+        let Timestamp(until) = parse_time("until", &self.until)?;
         Ok(LogOptions {
             follow: self.follow,
             tail: match self.tail {
                 Tail::All => None,
                 Tail::Last(lines) => Some(lines),
             },
-            since: since.0,
+            since,
             no_stdout: false,
             no_stderr: false,
-            until: until.0,
+            until,
             details: self.details,
         })
     }
@@ -152,14 +155,11 @@ impl Logs {
         Ok(())
     }
 
-    /// Prints a line after `origin`, the prefix that names its task and node; empty for none.
+    /// Prints a line after `origin`, the text that names its task and node; empty for none. Unless
+    /// `--raw` is given, control sequences are escaped on a terminal.
     pub(crate) fn print(&self, origin: &str, line: &LogLine) -> Result<(), Error> {
-        let mut prefix = String::new();
-        if self.timestamps {
-            prefix = format!("{} ", fixed_width(Timestamp(line.timestamp)));
-        }
-        prefix.push_str(origin);
-        prefix.push_str(&details(&line.details));
+        let time = self.timestamps.then(|| fixed_width(Timestamp(line.timestamp)) + " ");
+        let prefix = time.unwrap_or_default() + origin + &details_text(&line.details);
         let stream = if line.stream == i32::from(LogStream::Stderr) {
             output::Stream::Stderr
         } else {
@@ -189,39 +189,35 @@ impl Logs {
         let short = |id: &str| {
             if self.no_trunc { id.to_owned() } else { short_id(id).to_owned() }
         };
-        let task = if self.no_resolve { None } else { names.tasks.get(&line.task_id) };
-        let mut name = match task {
-            Some(name) => name.clone(),
-            None => short(&line.service_id),
-        };
-        if !self.no_task_ids || task.is_none() {
+        let task_name = if self.no_resolve { None } else { names.tasks.get(&line.task_id) };
+        let mut name = task_name.cloned().unwrap_or_else(|| short(&line.service_id));
+        if !self.no_task_ids || task_name.is_none() {
             name = format!("{name}.{}", short(&line.task_id));
         }
         let node = match names.nodes.get(&line.node_id) {
             Some(hostname) if !self.no_resolve => hostname.clone(),
             _ => short(&line.node_id),
         };
-        let prefix = format!("{name}@{node}");
-        names.width = names.width.max(prefix.chars().count());
-        format!("{prefix:<width$}", width = names.width)
+        let origin = format!("{name}@{node}");
+        names.width = names.width.max(origin.chars().count());
+        format!("{origin:<width$}", width = names.width)
     }
 }
 
-/// `name=value,name=value` and a space, as in Docker.
-fn details(details: &types::Labels) -> String {
-    let details = details.iter().map(|(name, value)| format!("{name}={value}"));
-    let mut text = details.collect::<Vec<_>>().join(",");
+fn details_text(details: &types::Labels) -> String {
+    let pairs = details.iter().map(|(name, value)| format!("{name}={value}"));
+    let mut text = pairs.collect::<Vec<_>>().join(",");
     if !text.is_empty() {
         text.push(' ');
     }
     text
 }
 
-/// RFC 3339 with nine decimals, which aligns the lines.
+/// A time in RFC 3339 with always nine decimals, which aligns the lines.
 pub(crate) fn fixed_width(at: Timestamp) -> String {
     let text = at.to_string();
-    let text = text.trim_end_matches('Z');
-    let (secs, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let without_zone = text.trim_end_matches('Z');
+    let (secs, fraction) = without_zone.split_once('.').unwrap_or((without_zone, ""));
     format!("{secs}.{fraction:0<9}Z")
 }
 
@@ -230,7 +226,7 @@ pub(crate) fn fixed_width(at: Timestamp) -> String {
 struct Names {
     tasks: BTreeMap<String, String>,
     nodes: BTreeMap<String, String>,
-    /// Length of the longest prefix so far.
+    /// The width to which origins are padded: the length of the longest one so far.
     width: usize,
 }
 
@@ -241,17 +237,15 @@ impl Names {
             for view in control.list_nodes(ListNodesRequest::default()).await?.into_views()? {
                 self.nodes.insert(view.node.id.to_string(), view.node.hostname());
             }
+            // A removed node is shown by its ID. The entry also prevents further lookups.
             self.nodes.entry(line.node_id.clone()).or_insert_with(|| line.node_id.clone());
         }
         if !self.tasks.contains_key(&line.task_id) {
-            let service = GetServiceRequest { key: line.service_id.clone() };
-            // The tasks of a removed service cannot be listed, so they get the fallback name below.
-            if control.get_service(service).await.is_ok() {
-                let request = ListTasksRequest {
-                    services: vec![line.service_id.clone()],
-                    nodes: vec![],
-                    filters: vec![],
-                };
+            let service_request = GetServiceRequest { key: line.service_id.clone() };
+            // The tasks of a removed or unreadable service get the fallback name below.
+            if control.get_service(service_request).await.is_ok() {
+                let services = vec![line.service_id.clone()];
+                let request = ListTasksRequest { services, ..ListTasksRequest::default() };
                 for task in control.list_tasks(request).await?.into_tasks()? {
                     self.tasks.insert(task.id.to_string(), task.name());
                 }
@@ -270,21 +264,22 @@ mod tests {
     use super::*;
 
     #[derive(clap::Parser)]
-    struct Line {
+    struct CommandLine {
         #[command(flatten)]
         logs: Logs,
     }
 
     fn parse(flags: &[&str]) -> Logs {
-        Line::try_parse_from(["logs"].iter().chain(flags).chain(&["web"])).unwrap().logs
+        CommandLine::try_parse_from(["logs"].iter().chain(flags).chain(&["web"])).unwrap().logs
     }
 
     #[test]
-    fn prefixes() {
+    fn origin_depends_on_flags() {
+        let full_id_len = 25;
         let line = LogLine {
-            service_id: "s".repeat(25),
-            task_id: "t".repeat(25),
-            node_id: "n".repeat(25),
+            service_id: "s".repeat(full_id_len),
+            task_id: "t".repeat(full_id_len),
+            node_id: "n".repeat(full_id_len),
             ..LogLine::default()
         };
         let mut names = Names::default();
@@ -293,7 +288,7 @@ mod tests {
         for (flags, expected) in [
             (vec![], "web.1.tttttttttttt@alpha".to_owned()),
             (vec!["--no-task-ids"], "web.1@alpha".to_owned()),
-            (vec!["--no-trunc"], format!("web.1.{}@alpha", "t".repeat(25))),
+            (vec!["--no-trunc"], format!("web.1.{}@alpha", "t".repeat(full_id_len))),
             (vec!["--no-resolve"], "ssssssssssss.tttttttttttt@nnnnnnnnnnnn".to_owned()),
         ] {
             names.width = 0;
@@ -304,15 +299,15 @@ mod tests {
     }
 
     #[test]
-    fn tails_and_times() {
+    fn tails_are_parsed_and_details_and_times_formatted() {
         assert_eq!(parse(&[]).tail, Tail::All);
         assert_eq!(parse(&["--tail", "5"]).tail, Tail::Last(5));
         assert_eq!(parse(&["-n", "-1"]).tail, Tail::All);
-        assert!(tail("x").is_err());
+        assert!(parse_tail("x").is_err());
         let labels =
             [("a", "1"), ("b", "2")].map(|(name, value)| (name.to_owned(), value.to_owned()));
-        assert_eq!(details(&labels.into()), "a=1,b=2 ");
-        assert_eq!(details(&types::Labels::new()), "");
+        assert_eq!(details_text(&labels.into()), "a=1,b=2 ");
+        assert_eq!(details_text(&types::Labels::new()), "");
         assert_eq!(
             fixed_width(Timestamp(1_700_000_000_500_000_000)),
             "2023-11-14T22:13:20.500000000Z"

@@ -52,36 +52,34 @@ pub(crate) fn print(list: &ListFlags, views: Vec<ServiceView>) -> Result<(), Err
 }
 
 fn rows(mut views: Vec<ServiceView>, list: &ListFlags) -> Vec<Row> {
-    let shows_trial = is_default_table(list.format.as_ref());
-    views.sort_by(|a, b| natural::order(&a.service.spec.name, &b.service.spec.name));
-    let rows = views.into_iter().map(|view| {
-        let ServiceView { service, running_tasks, desired_tasks, completed_tasks, .. } = view;
-        // Scripts parse this column as Docker formats it, so only the default table shows the step
-        // of a trial (a canary or blue-green deployment).
-        let replicas = match service.trial_position() {
-            Some(position) if shows_trial => {
-                format!("{running_tasks}/{desired_tasks} (trial {position})")
-            }
-            _ => replicas(&service, running_tasks, desired_tasks, completed_tasks),
-        };
-        let spec = &service.spec;
-        let id = service.id.to_string();
-        row(
-            &COLUMNS,
-            [
-                if list.quiet { id } else { short_id(&id).to_owned() }.into(),
-                spec.name.as_str().into(),
-                spec.mode.as_str().into(),
-                replicas.into(),
-                without_digest(&spec.task.container.image).into(),
-                ports(&service).into(),
-            ],
-        )
-    });
-    rows.collect()
+    views.sort_by(|left, right| natural::order(&left.service.spec.name, &right.service.spec.name));
+    views.iter().map(|view| service_row(view, list)).collect()
 }
 
-/// Published ports, including allocated ones.
+fn service_row(view: &ServiceView, list: &ListFlags) -> Row {
+    let service = &view.service;
+    // Scripts parse this column as Docker formats it, so only the default table shows the step of a
+    // trial (a canary or blue-green deployment).
+    let replicas = match service.trial_position() {
+        Some(position) if is_default_table(list.format.as_ref()) => {
+            format!("{}/{} (trial {position})", view.running_tasks, view.desired_tasks)
+        }
+        _ => task_counts(view),
+    };
+    let id = service.id.to_string();
+    let shown_id = if list.quiet { id.as_str() } else { short_id(&id) };
+    let cells = [
+        shown_id.into(),
+        service.spec.name.as_str().into(),
+        service.spec.mode.as_str().into(),
+        replicas.into(),
+        without_digest(&service.spec.task.container.image).into(),
+        ports(service).into(),
+    ];
+    row(&COLUMNS, cells)
+}
+
+/// The ports of the routing mesh, including allocated ones. Ports in host mode belong to tasks.
 fn ports(service: &Service) -> String {
     let endpoint = &service.endpoint;
     // After a change of the spec, the allocated ports are outdated for a moment.
@@ -99,13 +97,17 @@ fn ports(service: &Service) -> String {
 }
 
 /// The numbers of running and desired tasks, and of those that a job has completed.
-fn replicas(service: &Service, running: u64, desired: u64, completed: u64) -> String {
-    let total = match service.spec.mode {
+fn task_counts(view: &ServiceView) -> String {
+    let spec = &view.service.spec;
+    let running = view.running_tasks;
+    let desired = view.desired_tasks;
+    let completed = view.completed_tasks;
+    let total = match spec.mode {
         ServiceMode::ReplicatedJob { total_completions, .. } => Some(total_completions),
         ServiceMode::GlobalJob {} => Some(desired + completed),
         ServiceMode::Replicated { .. } | ServiceMode::Global {} => None,
     };
-    let max_per_node = service.spec.task.placement.max_replicas;
+    let max_per_node = spec.task.placement.max_replicas;
     match total {
         Some(total) => format!("{running}/{desired} ({completed}/{total} completed)"),
         None if max_per_node > 0 => format!("{running}/{desired} (max {max_per_node} per node)"),
@@ -135,14 +137,16 @@ mod tests {
     fn table_matches_docker() {
         let replicated = ServiceMode::Replicated { replicas: 3 };
         let job = ServiceMode::ReplicatedJob { max_concurrent: 3, total_completions: 10 };
+        let no_limit = 0;
         let views = vec![
             view(1, "web10", replicated, 2),
-            view(2, "web2", replicated, 0),
-            view(3, "agent", ServiceMode::Global {}, 0),
-            view(4, "migrate", job, 0),
+            view(2, "web2", replicated, no_limit),
+            view(3, "agent", ServiceMode::Global {}, no_limit),
+            view(4, "migrate", job, no_limit),
         ];
+        let flags = ListFlags::default();
         assert_eq!(
-            list(&COLUMNS, rows(views, &ListFlags::default()), None, false).unwrap(),
+            list(&COLUMNS, rows(views, &flags), flags.format.as_ref(), flags.quiet).unwrap(),
             "ID             NAME      MODE             REPLICAS               IMAGE                 PORTS\n\
              000000000000   agent     global           1/3                    registry:5000/web:1\n\
              000000000000   migrate   replicated-job   1/3 (2/10 completed)   registry:5000/web:1\n\

@@ -4,15 +4,17 @@ use std::collections::BTreeMap;
 
 use types::container_spec::{Mount, Privileges, SeccompMode, SelinuxContext};
 use types::network::{Affinity, EndpointMode, PublishMode};
-use types::resources::Resources;
+use types::resources::{GenericResources, Resources};
+use types::schedule::Overlap;
 use types::service::ServiceMode;
 use types::update::{FailureAction, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus};
-use types::{ContainerSpec, Service, TaskSpec, Timestamp};
+use types::{ContainerSpec, Schedule, Service, TaskSpec, Timestamp};
 
 use crate::output;
 use crate::output::human::{self, go_duration};
 
-/// Names of networks by ID.
+const NANOS_PER_CPU: u64 = 1_000_000_000;
+
 pub(super) type NetworkNames = BTreeMap<String, String>;
 
 pub(super) fn pretty(service: &Service, networks: &NetworkNames, now: Timestamp) -> String {
@@ -27,33 +29,16 @@ pub(super) fn pretty(service: &Service, networks: &NetworkNames, now: Timestamp)
             page.line(format_args!(" {key}={value}"));
         }
     }
-    match spec.mode {
-        ServiceMode::Replicated { replicas } => {
-            page.line("Service Mode:\tReplicated");
-            page.line(format_args!(" Replicas:\t{replicas}"));
-        }
-        ServiceMode::Global {} => page.line("Service Mode:\tGlobal"),
-        ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
-            page.line("Service Mode:\tReplicatedJob");
-            page.line(format_args!(" Concurrent:\t{max_concurrent}"));
-            page.line(format_args!(" Completions:\t{total_completions}"));
-        }
-        ServiceMode::GlobalJob {} => page.line("Service Mode:\tGlobalJob"),
-    }
+    page.mode(spec.mode);
     if let Some(schedule) = &spec.schedule {
-        let zone = match schedule.timezone.as_str() {
-            "" => "UTC",
-            zone => zone,
-        };
-        page.line(format_args!("Schedule:\t{} ({zone})", schedule.expression));
-        let overlap = format!("{:?}", schedule.overlap).to_lowercase();
-        page.line(format_args!(" Overlap:\t{overlap}"));
-        page.line(format_args!(" Window:\t{}", go_duration(schedule.window)));
+        page.schedule(schedule);
     }
     if let Some(status) = &service.update_status {
         page.update_status(status, now);
     }
-    page.trial_and_scaling(service, now);
+    page.trial(service);
+    page.autoscale(service, now);
+    page.rebalancing(service, now);
     page.placement(&spec.task);
     page.update_config("UpdateConfig", &spec.update_config);
     page.update_config("RollbackConfig", &spec.rollback_config);
@@ -67,8 +52,8 @@ pub(super) fn pretty(service: &Service, networks: &NetworkNames, now: Timestamp)
         }
     }
     if !spec.task.networks.is_empty() {
-        let attached = spec.task.networks.iter();
-        let names = joined(attached.map(|network| network_name(network.target.to_string())));
+        let targets = spec.task.networks.iter().map(|network| network.target.to_string());
+        let names = joined(targets.map(network_name));
         page.line(format_args!("Networks:\t{names}"));
     }
     page.endpoint(service, network_name);
@@ -85,9 +70,37 @@ impl Page {
         output::push_line(&mut self.text, line);
     }
 
+    fn mode(&mut self, mode: ServiceMode) {
+        match mode {
+            ServiceMode::Replicated { replicas } => {
+                self.line("Service Mode:\tReplicated");
+                self.line(format_args!(" Replicas:\t{replicas}"));
+            }
+            ServiceMode::Global {} => self.line("Service Mode:\tGlobal"),
+            ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
+                self.line("Service Mode:\tReplicatedJob");
+                self.line(format_args!(" Concurrent:\t{max_concurrent}"));
+                self.line(format_args!(" Completions:\t{total_completions}"));
+            }
+            ServiceMode::GlobalJob {} => self.line("Service Mode:\tGlobalJob"),
+        }
+    }
+
+    fn schedule(&mut self, schedule: &Schedule) {
+        let zone = if schedule.timezone.is_empty() { "UTC" } else { schedule.timezone.as_str() };
+        let overlap = match schedule.overlap {
+            Overlap::Forbid => "forbid",
+            Overlap::Allow => "allow",
+            Overlap::Replace => "replace",
+        };
+        self.line(format_args!("Schedule:\t{} ({zone})", schedule.expression));
+        self.line(format_args!(" Overlap:\t{overlap}"));
+        self.line(format_args!(" Window:\t{}", go_duration(schedule.window)));
+    }
+
     fn update_status(&mut self, status: &UpdateStatus, now: Timestamp) {
         self.line("UpdateStatus:");
-        self.line(format_args!(" State:\t\t{}", update_state(status.state)));
+        self.line(format_args!(" State:\t\t{}", update_state_name(status.state)));
         if status.started_at.is_set() {
             self.line(format_args!(" Started:\t{}", human::ago(now, status.started_at)));
         }
@@ -97,25 +110,26 @@ impl Page {
         self.line(format_args!(" Message:\t{}", status.message));
     }
 
-    fn trial_and_scaling(&mut self, service: &Service, now: Timestamp) {
+    fn trial(&mut self, service: &Service) {
         if let Some(position) = service.trial_position() {
             self.line(format_args!("Trial:\t\t{position}"));
             self.line(format_args!(" Stable:\t{}", service.stable_spec().task.container.image));
             self.line(format_args!(" Candidate:\t{}", service.spec.task.container.image));
         }
+    }
+
+    fn autoscale(&mut self, service: &Service, now: Timestamp) {
         if let Some((settings, scaling)) = service.spec.autoscale().zip(service.scaling.as_ref()) {
             let targets =
                 [(settings.nano_cpus, "CPUs"), (settings.nano_rps, "requests per second")];
-            // A target of 0 is not set.
+            // Both targets are in billionths, which `decimal` formats. A target of 0 is not set.
             let target_texts = targets
                 .iter()
                 .filter(|(nanos, _)| *nanos > 0)
                 .map(|(nanos, unit)| format!("{} {unit}", types::cpus::decimal(*nanos)));
-            let target = target_texts.collect::<Vec<_>>().join(" and ");
-            self.line(format_args!(
-                "Autoscale:\t{} to {}, {target} per task",
-                settings.min, settings.max
-            ));
+            let goal = target_texts.collect::<Vec<_>>().join(" and ");
+            let range = format!("{} to {}", settings.min, settings.max);
+            self.line(format_args!("Autoscale:\t{range}, {goal} per task"));
             self.line(format_args!(" Cooldown:\t{}", go_duration(settings.cooldown)));
             self.line(format_args!(" Scaled:\t{}", human::ago(now, scaling.since)));
             self.line(format_args!(" Reason:\t{}", scaling.reason));
@@ -123,6 +137,9 @@ impl Page {
                 self.line(format_args!(" Problem:\t{}", scaling.problem));
             }
         }
+    }
+
+    fn rebalancing(&mut self, service: &Service, now: Timestamp) {
         let rebalancing = &service.rebalancing;
         if rebalancing.is_active() {
             self.line("Rebalancing:\tin progress");
@@ -165,9 +182,8 @@ impl Page {
             self.line(format_args!(" Constraints:\t[{}]", joined(&placement.constraints)));
         }
         if !placement.preferences.is_empty() {
-            let preferences = placement.preferences.iter();
-            let preferences = joined(preferences.map(|label| format!("spread={label}")));
-            self.line(format_args!(" Preferences:\t[{preferences}]"));
+            let spreads = placement.preferences.iter().map(|label| format!("spread={label}"));
+            self.line(format_args!(" Preferences:\t[{}]", joined(spreads)));
         }
         if placement.max_replicas != 0 {
             self.line(format_args!(" Max Replicas Per Node:\t{}", placement.max_replicas));
@@ -202,10 +218,11 @@ impl Page {
             SeccompMode::Custom => self.line(" Seccomp:\tcustom"),
         }
         if privileges.selinux != SelinuxContext::default() {
-            let label = &privileges.selinux;
-            let parts = [&label.user, &label.role, &label.kind, &label.level]
+            let selinux = &privileges.selinux;
+            // The label is shown as `user:role:type:level`, with `*` for each part that is not set.
+            let parts = [&selinux.user, &selinux.role, &selinux.kind, &selinux.level]
                 .map(|part| if part.is_empty() { "*" } else { part });
-            let text = if label.disable { "disabled".to_owned() } else { parts.join(":") };
+            let text = if selinux.disable { "disabled".to_owned() } else { parts.join(":") };
             self.line(format_args!(" SELinux:\t{text}"));
         }
     }
@@ -280,9 +297,8 @@ impl Page {
             ..Resources::default()
         };
         self.line("Resources:");
-        let no_pids = 0;
-        self.amounts("Reservations", &task.resources.reservations, no_pids);
-        self.amounts("Limits", &limit_amounts, limits.pids);
+        self.amounts("Reservations", &task.resources.reservations, None);
+        self.amounts("Limits", &limit_amounts, (limits.pids != 0).then_some(limits.pids));
         let bandwidth = types::bandwidth::Bandwidth::of(&task.container.labels).unwrap_or_default();
         for (title, rate) in [("Receives", bandwidth.receive), ("Sends", bandwidth.send)] {
             if rate > 0 {
@@ -291,40 +307,40 @@ impl Page {
         }
     }
 
-    /// Adds a section with the amounts that are set. `pids` is 0 if there is no limit on processes.
-    fn amounts(&mut self, title: &str, amounts: &Resources, pids: u64) {
-        if *amounts == Resources::default() && pids == 0 {
+    /// Adds a section with the amounts that are set. `pids` is the limit on processes.
+    fn amounts(&mut self, title: &str, amounts: &Resources, pids: Option<u64>) {
+        if *amounts == Resources::default() && pids.is_none() {
             return;
         }
         self.line(format_args!(" {title}:"));
         if amounts.nano_cpus != 0 {
-            let text = format!(
-                "{}.{:09}",
-                amounts.nano_cpus / 1_000_000_000,
-                amounts.nano_cpus % 1_000_000_000
-            );
-            let cpus = text.trim_end_matches('0').trim_end_matches('.');
-            self.line(format_args!("  CPU:\t\t{cpus}"));
+            self.line(format_args!("  CPU:\t\t{}", exact_cpus(amounts.nano_cpus)));
         }
         if amounts.memory_bytes != 0 {
             self.line(format_args!("  Memory:\t{}", human::memory(amounts.memory_bytes)));
         }
-        for (kind, amount) in &amounts.generic.0 {
+        let GenericResources(generic) = &amounts.generic;
+        for (kind, amount) in generic {
             self.line(format_args!("  {kind}:\t\t{amount}"));
         }
-        if pids != 0 {
+        if let Some(pids) = pids {
             self.line(format_args!("  PIDs:\t\t{pids}"));
         }
     }
 }
 
-/// The texts of the items, separated by spaces.
+/// Billionths of a CPU as a decimal number. Unlike `types::cpus::decimal`, this does not round.
+fn exact_cpus(nano_cpus: u64) -> String {
+    let text = format!("{}.{:09}", nano_cpus / NANOS_PER_CPU, nano_cpus % NANOS_PER_CPU);
+    text.trim_end_matches('0').trim_end_matches('.').to_owned()
+}
+
 fn joined(items: impl IntoIterator<Item = impl ToString>) -> String {
     let texts: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
     texts.join(" ")
 }
 
-fn update_state(state: UpdateState) -> &'static str {
+fn update_state_name(state: UpdateState) -> &'static str {
     match state {
         UpdateState::Updating => "updating",
         UpdateState::Paused => "paused",

@@ -19,7 +19,7 @@ pub(crate) struct Progress {
     /// Desired number of tasks; for a job, its total number.
     pub(crate) desired: usize,
     /// Number of running tasks, without the new ones that a trial tests.
-    pub(crate) stable: usize,
+    pub(crate) running_stable_tasks: usize,
     /// Slots in order. Slots without a task are missing.
     pub(crate) slots: Vec<Slot>,
     /// The failed tasks with the current spec: a text that identifies the slot, and the task ID.
@@ -28,7 +28,7 @@ pub(crate) struct Progress {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Slot {
-    pub(crate) stage: SlotState,
+    pub(crate) stage: SlotStage,
     /// State of the task that represents the slot.
     pub(crate) state: TaskState,
     /// The reason why the slot is not running, or the error after which its task was restarted.
@@ -37,7 +37,7 @@ pub(crate) struct Slot {
 
 /// The stage of a slot, which summarizes the states of all its tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum SlotState {
+pub(crate) enum SlotStage {
     /// A task with the current spec is running, and none with an older spec.
     Running,
     /// The task ended and will not be restarted.
@@ -46,7 +46,6 @@ pub(crate) enum SlotState {
     Progressing,
 }
 
-/// Overall state of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Convergence {
     /// Tasks are starting or stopping.
@@ -68,7 +67,7 @@ impl Progress {
     pub(crate) fn read(view: ServiceProgress) -> Result<Option<Self>, Error> {
         let Some(service) = view.service else { return Ok(None) };
         let ServiceView { service, desired_tasks, running_tasks, .. } = service.try_into()?;
-        let stable = usize::try_from(running_tasks).unwrap_or(usize::MAX);
+        let running_stable_tasks = usize::try_from(running_tasks).unwrap_or(usize::MAX);
         let has_failed = |task: &&TaskProgress| {
             let failed = [TaskState::Failed, TaskState::Rejected];
             task.current && failed.iter().any(|state| u32::from(state.number()) == task.state)
@@ -99,16 +98,15 @@ impl Progress {
                 usize::try_from(desired_tasks).unwrap_or(usize::MAX)
             }
         };
-        Ok(Some(Self { service, desired, stable, slots, failed }))
+        Ok(Some(Self { service, desired, running_stable_tasks, slots, failed }))
     }
 
-    /// Number of slots that run the current spec.
     pub(crate) fn running(&self) -> usize {
-        self.slots.iter().filter(|slot| slot.stage == SlotState::Running).count()
+        self.slots.iter().filter(|slot| slot.stage == SlotStage::Running).count()
     }
 
     pub(crate) fn ended(&self) -> usize {
-        self.slots.iter().filter(|slot| slot.stage == SlotState::Ended).count()
+        self.slots.iter().filter(|slot| slot.stage == SlotStage::Ended).count()
     }
 
     pub(crate) fn convergence(&self) -> Convergence {
@@ -149,7 +147,6 @@ impl Progress {
         }
     }
 
-    /// True while the managers restore the previous spec.
     pub(crate) fn is_rolling_back(&self) -> bool {
         self.service
             .update_status
@@ -164,9 +161,8 @@ impl Progress {
             .is_some_and(|trial| trial.state == TrialState::Waiting || self.desired == 0)
     }
 
-    /// The progress of a trial or of a rebalancing, which the number of updated slots does not
-    /// show.
-    pub(crate) fn trial_or_move(&self) -> Option<String> {
+    /// A line on the progress of a trial or rebalancing, which the slots do not show.
+    pub(crate) fn trial_or_rebalancing_line(&self) -> Option<String> {
         if self.service.open_trial().is_some() {
             let status = self.service.update_status.as_ref();
             return Some(status.map_or("update in progress", |status| &status.message).to_owned());
@@ -179,10 +175,9 @@ impl Progress {
         self.service.update_status.as_ref().map_or("", |status| &status.message)
     }
 
-    /// Reasons why tasks are not running or were restarted, with the stage of their slots, the most
-    /// frequent first.
-    pub(crate) fn reasons(&self) -> Vec<(SlotState, &str)> {
-        let mut counts: BTreeMap<(SlotState, &str), usize> = BTreeMap::new();
+    /// Why tasks are not running or were restarted, with the slot's stage; the most frequent first.
+    pub(crate) fn reasons(&self) -> Vec<(SlotStage, &str)> {
+        let mut counts: BTreeMap<(SlotStage, &str), usize> = BTreeMap::new();
         for slot in self.slots.iter().filter(|slot| !slot.reason.is_empty()) {
             *counts.entry((slot.stage, &slot.reason)).or_default() += 1;
         }
@@ -191,9 +186,12 @@ impl Progress {
         reasons.into_iter().map(|(reason, _)| reason).collect()
     }
 
-    /// True if all ended tasks completed successfully.
+    pub(crate) fn main_reason(&self) -> Option<&str> {
+        self.reasons().first().map(|&(_stage, reason)| reason)
+    }
+
     pub(crate) fn completed_successfully(&self) -> bool {
-        let mut ended = self.slots.iter().filter(|slot| slot.stage == SlotState::Ended);
+        let mut ended = self.slots.iter().filter(|slot| slot.stage == SlotStage::Ended);
         ended.all(|slot| slot.state == TaskState::Complete)
     }
 
@@ -202,7 +200,6 @@ impl Progress {
     }
 }
 
-/// The fields of a task that determine the progress.
 struct Task {
     state: TaskState,
     /// Whether the orchestrator wants the task to run, now or later.
@@ -214,12 +211,12 @@ struct Task {
 
 impl Task {
     fn read(task: TaskProgress) -> Self {
-        let state = |number: u32| {
+        let parse_state = |number: u32| {
             u16::try_from(number).ok().and_then(TaskState::from_number).unwrap_or_default()
         };
         Self {
-            state: state(task.state),
-            runnable: state(task.desired_state) <= TaskState::Running,
+            state: parse_state(task.state),
+            runnable: parse_state(task.desired_state) <= TaskState::Running,
             current: task.current,
             reason: task.err,
         }
@@ -232,32 +229,29 @@ fn summarize_slot(tasks: &[Task]) -> Slot {
     // The newest task with the current spec represents the slot.
     let representative = runnable().rfind(|task| task.current).or_else(|| runnable().next_back());
     let stage = match representative {
-        None => SlotState::Ended,
+        None => SlotStage::Ended,
         Some(task) if task.state == TaskState::Running && runnable().all(|task| task.current) => {
-            SlotState::Running
+            SlotStage::Running
         }
-        Some(_) => SlotState::Progressing,
+        Some(_) => SlotStage::Progressing,
     };
-    let representative = representative.or(tasks.last());
+    let shown_task = representative.or(tasks.last());
+    let has_reason = |task: &&Task| !task.reason.is_empty();
+    let task_with_reason = match stage {
+        // A running slot reports the error after which a task with the current spec was restarted.
+        SlotStage::Running => {
+            tasks.iter().filter(|task| task.current && !task.runnable).rfind(has_reason)
+        }
+        // A waiting replacement has no error. The error of the previous task is the reason.
+        SlotStage::Progressing => {
+            shown_task.filter(has_reason).or_else(|| tasks.iter().rfind(has_reason))
+        }
+        SlotStage::Ended => shown_task,
+    };
     Slot {
         stage,
-        state: representative.map_or(TaskState::New, |task| task.state),
-        reason: match (stage, representative) {
-            (_, None) => String::new(),
-            (SlotState::Running, _) => {
-                let mut failed = tasks.iter().filter(|task| task.current && !task.runnable);
-                failed
-                    .rfind(|task| !task.reason.is_empty())
-                    .map(|task| task.reason.clone())
-                    .unwrap_or_default()
-            }
-            // A waiting replacement has no error. The error of the previous task is the reason.
-            (SlotState::Progressing, Some(task)) if task.reason.is_empty() => {
-                let failed = tasks.iter().rev().find(|task| !task.reason.is_empty());
-                failed.map(|task| task.reason.clone()).unwrap_or_default()
-            }
-            (_, Some(task)) => task.reason.clone(),
-        },
+        state: shown_task.map_or(TaskState::New, |task| task.state),
+        reason: task_with_reason.map(|task| task.reason.clone()).unwrap_or_default(),
     }
 }
 

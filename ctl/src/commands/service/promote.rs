@@ -2,7 +2,7 @@
 
 use clap::Args;
 use proto::control::PromoteRequest;
-use proto::control::promote_request::Of;
+use proto::control::promote_request::Of as PromoteTarget;
 use types::Service;
 
 use super::wait::{Operation, WaitFlags};
@@ -29,7 +29,8 @@ pub(crate) struct Promote {
 impl Promote {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        for service in promote(&connection, Of::Service(self.service), self.all).await? {
+        let target = PromoteTarget::Service(self.service);
+        for service in promote(&connection, target, self.all).await? {
             self.wait.wait(&connection, &service, Operation::Update).await?;
         }
         Ok(())
@@ -39,10 +40,10 @@ impl Promote {
 /// Advances the stepwise updates of a service or stack. Prints and returns the affected services.
 pub(crate) async fn promote(
     connection: &Connection,
-    target: Of,
-    skips_all_steps: bool,
+    target: PromoteTarget,
+    skips_remaining_steps: bool,
 ) -> Result<Vec<Service>, Error> {
-    let request = PromoteRequest { of: Some(target), all: skips_all_steps };
+    let request = PromoteRequest { of: Some(target), all: skips_remaining_steps };
     let services = connection.control().promote(request).await?.into_services()?;
     for service in &services {
         output::line(&service.spec.name)?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use proto::control::{PlannedMove, RebalanceRequest};
+use proto::control::{PlannedMove, RebalanceRequest, RebalanceResponse};
 
 use super::update_spec;
 use super::wait::{Operation, WaitFlags};
@@ -31,36 +31,40 @@ pub(crate) struct Rebalance {
 impl Rebalance {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        let request = RebalanceRequest { keys: self.services, dry_run: self.plan };
-        let plan = connection.control().rebalance(request).await?;
-        let task_name = |planned: &PlannedMove| format!("{}.{}", planned.service, planned.slot);
-        let width = plan.moves.iter().map(|planned| task_name(planned).len()).max().unwrap_or(0);
-        for planned in &plan.moves {
-            output::line(format!(
-                "{:<width$}   {} -> {}",
-                task_name(planned),
-                planned.from,
-                planned.to
-            ))?;
-        }
-        for (service, reason) in &plan.skipped {
-            output::note(format!("skipped {service}: {reason}"));
-        }
-        if plan.moves.is_empty() {
-            output::note("no task to move");
-        }
-        if self.plan {
+        let dry_run = self.plan;
+        let request = RebalanceRequest { keys: self.services, dry_run };
+        let response = connection.control().rebalance(request).await?;
+        print_moves(&response)?;
+        if dry_run {
             return Ok(());
         }
+        let moved_services: BTreeSet<_> =
+            response.moves.iter().map(|planned| &planned.service).collect();
         let mut errors = vec![];
-        for name in plan.moves.iter().map(|planned| &planned.service).collect::<BTreeSet<_>>() {
+        for name in moved_services {
             let service = update_spec::read(&connection, name).await?;
             match self.wait.wait(&connection, &service, Operation::Rebalance).await {
-                // Ctrl-C ends the command. After other errors, it waits for the next service.
+                // Ctrl-C ends the command. After other errors, the next service is still awaited.
                 Err(error @ Error::Interrupted(_)) => return Err(error),
                 result => errors.extend(result.err()),
             }
         }
         Error::join(errors)
     }
+}
+
+fn print_moves(response: &RebalanceResponse) -> Result<(), Error> {
+    let task_name = |planned: &PlannedMove| format!("{}.{}", planned.service, planned.slot);
+    let width = response.moves.iter().map(|planned| task_name(planned).len()).max().unwrap_or(0);
+    for planned in &response.moves {
+        let name = task_name(planned);
+        output::line(format!("{name:<width$}   {} -> {}", planned.from, planned.to))?;
+    }
+    for (service, reason) in &response.skipped {
+        output::note(format!("skipped {service}: {reason}"));
+    }
+    if response.moves.is_empty() {
+        output::note("no task to move");
+    }
+    Ok(())
 }

@@ -48,6 +48,7 @@ impl Scale {
                 Err(error) => errors.push(error),
             }
         }
+        // All services are scaled before the first wait, so that they converge at the same time.
         for service in scaled {
             if let Err(error) = self.wait.wait(&connection, &service, Operation::Scale).await {
                 errors.push(error);
@@ -58,30 +59,32 @@ impl Scale {
 }
 
 async fn scale(connection: &Connection, key: &str, replicas: u64) -> Result<Service, Error> {
-    let change = |spec: &mut ServiceSpec| set_replicas(spec, replicas);
     let service = update_spec::read(connection, key).await?;
-    // Writing an unchanged spec would resume a paused update, so the write is skipped.
+    // Writing an unchanged spec would resume a paused update, so the write is skipped. An
+    // autoscaled service is still refused, as `set_replicas` would do.
     if service.is_paused() && service.spec.mode.replicas() == Some(replicas) {
         super::settings::check_scalable(&service.spec)?;
         return Ok(service);
     }
+    // `write` reads the service again for each attempt. The image stays, so it needs no flags.
+    let change = |spec: &mut ServiceSpec| set_replicas(spec, replicas);
     update_spec::write(connection, key, &SpecUpdate::Change(&change), ImageFlags::default()).await
 }
 
 /// Fails for a global service, and for one that the autoscaler scales.
-pub(crate) fn set_replicas(spec: &mut ServiceSpec, count: u64) -> Result<(), Error> {
+pub(crate) fn set_replicas(spec: &mut ServiceSpec, replicas: u64) -> Result<(), Error> {
     super::settings::check_scalable(spec)?;
     match &mut spec.mode {
-        ServiceMode::Replicated { replicas } => {
-            *replicas = count;
+        ServiceMode::Replicated { replicas: stored } => {
+            *stored = replicas;
             Ok(())
         }
         // A job that runs all its tasks at once continues to do so.
         ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
             if max_concurrent == total_completions {
-                *max_concurrent = count;
+                *max_concurrent = replicas;
             }
-            *total_completions = count;
+            *total_completions = replicas;
             Ok(())
         }
         ServiceMode::Global {} | ServiceMode::GlobalJob {} => Err(Error::Failed(format!(
@@ -104,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn only_replicated_services_scale() {
+    fn global_services_do_not_scale() {
         let mut spec = ServiceSpec::default();
         set_replicas(&mut spec, 7).unwrap();
         assert_eq!(spec.mode, ServiceMode::Replicated { replicas: 7 });

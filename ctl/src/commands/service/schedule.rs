@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use types::schedule::Overlap;
-use types::{Schedule, ServiceSpec, duration};
+use types::{ServiceSpec, duration};
 
 use crate::error::Error;
 use crate::flags::edit::set;
@@ -12,8 +12,8 @@ use crate::flags::edit::set;
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Schedule")]
 pub(crate) struct ScheduleFlags {
-    /// Run the job at these times instead of now: a cron expression such as "0 3 * * *"; empty removes the
-    /// schedule
+    /// Run the job at these times instead of now: a cron expression such as "0 3 * * *"; empty
+    /// removes the schedule
     #[arg(long, value_name = "CRON")]
     schedule: Option<String>,
     /// Time zone of the schedule, such as Europe/Berlin [default: UTC]
@@ -27,6 +27,7 @@ pub(crate) struct ScheduleFlags {
     schedule_window: Option<Duration>,
 }
 
+// The variants have `//` comments, because clap would show doc comments in the help.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum OverlapFlag {
     // Skip the new run
@@ -38,6 +39,7 @@ enum OverlapFlag {
 }
 
 impl ScheduleFlags {
+    /// An empty `--schedule` removes the schedule, and the other flags are then ignored.
     pub(crate) fn apply(self, spec: &mut ServiceSpec) -> Result<(), Error> {
         if let Some(expression) = self.schedule {
             if expression.trim().is_empty() {
@@ -49,7 +51,7 @@ impl ScheduleFlags {
         let has_settings = self.schedule_timezone.is_some()
             || self.schedule_overlap.is_some()
             || self.schedule_window.is_some();
-        let schedule: &mut Schedule = match &mut spec.schedule {
+        let schedule = match &mut spec.schedule {
             Some(schedule) => schedule,
             None if has_settings => {
                 let problem =

@@ -1,5 +1,5 @@
-//! Flags for routes, trials (updates that run new tasks beside the old ones), autoscaling and
-//! rebalancing. Each setting is stored as a service label, such as `swarm.route`.
+//! Settings that are stored as service labels: routes, trials (updates that run new tasks beside
+//! the old ones), autoscaling and rebalancing. This module edits them, and checks their conditions.
 
 use clap::Args;
 use types::ServiceSpec;
@@ -12,22 +12,26 @@ use types::service::labels::{
 
 use crate::connection::connect::Connection;
 use crate::error::Error;
-use crate::flags::node::nodes;
+use crate::flags::node;
 
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Releases and scaling")]
 pub(crate) struct SettingFlags {
-    /// Try updates beside the old tasks (canary) with these shares of the connections, such as 5%:10m,50%; a step
-    /// without a duration waits for `service promote`; shadow-20% copies requests of routes; empty removes the steps
+    /// Try updates beside the old tasks (canary) with these shares of the connections, such as
+    /// 5%:10m,50%; a step without a duration waits for `service promote`; shadow-20% copies
+    /// requests of routes; empty removes the steps
     #[arg(long, value_name = "STEPS", value_parser = label_parser(UPDATE_STEPS))]
     update_steps: Option<String>,
-    /// Send requests of routes to the new tasks of a trial if they have cookie:NAME=VALUE or header:NAME=VALUE
+    /// Send requests of routes to the new tasks of a trial if they have cookie:NAME=VALUE or
+    /// header:NAME=VALUE
     #[arg(long, value_name = "CONDITION", value_parser = label_parser(UPDATE_MATCH))]
     update_match: Vec<String>,
-    /// Take the --update-failure-action if the new tasks of a trial fail this many more requests than the old, such as 2%
+    /// Take the --update-failure-action if the new tasks of a trial fail this many more requests
+    /// than the old, such as 2%
     #[arg(long, value_name = "PERCENT", value_parser = label_parser(UPDATE_MAX_ERROR_RATE))]
     update_max_error_rate: Option<String>,
-    /// Time in which the new tasks of an update must listen on the ports of their routes; 0 has no limit [default: 5m]
+    /// Time in which the new tasks of an update must listen on the ports of their routes; 0 has no
+    /// limit [default: 5m]
     #[arg(long, value_name = "DURATION", value_parser = label_parser(UPDATE_LISTEN_TIMEOUT))]
     update_listen_timeout: Option<String>,
     /// Scale to this many CPUs in use (cpu) or requests per second (rps) per task,
@@ -35,7 +39,8 @@ pub(crate) struct SettingFlags {
     #[arg(long, value_name = "OPTIONS", value_parser = label_parser(AUTOSCALE))]
     autoscale: Option<String>,
     /// Move tasks to nodes with fewer tasks automatically; needs --update-order start-first
-    #[arg(long, value_name = "BOOL", value_parser = label_parser(REBALANCE), num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(long, value_name = "BOOL", value_parser = label_parser(REBALANCE))]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     rebalance: Option<String>,
 }
 
@@ -46,19 +51,21 @@ fn label_parser(key: &'static str) -> impl Fn(&str) -> Result<String, String> + 
 
 impl SettingFlags {
     pub(crate) fn apply(self, spec: &mut ServiceSpec) {
+        let conditions = (!self.update_match.is_empty()).then(|| self.update_match.join(" "));
         for (key, value) in [
             (UPDATE_STEPS, self.update_steps),
-            (UPDATE_MATCH, (!self.update_match.is_empty()).then(|| self.update_match.join(" "))),
+            (UPDATE_MATCH, conditions),
             (UPDATE_MAX_ERROR_RATE, self.update_max_error_rate),
             (UPDATE_LISTEN_TIMEOUT, self.update_listen_timeout),
             (AUTOSCALE, self.autoscale),
             (REBALANCE, self.rebalance),
         ] {
-            match value.as_deref() {
-                None => {}
-                // An empty value, or `--rebalance=false`, turns the setting off.
-                Some("" | "false") => drop(spec.labels.remove(key)),
-                Some(value) => drop(spec.labels.insert(key.to_owned(), value.to_owned())),
+            let Some(value) = value else { continue };
+            // An empty value, or `--rebalance=false`, turns the setting off.
+            if value.is_empty() || value == "false" {
+                spec.labels.remove(key);
+            } else {
+                spec.labels.insert(key.to_owned(), value);
             }
         }
     }
@@ -73,19 +80,19 @@ pub(super) fn change_routes(
     if removed.is_empty() && added.is_empty() {
         return Ok(());
     }
+    // `ServiceSpec::routes` ignores an invalid label, which would then be overwritten unnoticed.
     let label = spec.labels.get(ROUTE).map_or("", String::as_str);
     let mut routes = types::route::list(label)
         .map_err(|problem| Error::Failed(format!("label {ROUTE}: {problem}")))?;
     for text in removed {
+        let not_found = || Error::Failed(format!("service {} has no route {text:?}", spec.name));
         // Options after a comma, such as `port=80`, do not identify a route.
-        let location = host_and_path(text.split(',').next().unwrap_or_default()).ok();
-        let index = routes
-            .iter()
-            .position(|route| Some((route.host.clone(), route.path.clone())) == location)
-            .ok_or_else(|| Error::Failed(format!("service {} has no route {text:?}", spec.name)))?;
-        routes.remove(index);
+        let name = text.split(',').next().unwrap_or_default();
+        let (host, path) = host_and_path(name).map_err(|_| not_found())?;
+        let index = routes.iter().position(|route| route.host == host && route.path == path);
+        routes.remove(index.ok_or_else(not_found)?);
     }
-    routes.retain(|route| added.iter().all(|new| new.name() != route.name()));
+    routes.retain(|route| !added.iter().any(|new| new.has_name_of(route)));
     routes.extend_from_slice(added);
     spec.set_routes(&routes);
     Ok(())
@@ -93,19 +100,19 @@ pub(super) fn change_routes(
 
 /// Fails if the autoscaler owns the number of replicas.
 pub(super) fn check_scalable(spec: &ServiceSpec) -> Result<(), Error> {
-    match spec.autoscale() {
-        None => Ok(()),
-        Some(_) => Err(Error::Failed(format!(
-            "service {} scales automatically: change min and max with `service update --autoscale`, or end it \
-             with --autoscale \"\"",
-            spec.name
-        ))),
+    if spec.autoscale().is_none() {
+        return Ok(());
     }
+    Err(Error::Failed(format!(
+        "service {} scales automatically: change min and max with `service update --autoscale`, or \
+         end it with --autoscale \"\"",
+        spec.name
+    )))
 }
 
 /// Fails if a manager is too old for the settings in `specs`. It would store them as labels without
 /// any effect, and, for example, update all tasks at once instead of in steps.
-pub(crate) async fn check_managers(
+pub(crate) async fn check_settings_supported(
     connection: &Connection,
     specs: &[ServiceSpec],
 ) -> Result<(), Error> {
@@ -114,12 +121,13 @@ pub(crate) async fn check_managers(
     if level < RELEASE_LEVEL {
         return Ok(());
     }
-    let nodes = nodes(connection).await?;
+    let nodes = node::nodes(connection).await?;
     // A node without a description has not registered yet, so its feature level is unknown.
     match unsupporting_manager(nodes.iter().filter(|node| node.description.is_some()), level) {
         None => Ok(()),
         Some(manager) => Err(Error::Failed(format!(
-            "manager {} does not support the routes, update steps, autoscaling or rebalancing of this request: upgrade all managers first",
+            "manager {} does not support the routes, update steps, autoscaling or rebalancing of \
+             this request: upgrade all managers first",
             manager.hostname()
         ))),
     }

@@ -22,7 +22,7 @@ use crate::commands::content::reference::{Changes, Reference, reference};
 use crate::commands::registry::ImageFlags;
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
-use crate::flags::edit::{change, replace};
+use crate::flags::edit::{edit_by_key, edit_list};
 use crate::flags::parse::mount::mount;
 use crate::flags::parse::network::attachment;
 use crate::flags::parse::port::ports;
@@ -35,7 +35,7 @@ use crate::output::change_plan::PlanFlags;
 /// Update a service
 #[derive(Args, Clone, Debug)]
 #[command(
-    mut_args(without_rollback),
+    mut_args(conflict_with_rollback),
     after_help = "Examples:
   swarmctl service update --image web:2 web
   swarmctl service update --replicas 5 --env-add LEVEL=debug web
@@ -154,6 +154,7 @@ pub(crate) struct Update {
     devices: DeviceUpdateFlags,
     #[command(flatten)]
     dns: DnsUpdateFlags,
+    // The heading `None` prevents a group from inheriting the heading of the group before it.
     #[command(flatten, next_help_heading = None::<&str>)]
     spec: SpecFlags,
     #[command(flatten, next_help_heading = None::<&str>)]
@@ -163,7 +164,7 @@ pub(crate) struct Update {
 }
 
 /// Rejects changes together with `--rollback`, because they would have no effect.
-fn without_rollback(flag: clap::Arg) -> clap::Arg {
+fn conflict_with_rollback(flag: clap::Arg) -> clap::Arg {
     match flag.get_id().as_str() {
         "service" | "rollback" | "plan" | "format" | "detach" | "quiet" => flag,
         _ => flag.conflicts_with("rollback"),
@@ -188,8 +189,9 @@ impl Update {
             (SpecUpdate::Change(&apply_flags), Operation::Update)
         };
         if self.plan.plan {
-            let planned = update_spec::plan(&connection, &self.service, &update, self.image_flags);
-            return self.plan.print(&Box::pin(planned).await?);
+            let planning = update_spec::plan(&connection, &self.service, &update, self.image_flags);
+            let plan = Box::pin(planning).await?;
+            return self.plan.print(&plan);
         }
         let service =
             update_spec::write(&connection, &self.service, &update, self.image_flags).await?;
@@ -197,25 +199,24 @@ impl Update {
         self.wait.wait(&connection, &service, operation).await
     }
 
-    /// Replaces network names by IDs, as in stored specs. Predefined networks keep their names.
+    /// Replaces network names by IDs, as in stored specs. `host` and other predefined ones stay.
     async fn resolve_networks(&mut self, connection: &Connection) -> Result<(), Error> {
         let added = self.network_add.iter_mut().map(|network| &mut network.target);
-        for key in self.network_rm.iter_mut().chain(added) {
-            let name_or_id = key.to_string();
-            let request = GetNetworkRequest { key: name_or_id.clone() };
-            let response = connection.control().get_network(request).await?;
-            let view = response.network.unwrap_or_default();
+        for target in self.network_rm.iter_mut().chain(added) {
+            let key = target.to_string();
+            let request = GetNetworkRequest { key: key.clone() };
+            let view = connection.control().get_network(request).await?.network.unwrap_or_default();
             if view.predefined {
-                *key = name_or_id.into();
+                *target = key.into();
             } else {
-                *key = view.network.unwrap_or_default().id.into();
+                *target = view.network.unwrap_or_default().id.into();
             }
         }
         Ok(())
     }
 
+    /// Removals come before additions, so that `-rm` and `-add` of the same item replace it.
     fn apply(&self, spec: &mut ServiceSpec) -> Result<(), Error> {
-        // Removes before it adds, so that -rm and -add of the same object replace it.
         change_labels(&mut spec.labels, &self.label_rm, &self.label_add);
         super::settings::change_routes(spec, &self.route_rm, &self.route_add)?;
         let removed_ports = self.publish_rm.iter().flatten();
@@ -233,36 +234,25 @@ impl Update {
 
     fn apply_to_task(&self, task: &mut TaskSpec) -> Result<(), Error> {
         let placement = &mut task.placement;
-        change(&mut placement.constraints, &self.constraint_rm, &self.constraint_add);
-        change(&mut placement.preferences, &self.placement_pref_rm, &self.placement_pref_add);
+        edit_list(&mut placement.constraints, &self.constraint_rm, &self.constraint_add);
+        edit_list(&mut placement.preferences, &self.placement_pref_rm, &self.placement_pref_add);
         let networks = &mut task.networks;
-        replace(networks, &self.network_rm, &self.network_add, |network| &network.target);
+        edit_by_key(networks, &self.network_rm, &self.network_add, |network| &network.target);
+        // A changed counter makes the task spec differ, so that all tasks are replaced.
         task.force_update += u64::from(self.force);
         let container = &mut task.container;
         if let Some(image) = &self.image {
             container.image.clone_from(image);
         }
         if let Some(args) = &self.args {
-            container.args = super::flags::command("args", args)?;
+            container.args = super::flags::split_command("args", args)?;
         }
         change_labels(&mut container.labels, &self.container_label_rm, &self.container_label_add);
-        container
-            .env
-            .retain(|variable| !self.env_rm.iter().any(|removed| env::name(variable) == removed));
-        let local_variable = |name: &str| std::env::var(name).ok();
-        let mut variables = std::mem::take(&mut container.env);
-        for flag in &self.env_add {
-            variables.push(env::variable(flag, local_variable).map_err(Error::Usage)?);
-        }
-        container.env = env::merge(variables);
-        replace(
-            &mut container.mounts,
-            &self.mount_rm,
-            &[&self.mount_add[..], &self.volume[..]].concat(),
-            |mount| &mount.target,
-        );
-        replace(&mut container.ulimits, &self.ulimit_rm, &self.ulimit_add, |ulimit| &ulimit.name);
-        change(&mut container.groups, &self.group_rm, &self.group_add);
+        change_env(&mut container.env, &self.env_rm, &self.env_add)?;
+        let added_mounts = [&self.mount_add[..], &self.volume[..]].concat();
+        edit_by_key(&mut container.mounts, &self.mount_rm, &added_mounts, |mount| &mount.target);
+        edit_by_key(&mut container.ulimits, &self.ulimit_rm, &self.ulimit_add, |limit| &limit.name);
+        edit_list(&mut container.groups, &self.group_rm, &self.group_add);
         self.dns.apply(container);
         change_capabilities(
             &mut container.capability_add,
@@ -275,9 +265,23 @@ impl Update {
     }
 }
 
-fn change_labels(labels: &mut Labels, removed: &[String], new: &[(String, String)]) {
+fn change_env(
+    variables: &mut Vec<String>,
+    removed: &[String],
+    added: &[String],
+) -> Result<(), Error> {
+    variables.retain(|variable| !removed.iter().any(|name| env::name(variable) == name));
+    let local_variable = |name: &str| std::env::var(name).ok();
+    for flag in added {
+        variables.push(env::variable(flag, local_variable).map_err(Error::Usage)?);
+    }
+    *variables = env::merge(std::mem::take(variables));
+    Ok(())
+}
+
+fn change_labels(labels: &mut Labels, removed: &[String], added: &[(String, String)]) {
     labels.retain(|key, _| !removed.contains(key));
-    labels.extend(new.iter().cloned());
+    labels.extend(added.iter().cloned());
 }
 
 /// Removes and adds published ports. A removal selects ports by target port and protocol, and by
@@ -297,17 +301,20 @@ fn change_ports<'a>(
                 && removal.protocol == port.protocol
         };
         let same_mode = |port: &PublishedPort| port.mode == removal.mode;
-        let any_has_same_mode = ports.iter().any(|port| matches(port) && same_mode(port));
-        ports.retain(|port| !matches(port) || (any_has_same_mode && !same_mode(port)));
+        // A removal without a mode has the default one, and must still find ports of the other.
+        let accepts_any_mode = !ports.iter().any(|port| matches(port) && same_mode(port));
+        let is_removed =
+            |port: &PublishedPort| matches(port) && (accepts_any_mode || same_mode(port));
+        ports.retain(|port| !is_removed(port));
     }
     for new in added {
-        let is_replaced = |port: &&mut PublishedPort| {
+        let is_replaced = |port: &PublishedPort| {
             let same_published_port =
                 new.published_port != 0 && port.published_port == new.published_port;
-            port.protocol == new.protocol && (same_published_port || **port == *new)
+            port.protocol == new.protocol && (same_published_port || port == new)
         };
-        match ports.iter_mut().find(is_replaced) {
-            Some(existing) => *existing = new.clone(),
+        match ports.iter().position(is_replaced) {
+            Some(index) => ports[index] = new.clone(),
             None => ports.push(new.clone()),
         }
     }
@@ -321,8 +328,8 @@ fn change_capabilities(
     add_flags: &[Text<Capability>],
     drop_flags: &[Text<Capability>],
 ) {
-    let is_reset = |name: &&Text<Capability>| name.eq_ignore_ascii_case("RESET");
-    if add_flags.iter().chain(drop_flags).any(|name| is_reset(&name)) {
+    let is_reset = |name: &Text<Capability>| name.eq_ignore_ascii_case("RESET");
+    if add_flags.iter().chain(drop_flags).any(is_reset) {
         added.clear();
         dropped.clear();
     }

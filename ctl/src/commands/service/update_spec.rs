@@ -11,7 +11,6 @@ use crate::connection::connect::Connection;
 use crate::error::{Error, retry_if_stale};
 use crate::output;
 
-/// The new spec of a service.
 pub(crate) enum SpecUpdate<'a> {
     /// The current spec with a change.
     Change(&'a dyn Fn(&mut ServiceSpec) -> Result<(), Error>),
@@ -29,22 +28,25 @@ pub(crate) async fn write(
     update: &SpecUpdate<'_>,
     image_flags: ImageFlags,
 ) -> Result<Service, Error> {
+    // The large values are boxed to keep the future of this function small.
     let response = retry_if_stale(async || {
-        let request = Box::pin(request(connection, key, update, image_flags)).await?;
+        let request = Box::pin(build_request(connection, key, update, image_flags)).await?;
         Ok(Box::new(connection.control().update_service(request).await?))
     })
     .await?;
     for warning in &response.warnings {
         output::note(format!("warning: {warning}"));
     }
-    // The response and the service are boxed to keep the future of this function small.
     let service = Box::new(response.into_service()?);
     let previous = service.previous_spec.as_ref();
-    if previous.is_none_or(|previous| previous.endpoint.ports != service.spec.endpoint.ports) {
-        local_ports::warn(connection, &service).await;
+    let spec = &service.spec;
+    let has_new_ports = previous.is_none_or(|old| old.endpoint.ports != spec.endpoint.ports);
+    if has_new_ports {
+        local_ports::warn_if_occupied(connection, &service).await;
     }
-    if previous.is_none_or(|previous| previous.routes() != service.spec.routes()) {
-        route::report(connection, std::slice::from_ref(&service.spec)).await;
+    let has_new_routes = previous.is_none_or(|old| old.routes() != spec.routes());
+    if has_new_routes {
+        route::print_states(connection, std::slice::from_ref(spec)).await;
     }
     Ok(*service)
 }
@@ -57,15 +59,15 @@ pub(crate) async fn plan(
     image_flags: ImageFlags,
 ) -> Result<ChangePlan, Error> {
     retry_if_stale(async || {
-        let change =
-            Some(Change::Update(Box::pin(request(connection, key, update, image_flags)).await?));
-        Ok(connection.control().plan_service(PlanServiceRequest { change }).await?.into_plan()?)
+        let building = Box::pin(build_request(connection, key, update, image_flags));
+        let request = PlanServiceRequest { change: Some(Change::Update(building.await?)) };
+        Ok(connection.control().plan_service(request).await?.into_plan()?)
     })
     .await
 }
 
-/// The request for an update of the current spec.
-async fn request(
+/// The request for an update of the current spec. For a rollback, the managers ignore its `spec`.
+async fn build_request(
     connection: &Connection,
     key: &str,
     update: &SpecUpdate<'_>,
@@ -73,20 +75,20 @@ async fn request(
 ) -> Result<UpdateServiceRequest, Error> {
     let service = read(connection, key).await?;
     let mut spec = service.spec;
-    let (rollback, rollback_to) = match update {
+    let rollback_to = match update {
         SpecUpdate::Change(change) => {
             change(&mut spec)?;
-            settings::check_managers(connection, std::slice::from_ref(&spec)).await?;
-            (false, None)
+            settings::check_settings_supported(connection, std::slice::from_ref(&spec)).await?;
+            None
         }
-        SpecUpdate::Previous => (true, None),
-        SpecUpdate::Deployment(number) => (true, Some(*number)),
+        SpecUpdate::Previous => None,
+        SpecUpdate::Deployment(number) => Some(*number),
     };
     Ok(UpdateServiceRequest {
         id: service.id.to_string(),
         version: service.meta.version.index,
         spec: Some((&spec).into()),
-        rollback,
+        rollback: !matches!(update, SpecUpdate::Change(_)),
         rollback_to,
         image: Some(image_flags.options(connection, &spec).await?),
     })

@@ -24,23 +24,19 @@ use types::deployment::Outcome;
 use types::update::UpdateState;
 
 use super::image_copies;
-use super::progress::{Convergence, Progress, Slot, SlotState};
+use super::progress::{Convergence, Progress, Slot, SlotStage};
 use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::flags::wait_timeout::WaitTimeout;
 use crate::output;
 use crate::output::human::go_duration;
 
-/// Maximum number of slots that are shown individually.
 const SLOTS_SHOWN_MAX: usize = 20;
 /// Maximum number of reasons below the first line of a summary.
 const REASONS_SHOWN_MAX: usize = 3;
-/// Terminal width if it is unknown.
 const WIDTH_DEFAULT: usize = 80;
 /// Time for which a command waits for the leader to store the result of its deployment.
 const RESULT_WAIT: Duration = Duration::from_secs(1);
-/// Length of the sleep while no monitor period runs. Its end has no effect.
-const IDLE_SLEEP: Duration = Duration::from_secs(3600);
 
 /// Flags for waiting.
 #[derive(Args, Clone, Copy, Debug)]
@@ -55,7 +51,6 @@ pub(crate) struct WaitFlags {
     timeout: WaitTimeout,
 }
 
-/// The operation to wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Operation {
     /// An update. A rollback counts as failure.
@@ -94,8 +89,6 @@ impl WaitFlags {
         service: &Service,
         operation: Operation,
     ) -> Result<(), Error> {
-        // A job with a schedule only starts at its next time, so there are no tasks to wait for.
-        let runs_later = service.spec.schedule.is_some() && operation != Operation::JobRun;
         if self.detach {
             return Ok(());
         }
@@ -106,6 +99,8 @@ impl WaitFlags {
             ));
         }
         let mut display = ProgressOutput::new(self.quiet);
+        // A job with a schedule only starts at its next time, so there are no tasks to wait for.
+        let runs_later = service.spec.schedule.is_some() && operation != Operation::JobRun;
         let completion = async {
             if !runs_later {
                 Box::pin(watch(connection, service, operation, &mut display)).await?;
@@ -117,9 +112,8 @@ impl WaitFlags {
         tokio::select! {
             result = self.timeout.limit(completion, &progress_command) => result,
             _ = tokio::signal::ctrl_c() => Err(Error::Interrupted(format!(
-                "\nOperation continuing in background.\nUse `swarmctl service ps {}` to check \
-                 progress.",
-                service.spec.name
+                "\nOperation continuing in background.\nUse `swarmctl {progress_command}` to check \
+                 progress."
             ))),
         }
     }
@@ -130,7 +124,6 @@ pub(crate) trait ProgressDisplay {
     fn show(&mut self, progress: &Progress) -> Result<(), Error>;
     /// Announces that all tasks run, and must now stay stable for this period.
     fn announce_monitoring(&mut self, monitor: Duration);
-    /// Prints the result.
     fn print(&mut self, line: &str);
 }
 
@@ -138,7 +131,7 @@ pub(crate) trait ProgressDisplay {
 struct Steady {
     since: Instant,
     convergence: Convergence,
-    latest: Progress,
+    progress: Progress,
 }
 
 /// Watches a service until all of its tasks run the current spec, or until this cannot be expected.
@@ -160,17 +153,17 @@ pub(crate) async fn watch(
     // A service that has been running all along needs no monitoring.
     let mut was_always_stable = operation == Operation::Unchanged;
     loop {
-        let timeout = steady.as_ref().map_or(IDLE_SLEEP, |Steady { since, latest, .. }| {
-            time_to_result(latest, monitor).saturating_sub(since.elapsed())
-        });
+        let period_end = async {
+            let Some(steady) = &steady else { return std::future::pending().await };
+            let period = time_to_result(&steady.progress, monitor);
+            tokio::time::sleep(period.saturating_sub(steady.since.elapsed())).await;
+            steady
+        };
         let message = tokio::select! {
             message = views.message() => message,
-            () = tokio::time::sleep(timeout) => match steady.take() {
-                Some(Steady { convergence, latest, .. }) => {
-                    return finish(convergence, &latest, operation, display);
-                }
-                None => continue,
-            },
+            steady = period_end => {
+                return finish(steady.convergence, &steady.progress, operation, display);
+            }
         };
         let view = message
             .map_err(|status| connection_lost(name, &Error::from(status)))?
@@ -186,25 +179,26 @@ pub(crate) async fn watch(
         if let Some(result) = early_result(&progress, operation) {
             return result;
         }
-        // Only `early_result` ends a rebalancing, or scaling during a canary or paused update.
+        // Only `early_result` ends a rebalancing, or scaling during a trial or a paused update.
         let is_update_held = progress.service.trial.is_some() || progress.service.is_paused();
         if operation == Operation::Rebalance || (operation == Operation::Scale && is_update_held) {
             continue;
         }
         let convergence = progress.convergence();
         was_always_stable &= convergence == Convergence::Stable && progress.failed.is_empty();
+        // No desired tasks can mean that those of a new global service do not exist yet.
         if was_always_stable && progress.desired > 0 {
             return finish(convergence, &progress, operation, display);
         }
         match convergence {
             Convergence::Progressing => steady = None,
             Convergence::Stable | Convergence::Ended => match &mut steady {
-                Some(steady) if steady.convergence == convergence => steady.latest = progress,
+                Some(steady) if steady.convergence == convergence => steady.progress = progress,
                 Some(_) | None => {
                     if convergence == Convergence::Stable {
                         display.announce_monitoring(monitor);
                     }
-                    steady = Some(Steady { since: Instant::now(), convergence, latest: progress });
+                    steady = Some(Steady { since: Instant::now(), convergence, progress });
                 }
             },
             Convergence::Converged | Convergence::Paused | Convergence::RolledBack => {
@@ -229,20 +223,19 @@ fn early_result(progress: &Progress, operation: Operation) -> Option<Result<(), 
     let service = &progress.service;
     match operation {
         Operation::Rebalance if service.rebalancing.is_active() => None,
-        Operation::Rebalance => Some(match service.rebalancing.error.as_str() {
-            "" => Ok(()),
-            error => Err(Error::Failed(format!(
-                "rebalancing of service {} stopped: {error}",
-                service.spec.name
-            ))),
-        }),
+        Operation::Rebalance if service.rebalancing.error.is_empty() => Some(Ok(())),
+        Operation::Rebalance => Some(Err(Error::Failed(format!(
+            "rebalancing of service {} stopped: {}",
+            service.spec.name, service.rebalancing.error
+        )))),
         Operation::Scale => {
             // An update can last long, so scaling only waits for the number of running tasks. That
             // does not apply once a trial (a canary or blue-green update) has its result.
-            let has_decided_trial = service.trial != service.open_trial();
+            let has_decided_trial = service.trial.is_some_and(|trial| !trial.is_open());
             let is_deploying = service.is_changing() && !has_decided_trial;
-            (is_deploying && progress.stable == progress.desired).then_some(Ok(()))
+            (is_deploying && progress.running_stable_tasks == progress.desired).then_some(Ok(()))
         }
+        // A trial that waits for `service promote` has gone as far as this command can take it.
         _ => progress.awaits_promotion().then_some(Ok(())),
     }
 }
@@ -254,7 +247,7 @@ fn connection_lost(name: &str, reason: &dyn std::fmt::Display) -> Error {
     ))
 }
 
-/// Converts the final state to the result of the command.
+/// Converts the final state, which is never `Progressing`, to the result of the command.
 fn finish(
     convergence: Convergence,
     progress: &Progress,
@@ -274,7 +267,7 @@ fn finish(
             Ok(())
         }
         Convergence::Ended => {
-            let reason = progress.reasons().first().map_or("", |(_, reason)| reason).to_owned();
+            let reason = progress.main_reason().unwrap_or_default();
             Err(Error::Failed(format!(
                 "{} of {} tasks of service {name} ended and will not be restarted: {reason}",
                 progress.ended(),
@@ -282,8 +275,8 @@ fn finish(
             )))
         }
         Convergence::Paused if progress.service.trial.is_some() => Err(Error::Failed(format!(
-            "{}; the stable tasks receive all connections: run `swarmctl service rollback {name}`, or resume \
-             with `swarmctl service promote {name}`",
+            "{}; the stable tasks receive all connections: run `swarmctl service rollback {name}`, \
+             or resume with `swarmctl service promote {name}`",
             progress.update_message()
         ))),
         Convergence::Paused => {
@@ -316,7 +309,8 @@ pub(crate) struct ProgressOutput {
     kind: DisplayKind,
     /// Number of lines to overwrite.
     drawn: usize,
-    /// The lines that were printed already: the latest headline, followed by the other lines.
+    /// On a terminal, the lines on the screen. Otherwise, the latest headline, followed by all
+    /// other lines that were ever printed.
     printed: Vec<String>,
 }
 
@@ -360,15 +354,14 @@ impl ProgressOutput {
                 None => self.printed.push(headline),
             }
         }
-        for reason in lines {
-            if !self.printed.contains(&reason) {
-                output::note(&reason);
-                self.printed.push(reason);
+        for line in lines {
+            if !self.printed.contains(&line) {
+                output::note(&line);
+                self.printed.push(line);
             }
         }
     }
 
-    /// Overwrites the previous lines.
     fn draw(&mut self, lines: &[String]) {
         if self.printed == lines {
             return;
@@ -386,8 +379,8 @@ impl ProgressDisplay for ProgressOutput {
         let mut lines = summary(progress);
         let has_few_slots =
             progress.slots.len() <= SLOTS_SHOWN_MAX && progress.desired <= SLOTS_SHOWN_MAX;
-        if self.kind == DisplayKind::Terminal && has_few_slots && progress.trial_or_move().is_none()
-        {
+        let shows_slots = has_few_slots && progress.trial_or_rebalancing_line().is_none();
+        if self.kind == DisplayKind::Terminal && shows_slots {
             // A line for each slot replaces the reasons below the headline.
             lines.truncate(1);
             lines.extend(slot_lines(progress));
@@ -414,7 +407,7 @@ impl ProgressDisplay for ProgressOutput {
 /// The number of running tasks, and reasons why others are not running.
 fn summary(progress: &Progress) -> Vec<String> {
     let desired = progress.desired;
-    let headline = if let Some(text) = progress.trial_or_move() {
+    let headline = if let Some(text) = progress.trial_or_rebalancing_line() {
         text
     } else if progress.service.spec.mode.is_job() {
         let ended = progress.ended();
@@ -430,11 +423,11 @@ fn summary(progress: &Progress) -> Vec<String> {
     lines
 }
 
-fn labeled(stage: SlotState, reason: &str) -> String {
+fn labeled(stage: SlotStage, reason: &str) -> String {
     match stage {
-        SlotState::Running => format!("restarted after: {reason}"),
-        SlotState::Progressing => format!("waiting: {reason}"),
-        SlotState::Ended => format!("ended: {reason}"),
+        SlotStage::Running => format!("restarted after: {reason}"),
+        SlotStage::Progressing => format!("waiting: {reason}"),
+        SlotStage::Ended => format!("ended: {reason}"),
     }
 }
 
@@ -445,8 +438,8 @@ fn slot_lines(progress: &Progress) -> Vec<String> {
             Some(Slot { state, reason, .. }) if reason.is_empty() => {
                 (state.as_str(), String::new())
             }
-            Some(Slot { state, reason, stage: SlotState::Running }) => {
-                (state.as_str(), labeled(SlotState::Running, reason))
+            Some(Slot { state, reason, stage: SlotStage::Running }) => {
+                (state.as_str(), labeled(SlotStage::Running, reason))
             }
             Some(Slot { state, reason, .. }) => (state.as_str(), reason.clone()),
             None => ("new", String::new()),

@@ -20,6 +20,7 @@ pub(crate) struct Config {
 
 impl Config {
     pub(crate) fn run(self) -> Result<(), Error> {
+        // The command takes no stack name, so the files or the directory provide it.
         let stack_name = None;
         let project = self.files.load(stack_name, self.skip_interpolation)?;
         Ok(output::write(&project.to_yaml())?)

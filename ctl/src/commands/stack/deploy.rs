@@ -1,6 +1,8 @@
 //! `swarmctl stack deploy`
 
 use clap::Args;
+use compose::Project;
+use types::StackSpec;
 
 use super::progress::WaitFlags;
 use super::report;
@@ -8,7 +10,7 @@ use super::request::{DeployFlags, plan_or_problems};
 use crate::commands::build::project::{BuiltServices, build, needs_build};
 use crate::commands::route;
 use crate::commands::service::Operation;
-use crate::connection::connect::Host;
+use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 
 /// Deploy a new stack or update an existing stack
@@ -35,27 +37,41 @@ impl Deploy {
         let project = self.deploy.load()?;
         let connection = host.connect().await?;
         let mut spec = project.stack();
-        let extra_flags: &[&str] = &[];
-        let mut built = BuiltServices::default();
-        for (service, service_spec) in project.services.iter().zip(&mut spec.services) {
-            if !self.no_build
-                && needs_build(&connection, service).await?
-                && let Some(digest) =
-                    build(&connection, &project, service, extra_flags, &mut built).await?
-            {
-                self.deploy.pin_image(service_spec, &digest);
-            }
+        if !self.no_build {
+            self.build_images(&connection, &project, &mut spec).await?;
         }
         let services = spec.services.clone();
         let request = self.deploy.request(&connection, spec).await?;
         let response = connection.control().deploy_stack(request).await?;
-        let plan = plan_or_problems(&project, response)?;
+        let changes = plan_or_problems(&project, response)?;
         let name = &project.name;
-        report::changes(&connection, name, &plan).await?;
-        route::report(&connection, &services).await;
-        Box::pin(self.wait.wait(&connection, name, &plan, Operation::Update)).await?;
+        report::print_changes(&connection, name, &changes).await?;
+        route::print_states(&connection, &services).await;
+        Box::pin(self.wait.wait(&connection, name, &changes, Operation::Update)).await?;
         // A route is only usable once it has a certificate, so the wait includes certificates.
+        let certificates = route::wait_for_certificates(&connection, &services);
         let progress_command = "route ls";
-        self.wait.wait_for(route::wait(&connection, &services), progress_command).await
+        self.wait.unless_detached(certificates, progress_command).await
+    }
+
+    /// Builds the images of the services that need it, and pins them to their digests in `spec`,
+    /// which lists the services in the order of `project`.
+    async fn build_images(
+        &self,
+        connection: &Connection,
+        project: &Project,
+        spec: &mut StackSpec,
+    ) -> Result<(), Error> {
+        let flags: &[&str] = &[];
+        // An image that is the base of several services is only built once.
+        let mut built = BuiltServices::default();
+        for (service, service_spec) in project.services.iter().zip(&mut spec.services) {
+            if needs_build(connection, service).await?
+                && let Some(digest) = build(connection, project, service, flags, &mut built).await?
+            {
+                self.deploy.pin_image(service_spec, &digest);
+            }
+        }
+        Ok(())
     }
 }

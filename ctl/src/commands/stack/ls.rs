@@ -28,8 +28,7 @@ impl Ls {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let control = host.connect().await?.control();
         let list = control.list_services(ListServicesRequest::default()).await?;
-        let rows = rows(list.services);
-        print_rows(&COLUMNS, rows, self.format.as_ref())
+        print_rows(&COLUMNS, rows(list.services), self.format.as_ref())
     }
 }
 
@@ -44,9 +43,9 @@ fn rows(views: Vec<ServiceView>) -> Vec<Row> {
         }
     }
     let mut stacks: Vec<_> = counts.into_iter().collect();
-    stacks.sort_by(|(a, _), (b, _)| natural::order(a, b));
-    let rows = stacks.into_iter();
-    rows.map(|(name, count)| row(&COLUMNS, [name.into(), count.to_string().into()])).collect()
+    stacks.sort_by(|(left, _), (right, _)| natural::order(left, right));
+    let cells = stacks.into_iter().map(|(name, count)| [name.into(), count.to_string().into()]);
+    cells.map(|values| row(&COLUMNS, values)).collect()
 }
 
 #[cfg(test)]

@@ -19,7 +19,6 @@ use crate::commands::service::{Operation, image_copies};
 use crate::connection::connect::Connection;
 use crate::error::Error;
 
-/// Maximum number of services that are shown individually.
 const SERVICES_SHOWN_MAX: usize = 20;
 /// Number of failed tasks in one slot at which the wait fails. A few failures are normal, because
 /// programs often exit until their database responds.
@@ -43,29 +42,30 @@ impl WaitFlags {
         plan: &ChangePlan,
         operation: Operation,
     ) -> Result<(), Error> {
-        let watch = self.watch_all(connection, stack, plan, operation);
-        self.wait_for(watch, &format!("stack ps {stack}")).await
+        let convergence = self.watch_services(connection, stack, plan, operation);
+        self.unless_detached(convergence, &format!("stack ps {stack}")).await
     }
 
-    /// Waits for a part of the operation within the time limit, unless the user wants to return
-    /// immediately. `progress_command` shows its progress.
-    pub(super) async fn wait_for(
+    /// Awaits `waiting` within the time limit, unless the user wants to return immediately. After a
+    /// timeout or Ctrl-C, the error recommends `progress_command`.
+    pub(super) async fn unless_detached(
         self,
-        watch: impl Future<Output = Result<(), Error>>,
+        waiting: impl Future<Output = Result<(), Error>>,
         progress_command: &str,
     ) -> Result<(), Error> {
         if !self.detach.waits() {
             return Ok(());
         }
         tokio::select! {
-            result = self.detach.timeout.limit(watch, progress_command) => result,
+            result = self.detach.timeout.limit(waiting, progress_command) => result,
             _ = tokio::signal::ctrl_c() => Err(Error::Interrupted(format!(
-                "\nOperation continuing in background.\nUse `swarmctl {progress_command}` to check progress."
+                "\nOperation continuing in background.\nUse `swarmctl {progress_command}` to check \
+                 progress."
             ))),
         }
     }
 
-    async fn watch_all(
+    async fn watch_services(
         self,
         connection: &Connection,
         stack: &str,
@@ -80,15 +80,19 @@ impl WaitFlags {
         for view in all_services(connection, stack).await? {
             let service = view.service;
             images.extend(service.spec.task.image_without_registry().cloned());
-            match effects.get(service.spec.name.as_str()) {
-                // A job with a schedule has no tasks to wait for until its next time.
-                _ if service.spec.schedule.is_some() => {}
-                Some(ObjectEffect::Keep) => pending.push((service, Operation::Unchanged)),
-                Some(ObjectEffect::Update) => pending.push((service, operation)),
-                Some(_) => pending.push((service, Operation::Update)),
-                // The plan does not contain the service, so this command does not wait for it.
-                None => {}
+            // A job with a schedule has no tasks to wait for until its next time.
+            if service.spec.schedule.is_some() {
+                continue;
             }
+            let service_operation = match effects.get(service.spec.name.as_str()) {
+                Some(ObjectEffect::Keep) => Operation::Unchanged,
+                Some(ObjectEffect::Update) => operation,
+                // Even in a rollback of the stack, a created service has no spec to return to.
+                Some(_) => Operation::Update,
+                // The plan does not contain the service, so this command does not wait for it.
+                None => continue,
+            };
+            pending.push((service, service_operation));
         }
         let board = RefCell::new(Board::new(self.quiet, &pending));
         let watches = pending.iter().enumerate().map(|(index, (service, operation))| {
@@ -102,11 +106,11 @@ impl WaitFlags {
             }
         });
         // The first failure ends the wait, because dependent services would wait forever.
-        let watches: FuturesUnordered<_> = watches.collect();
-        let mut watches = std::pin::pin!(watches.try_collect::<()>());
+        let mut all_watches =
+            std::pin::pin!(watches.collect::<FuturesUnordered<_>>().try_collect::<()>());
         // After each poll, the wait also ends if the remaining services need a `promote` command.
-        let watched = std::future::poll_fn(|context| {
-            let result = watches.as_mut().poll(context);
+        let outcome = std::future::poll_fn(|context| {
+            let result = all_watches.as_mut().poll(context);
             board.borrow_mut().show_once_all_reported();
             match result {
                 Poll::Pending if board.borrow().only_awaits_promotion(&pending) => {
@@ -115,21 +119,21 @@ impl WaitFlags {
                 result => result,
             }
         });
-        let Err(error) = watched.await else {
-            // Images that no registry has must also reach a second node.
-            return Box::pin(image_copies::wait(connection, images, self.quiet)).await;
-        };
-        let remedy = if plan.objects.iter().all(|object| object.effect == ObjectEffect::Create) {
-            format!("remove them with `swarmctl stack rm {stack}`")
-        } else {
-            format!("return to the last one that worked with `swarmctl stack rollback {stack}`")
-        };
-        let remedy = Error::Failed(format!("the deployment is incomplete: {remedy}"));
-        Err(Error::Several(vec![error, remedy]))
+        outcome.await.map_err(|error| with_remedy(error, stack, plan))?;
+        // Images that no registry has must also reach a second node. The future is large.
+        Box::pin(image_copies::wait(connection, images, self.quiet)).await
     }
 }
 
-/// The progress of all services.
+fn with_remedy(error: Error, stack: &str, plan: &ChangePlan) -> Error {
+    let remedy = if plan.objects.iter().all(|object| object.effect == ObjectEffect::Create) {
+        format!("remove them with `swarmctl stack rm {stack}`")
+    } else {
+        format!("return to the last one that worked with `swarmctl stack rollback {stack}`")
+    };
+    Error::Several(vec![error, Error::Failed(format!("the deployment is incomplete: {remedy}"))])
+}
+
 struct Board {
     output: ProgressOutput,
     /// The lines of the services that do not run yet, by the index of the service.
@@ -177,10 +181,11 @@ impl Board {
         self.show();
     }
 
-    /// Whether no remaining service can finish before a `promote` command: each is in a rolling
-    /// update, and has a `depends_on` entry with `restart` for a service that is unfinished.
+    /// Whether no remaining service, if any, can finish before a `promote` command: the rolling
+    /// update of each waits for an unfinished service, through `depends_on` with `restart`.
     fn only_awaits_promotion(&self, services: &[(Service, Operation)]) -> bool {
-        let remaining = || self.lines.keys().map(|index| &services[*index].0.spec);
+        let specs: Vec<_> = services.iter().map(|(service, _)| &service.spec).collect();
+        let remaining = || self.lines.keys().map(|index| specs[*index]);
         let is_unfinished = |name: &String| {
             self.awaiting_promotion.contains_key(name)
                 || remaining().any(|service| service.name == *name)
@@ -209,7 +214,6 @@ impl Board {
     }
 }
 
-/// The progress of one service.
 struct ServiceLine<'b> {
     board: &'b RefCell<Board>,
     index: usize,
@@ -219,32 +223,33 @@ struct ServiceLine<'b> {
 
 impl ProgressDisplay for ServiceLine<'_> {
     fn show(&mut self, progress: &Progress) -> Result<(), Error> {
-        let reasons = progress.reasons();
-        let reason = reasons.first().map_or("", |(_, reason)| reason);
+        let reason = progress.main_reason();
         for (slot, task) in &progress.failed {
             let failed = self.failures.entry(slot.clone()).or_default();
             failed.insert(task.clone());
             if failed.len() >= FAILURES_MAX {
-                let problem = format!("its tasks fail again and again: {reason}");
+                let cause = reason.unwrap_or_default();
+                let problem = format!("its tasks fail again and again: {cause}");
                 return Err(Error::Failed(problem));
             }
         }
         let name = &progress.service.spec.name;
         let mut line = format!("{name}: {} of {} tasks", progress.running(), progress.desired);
-        if let Some(text) = progress.trial_or_move() {
+        if let Some(text) = progress.trial_or_rebalancing_line() {
             line = format!("{name}: {text}");
-        } else if !reason.is_empty() {
+        } else if let Some(reason) = reason {
             line += &format!(", {reason}");
         }
         let mut board = self.board.borrow_mut();
         board.reported.insert(self.index);
-        if progress.service.is_changing()
-            && progress.service.trial.is_none()
-            && !progress.is_rolling_back()
-        {
+        let service = &progress.service;
+        let is_rolling_update =
+            service.is_changing() && service.trial.is_none() && !progress.is_rolling_back();
+        if is_rolling_update {
             board.rolling.insert(self.index);
         }
         if progress.awaits_promotion() {
+            // `watch` returns next, and `finish` removes the entry in `lines`. This one stays.
             board.awaiting_promotion.insert(name.clone(), line);
         } else {
             board.set(self.index, line);
@@ -252,8 +257,7 @@ impl ProgressDisplay for ServiceLine<'_> {
         Ok(())
     }
 
-    // The board only shows the line of a service, so its other messages are dropped.
+    // The board only shows the line of a service, so these two methods drop their messages.
     fn announce_monitoring(&mut self, _: Duration) {}
-
     fn print(&mut self, _: &str) {}
 }

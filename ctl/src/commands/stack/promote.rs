@@ -1,7 +1,7 @@
 //! `swarmctl stack promote`
 
 use clap::Args;
-use proto::control::promote_request::Of;
+use proto::control::promote_request::Of as PromoteTarget;
 use types::ChangePlan;
 use types::change_plan::{ObjectEffect, ObjectPlan};
 
@@ -30,9 +30,11 @@ pub(crate) struct Promote {
 impl Promote {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        let services = promote(&connection, Of::Stack(self.name.clone()), self.all).await?;
-        // The wait selects its services from a plan, so this one lists the promoted services.
-        let objects = services.into_iter().map(|service| ObjectPlan {
+        let target = PromoteTarget::Stack(self.name.clone());
+        let promoted = promote(&connection, target, self.all).await?;
+        // `WaitFlags::wait` waits for the services that a `ChangePlan` changes. A promotion returns
+        // no such plan, so one is made from the promoted services.
+        let objects = promoted.into_iter().map(|service| ObjectPlan {
             kind: "service".to_owned(),
             name: service.spec.name,
             effect: ObjectEffect::Update,

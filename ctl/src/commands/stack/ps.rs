@@ -24,7 +24,7 @@ impl Ps {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         let services = service_ids(&connection, &self.name).await?;
-        let node_filter = vec![];
-        self.list.print(&connection, services, node_filter).await
+        let no_node_filter = vec![];
+        self.list.print(&connection, services, no_node_filter).await
     }
 }

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 
 use types::ChangePlan;
-use types::change_plan::ObjectEffect;
+use types::change_plan::{ObjectEffect, ObjectPlan};
 
 use super::{all_services, is_service};
 use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::output;
 
-/// Prints one line for each object that has changed, as Docker does.
-pub(super) async fn changes(
+/// Prints the warnings of an applied plan, and one line for each changed object, as Docker does, or
+/// else that the stack is up to date.
+pub(super) async fn print_changes(
     connection: &Connection,
     stack: &str,
     plan: &ChangePlan,
@@ -19,23 +20,24 @@ pub(super) async fn changes(
     for warning in &plan.warnings {
         output::note(format!("warning: {warning}"));
     }
+    let is_updated_service =
+        |object: &ObjectPlan| object.effect == ObjectEffect::Update && is_service(object);
     // Only the line of an updated service has an ID, which the plan does not contain.
     let mut ids = BTreeMap::new();
-    if plan.objects.iter().any(|object| object.effect == ObjectEffect::Update && is_service(object))
-    {
+    if plan.objects.iter().any(is_updated_service) {
         for view in all_services(connection, stack).await? {
             ids.insert(view.service.spec.name, view.service.id);
         }
     }
     for object in &plan.objects {
-        let name = format!("{} {}", object.kind, object.name);
+        let subject = format!("{} {}", object.kind, object.name);
         match (object.effect, ids.get(&object.name)) {
-            (ObjectEffect::Create, _) => output::line(format!("Creating {name}"))?,
+            (ObjectEffect::Create, _) => output::line(format!("Creating {subject}"))?,
             (ObjectEffect::Update, Some(id)) if is_service(object) => {
-                output::line(format!("Updating {name} (id: {id})"))?;
+                output::line(format!("Updating {subject} (id: {id})"))?;
             }
-            (ObjectEffect::Update, _) => output::line(format!("Updating {name}"))?,
-            (ObjectEffect::Remove, _) => output::line(format!("Removing {name}"))?,
+            (ObjectEffect::Update, _) => output::line(format!("Updating {subject}"))?,
+            (ObjectEffect::Remove, _) => output::line(format!("Removing {subject}"))?,
             (ObjectEffect::Keep, _) => {}
         }
     }

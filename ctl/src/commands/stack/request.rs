@@ -13,9 +13,11 @@ use types::stack::STACK_IMAGE_LABEL;
 use types::{ChangePlan, ServiceSpec, StackSpec};
 
 use super::files::FileFlags;
-use crate::commands::registry::{credentials, json, required_credentials};
+use crate::commands::registry::{
+    credentials as credentials_or_warn, json as credentials_json, read_credentials,
+};
 use crate::commands::secret::{seal_key, seal_with};
-use crate::commands::service::settings::check_managers;
+use crate::commands::service::settings::check_settings_supported;
 use crate::connection::connect::Connection;
 use crate::error::Error;
 
@@ -40,6 +42,7 @@ pub(super) struct DeployFlags {
     with_registry_auth: bool,
 }
 
+// The variants have `//` comments, because clap would show doc comments in the help.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum ResolveImage {
     Always,
@@ -80,7 +83,7 @@ impl DeployFlags {
             ResolveImage::Changed => ResolveImages::Changed,
             ResolveImage::Never => ResolveImages::Never,
         };
-        check_managers(connection, &spec.services).await?;
+        check_settings_supported(connection, &spec.services).await?;
         let request = DeployStackRequest {
             spec: Some((&spec).into()),
             prune: self.prune,
@@ -89,15 +92,7 @@ impl DeployFlags {
             credentials: sealed_credentials,
             store_credentials: self.with_registry_auth,
         };
-        let size = request.encoded_len();
-        if size > REQUEST_BYTES_MAX {
-            return Err(Error::Failed(format!(
-                "the stack has {} KiB, but at most {} KiB are allowed: create large configs with \
-                 `swarmctl config create`, and declare them as external",
-                size / 1024,
-                REQUEST_BYTES_MAX / 1024
-            )));
-        }
+        check_size(&request)?;
         Ok(request)
     }
 
@@ -126,14 +121,29 @@ impl DeployFlags {
         for registry in registries {
             // Unreadable credentials are an error if the nodes need them, and otherwise a warning.
             let credentials = if self.with_registry_auth {
-                required_credentials(&registry)?
+                read_credentials(&registry)?
             } else {
-                credentials(&registry)
+                credentials_or_warn(&registry)
             };
-            found.extend(credentials.map(|login| (registry, json(&login))));
+            if let Some(credentials) = credentials {
+                found.insert(registry, credentials_json(&credentials));
+            }
         }
         Ok(found)
     }
+}
+
+fn check_size(request: &DeployStackRequest) -> Result<(), Error> {
+    let size = request.encoded_len();
+    if size <= REQUEST_BYTES_MAX {
+        return Ok(());
+    }
+    Err(Error::Failed(format!(
+        "the stack has {} KiB, but at most {} KiB are allowed: create large configs with \
+         `swarmctl config create`, and declare them as external",
+        size / 1024,
+        REQUEST_BYTES_MAX / 1024
+    )))
 }
 
 /// The plan of a response, or its problems with their positions in the files.
@@ -142,16 +152,14 @@ pub(super) fn plan_or_problems(
     response: DeployStackResponse,
 ) -> Result<ChangePlan, Error> {
     if !response.problems.is_empty() {
-        let problems = response.problems.iter();
-        let errors = problems.map(|problem| Error::Failed(with_position(project, problem)));
-        return Err(Error::Several(errors.collect()));
+        let to_error = |problem: &ObjectProblem| Error::Failed(with_position(project, problem));
+        return Err(Error::Several(response.problems.iter().map(to_error).collect()));
     }
     Ok(response.into_plan()?)
 }
 
-/// A problem with its position in the files.
-fn with_position(project: &Project, problem: &ObjectProblem) -> String {
-    let ObjectProblem { kind, name, field, value, problem } = problem;
+fn with_position(project: &Project, reported: &ObjectProblem) -> String {
+    let ObjectProblem { kind, name, field, value, problem } = reported;
     match Object::named(kind).and_then(|object| project.origin(object, name, field, value)) {
         Some(origin) => format!("{origin}: {problem}"),
         None => format!("{kind} {name}: {problem}"),

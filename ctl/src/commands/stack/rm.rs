@@ -1,4 +1,4 @@
-//! `swarmctl stack rm`
+//! `swarmctl stack rm`, and the flags with which all stack commands choose whether to wait.
 
 use clap::{ArgAction, Args};
 use proto::control::RemoveStackRequest;
@@ -25,11 +25,11 @@ pub(crate) struct Rm {
 /// Whether a command returns before its effect is complete.
 #[derive(Args, Clone, Copy, Debug)]
 pub(super) struct DetachFlags {
+    // As in Docker, the flag is `--detach[=false]`, and true by default.
     /// Do not wait until the operation is complete
-    #[arg(
-        short, long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, value_name = "BOOL",
-        default_value = "true", default_missing_value = "true", overrides_with = "wait"
-    )]
+    #[arg(short, long, action = ArgAction::Set, num_args = 0..=1, require_equals = true)]
+    #[arg(value_name = "BOOL", default_value = "true", default_missing_value = "true")]
+    #[arg(overrides_with = "wait")]
     detach: bool,
     /// Wait until the operation is complete, the same as --detach=false
     #[arg(long, overrides_with = "detach")]
@@ -47,21 +47,21 @@ impl DetachFlags {
 impl Rm {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
+        let control = connection.control();
         let mut errors = vec![];
         for name in self.names {
             let request = RemoveStackRequest { name: name.clone(), wait: self.detach.waits() };
-            let control = connection.control();
             let removal = async { Ok(control.remove_stack(request).await?) };
             let progress_command = format!("stack ps {name}");
-            let removed = tokio::select! {
-                removed = self.detach.timeout.limit(removal, &progress_command) => removed,
+            let result = tokio::select! {
+                result = self.detach.timeout.limit(removal, &progress_command) => result,
                 _ = tokio::signal::ctrl_c() => {
                     let text = "\nOperation continuing in background.".to_owned();
                     return Err(Error::Interrupted(text));
                 }
             };
-            let plan = match removed {
-                Ok(removed) => removed.into_plan()?,
+            let plan = match result {
+                Ok(response) => response.into_plan()?,
                 Err(error) => {
                     errors.push(error);
                     continue;
@@ -70,7 +70,7 @@ impl Rm {
             if plan.objects.is_empty() {
                 output::note(format!("Nothing found in stack: {name}"));
             } else {
-                report::changes(&connection, &name, &plan).await?;
+                report::print_changes(&connection, &name, &plan).await?;
             }
         }
         Error::join(errors)

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use proto::control::RollbackStackRequest;
-use proto::control::list_deployments_request::Of;
+use proto::control::list_deployments_request::Of as HistoryOf;
 
 use super::progress::WaitFlags;
 use super::report;
@@ -31,12 +31,12 @@ impl Rollback {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         if self.to.is_some() {
-            // Only checks that the daemon has a history: an older one would ignore `--to`.
-            deployments(&connection, Of::Stack(self.name.clone())).await?;
+            // An older daemon has no history and would ignore `--to`, so this request fails first.
+            deployments(&connection, HistoryOf::Stack(self.name.clone())).await?;
         }
         let request = RollbackStackRequest { name: self.name.clone(), dry_run: false, to: self.to };
-        let plan = connection.control().rollback_stack(request).await?.into_plan()?;
-        report::changes(&connection, &self.name, &plan).await?;
-        self.wait.wait(&connection, &self.name, &plan, Operation::Rollback).await
+        let changes = connection.control().rollback_stack(request).await?.into_plan()?;
+        report::print_changes(&connection, &self.name, &changes).await?;
+        self.wait.wait(&connection, &self.name, &changes, Operation::Rollback).await
     }
 }

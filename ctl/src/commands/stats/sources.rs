@@ -18,16 +18,17 @@ use tonic::Code;
 use types::node::NodeState;
 use types::{Task, TaskState};
 
-use super::PERIOD;
+use super::UPDATE_PERIOD;
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 
-/// Number of nodes that send measurements at the same time.
+/// Maximum number of nodes that send measurements at the same time.
 const NODES_MAX: usize = 100;
 /// Time limit for the next measurement of a node.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// Time between the two measurements from which `--no-stream` computes the CPU usage.
 const NO_STREAM_PERIOD: Duration = Duration::from_millis(500);
+const NO_STREAM_MEASUREMENTS: usize = 2;
 
 /// The measurements of all nodes, each with a stream of its own.
 pub(super) struct Sources {
@@ -38,6 +39,7 @@ pub(super) struct Sources {
     keys: Vec<String>,
     /// Set by `--no-stream`: each node only sends two measurements, which yield one CPU usage.
     no_stream: bool,
+    /// With `--no-stream`, more than [`NODES_MAX`] nodes may be selected, which then take turns.
     stream_permits: Arc<Semaphore>,
     streams: JoinSet<(Source, Result<(), Error>)>,
     /// The `id` of each source in `streams`.
@@ -88,7 +90,7 @@ impl Sources {
         })
     }
 
-    /// Containers of this node that do not run.
+    /// Containers of this node that do not run. A remote client has no node of its own.
     pub(super) async fn stopped(&self) -> Result<Vec<ContainerStatistics>, Error> {
         if self.connection.is_remote() {
             return Ok(vec![]);
@@ -109,7 +111,7 @@ impl Sources {
 
     /// Searches the nodes of the selected containers, and opens streams to those that have none.
     pub(super) async fn open_new_streams(&mut self) -> Result<(), Error> {
-        let found = self.find().await?;
+        let found = self.find_sources().await?;
         if found.is_empty() {
             let keys = self.keys.join(", ");
             return Err(Error::Failed(format!("no task of {keys} is running")));
@@ -147,10 +149,9 @@ impl Sources {
             biased;
             Some(event) = self.events.recv() => event,
             Some(ended) = self.streams.join_next() => {
-                let (source, result) = match ended.map_err(tokio::task::JoinError::into_panic) {
-                    Ok(ended) => ended,
-                    Err(panic) => std::panic::resume_unwind(panic),
-                };
+                // No stream is aborted, so an error is a panic.
+                let (source, result) =
+                    ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
                 self.streaming_nodes.remove(&source.id);
                 Event::Ended(source.hostname, result)
             }
@@ -162,8 +163,8 @@ impl Sources {
         self.streams.is_empty()
     }
 
-    /// The nodes of the selected containers.
-    async fn find(&self) -> Result<Vec<Source>, Error> {
+    /// The nodes of the selected containers, except those that are not ready.
+    async fn find_sources(&self) -> Result<Vec<Source>, Error> {
         if !self.is_manager {
             return Ok(vec![Source { keys: self.keys.clone(), ..Source::default() }]);
         }
@@ -173,9 +174,10 @@ impl Sources {
         let mut sources = BTreeMap::new();
         for view in nodes.into_views()? {
             let node = view.node;
-            let id = node.id.to_string();
-            let source = Source { id: Some(id.clone()), hostname: node.hostname(), keys: vec![] };
             if node.status.state == NodeState::Ready {
+                let id = node.id.to_string();
+                let source =
+                    Source { id: Some(id.clone()), hostname: node.hostname(), keys: vec![] };
                 sources.insert(id, source);
             }
         }
@@ -183,20 +185,18 @@ impl Sources {
             return Ok(sources.into_values().collect());
         }
         for key in &self.keys {
-            let tasks = self.tasks(key).await?;
-            let is_running = |task: &&Task| {
+            let is_starting_or_running = |task: &&Task| {
                 (TaskState::Starting..=TaskState::Running).contains(&task.status.state)
             };
-            let mut node_ids: BTreeSet<String> = tasks
-                .iter()
-                .flatten()
-                .filter(is_running)
-                .filter_map(|task| Some(task.node_id?.to_string()))
-                .collect();
-            if tasks.is_none() {
+            let node_ids: BTreeSet<String> = match self.tasks(key).await? {
+                Some(tasks) => tasks
+                    .iter()
+                    .filter(is_starting_or_running)
+                    .filter_map(|task| Some(task.node_id?.to_string()))
+                    .collect(),
                 // The key names neither a service nor a task, so it may name a local container.
-                node_ids.insert(self_id.clone());
-            }
+                None => BTreeSet::from([self_id.clone()]),
+            };
             for id in node_ids {
                 if let Some(source) = sources.get_mut(&id) {
                     source.keys.push(key.clone());
@@ -223,14 +223,13 @@ impl Sources {
 }
 
 impl Source {
-    /// Sends the measurements of the node.
     async fn watch(
         &self,
         client: ContainersClient,
         events: &mpsc::Sender<Event>,
         no_stream: bool,
     ) -> Result<(), Error> {
-        let period = if no_stream { NO_STREAM_PERIOD } else { PERIOD };
+        let period = if no_stream { NO_STREAM_PERIOD } else { UPDATE_PERIOD };
         let request = WatchStatisticsRequest {
             containers: self.keys.clone(),
             interval: u64::try_from(period.as_nanos()).unwrap_or(u64::MAX),
@@ -249,7 +248,7 @@ impl Source {
             let measured = Event::Measured(self.hostname.clone(), response.containers);
             drop(events.send(measured).await);
             count += 1;
-            if no_stream && count == 2 {
+            if no_stream && count == NO_STREAM_MEASUREMENTS {
                 break;
             }
         }

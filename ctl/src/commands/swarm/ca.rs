@@ -17,12 +17,10 @@ use crate::flags::parse::csv;
 use crate::flags::wait_timeout::WaitTimeout;
 use crate::output;
 
-/// Time between status requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Time in which an external CA must sign the certificate of the first node.
 const FIRST_CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Width of a progress bar.
-const BAR_LEN: usize = 50;
+const BAR_WIDTH: usize = 50;
 
 /// Display or rotate the root CA
 #[derive(Args, Debug)]
@@ -42,7 +40,7 @@ pub(crate) struct Ca {
     #[arg(long, value_name = "FILE", requires = "ca_cert")]
     ca_key: Option<PathBuf>,
     /// External CA, as protocol=cfssl,url=https://...[,cacert=FILE][,profile=NAME]
-    #[arg(long, value_name = "SPEC", requires = "rotate", value_parser = external_ca)]
+    #[arg(long, value_name = "SPEC", requires = "rotate", value_parser = parse_external_ca)]
     external_ca: Vec<ExternalCa>,
     /// Validity period for node certificates
     #[arg(long, value_name = "DURATION", requires = "rotate", value_parser = duration::parse)]
@@ -64,7 +62,7 @@ impl Ca {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         if !self.rotate && !self.skip_unreachable {
-            let cluster = cluster(&connection).await?;
+            let cluster = get_cluster(&connection).await?;
             return Ok(output::write(&cluster.root_cert_pem)?);
         }
         // In the request, 0 means that the validity period is not set.
@@ -77,7 +75,7 @@ impl Ca {
             external_cas: self.external_ca.iter().map(Into::into).collect(),
             node_cert_expiry: expiry_nanos,
             skip_unreachable: self.skip_unreachable,
-            // Without `--rotate`, the request only changes the rotation that is in progress.
+            // With `--skip-unreachable` alone, the request only changes the rotation in progress.
             only_skip: !self.rotate,
         };
         let response = connection.control().rotate_root(request).await?;
@@ -87,8 +85,9 @@ impl Ca {
         }
         let target = TargetRoot::of(&cluster);
         let rotation = wait_for_rotation(&connection, &target, ProgressOutput::new(self.quiet));
+        let limited_rotation = self.timeout.limit(rotation, "swarm ca");
         tokio::select! {
-            cluster = self.timeout.limit(rotation, "swarm ca") => Ok(output::write(&cluster?.root_cert_pem)?),
+            result = limited_rotation => Ok(output::write(&result?.root_cert_pem)?),
             _ = tokio::signal::ctrl_c() => Err(Error::Interrupted(
                 "root rotation continues in the background; to cancel it, run `swarmctl swarm ca \
                  --rotate` with the current root CA"
@@ -123,35 +122,35 @@ pub(super) async fn rotate_to_external(
 async fn wait_for_rotation(
     connection: &Connection,
     target: &TargetRoot,
-    mut display: ProgressOutput,
+    mut progress: ProgressOutput,
 ) -> Result<ClusterView, Error> {
-    display.line(&format!("desired root digest: {}", target.digest));
+    progress.line(&format!("desired root digest: {}", target.digest));
     let mut has_reported_down_nodes = false;
     loop {
-        let cluster = cluster(connection).await?;
+        let cluster = get_cluster(connection).await?;
         let list = connection.control().list_nodes(ListNodesRequest::default()).await?;
         let nodes: Vec<Node> = list.nodes.into_iter().filter_map(|view| view.node).collect();
-        let rotation = cluster.root_rotation.as_ref();
+        let is_rotating = cluster.root_rotation.is_some();
         if TargetRoot::of(&cluster).digest != target.digest {
             return Err(Error::Failed(
                 "another user replaced or canceled this root rotation".to_owned(),
             ));
         }
-        let count = target.count(&nodes);
-        display.show_bars(&count, nodes.len());
-        if rotation.is_none() && count.pending == 0 {
+        let counts = target.count(&nodes);
+        progress.show_bars(&counts, nodes.len());
+        if !is_rotating && counts.pending == 0 {
             return Ok(cluster);
         }
-        let only_down_nodes_remain = !count.down.is_empty() && count.pending == 0;
-        if only_down_nodes_remain && rotation.is_some() && !has_reported_down_nodes {
+        let only_down_nodes_remain = !counts.down.is_empty() && counts.pending == 0;
+        if only_down_nodes_remain && is_rotating && !has_reported_down_nodes {
             has_reported_down_nodes = true;
             output::note(format!(
                 "the old root CA is kept for nodes that are down: {}",
-                count.down.join(", ")
+                counts.down.join(", ")
             ));
             output::note(
                 "To complete the rotation without them, run `swarmctl swarm ca \
-                     --skip-unreachable`; they renew when they reconnect.",
+                 --skip-unreachable`; they renew when they reconnect.",
             );
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -165,7 +164,6 @@ struct TargetRoot {
     issuer_public_key: String,
 }
 
-/// Progress of the nodes.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct NodeCounts {
     /// Nodes with a certificate of the new root CA.
@@ -196,24 +194,25 @@ impl TargetRoot {
     }
 
     fn count(&self, nodes: &[Node]) -> NodeCounts {
-        let mut count = NodeCounts::default();
+        let mut counts = NodeCounts::default();
         for node in nodes {
             let description = node.description.clone().unwrap_or_default();
             let tls: TlsInfo = description.tls.unwrap_or_default();
             let is_certified = tls.cert_issuer_subject == self.issuer_subject
                 && tls.cert_issuer_public_key == self.issuer_public_key;
             let is_trusting = tls.trust_root_digest == self.digest;
-            count.certified += usize::from(is_certified);
-            count.trusting += usize::from(is_trusting);
+            counts.certified += usize::from(is_certified);
+            counts.trusting += usize::from(is_trusting);
             let state = node.status.clone().unwrap_or_default().state();
             let is_down = matches!(state, NodeState::Down | NodeState::Disconnected);
+            let is_done = is_certified && is_trusting;
             if is_down && !is_certified {
-                count.down.push(format!("{} ({})", description.hostname, node.id));
-            } else if !(is_down || (is_certified && is_trusting)) {
-                count.pending += 1;
+                counts.down.push(format!("{} ({})", description.hostname, node.id));
+            } else if !is_down && !is_done {
+                counts.pending += 1;
             }
         }
-        count
+        counts
     }
 }
 
@@ -236,10 +235,10 @@ impl ProgressOutput {
         }
     }
 
-    fn show_bars(&mut self, count: &NodeCounts, nodes: usize) {
+    fn show_bars(&mut self, counts: &NodeCounts, node_count: usize) {
         let lines = vec![
-            format!("  rotated TLS certificates:  {}", bar(count.certified, nodes)),
-            format!("  rotated CA certificates:   {}", bar(count.trusting, nodes)),
+            format!("  rotated TLS certificates:  {}", bar(counts.certified, node_count)),
+            format!("  rotated CA certificates:   {}", bar(counts.trusting, node_count)),
         ];
         if self.is_quiet || lines == self.shown {
             return;
@@ -254,15 +253,14 @@ impl ProgressOutput {
     }
 }
 
-fn bar(done: usize, all: usize) -> String {
-    let filled = done.min(all) * BAR_LEN / all.max(1);
-    let rest = BAR_LEN - filled;
-    let head = if rest > 0 { ">" } else { "" };
-    let gap = rest.saturating_sub(1);
-    format!("[{}{head}{}] {done}/{all} nodes", "=".repeat(filled), " ".repeat(gap))
+fn bar(done: usize, total: usize) -> String {
+    let filled = done.min(total) * BAR_WIDTH / total.max(1);
+    let tip = if filled < BAR_WIDTH { ">" } else { "" };
+    let arrow = "=".repeat(filled) + tip;
+    format!("[{arrow:<BAR_WIDTH$}] {done}/{total} nodes")
 }
 
-async fn cluster(connection: &Connection) -> Result<ClusterView, Error> {
+async fn get_cluster(connection: &Connection) -> Result<ClusterView, Error> {
     let response = connection.control().get_cluster(GetClusterRequest {}).await?;
     Ok(response.cluster.unwrap_or_default())
 }
@@ -276,13 +274,13 @@ fn read_pem(path: Option<&Path>) -> Result<String, Error> {
 }
 
 /// Parses `protocol=cfssl,url=URL[,cacert=FILE][,KEY=VALUE]`.
-pub(super) fn external_ca(text: &str) -> Result<ExternalCa, String> {
+pub(super) fn parse_external_ca(text: &str) -> Result<ExternalCa, String> {
     let mut options = BTreeMap::new();
     for field in csv::fields(text)? {
-        match field.split_once('=') {
-            Some((key, value)) => options.insert(key.to_lowercase(), value.to_owned()),
-            None => return Err(format!("invalid field {field:?}: it must be KEY=VALUE")),
+        let Some((key, value)) = field.split_once('=') else {
+            return Err(format!("invalid field {field:?}: it must be KEY=VALUE"));
         };
+        options.insert(key.to_lowercase(), value.to_owned());
     }
     let protocol = options
         .remove("protocol")
@@ -312,7 +310,8 @@ mod tests {
 
     #[test]
     fn external_cas_are_parsed() {
-        let parsed = external_ca("protocol=cfssl,url=https://ca:8888/sign,profile=node").unwrap();
+        let parsed =
+            parse_external_ca("protocol=cfssl,url=https://ca:8888/sign,profile=node").unwrap();
         assert_eq!(
             (parsed.protocol, parsed.url.as_str()),
             (ExternalCaProtocol::Cfssl, "https://ca:8888/sign")
@@ -326,7 +325,7 @@ mod tests {
             "protocol=acme,url=https://ca",
             "protocol=cfssl,url=u,cacert=/nowhere",
         ] {
-            external_ca(bad).unwrap_err();
+            parse_external_ca(bad).unwrap_err();
         }
     }
 }

@@ -8,17 +8,17 @@ use crate::error::Error;
 use crate::output;
 use crate::output::human;
 
-/// Describes the consequences, asks for confirmation and replaces the lost managers.
+/// Describes the consequences, prompts unless confirmed by `--yes`, and replaces the lost managers.
 pub(super) async fn run(
     host: &Host,
     request: ForceNewClusterRequest,
     is_confirmed: bool,
 ) -> Result<(), Error> {
     let daemon = host.connect().await?.daemon()?;
-    let preview = ForceNewClusterRequest { dry_run: true, ..request.clone() };
-    let consequences = daemon.force_new_cluster(preview).await?;
+    let dry_run_request = ForceNewClusterRequest { dry_run: true, ..request.clone() };
+    let consequences = daemon.force_new_cluster(dry_run_request).await?;
     output::note_text(describe(&consequences, Timestamp::now()));
-    if !is_confirmed && !output::confirm_or("Replace the lost managers.", "--yes")? {
+    if !is_confirmed && !output::confirm_or_recommend("Replace the lost managers.", "--yes")? {
         return Ok(output::line("canceled")?);
     }
     let recovered = daemon.force_new_cluster(request).await?;
@@ -37,22 +37,23 @@ fn describe(consequences: &ForceNewClusterResponse, now: Timestamp) -> String {
     if consequences.nodes > 0 {
         text.push_str(&format!(
             "Kept: {} services, {} nodes, all networks, secrets, configs, join tokens and the root \
-             CA.\nLast change that this manager has received: {}.\n",
+             CA.\n\
+             Last change that this manager has received: {}.\n",
             consequences.services,
             consequences.nodes,
             human::ago(now, Timestamp(consequences.last_change_at)),
         ));
     }
     text.push_str(
-        "Lost: changes that the other managers have made without this one, and their containers.\nOther \
-         containers keep running, and workers reconnect on their own.\n",
+        "Lost: changes that the other managers have made without this one, and their containers.\n\
+         Other containers keep running, and workers reconnect on their own.\n",
     );
     if consequences.lost_managers.is_empty() {
         return text;
     }
     text.push_str(
-        "\nThese managers become workers when they reach this node. Stop them first if they may still \
-         run:\n",
+        "\nThese managers become workers when they reach this node. Stop them first if they may \
+         still run:\n",
     );
     for manager in &consequences.lost_managers {
         let state = if manager.is_reachable { "responds" } else { "does not respond" };
@@ -70,6 +71,7 @@ mod tests {
     #[test]
     fn consequences_name_the_lost_managers() {
         let now = Timestamp::from_secs(1_000);
+        let Timestamp(last_change_nanos) = Timestamp::from_secs(940);
         let mut consequences = ForceNewClusterResponse {
             lost_managers: vec![LostManager {
                 hostname: "n2".into(),
@@ -78,7 +80,7 @@ mod tests {
             }],
             nodes: 5,
             services: 7,
-            last_change_at: Timestamp::from_secs(940).0,
+            last_change_at: last_change_nanos,
             ..ForceNewClusterResponse::default()
         };
         let text = describe(&consequences, now);

@@ -105,7 +105,7 @@ const NEW_SWARM_FLAGS: [&str; 12] = [
 
 /// Parses an external CA. It must have a certificate, which becomes the root CA of the swarm.
 fn external_ca_with_root(text: &str) -> Result<ExternalCa, String> {
-    let external = super::ca::external_ca(text)?;
+    let external = super::ca::parse_external_ca(text)?;
     if external.ca_cert_pem.trim().is_empty() {
         let problem = "add cacert=FILE with the root certificate of the CA";
         return Err(problem.to_owned());
@@ -182,14 +182,12 @@ impl Init {
         spec.autolock_managers = self.autolock;
         spec.external_cas = self.external_ca;
         let size = self.default_addr_pool_mask_length;
-        let pools = self.default_addr_pool.iter();
-        spec.network.pools = pools
-            .map(|base| SubnetPool {
-                base: *base,
-                size: size.unwrap_or(if base.addr().is_ipv4() { 24 } else { 64 }),
-            })
-            .collect();
-        // Without an explicit pool, the mask length applies to the default pool.
+        let to_pool = |base: IpNet| {
+            let default_size = if base.addr().is_ipv4() { 24 } else { 64 };
+            SubnetPool { base, size: size.unwrap_or(default_size) }
+        };
+        spec.network.pools = self.default_addr_pool.into_iter().map(to_pool).collect();
+        // A mask length needs a pool. If none is given, it applies to 10.0.0.0/8, as in Docker.
         if let Some(size) = size
             && spec.network.pools.is_empty()
         {
@@ -203,7 +201,7 @@ impl Init {
             listen_addr: self.listen_addr,
             advertise_addr: self.advertise_addr.unwrap_or_default(),
             data_path_addr: self.data_path_addr.unwrap_or_default(),
-            availability: self.availability.number(),
+            availability: self.availability.to_wire(),
             spec: Some((&spec).into()),
         }
     }

@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::flags::secret_input;
 use crate::output;
 
-const DEFAULT_PORT: &str = "2377";
+const DEFAULT_PORT: u16 = 2377;
 
 /// Join a swarm as a worker or manager
 #[derive(Args, Debug)]
@@ -48,14 +48,15 @@ pub(crate) struct Join {
 
 impl Join {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let token = secret_input::secret("token", self.token, self.token_file.as_deref())?;
+        let token =
+            secret_input::from_flag_or_file("token", self.token, self.token_file.as_deref())?;
         let request = JoinRequest {
-            remote_addr: with_port(&self.remote),
+            remote_addr: with_default_port(&self.remote),
             token,
             listen_addr: self.listen_addr,
             advertise_addr: self.advertise_addr.unwrap_or_default(),
             data_path_addr: self.data_path_addr.unwrap_or_default(),
-            availability: self.availability.number(),
+            availability: self.availability.to_wire(),
         };
         let connection = host.connect().await?;
         let response = connection.daemon()?.join(request).await?;
@@ -68,12 +69,11 @@ impl Join {
     }
 }
 
-/// Adds the default port if the address has none.
-fn with_port(addr: &str) -> String {
-    let bare_v6 = addr.parse::<std::net::Ipv6Addr>().is_ok();
-    if bare_v6 {
+fn with_default_port(addr: &str) -> String {
+    if addr.parse::<std::net::Ipv6Addr>().is_ok() {
         return format!("[{addr}]:{DEFAULT_PORT}");
     }
+    // The colons of an IPv6 address in brackets do not introduce a port.
     let after_brackets = addr.rsplit_once(']').map_or(addr, |(_, rest)| rest);
     if after_brackets.contains(':') { addr.to_owned() } else { format!("{addr}:{DEFAULT_PORT}") }
 }
@@ -90,7 +90,7 @@ mod tests {
             ("[fd00::1]", "[fd00::1]:2377"),
             ("[fd00::1]:77", "[fd00::1]:77"),
         ] {
-            assert_eq!(super::with_port(addr), expected);
+            assert_eq!(super::with_default_port(addr), expected);
         }
     }
 }

@@ -53,7 +53,7 @@ impl JoinToken {
         if self.quiet {
             return Ok(output::line(token)?);
         }
-        // The instructions prefer the address of the connected daemon to that of another manager.
+        // The address of the connected daemon is preferred, but only a local client can read it.
         let own_addr = if connection.is_remote() {
             None
         } else {

@@ -1,5 +1,7 @@
 //! Flags of `swarmctl update` for the proxies that serve routes, and for their certificates.
 
+use std::fs::File;
+use std::io::{self, Read as _};
 use std::net::IpAddr;
 
 use clap::Args;
@@ -8,10 +10,13 @@ use types::route::RouteSettings;
 
 use crate::error::Error;
 
+/// Managers accept less than this of a root certificate, so they reject a truncated file.
+const ROOT_BYTES_MAX: u64 = 128 << 10;
+
 #[derive(Args, Debug, Default, PartialEq)]
 pub(super) struct RouteFlags {
-    /// Get certificates for routes from this authority, and accept its terms: letsencrypt, letsencrypt-staging,
-    /// the URL of an ACME directory, or off
+    /// Get certificates for routes from this authority, and accept its terms: letsencrypt,
+    /// letsencrypt-staging, the URL of an ACME directory, or off
     #[arg(long, value_name = "AUTHORITY", value_parser = acme_directory)]
     acme: Option<String>,
     /// Trust this root certificate for the URL of --acme
@@ -43,6 +48,7 @@ impl RouteFlags {
             (settings.proxy.http_port, settings.proxy.https_port) = ports;
         }
         if !self.route_constraint.is_empty() {
+            // An empty value leaves no constraint, which restores the default.
             let constraints = self.route_constraint.iter().filter(|text| !text.is_empty());
             settings.constraints =
                 constraints.map(|constraint| constraint.as_str().into()).collect();
@@ -55,21 +61,20 @@ impl RouteFlags {
 
 /// Parses `--acme` into the URL of an ACME directory, which is empty if ACME is off.
 fn acme_directory(text: &str) -> Result<String, &'static str> {
-    Ok(match text {
+    let url = match text {
         "letsencrypt" => "https://acme-v02.api.letsencrypt.org/directory",
         "letsencrypt-staging" => "https://acme-staging-v02.api.letsencrypt.org/directory",
         "off" | "" => "",
         url if url.starts_with("https://") => url,
         _ => return Err("it must be letsencrypt, letsencrypt-staging, an https:// URL or off"),
-    }
-    .to_owned())
+    };
+    Ok(url.to_owned())
 }
 
-/// Reads at most 128 KiB of a root certificate. Managers accept less, so they reject a file that
-/// was truncated here.
-fn read_root(path: &str) -> std::io::Result<String> {
-    let text = std::io::read_to_string(std::io::Read::take(std::fs::File::open(path)?, 128 << 10))?;
-    if text.is_empty() { Err(std::io::Error::other("the file is empty")) } else { Ok(text) }
+/// Parses `--acme-root` into the content of the file.
+fn read_root(path: &str) -> io::Result<String> {
+    let text = io::read_to_string(File::open(path)?.take(ROOT_BYTES_MAX))?;
+    if text.is_empty() { Err(io::Error::other("the file is empty")) } else { Ok(text) }
 }
 
 fn parse_ports(text: &str) -> Result<(u16, u16), &'static str> {
@@ -90,12 +95,13 @@ fn parse_subnets(text: &str) -> Result<Vec<IpNet>, &'static str> {
 
 /// Checks the settings `new` that the manager returned after the update. Fails if they are missing,
 /// because the manager is too old for routes. Prints the terms of service if they have changed.
-pub(super) fn check_update(
+pub(super) fn confirm_stored(
     old: Option<&RouteSettings>,
     new: Option<proto::objects::RouteSettings>,
 ) -> Result<(), Error> {
     let problem = "this manager does not support routes: upgrade all managers first";
-    let terms = new.ok_or_else(|| Error::Failed(problem.to_owned()))?.acme_terms;
+    let Some(new) = new else { return Err(Error::Failed(problem.to_owned())) };
+    let terms = new.acme_terms;
     if !terms.is_empty() && old.is_none_or(|old| old.acme_terms != terms) {
         crate::output::line(format!("Accepted the terms of service: {terms}"))?;
     }

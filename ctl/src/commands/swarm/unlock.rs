@@ -21,6 +21,7 @@ impl Unlock {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         let daemon = connection.daemon()?;
+        // The state is checked first, so that the user is not prompted for a key in vain.
         let status = daemon.get_status(GetStatusRequest {}).await?;
         match status.state() {
             State::Locked => {}
@@ -31,7 +32,7 @@ impl Unlock {
                 return Err(Error::Failed("swarm is not locked".to_owned()));
             }
         }
-        let key = secret_input::hidden("unlock key")?;
+        let key = secret_input::from_prompt_or_stdin("unlock key")?;
         daemon.unlock(UnlockRequest { key }).await?;
         Ok(output::line("Swarm unlocked.")?)
     }

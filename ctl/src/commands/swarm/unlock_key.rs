@@ -35,14 +35,14 @@ impl UnlockKey {
                 output::text("Successfully rotated manager unlock key.\n")?;
             }
         }
-        let response = control.get_unlock_key(GetUnlockKeyRequest {}).await?;
-        let key = response.unlock_key;
+        let key = control.get_unlock_key(GetUnlockKeyRequest {}).await?.unlock_key;
         if key.is_empty() {
             return Err(Error::Failed(
                 "no unlock key is set: enable autolock with `swarmctl update --autolock=true`"
                     .to_owned(),
             ));
         }
-        Ok(output::text(if self.quiet { key } else { unlock_instructions(&key) })?)
+        let text = if self.quiet { key } else { unlock_instructions(&key) };
+        Ok(output::text(text)?)
     }
 }

@@ -34,7 +34,7 @@ pub(crate) struct Update {
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     cert_expiry: Option<Duration>,
     /// Replace the external CAs, as protocol=cfssl,url=https://...[,cacert=FILE][,profile=NAME]
-    #[arg(long, value_name = "SPEC", value_parser = super::ca::external_ca)]
+    #[arg(long, value_name = "SPEC", value_parser = super::ca::parse_external_ca)]
     external_ca: Vec<ExternalCa>,
     /// Dispatcher heartbeat period
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
@@ -53,14 +53,8 @@ pub(crate) struct Update {
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
     task_history_limit: Option<i64>,
     /// Change the manager autolocking setting
-    #[arg(
-        long,
-        value_name = "true|false",
-        hide_possible_values = true,
-        num_args = 0..=1,
-        default_missing_value = "true",
-        require_equals = true
-    )]
+    #[arg(long, value_name = "true|false", hide_possible_values = true)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     autolock: Option<bool>,
     /// Rotate the keys that encrypt Raft logs and snapshots
     #[arg(long)]
@@ -68,7 +62,8 @@ pub(crate) struct Update {
     #[command(flatten)]
     trusted_keys: TrustedKeyFlags,
     /// Apply the trusted keys also to containers without a service, and to the images of builds
-    #[arg(long, value_name = "true|false", hide_possible_values = true, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, value_name = "true|false", hide_possible_values = true)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     verify_local_images: Option<bool>,
     #[command(flatten)]
     routes: RouteFlags,
@@ -84,8 +79,8 @@ impl Update {
 
     async fn update(&self, connection: &Connection) -> Result<(), Error> {
         let control = connection.control();
-        let cluster = control.get_cluster(GetClusterRequest {}).await?;
-        let cluster = cluster.cluster.unwrap_or_default();
+        let response = control.get_cluster(GetClusterRequest {}).await?;
+        let cluster = response.cluster.unwrap_or_default();
         let stored = ClusterSpec::try_from(cluster.spec.unwrap_or_default())
             .map_err(|error| Error::Failed(format!("invalid swarm settings: {error}")))?;
         let mut spec = self.applied_to(stored.clone());
@@ -98,6 +93,7 @@ impl Update {
                 version: cluster.meta.unwrap_or_default().version,
                 spec: Some((&spec).into()),
                 rotate_data_keys: self.rotate_data_keys,
+                // Otherwise, managers ignore the keys in the spec, which older clients would drop.
                 replace_trusted_keys: true,
                 ..UpdateClusterRequest::default()
             };
@@ -108,7 +104,7 @@ impl Update {
                 .and_then(|cluster| cluster.spec)
                 .unwrap_or_default();
             if spec.routes.is_some() {
-                super::routes::check_update(stored.routes.as_ref(), updated.routes.clone())?;
+                super::routes::confirm_stored(stored.routes.as_ref(), updated.routes.clone())?;
             }
             self.check_nothing_dropped(&spec, &updated)?;
         }
@@ -126,7 +122,7 @@ impl Update {
         {
             route::warn_of_proxies(&list);
         }
-        if self.trusted_keys.is_used() {
+        if self.trusted_keys.is_given() {
             for key in &spec.trusted_keys {
                 output::line(format!("Trusted key {}", signing_keys::describe(key)))?;
             }
@@ -146,7 +142,7 @@ impl Update {
     ) -> Result<(), Error> {
         let ignored = if self.replace_after.is_some() && updated.replace_after.is_none() {
             "--replace-after"
-        } else if self.trusted_keys.is_used()
+        } else if self.trusted_keys.is_given()
             && updated.trusted_keys.len() != spec.trusted_keys.len()
         {
             "trusted keys"
@@ -187,12 +183,11 @@ fn with_root(mut external_cas: Vec<ExternalCa>, root_pem: &str) -> Vec<ExternalC
 
 /// A warning if `--replace-after` exceeds `--disconnect-grace`, and therefore has no effect.
 pub(super) fn replace_after_warning(spec: &ClusterSpec) -> Option<String> {
-    let grace = spec.disconnect_grace;
-    let time = spec.replace_after.filter(|time| *time > grace)?;
+    let time = go_duration(spec.replace_after.filter(|time| *time > spec.disconnect_grace)?);
+    let grace = go_duration(spec.disconnect_grace);
     Some(format!(
-        "warning: --replace-after {} is longer than --disconnect-grace {1}, so replacements start after {1}",
-        go_duration(time),
-        go_duration(grace)
+        "warning: --replace-after {time} is longer than --disconnect-grace {grace}, so \
+         replacements start after {grace}"
     ))
 }
 

@@ -49,7 +49,8 @@ impl Df {
         if self.verbose {
             let connection = self.nodes.single.connect(host).await?;
             let objects = Box::pin(Objects::read(&connection)).await?;
-            output::write(&details(&objects.images.images, &objects.containers, &objects.volumes))?;
+            let images = &objects.image_list.images;
+            output::write(&details(images, &objects.containers, &objects.volumes))?;
             let size = human::size(objects.cache.bytes);
             return Ok(output::line(format!("Build cache usage: {size}"))?);
         }
@@ -61,9 +62,8 @@ impl Df {
     }
 }
 
-/// Everything that uses disk space on a node.
 struct Objects {
-    images: ListImagesResponse,
+    image_list: ListImagesResponse,
     containers: Vec<Container>,
     volumes: Vec<Volume>,
     cache: GetUsageResponse,
@@ -71,23 +71,23 @@ struct Objects {
 
 impl Objects {
     async fn read(connection: &Connection) -> Result<Self, Error> {
-        let images = connection.images()?.list(ListImagesRequest {}).await?;
+        let image_list = connection.images()?.list(ListImagesRequest {}).await?;
         let request = ListRequest { all: true, with_size: true, with_details: false };
-        let containers = connection.local_containers()?.list(request).await?;
-        let request = ListVolumesRequest { with_sizes: true };
-        let volumes = connection.volumes()?.list(request).await?;
+        let containers = connection.local_containers()?.list(request).await?.containers;
+        let volumes =
+            connection.volumes()?.list(ListVolumesRequest { with_sizes: true }).await?.volumes;
         let cache = connection.build_cache()?.get_usage(GetUsageRequest {}).await?;
-        Ok(Self { images, containers: containers.containers, volumes: volumes.volumes, cache })
+        Ok(Self { image_list, containers, volumes, cache })
     }
 
     fn rows(&self) -> Vec<Row> {
-        let Self { images, containers, volumes, cache } = self;
+        let Self { image_list, containers, volumes, cache } = self;
         let (running, stopped): (Vec<_>, Vec<_>) =
             containers.iter().partition(|container| is_running(container));
         let layer_bytes = |containers: &[&Container]| -> u64 {
             containers.iter().map(|container| container.size_bytes).sum()
         };
-        let active_images = images.images.iter().filter(|image| image.in_use).count();
+        let active_images = image_list.images.iter().filter(|image| image.in_use).count();
         let (used, unused): (Vec<_>, Vec<_>) =
             volumes.iter().partition(|volume| !volume.tasks.is_empty());
         let volume_bytes = |volumes: &[&Volume]| -> u64 {
@@ -98,8 +98,8 @@ impl Objects {
         vec![
             usage(
                 "Images",
-                [images.images.len(), active_images],
-                [images.disk_bytes, images.reclaimable_bytes],
+                [image_list.images.len(), active_images],
+                [image_list.disk_bytes, image_list.reclaimable_bytes],
             ),
             usage(
                 "Containers",
@@ -111,6 +111,7 @@ impl Objects {
                 [volumes.len(), used.len()],
                 [volume_bytes(&used) + volume_bytes(&unused), volume_bytes(&unused)],
             ),
+            // No entry of the cache counts as active, so all of it is reclaimable.
             usage("Build Cache", [entries, 0], [cache.bytes, cache.bytes]),
         ]
     }
@@ -118,41 +119,42 @@ impl Objects {
 
 /// The row for one kind of object, such as images. `reclaimable` is the size of the unused ones.
 fn usage(kind: &str, [count, active]: [usize; 2], [bytes, reclaimable]: [u64; 2]) -> Row {
-    let share = (100 * reclaimable).checked_div(bytes).unwrap_or_default();
+    let percent = (100 * reclaimable).checked_div(bytes).unwrap_or_default();
     let cells = [
         kind.into(),
         count.to_string().into(),
         active.to_string().into(),
         human::size(bytes).into(),
-        format!("{} ({share}%)", human::size(reclaimable)).into(),
+        format!("{} ({percent}%)", human::size(reclaimable)).into(),
     ];
     row(&COLUMNS, cells)
 }
 
 /// A table of each kind of objects, with the size of each object.
 fn details(images: &[ImageSummary], containers: &[Container], volumes: &[Volume]) -> String {
-    let images = images.iter().map(|image| {
+    let image_rows = images.iter().map(|image| {
         let id = image.id.trim_start_matches("sha256:");
         [short_id(id).to_owned(), image.names.join(", "), human::size(image.size_bytes)]
     });
-    let containers = containers.iter().map(|container| {
+    let container_rows = containers.iter().map(|container| {
         let image = without_digest(&container.image).to_owned();
         [container.name.clone(), image, human::size(container.size_bytes)]
     });
-    let volumes = volumes.iter().map(|volume| {
+    let volume_rows = volumes.iter().map(|volume| {
         let size = volume.size_bytes.map_or_else(|| "N/A".to_owned(), human::size);
         [volume.name.clone(), volume.tasks.len().to_string(), size]
     });
     [
-        section("Images", ["IMAGE ID", "NAMES", "SIZE"], images),
-        section("Containers", ["NAME", "IMAGE", "SIZE"], containers),
-        section("Local Volumes", ["VOLUME NAME", "LINKS", "SIZE"], volumes),
+        section("Images", ["IMAGE ID", "NAMES", "SIZE"], image_rows),
+        section("Containers", ["NAME", "IMAGE", "SIZE"], container_rows),
+        section("Local Volumes", ["VOLUME NAME", "LINKS", "SIZE"], volume_rows),
     ]
     .concat()
 }
 
 fn section(kind: &str, header: [&str; 3], rows: impl Iterator<Item = [String; 3]>) -> String {
-    let mut cells = vec![header.map(str::to_owned).to_vec()];
-    cells.extend(rows.map(|row| row.map(|cell| escape::value(&cell).into_owned()).to_vec()));
-    format!("{kind} space usage:\n\n{}\n", table(&cells))
+    let escaped = |cells: [String; 3]| cells.map(|cell| escape::value(&cell).into_owned()).to_vec();
+    let mut table_rows = vec![header.map(str::to_owned).to_vec()];
+    table_rows.extend(rows.map(escaped));
+    format!("{kind} space usage:\n\n{}\n", table(&table_rows))
 }

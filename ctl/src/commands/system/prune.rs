@@ -16,7 +16,7 @@ use selection::prune::{KEYS, Selection};
 use types::Timestamp;
 use types::id::short_id;
 
-use crate::commands::volume;
+use crate::commands::volume::{filter_properties, prunable_names};
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::flags::node::NodeFlag;
@@ -41,6 +41,7 @@ pub(crate) struct Prune {
     /// Also remove local volumes that no task uses; with --all including those with a name
     #[arg(long, conflicts_with = "filters")]
     volumes: bool,
+    // `docker system prune` passes this flag when this program runs under the name `docker`.
     /// Keep volumes with a name, as Docker does
     #[arg(long, hide = true)]
     keep_named_volumes: bool,
@@ -55,42 +56,46 @@ impl Prune {
         self.all && !self.keep_named_volumes
     }
 
+    /// The build cache has no labels that a filter could select, so any filter excludes it.
+    fn includes_build_cache(&self) -> bool {
+        self.flags.filters.is_empty()
+    }
+
     pub(super) async fn run(self, host: &Host) -> Result<(), Error> {
         let selection = Selection::new(self.flags.filters(KEYS)?, Timestamp::now())?;
         let connection = self.node.connect(host).await?;
         if !self.flags.force {
-            let unused = Unused::find(&connection, &self, &selection).await?;
-            let Some(unused) = unused.describe(self.node.key()) else { return print_reclaimed(0) };
-            output::note_text(unused);
+            let objects = Objects::fetch(&connection).await?;
+            let unused = Unused::select(&self, &selection, &objects);
+            let Some(text) = unused.describe(self.node.key()) else { return print_reclaimed(0) };
+            output::note_text(text);
             if !output::confirm("This cannot be undone.")? {
                 return Ok(());
             }
         }
         // Containers are removed first, because they use images and volumes.
-        let containers = connection.local_containers()?;
-        let pruned = containers.prune(PruneRequest { filters: self.flags.texts() }).await?;
-        print_deleted("Containers", &pruned.ids)?;
-        let mut reclaimed_bytes = pruned.reclaimed_bytes;
-        let request = PruneNetworksRequest { filters: self.flags.texts() };
-        let pruned = connection.local_networks()?.prune(request).await?;
-        print_deleted("Networks", &pruned.names)?;
+        let filters = self.flags.texts();
+        let request = PruneRequest { filters: filters.clone() };
+        let containers = connection.local_containers()?.prune(request).await?;
+        print_deleted("Containers", &containers.ids)?;
+        let mut reclaimed_bytes = containers.reclaimed_bytes;
+        let networks = connection.local_networks()?.prune(PruneNetworksRequest { filters }).await?;
+        print_deleted("Networks", &networks.names)?;
         if self.volumes {
             let with_named = self.includes_named_volumes();
-            let names = volume::unused(&connection, with_named, selection.filters()).await?;
-            let request = PruneVolumesRequest { names };
-            let pruned = connection.volumes()?.prune(request).await?;
-            print_deleted("Volumes", &pruned.removed)?;
-            reclaimed_bytes += pruned.reclaimed_bytes;
+            let names = prunable_names(&connection, with_named, selection.filters()).await?;
+            let volumes = connection.volumes()?.prune(PruneVolumesRequest { names }).await?;
+            print_deleted("Volumes", &volumes.removed)?;
+            reclaimed_bytes += volumes.reclaimed_bytes;
         }
-        // The build cache is removed before the images, because it keeps their layers. It has no
-        // labels that a filter could select.
-        if self.flags.filters.is_empty() {
-            let pruned = connection.build_cache()?.prune(builds::PruneRequest::default()).await?;
-            reclaimed_bytes += pruned.reclaimed_bytes;
+        // The build cache is removed before the images, because it keeps their layers.
+        if self.includes_build_cache() {
+            let cache = connection.build_cache()?.prune(builds::PruneRequest::default()).await?;
+            reclaimed_bytes += cache.reclaimed_bytes;
         }
-        let pruned = self.prune_images(&connection, &selection).await?;
-        print_deleted("Images", &[pruned.untagged, pruned.deleted].concat())?;
-        print_reclaimed(reclaimed_bytes + pruned.reclaimed_bytes)
+        let images = self.prune_images(&connection, &selection).await?;
+        print_deleted("Images", &[images.untagged, images.deleted].concat())?;
+        print_reclaimed(reclaimed_bytes + images.reclaimed_bytes)
     }
 
     async fn prune_images(
@@ -98,26 +103,21 @@ impl Prune {
         connection: &Connection,
         selection: &Selection<'_>,
     ) -> Result<PruneImagesResponse, Error> {
-        let images = connection.images()?;
+        let client = connection.images()?;
         let mut ids = vec![];
         if !self.flags.filters.is_empty() {
-            let list = images.list(ListImagesRequest {}).await?;
-            let found = list
-                .images
-                .into_iter()
-                .filter(|image| selection.matches(&image.labels, Timestamp(image.created)));
-            ids = found.map(|image| image.id).collect();
-            if ids.is_empty() {
-                // Without IDs, the request would select all images.
+            let mut images = client.list(ListImagesRequest {}).await?.images;
+            images.retain(|image| selection.matches(&image.labels, Timestamp(image.created)));
+            if images.is_empty() {
                 return Ok(PruneImagesResponse::default());
             }
+            ids = images.into_iter().map(|image| image.id).collect();
         }
-        let request = PruneImagesRequest { all: self.all, ids };
-        Ok(images.prune(request).await?)
+        Ok(client.prune(PruneImagesRequest { all: self.all, ids }).await?)
     }
 }
 
-/// The names of everything that will be removed.
+/// Everything that will be removed, as the confirmation prompt shows it.
 #[derive(Debug, PartialEq, Eq)]
 struct Unused {
     containers: Vec<String>,
@@ -128,7 +128,6 @@ struct Unused {
     cache_size: Option<String>,
 }
 
-/// All objects of the node.
 #[derive(Default)]
 struct Objects {
     containers: Vec<Container>,
@@ -138,55 +137,52 @@ struct Objects {
     cache: builds::GetUsageResponse,
 }
 
-impl Unused {
-    async fn find(
-        connection: &Connection,
-        prune: &Prune,
-        selection: &Selection<'_>,
-    ) -> Result<Self, Error> {
+impl Objects {
+    async fn fetch(connection: &Connection) -> Result<Self, Error> {
         let request = ListRequest { all: true, ..ListRequest::default() };
         let containers = connection.local_containers()?.list(request).await?;
         let networks = connection.local_networks()?.list(ListNetworksRequest {}).await?;
         let images = connection.images()?.list(ListImagesRequest {}).await?;
         let volumes = connection.volumes()?.list(ListVolumesRequest::default()).await?;
         let cache = connection.build_cache()?.get_usage(builds::GetUsageRequest {}).await?;
-        let objects = Objects {
+        Ok(Self {
             cache,
             containers: containers.containers,
             networks: networks.networks,
             images: images.images,
             volumes: volumes.volumes,
-        };
-        Ok(Self::new(prune, selection, &objects))
+        })
     }
+}
 
-    fn new(prune: &Prune, selection: &Selection<'_>, objects: &Objects) -> Self {
-        let is_stopped = |container: &&Container| {
+impl Unused {
+    fn select(command: &Prune, selection: &Selection<'_>, objects: &Objects) -> Self {
+        let is_pruned = |container: &&Container| {
             !container.is_task
                 && matches!(container.state(), State::Created | State::Exited | State::Dead)
                 && selection.matches(&container.labels, Timestamp(container.created))
         };
-        let (stopped, kept): (Vec<_>, Vec<_>) = objects.containers.iter().partition(is_stopped);
+        let (stopped, kept): (Vec<_>, Vec<_>) = objects.containers.iter().partition(is_pruned);
         let stopped_names: BTreeSet<&str> =
             stopped.iter().map(|container| container.name.as_str()).collect();
         // An object that only stopped containers use is unused after their removal.
         let is_unused_image = |image: &&ImageSummary| {
-            let uses = |container: &&Container| container.image_id == image.id;
-            let is_free = !image.in_use || (stopped.iter().any(uses) && !kept.iter().any(uses));
-            is_free
-                && (prune.all || image.names.is_empty())
+            let has_image = |container: &&Container| container.image_id == image.id;
+            let becomes_free = stopped.iter().any(has_image) && !kept.iter().any(has_image);
+            (!image.in_use || becomes_free)
+                && (command.all || image.names.is_empty())
                 && selection.matches(&image.labels, Timestamp(image.created))
         };
         let is_unused_volume = |volume: &&Volume| {
             // `tasks` names all containers that use the volume, also those without a service.
             let is_free = volume.tasks.iter().all(|name| stopped_names.contains(name.as_str()));
-            prune.volumes
+            command.volumes
                 && is_free
-                && volume::candidate(volume).is_prunable(prune.includes_named_volumes())
+                && filter_properties(volume).is_prunable(command.includes_named_volumes())
         };
         let images = objects.images.iter().filter(is_unused_image);
         let volumes = objects.volumes.iter().filter(is_unused_volume);
-        let has_cache = objects.cache.entries > 0 && prune.flags.filters.is_empty();
+        let has_cache = objects.cache.entries > 0 && command.includes_build_cache();
         Self {
             cache_size: has_cache.then(|| human::size(objects.cache.bytes)),
             networks: objects
@@ -202,30 +198,25 @@ impl Unused {
 
     /// The list for the user; `None` if it is empty.
     fn describe(&self, node: Option<&str>) -> Option<String> {
-        let lines: String = [
+        let kinds = [
             ("stopped containers", self.containers.as_slice()),
             ("unused networks", self.networks.as_slice()),
             ("unused images", self.images.as_slice()),
             ("unused volumes, with their data", self.volumes.as_slice()),
             ("build cache", self.cache_size.as_slice()),
-        ]
-        .into_iter()
-        .filter(|(_, names)| !names.is_empty())
-        .map(|(kind, names)| {
-            let shown = names[..names.len().min(NAMES_MAX)].join(", ");
-            let more = match names.len().saturating_sub(NAMES_MAX) {
-                0 => String::new(),
-                count => format!(" and {count} more"),
-            };
-            format!("\n  {kind}: {shown}{more}")
-        })
-        .collect();
+        ];
+        let mut list = String::new();
+        for (kind, names) in kinds.into_iter().filter(|(_, names)| !names.is_empty()) {
+            list += &format!("\n  {kind}: {}", names[..names.len().min(NAMES_MAX)].join(", "));
+            if names.len() > NAMES_MAX {
+                list += &format!(" and {} more", names.len() - NAMES_MAX);
+            }
+        }
         let node = node.map_or_else(|| "this node".to_owned(), |node| format!("node {node}"));
-        (!lines.is_empty()).then(|| format!("This will remove from {node}:{lines}"))
+        (!list.is_empty()).then(|| format!("This will remove from {node}:{list}"))
     }
 }
 
-/// The name of a network if it is unused and selected.
 fn unused_network_name(listed: &LocalNetwork, selection: &Selection<'_>) -> Option<String> {
     let network = listed.network.as_ref()?;
     let spec = network.spec.as_ref()?;
@@ -281,47 +272,36 @@ mod tests {
             vec![container("job", State::Exited, "old"), container("web", State::Running, "web")];
         let networks = vec![network("bridge", 0), network("shop", 0), network("front", 1)];
         // Only the stopped container uses the image "old". "spare" has a name, so it needs `--all`.
-        let image = |id: &str, name: &str, in_use| ImageSummary {
-            id: id.to_owned(),
-            names: name.split_whitespace().map(str::to_owned).collect(),
-            in_use,
-            ..ImageSummary::default()
-        };
-        let images =
-            vec![image("old", "", true), image("web", "", true), image("spare", "spare:1", false)];
-        let volume = |name: &str, users: &str, is_anonymous: bool| Volume {
+        let used =
+            |id: &str| ImageSummary { id: id.to_owned(), in_use: true, ..ImageSummary::default() };
+        let spare = ImageSummary { names: vec!["spare:1".into()], in_use: false, ..used("spare") };
+        let images = vec![used("old"), used("web"), spare];
+        let anonymous = |name: &str, users: &[&str]| Volume {
             name: name.to_owned(),
             driver: LOCAL_DRIVER.to_owned(),
-            tasks: users.split_whitespace().map(str::to_owned).collect(),
-            labels: is_anonymous
-                .then(|| (ANONYMOUS_LABEL.to_owned(), String::new()))
-                .into_iter()
-                .collect(),
+            tasks: users.iter().copied().map(str::to_owned).collect(),
+            labels: [(ANONYMOUS_LABEL.to_owned(), String::new())].into(),
             ..Volume::default()
         };
         // "1a" is only used by the stopped container, "2b" also by the running one. Volumes of
         // plugins, such as "shared", are never pruned.
         let volumes = vec![
-            volume("data", "", false),
-            volume("1a", "job", true),
-            volume("2b", "job web", true),
-            Volume { driver: "plugin".to_owned(), ..volume("shared", "", true) },
+            Volume { labels: [].into(), ..anonymous("data", &[]) },
+            anonymous("1a", &["job"]),
+            anonymous("2b", &["job", "web"]),
+            Volume { driver: "plugin".to_owned(), ..anonymous("shared", &[]) },
         ];
         let objects = Objects { containers, networks, images, volumes, ..Objects::default() };
-        for (all, with_volumes, expected) in [
-            (false, false, "job\n  unused networks: shop\n  unused images: old"),
-            (
-                true,
-                true,
-                "job\n  unused networks: shop\n  unused images: old, spare:1\n  unused volumes, with \
-                 their data: data, 1a",
-            ),
-        ] {
-            let prune = Prune { all, volumes: with_volumes, ..Prune::default() };
-            let found = Unused::new(&prune, &unfiltered(), &objects);
-            let expected =
-                format!("This will remove from this node:\n  stopped containers: {expected}");
-            assert_eq!(found.describe(None), Some(expected));
-        }
+        let describe =
+            |command: &Prune| Unused::select(command, &unfiltered(), &objects).describe(None);
+        let by_default = "This will remove from this node:
+  stopped containers: job
+  unused networks: shop
+  unused images: old";
+        assert_eq!(describe(&Prune::default()).unwrap(), by_default);
+        let everything = Prune { all: true, volumes: true, ..Prune::default() };
+        let expected =
+            format!("{by_default}, spare:1\n  unused volumes, with their data: data, 1a");
+        assert_eq!(describe(&everything).unwrap(), expected);
     }
 }

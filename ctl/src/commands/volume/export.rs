@@ -24,6 +24,7 @@ pub(crate) struct Export {
     /// Write to a file [default: -, standard output]
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
+    // `cli::command_line` lets every boolean flag accept a value, such as `=false`.
     /// Pause the containers of the volume during the export, unless you give --pause=false
     #[arg(long, default_value = "true")]
     pause: bool,
@@ -32,27 +33,32 @@ pub(crate) struct Export {
 impl Export {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         // `None` stands for standard output.
-        let output = self.output.clone().filter(|path| path.as_os_str() != "-");
-        // A failed export must not destroy an earlier archive, so a regular file is written under a
-        // temporary name and renamed at the end.
-        let Some(path) = output.as_deref().filter(|path| is_replaceable(path)) else {
-            return self.write(host, output.clone()).await;
-        };
-        let failed = |source| Error::File { path: path.to_owned(), source };
+        match self.output.as_deref().filter(|path| path.as_os_str() != "-") {
+            Some(path) if is_replaceable(path) => self.write_atomically(host, path).await,
+            destination => self.write(host, destination.map(Path::to_owned)).await,
+        }
+    }
+
+    /// Writes the file under a temporary name and renames it at the end, so that a failed export
+    /// does not destroy an earlier archive.
+    async fn write_atomically(&self, host: &Host, path: &Path) -> Result<(), Error> {
+        let file_error = |source| Error::File { path: path.to_owned(), source };
         let mut partial_path = path.as_os_str().to_owned();
         partial_path.push(format!(".{}.partial", std::process::id()));
         let partial = files::RemoveOnDrop::new(partial_path.into());
         // Creates the empty file with permissions for its owner only, to protect the data.
-        files::create(partial.path(), b"").map_err(failed)?;
+        files::create(partial.path(), b"").map_err(file_error)?;
+        // Ctrl-C is caught so that `partial` is removed. The line break ends the progress line.
         tokio::select! {
             written = self.write(host, Some(partial.path().to_owned())) => written?,
             _ = tokio::signal::ctrl_c() => return Err(Error::Interrupted("\ncanceled".to_owned())),
         }
         let file = std::fs::File::open(partial.path());
-        file.and_then(|file| file.sync_all()).map_err(failed)?;
-        std::fs::rename(partial.path(), path).map_err(failed)?;
+        file.and_then(|file| file.sync_all()).map_err(file_error)?;
+        std::fs::rename(partial.path(), path).map_err(file_error)?;
+        // A bare file name has an empty parent.
         let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-        files::sync_dir(parent.unwrap_or(Path::new("."))).map_err(failed)
+        files::sync_dir(parent.unwrap_or(Path::new("."))).map_err(file_error)
     }
 
     async fn write(&self, host: &Host, path: Option<PathBuf>) -> Result<(), Error> {
@@ -62,7 +68,8 @@ impl Export {
         let mut chunks = match volumes.export(request).await.map_err(Error::from) {
             Err(error) if error.reason() == Some(Reason::NoVolume) => {
                 return Err(Error::Failed(format!(
-                    "{error}: find its node with `swarmctl volume ls --all-nodes`, and select that with --node"
+                    "{error}: find its node with `swarmctl volume ls --all-nodes`, and select that \
+                     with --node"
                 )));
             }
             response => response?,

@@ -14,7 +14,7 @@ use super::progress::Progress;
 use crate::commands::image::upload::Upload;
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
-use crate::flags::node::nodes;
+use crate::flags::node;
 use crate::output;
 
 /// Time limit for listing the nodes, to find other volumes with the same name.
@@ -46,8 +46,8 @@ impl Import {
         let volumes = connection.volumes()?;
         let progress = Progress::new();
         let activity = format!("importing volume {}", self.name);
-        let message = |chunk: Option<Bytes>| match chunk {
-            // The first message names the volume, and has no chunk.
+        let to_request = |chunk: Option<Bytes>| match chunk {
+            // `Upload::run` passes `None` for the first request, which names the volume.
             None => ImportVolumeRequest {
                 name: self.name.clone(),
                 replace: self.replace,
@@ -58,7 +58,7 @@ impl Import {
                 ImportVolumeRequest { chunk: chunk.into(), ..ImportVolumeRequest::default() }
             }
         };
-        upload.run(message, async |messages| volumes.import(messages).await).await?;
+        upload.run(to_request, async |requests| volumes.import(requests).await).await?;
         // Erases the progress line before other output follows.
         drop(progress);
         // An import also works on a worker, without a swarm and without a leader. The nodes cannot
@@ -75,9 +75,11 @@ impl Import {
 
 /// All nodes but the one that has received the archive.
 async fn other_nodes(connection: &Connection) -> Result<Vec<Node>, Error> {
+    // The key `self` selects the node that receives the request.
     let key = connection.node().unwrap_or("self").to_owned();
-    let own_id = connection.control().get_node(GetNodeRequest { key }).await?.into_view()?.node.id;
-    let mut nodes = nodes(connection).await?;
+    let response = connection.control().get_node(GetNodeRequest { key }).await?;
+    let own_id = response.into_view()?.node.id;
+    let mut nodes = node::nodes(connection).await?;
     nodes.retain(|node| node.id != own_id);
     Ok(nodes)
 }
@@ -90,11 +92,11 @@ fn other_copy_warning(name: &str, others: &[Node]) -> Option<String> {
         node.status.state != NodeState::Down
             && volumes.any(|volume| volume.name == name && !volume.is_shared)
     });
-    let node = holder?.hostname();
+    let hostname = holder?.hostname();
     Some(format!(
-        "warning: node {node} also has a volume {name}, and tasks there keep using it. To restore that one, stop \
-         them and import with --node {node} --replace. If the node is lost and its task still waits when it is \
-         down, repeat this import with --replace."
+        "warning: node {hostname} also has a volume {name}, and tasks there keep using it. To \
+         restore that one, stop them and import with --node {hostname} --replace. If the node is \
+         lost and its task still waits when it is down, repeat this import with --replace."
     ))
 }
 

@@ -28,18 +28,18 @@ pub(crate) struct Inspect {
 impl Inspect {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        let find = async |name| find(&connection, name).await;
-        print_each(self.volumes, self.format.as_ref(), find).await
+        let find_volume = async |name| find(&connection, name).await;
+        print_each(self.volumes, self.format.as_ref(), find_volume).await
     }
 }
 
+/// A volume as Docker's JSON. The request fails for a missing one, so the response always has it.
 pub(crate) async fn find(connection: &Connection, name: String) -> Result<Value, Error> {
-    let volumes = connection.volumes()?;
-    let found = volumes.inspect(InspectVolumeRequest { name }).await?;
-    Ok(object(found.volume.unwrap_or_default()))
+    let response = connection.volumes()?.inspect(InspectVolumeRequest { name }).await?;
+    Ok(docker_json(response.volume.unwrap_or_default()))
 }
 
-fn object(volume: Volume) -> Value {
+fn docker_json(volume: Volume) -> Value {
     json(docker_wire::volume::Volume {
         scope: scope(&volume),
         created_at: Timestamp(volume.created_at),

@@ -3,7 +3,7 @@
 use clap::Args;
 use proto::daemon::{ListVolumesRequest, Volume};
 
-use super::{candidate, scope};
+use super::{filter_properties, scope};
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::flags::filter::Filters;
@@ -43,37 +43,37 @@ impl Ls {
         let filters = Filters::new(&self.list.filters, selection::volume::KEYS)?;
         // Sizes take long to compute, and the default table does not show them.
         let with_sizes = !self.list.quiet && !is_default_table(self.list.format.as_ref());
-        let read = async |connection: &Connection| -> Result<Vec<Row>, Error> {
+        let read_node = async |connection: &Connection| -> Result<Vec<Row>, Error> {
             let request = ListVolumesRequest { with_sizes };
-            let list = connection.volumes()?.list(request).await?;
-            let selected = select(list.volumes, &filters);
+            let response = connection.volumes()?.list(request).await?;
+            let selected = select_sorted(response.volumes, &filters);
             Ok(selected.iter().map(volume_row).collect())
         };
         let print = |columns: &[Column], rows| self.list.print(columns, rows);
-        self.nodes.list(host, COLUMNS.into(), Sizes::computed_if(with_sizes), read, print).await
+        let sizes = Sizes::computed_if(with_sizes);
+        self.nodes.list(host, COLUMNS.into(), sizes, read_node, print).await
     }
 }
 
-fn select(mut volumes: Vec<Volume>, filters: &Filters<'_>) -> Vec<Volume> {
-    volumes.retain(|volume| candidate(volume).matches(filters));
-    volumes.sort_by(|a, b| natural::order(&a.name, &b.name));
+fn select_sorted(mut volumes: Vec<Volume>, filters: &Filters<'_>) -> Vec<Volume> {
+    volumes.retain(|volume| filter_properties(volume).matches(filters));
+    volumes.sort_by(|left, right| natural::order(&left.name, &right.name));
     volumes
 }
 
 fn volume_row(volume: &Volume) -> Row {
     let size = volume.size_bytes.map(human::size);
-    row(
-        &COLUMNS,
-        [
-            volume.driver.as_str().into(),
-            volume.name.as_str().into(),
-            scope(volume).into(),
-            volume.mountpoint.as_str().into(),
-            labels(&volume.labels),
-            volume.tasks.len().to_string().into(),
-            size.unwrap_or_else(|| "N/A".to_owned()).into(),
-        ],
-    )
+    let links = volume.tasks.len();
+    let cells = [
+        volume.driver.as_str().into(),
+        volume.name.as_str().into(),
+        scope(volume).into(),
+        volume.mountpoint.as_str().into(),
+        labels(&volume.labels),
+        links.to_string().into(),
+        size.unwrap_or_else(|| "N/A".to_owned()).into(),
+    ];
+    row(&COLUMNS, cells)
 }
 
 #[cfg(test)]
@@ -102,7 +102,7 @@ mod tests {
         let parsed: Vec<Filter> = filters.iter().map(|text| text.parse().unwrap()).collect();
         let keys = ["dangling", "driver", "label", "label!", "name"];
         let filters = Filters::new(&parsed, &keys).unwrap();
-        let rows = select(volumes, &filters).iter().map(volume_row).collect();
+        let rows = select_sorted(volumes, &filters).iter().map(volume_row).collect();
         let quiet = false;
         list(&COLUMNS, rows, Some(&format.parse().unwrap()), quiet).unwrap()
     }

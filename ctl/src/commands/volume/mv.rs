@@ -15,7 +15,6 @@ use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::output::{self, human};
 
-/// Time between two requests for the progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(40);
 /// How long requests for the progress may fail, for example during an election.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
@@ -46,10 +45,11 @@ pub(crate) struct Move {
 
 impl Move {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        // In the request, an empty node is absent, and the managers would choose the target.
         if self.to.as_deref() == Some("") {
             return Err(Error::Usage("--to is empty: name a node".to_owned()));
         }
-        // The managers move the volume, so `--node` can only mean the node with the volume.
+        // The request goes to the managers, so `--node` can only mean the node with the volume.
         let from = self.from.as_deref().or(host.selected_node());
         let connection = host.with_node(None).connect().await?;
         let request = MoveVolumeRequest {
@@ -70,30 +70,30 @@ impl Move {
 /// The volumes of a node that services need, and that can move.
 pub(crate) async fn needed_volumes(
     connection: &Connection,
-    key: &str,
+    node: &str,
 ) -> Result<Vec<String>, Error> {
-    let request = ListNeededVolumesRequest { key: key.to_owned() };
-    let needed = connection.control().list_needed_volumes(request).await?;
-    Ok(needed.volumes)
+    let request = ListNeededVolumesRequest { key: node.to_owned() };
+    Ok(connection.control().list_needed_volumes(request).await?.volumes)
 }
 
 /// Moves all volumes that services need away from a node, one after the other, and returns their
 /// names. A failure does not prevent the other moves.
 pub(crate) async fn empty_node(
     connection: &Connection,
-    key: &str,
+    node: &str,
 ) -> Result<BTreeSet<String>, Error> {
     let mut tried = BTreeSet::new();
     let mut errors = vec![];
     loop {
-        let mut needed = needed_volumes(connection, key).await?.into_iter();
+        let mut needed = needed_volumes(connection, node).await?.into_iter();
         let Some(volume) = needed.find(|volume| !tried.contains(volume)) else {
-            return Error::join(errors).map(|()| tried);
+            Error::join(errors)?;
+            return Ok(tried);
         };
         tried.insert(volume.clone());
         // With an empty `to`, the managers select the target node.
         let request =
-            MoveVolumeRequest { volume, from: key.to_owned(), to: String::new(), cancel: false };
+            MoveVolumeRequest { volume, from: node.to_owned(), to: String::new(), cancel: false };
         match move_volume(connection, request, &mut tried).await {
             Ok(_) => {}
             Err(interrupted @ Error::Interrupted(_)) => return Err(interrupted),
@@ -113,32 +113,32 @@ async fn move_volume(
     let view = tokio::select! {
         view = wait(connection, id) => view?,
         _ = tokio::signal::ctrl_c() => return Err(Error::Interrupted(
-            "\nThe move continues.\nRepeat the command to wait for it, or use `swarmctl volume move VOLUME --cancel`.".to_owned()
+            "\nThe move continues.\nRepeat the command to wait for it, or use `swarmctl volume \
+             move VOLUME --cancel`.".to_owned()
         )),
     };
-    let MoveView { volume_move: moved, from, to, .. } = view;
-    tried.extend(moved.volumes.iter().cloned());
-    if moved.phase == MovePhase::Canceled {
-        let names = Vec::from_iter(moved.volumes).join(", ");
-        let error = moved.error;
+    let MoveView { volume_move, from: source, to: target, .. } = view;
+    tried.extend(volume_move.volumes.iter().cloned());
+    if volume_move.phase == MovePhase::Canceled {
+        let names = Vec::from_iter(volume_move.volumes).join(", ");
+        let error = volume_move.error;
         return Err(Error::Failed(format!(
-            "failed to move {names} to node {to}: {error}; the data stays on node {from}"
+            "failed to move {names} to node {target}: {error}; the data stays on node {source}"
         )));
     }
-    for name in &moved.volumes {
+    for name in &volume_move.volumes {
         let old = old_copy_name(name, id);
         output::note(format!(
-            "volume {name} is on node {to}; node {from} keeps the old copy as {old}"
+            "volume {name} is on node {target}; node {source} keeps the old copy as {old}"
         ));
     }
     // The move has ended, but the target node has not confirmed that yet.
-    if moved.pending.contains(&moved.to) {
-        output::note(format!("warning: node {to} is not connected, and the tasks wait for it"));
+    if volume_move.pending.contains(&volume_move.to) {
+        output::note(format!("warning: node {target} is not connected, and the tasks wait for it"));
     }
-    Ok(moved.volumes)
+    Ok(volume_move.volumes)
 }
 
-/// Shows the progress of a move until it has ended.
 async fn wait(connection: &Connection, id: u64) -> Result<MoveView, Error> {
     let control = connection.control();
     let progress = Progress::new();
@@ -167,12 +167,13 @@ async fn wait(connection: &Connection, id: u64) -> Result<MoveView, Error> {
 }
 
 fn describe(view: MoveView) -> String {
-    let MoveView { volume_move: moving, to, report, .. } = view;
-    let activity = match moving.phase {
+    let MoveView { volume_move, to, report, .. } = view;
+    let activity = match volume_move.phase {
         MovePhase::Copying if report.step == MoveStep::CaughtUp => {
             "waiting for the images of its tasks".to_owned()
         }
         MovePhase::Copying if report.total_bytes == 0 => "preparing".to_owned(),
+        // The total is the size at the start, so anything beyond it has changed since then.
         MovePhase::Copying if report.copied_bytes > report.total_bytes => {
             "copying changes".to_owned()
         }
@@ -183,6 +184,6 @@ fn describe(view: MoveView) -> String {
         MovePhase::Switched => "switching".to_owned(),
         MovePhase::Canceled => "canceling".to_owned(),
     };
-    let names = Vec::from_iter(moving.volumes).join(", ");
+    let names = Vec::from_iter(volume_move.volumes).join(", ");
     format!("moving {names} to {to}: {activity}")
 }

@@ -3,7 +3,7 @@
 use clap::Args;
 use proto::daemon::PruneVolumesRequest;
 
-use super::unused;
+use super::prunable_names;
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::prune::{PruneFlags, help, print_reclaimed, selects_all};
@@ -28,7 +28,7 @@ pub(crate) struct Prune {
 impl Prune {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let filters = self.flags.filters(&["all", "label", "label!"])?;
-        // As in Docker, the filter `all=true` has the same effect as `--all`.
+        // As in Docker, the filter `all` with the value `true` has the same effect as `--all`.
         let value_for_all = true;
         let all = selects_all(self.all, &filters, "all", value_for_all)?;
         let warning = if all {
@@ -40,7 +40,7 @@ impl Prune {
             return Ok(());
         }
         let connection = host.connect().await?;
-        let names = unused(&connection, all, &filters).await?;
+        let names = prunable_names(&connection, all, &filters).await?;
         let request = PruneVolumesRequest { names };
         let pruned = connection.volumes()?.prune(request).await?;
         for name in pruned.removed {

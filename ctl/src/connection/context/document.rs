@@ -10,7 +10,6 @@ use crate::error::Error;
 /// Maximum size of a document, in bytes.
 pub(crate) const LEN_MAX: u64 = 256 * 1024;
 
-/// Version of the format.
 const VERSION: u32 = 1;
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -26,7 +25,6 @@ pub(crate) struct Document {
     pub(crate) endpoint: Endpoint,
 }
 
-/// The daemon or managers of a context.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(untagged)]
 pub(crate) enum Endpoint {
@@ -51,7 +49,6 @@ pub(crate) enum Endpoint {
 }
 
 impl Document {
-    /// Parses and validates a document.
     pub(crate) fn parse(text: &str) -> Result<Self, Error> {
         let document: Self = serde_json::from_str(types::text_file::without_mark(text))
             .map_err(|error| Error::Failed(format!("invalid context: {error}")))?;
@@ -59,7 +56,6 @@ impl Document {
         Ok(document)
     }
 
-    /// The document as JSON text.
     pub(crate) fn text(&self) -> String {
         let mut text = serde_json::to_string_pretty(self).expect("all map keys are strings");
         text.push('\n');
@@ -85,9 +81,9 @@ impl Document {
         }
     }
 
-    /// Identity in the client certificate. `None` if it has no valid certificate.
+    /// Identity in the client certificate. `None` for a socket, or for invalid credentials.
     pub(crate) fn identity(&self) -> Option<identity::ClientIdentity> {
-        let credential = self.endpoint.credential().ok()??;
+        let credential = self.endpoint.credential().ok().flatten()?;
         Some(credential.identity())
     }
 }
@@ -139,7 +135,8 @@ mod tests {
                 let document = Document::parse(&text).unwrap();
                 let original = serde_json::from_str(&text).unwrap();
                 let rewritten = serde_json::to_value(document).unwrap();
-                let lost = stored::lost_fields(&original, &rewritten, &[]);
+                let ignored_fields = &[];
+                let lost = stored::lost_fields(&original, &rewritten, ignored_fields);
                 assert!(lost.is_empty(), "{release}: {lost:?}");
             }
         }
@@ -147,7 +144,7 @@ mod tests {
 
     #[test]
     fn invalid_contexts_are_rejected() {
-        for (text, words) in [
+        for (text, expected) in [
             ("", "invalid context"),
             ("{}", "invalid context"),
             (r#"{"Name":"a"}"#, "invalid context"),
@@ -163,7 +160,7 @@ mod tests {
             ),
         ] {
             let error = Document::parse(text).unwrap_err().to_string();
-            assert!(error.contains(words), "{text}: {error}");
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 }

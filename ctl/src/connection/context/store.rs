@@ -1,4 +1,5 @@
-//! Context storage: one file per context in `~/.swarm`, readable only by the owner.
+//! Stores contexts, which are named connections to a daemon or cluster: one file for each in
+//! `~/.swarm/contexts`, readable only by the owner.
 
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, Read as _, Write as _};
@@ -15,15 +16,15 @@ use crate::home;
 
 /// Name of the predefined context, which uses the daemon on this host.
 pub(crate) const DEFAULT: &str = "default";
+const NAME_LEN_MAX: usize = 63;
 
-/// The directory of the contexts.
+/// The contexts in `dir/contexts`, and the name of the current one in `dir/current`.
 #[derive(Clone, Debug)]
 pub(crate) struct ContextStore {
     dir: PathBuf,
 }
 
 impl ContextStore {
-    /// The store in the user's home directory.
     pub(crate) fn of_user() -> Result<Self, Error> {
         home::swarm_dir().map(Self::at).ok_or_else(|| {
             Error::Failed("cannot find contexts in ~/.swarm: HOME is not set".to_owned())
@@ -34,7 +35,7 @@ impl ContextStore {
         Self { dir }
     }
 
-    /// Names of all contexts except the default one, sorted.
+    /// Names of all contexts except the default one, sorted. Unreadable entries are skipped.
     pub(crate) fn names(&self) -> Result<Vec<String>, Error> {
         let dir = self.contexts_dir();
         let entries = match std::fs::read_dir(&dir) {
@@ -71,11 +72,11 @@ impl ContextStore {
             read => read.map_err(|source| Error::File { path, source })?,
         };
         let mut document = Document::parse(&text)?;
+        // A file that was copied or renamed still contains its old name.
         name.clone_into(&mut document.name);
         Ok(document)
     }
 
-    /// Stores a new context.
     pub(crate) fn create(&self, document: &Document) -> Result<(), Error> {
         check_name(&document.name)?;
         if document.name == DEFAULT {
@@ -94,7 +95,7 @@ impl ContextStore {
         }
     }
 
-    /// Replaces a context that exists.
+    /// Replaces a context. The caller has read it before, so its existence is not checked.
     pub(crate) fn update(&self, document: &Document) -> Result<(), Error> {
         check_name(&document.name)?;
         if document.name == DEFAULT {
@@ -102,12 +103,11 @@ impl ContextStore {
             return Err(Error::Usage(text.to_owned()));
         }
         let path = self.path(&document.name);
-        let replaced = files::replace(&path, document.text().as_bytes());
-        replaced.map_err(|source| Error::File { path, source })
+        files::replace(&path, document.text().as_bytes())
+            .map_err(|source| Error::File { path, source })
     }
 
-    /// Removes a context. The current one requires `force`; the default context then becomes
-    /// current.
+    /// Removes a context. The current one requires `force`, and is replaced by the default context.
     pub(crate) fn remove(&self, name: &str, force: bool) -> Result<(), Error> {
         check_name(name)?;
         if name == DEFAULT {
@@ -117,7 +117,8 @@ impl ContextStore {
         let is_current = self.current()?.as_deref() == Some(name);
         if is_current && !force {
             return Err(Error::Failed(format!(
-                "context {name:?} is in use: select another one with `swarmctl context use`, or use --force"
+                "context {name:?} is in use: select another one with `swarmctl context use`, or \
+                 use --force"
             )));
         }
         let path = self.path(name);
@@ -133,7 +134,7 @@ impl ContextStore {
         Ok(())
     }
 
-    /// The current context. `None` for the default context.
+    /// The current context. `None` for the default context, if the file is missing or empty.
     pub(crate) fn current(&self) -> Result<Option<String>, Error> {
         let path = self.dir.join("current");
         match read_bounded(&path) {
@@ -143,7 +144,6 @@ impl ContextStore {
         }
     }
 
-    /// Sets the current context.
     pub(crate) fn use_context(&self, name: &str) -> Result<(), Error> {
         let path = self.dir.join("current");
         let failed = |source| Error::File { path: path.clone(), source };
@@ -167,8 +167,7 @@ impl ContextStore {
     /// Creates the directories, and restricts their permissions if they exist.
     fn make_dirs(&self) -> Result<(), Error> {
         for path in [self.dir.clone(), self.contexts_dir()] {
-            let made = files::create_private_dir(&path);
-            made.map_err(|source| Error::File { path, source })?;
+            files::create_private_dir(&path).map_err(|source| Error::File { path, source })?;
         }
         Ok(())
     }
@@ -177,14 +176,15 @@ impl ContextStore {
 /// Checks a context name. Names are file names, so only letters, digits, `.`, `-` and `_` are
 /// valid, and the first character must be a letter or digit.
 pub(super) fn check_name(name: &str) -> Result<(), Error> {
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
-    let has_valid_start = name.starts_with(|c: char| c.is_ascii_alphanumeric());
-    if has_valid_start && name.len() <= 63 && name.chars().all(is_allowed) {
+    let is_allowed =
+        |character: char| character.is_ascii_alphanumeric() || ".-_".contains(character);
+    let has_valid_start = name.starts_with(|first: char| first.is_ascii_alphanumeric());
+    if has_valid_start && name.len() <= NAME_LEN_MAX && name.chars().all(is_allowed) {
         return Ok(());
     }
     Err(Error::Usage(format!(
-        "invalid context name {name:?}: use at most 63 letters, digits, '.', '-' and '_', \
-         starting with a letter or digit"
+        "invalid context name {name:?}: use at most {NAME_LEN_MAX} letters, digits, '.', '-' and \
+         '_', starting with a letter or digit"
     )))
 }
 
@@ -198,7 +198,7 @@ pub(crate) fn write_new(path: &Path, content: &[u8]) -> std::io::Result<()> {
     written
 }
 
-/// Reads a file up to the maximum size of a document.
+/// Reads a file, and silently truncates it to the maximum size of a document.
 pub(crate) fn read_bounded(path: &Path) -> std::io::Result<String> {
     let mut text = String::new();
     let file = std::fs::File::open(path)?;

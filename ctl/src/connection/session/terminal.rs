@@ -8,8 +8,12 @@ use rustix::stdio::stdin;
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcsetattr};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// The user's terminal in raw mode: all keys reach the program. Dropping it restores the previous
-/// mode.
+const INTERRUPTS: [SignalKind; 3] =
+    [SignalKind::interrupt(), SignalKind::quit(), SignalKind::terminate()];
+const OTHER_SIGNALS: [SignalKind; 3] =
+    [SignalKind::hangup(), SignalKind::user_defined1(), SignalKind::user_defined2()];
+
+/// The user's terminal in raw mode, in which all keys reach the program, until this is dropped.
 pub(super) struct RawTerminal(Termios);
 
 impl RawTerminal {
@@ -38,7 +42,7 @@ pub(crate) fn size() -> TerminalSize {
     })
 }
 
-/// A signal that this process has received, with its number where the program needs it.
+/// A signal that this process has received. Its number is forwarded to the container's program.
 pub(super) enum SignalEvent {
     Resized,
     /// A signal with which users end programs.
@@ -47,13 +51,9 @@ pub(super) enum SignalEvent {
     Other(i32),
 }
 
-/// Signals that this process receives for the program.
-pub(super) struct SignalListener(Vec<(SignalKind, Signal)>);
-
-const INTERRUPTS: [SignalKind; 3] =
-    [SignalKind::interrupt(), SignalKind::quit(), SignalKind::terminate()];
-const OTHER_SIGNALS: [SignalKind; 3] =
-    [SignalKind::hangup(), SignalKind::user_defined1(), SignalKind::user_defined2()];
+pub(super) struct SignalListener {
+    signals: Vec<(SignalKind, Signal)>,
+}
 
 impl SignalListener {
     /// Installs the signal handlers. Without `handles_other_signals`, SIGHUP, SIGUSR1 and SIGUSR2
@@ -65,16 +65,18 @@ impl SignalListener {
             kinds.extend(OTHER_SIGNALS);
         }
         let signals = kinds.into_iter().map(|kind| Ok((kind, signal(kind)?)));
-        signals.collect::<Result<_, _>>().map(Self)
+        Ok(Self { signals: signals.collect::<io::Result<_>>()? })
     }
 
     /// Waits for the next signal. Cancel safe.
     pub(super) async fn next(&mut self) -> SignalEvent {
         let received = std::future::poll_fn(|context| {
-            let mut signals = self.0.iter_mut();
-            let kind = signals
-                .find_map(|(kind, signal)| signal.poll_recv(context).is_ready().then_some(*kind));
-            kind.map_or(Poll::Pending, Poll::Ready)
+            for (kind, signal) in &mut self.signals {
+                if signal.poll_recv(context).is_ready() {
+                    return Poll::Ready(*kind);
+                }
+            }
+            Poll::Pending
         });
         match received.await {
             kind if INTERRUPTS.contains(&kind) => SignalEvent::Interrupt(kind.as_raw_value()),

@@ -6,7 +6,7 @@ use clap::Args;
 use types::ContainerSpec;
 use types::container_spec::HostAlias;
 
-use crate::flags::parse::host::host;
+use crate::flags::parse::host::host as parse_host_alias;
 
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "DNS")]
@@ -21,7 +21,7 @@ pub(crate) struct DnsFlags {
     #[arg(long, alias = "dns-opt", value_name = "OPTION")]
     dns_option: Vec<String>,
     /// Custom host-to-IP mapping; host-gateway as IP is the address of the node
-    #[arg(long, value_name = "NAME:IP", value_parser = host)]
+    #[arg(long, value_name = "NAME:IP", value_parser = parse_host_alias)]
     host: Vec<HostAlias>,
 }
 

@@ -10,6 +10,9 @@ use types::duration;
 use crate::error::Error;
 use crate::flags::parse::count;
 
+/// As the only word of a test, this disables the image's health check.
+const DISABLED: &str = "NONE";
+
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Health")]
 pub(crate) struct HealthFlags {
@@ -40,30 +43,24 @@ pub(crate) struct HealthFlags {
 }
 
 impl HealthFlags {
-    /// Applies the given flags to the container spec.
     pub(crate) fn apply(self, container: &mut ContainerSpec) -> Result<(), Error> {
         if self.no_healthcheck {
             container.healthcheck =
-                Some(Healthcheck { test: vec!["NONE".to_owned()], ..Healthcheck::default() });
+                Some(Healthcheck { test: vec![DISABLED.to_owned()], ..Healthcheck::default() });
             return Ok(());
         }
+        let has_timing_flag = self.health_interval.is_some()
+            || self.health_timeout.is_some()
+            || self.health_retries.is_some()
+            || self.health_start_period.is_some()
+            || self.health_start_interval.is_some();
         let mut check = container.healthcheck.clone().unwrap_or_default();
-        if let Some(command) = self.health_cmd {
-            // An empty command restores the image's command.
-            check.test = match command.as_str() {
-                "" => vec![],
-                _ => vec!["CMD-SHELL".to_owned(), command],
-            };
-        } else if check.test == ["NONE"] {
-            // `NONE` disables the image's health check. Any other health flag enables it again.
-            let has_other_flag = self.health_interval.is_some()
-                || self.health_timeout.is_some()
-                || self.health_retries.is_some()
-                || self.health_start_period.is_some()
-                || self.health_start_interval.is_some();
-            if has_other_flag {
-                check.test = vec![];
-            }
+        // An empty test selects the image's command. `CMD-SHELL` runs a command in a shell.
+        match self.health_cmd {
+            Some(command) if command.is_empty() => check.test = vec![],
+            Some(command) => check.test = vec!["CMD-SHELL".to_owned(), command],
+            None if check.test == [DISABLED] && has_timing_flag => check.test = vec![],
+            None => {}
         }
         for (field, flag_value) in [
             (&mut check.interval, self.health_interval),
@@ -79,6 +76,7 @@ impl HealthFlags {
                 Error::Usage(format!("invalid value {retries} for --health-retries: at most {max}"))
             })?;
         }
+        // Without any setting, the spec has no check, so that the image's applies.
         container.healthcheck = (check != Healthcheck::default()).then_some(check);
         Ok(())
     }
@@ -89,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flags_update_only_their_field() {
+    fn flags_set_disable_and_enable_the_check() {
         let mut container = ContainerSpec::default();
         HealthFlags::default().apply(&mut container).unwrap();
         assert_eq!(container.healthcheck, None);

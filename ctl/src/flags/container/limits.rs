@@ -7,7 +7,7 @@ use crate::flags::edit::set;
 use crate::flags::parse::count;
 use crate::flags::parse::device::{byte_rate, device_weight, operation_rate};
 
-/// Flags that also apply to existing containers.
+/// CPU and I/O weights, and CPU sets: the flags that also apply to existing containers.
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Resources")]
 pub(crate) struct WeightFlags {
@@ -34,12 +34,13 @@ impl WeightFlags {
     }
 }
 
-/// Flags that only apply to new containers.
+/// Swappiness, and limits as pairs of a device's path and a value. They need a new container.
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Resources")]
 pub(crate) struct RateFlags {
     /// Tendency to swap, from 0 to 100 (-1 = the node's)
-    #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(i8).range(-1..=100), allow_hyphen_values = true)]
+    #[arg(long, value_name = "PERCENT", allow_hyphen_values = true)]
+    #[arg(value_parser = clap::value_parser!(i8).range(-1..=100))]
     memory_swappiness: Option<i8>,
     /// Relative weight of block I/O on a device, from 10 to 1000 (0 = that of --blkio-weight)
     #[arg(long, value_name = "PATH:NUMBER", value_parser = device_weight)]
@@ -60,7 +61,8 @@ pub(crate) struct RateFlags {
 
 impl RateFlags {
     pub(crate) fn apply(self, resources: &mut ResourceRequirements) {
-        // -1 does not fit into a `u8`, and so becomes `None`, which selects the node's setting.
+        // The outer `None` means that the flag is absent. -1 does not fit into a `u8`, and so
+        // becomes the inner `None`, which selects the node's setting.
         let swappiness = self.memory_swappiness.map(|percent| u8::try_from(percent).ok());
         set(&mut resources.memory_swappiness, swappiness);
         for (kind, limits) in [
@@ -77,7 +79,7 @@ impl RateFlags {
     }
 }
 
-/// Replaces the limit of the same kind for the same device. A rate of 0 only removes it.
+/// Replaces the limit of the same kind for the same device. A rate or weight of 0 only removes it.
 fn set_limit(block_io: &mut BlockIo, limit: BlockIoLimit) {
     let is_other =
         |existing: &BlockIoLimit| existing.path != limit.path || existing.kind != limit.kind;

@@ -1,4 +1,5 @@
-//! Flags that fill the lists of a new container: variables, mounts, devices and rights.
+//! Flags that fill the lists of a new container: variables, mounts, devices, capabilities, ulimits
+//! and sysctls.
 
 use std::path::PathBuf;
 
@@ -42,9 +43,9 @@ pub(crate) struct ContainerLists {
     /// Permit access to further devices, such as 'c 42:* rmw'
     #[arg(long, value_name = "RULE")]
     device_cgroup_rule: Vec<Text<DeviceRule>>,
+    // Writing `std::vec::Vec` keeps clap from treating the list as several values of the flag.
     /// NVIDIA GPUs: all, a number, or device=0,1
     #[arg(long, value_name = "GPUS", value_parser = gpus)]
-    // The full path keeps clap from treating the `Vec` as several values of the flag.
     gpus: Option<std::vec::Vec<Device>>,
     /// Kernel parameter of the container, such as net.core.somaxconn=1024
     #[arg(long, value_name = "NAME=VALUE", value_parser = key_value)]
@@ -66,27 +67,27 @@ impl ContainerLists {
         container.devices = self.device;
         container.devices.extend(self.gpus.into_iter().flatten());
         container.device_cgroup_rules = self.device_cgroup_rule;
-        container.sysctls = sysctls(&self.sysctl).collect();
+        container.sysctls = to_sysctls(&self.sysctl).collect();
         Ok(())
     }
 
     /// Makes `--volume` behave as in `docker run`: a missing source of a bind mount is created as a
     /// directory, and volumes use `driver`, the value of `--volume-driver`.
     pub(crate) fn complete_volumes(&mut self, driver: Option<&str>) {
+        let driver_name = driver.unwrap_or_default();
         for mount in &mut self.volume {
             match mount.kind {
                 MountKind::Bind => mount.bind.create_mountpoint = true,
-                MountKind::Volume => {
-                    let driver = driver.unwrap_or_default();
-                    driver.clone_into(&mut mount.volume.driver_config.name);
-                }
+                MountKind::Volume => driver_name.clone_into(&mut mount.volume.driver_config.name),
                 MountKind::Tmpfs | MountKind::Image => {}
             }
         }
     }
 }
 
-/// Kernel parameters with their values.
-pub(crate) fn sysctls(pairs: &[(String, String)]) -> impl Iterator<Item = (Text<Sysctl>, String)> {
+/// Converts the parsed flags for kernel parameters to the types of the spec.
+pub(crate) fn to_sysctls(
+    pairs: &[(String, String)],
+) -> impl Iterator<Item = (Text<Sysctl>, String)> {
     pairs.iter().map(|(name, value)| (name.as_str().into(), value.clone()))
 }

@@ -7,7 +7,8 @@ pub(crate) use syntax::env::{merge, name, variable};
 use crate::error::Error;
 use crate::output;
 
-/// Merges variables from files and from flags, which take precedence.
+/// Merges variables from files and from flags, which take precedence. `local_variable` looks up a
+/// name in the environment of the client.
 pub(crate) fn all(
     files: &[PathBuf],
     flags: &[String],
@@ -25,8 +26,8 @@ pub(crate) fn all(
 
 /// Warns about variables that the user wanted to copy, but that are not set locally.
 pub(crate) fn warn_unset(flags: &[String]) {
-    let unset = |name: &&String| !name.contains('=') && std::env::var_os(name).is_none();
-    for name in flags.iter().filter(unset) {
+    let is_unset = |flag: &&String| !flag.contains('=') && std::env::var_os(flag).is_none();
+    for name in flags.iter().filter(is_unset) {
         output::note(format_args!(
             "warning: variable {name} is not set here: containers run without it"
         ));
@@ -43,8 +44,7 @@ pub(crate) fn file(
         std::fs::read(path).map_err(|source| Error::File { path: path.to_owned(), source })?;
     let text = types::text_file::decode(&bytes)
         .map_err(|problem| Error::Usage(format!("{}: {problem}", path.display())))?;
-    let variables = syntax::env::lines(&text, local_variable);
-    variables.map_err(|(line, problem)| {
+    syntax::env::lines(&text, local_variable).map_err(|(line, problem)| {
         Error::Usage(format!("{}, line {line}: {problem}", path.display()))
     })
 }

@@ -8,30 +8,14 @@ use types::network::{AddressPool, NetworkAttachmentSpec, NetworkTarget};
 
 use super::csv;
 
-/// Parses a network attachment.
 pub(crate) fn attachment(text: &str) -> Result<NetworkAttachmentSpec, String> {
     let mut attachment = NetworkAttachmentSpec::default();
-    if !text.contains('=') {
-        attachment.target = text.into();
-    } else {
+    if text.contains('=') {
         for field in csv::fields(text)? {
-            match field.split_once('=').unwrap_or((&field, "")) {
-                ("name", name) => attachment.target = name.into(),
-                ("alias", alias) => attachment.aliases.push(alias.to_owned()),
-                ("driver-opt", option) => {
-                    let (key, value) = option.split_once('=').ok_or_else(|| {
-                        format!("driver-opt {option:?} must be driver-opt=KEY=VALUE")
-                    })?;
-                    let options = &mut attachment.driver_options;
-                    options.insert(key.to_owned(), value.to_owned());
-                }
-                (key, _) => {
-                    return Err(format!(
-                        "unexpected key {key:?}: valid keys are name, alias and driver-opt"
-                    ));
-                }
-            }
+            set_field(&mut attachment, &field)?;
         }
+    } else {
+        attachment.target = text.into();
     }
     if attachment.target == NetworkTarget::default() {
         return Err("a network is required: use its name, or name=NAME".to_owned());
@@ -39,7 +23,25 @@ pub(crate) fn attachment(text: &str) -> Result<NetworkAttachmentSpec, String> {
     Ok(attachment)
 }
 
-/// Flags that describe the subnets of a network.
+/// Applies one `KEY=VALUE` of the long syntax. A field without `=` has an empty value.
+fn set_field(attachment: &mut NetworkAttachmentSpec, field: &str) -> Result<(), String> {
+    match field.split_once('=').unwrap_or((field, "")) {
+        ("name", name) => attachment.target = name.into(),
+        ("alias", alias) => attachment.aliases.push(alias.to_owned()),
+        ("driver-opt", option) => {
+            let malformed = || format!("driver-opt {option:?} must be driver-opt=KEY=VALUE");
+            let (key, value) = option.split_once('=').ok_or_else(malformed)?;
+            attachment.driver_options.insert(key.to_owned(), value.to_owned());
+        }
+        (key, _) => {
+            return Err(format!(
+                "unexpected key {key:?}: valid keys are name, alias and driver-opt"
+            ));
+        }
+    }
+    Ok(())
+}
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PoolFlags {
     pub(crate) subnets: Vec<IpNet>,
@@ -56,10 +58,10 @@ pub(crate) fn pools(flags: PoolFlags) -> Result<Vec<AddressPool>, String> {
         .into_iter()
         .map(|subnet| AddressPool { subnet, range: None, gateway: None, aux: [].into() })
         .collect();
-    let pool_index = |pools: &[AddressPool], kind: &str, address: IpAddr| {
+    let pool_index = |pools: &[AddressPool], flag_name: &str, address: IpAddr| {
         let found = pools.iter().position(|pool| pool.subnet.contains(&address));
         found.ok_or_else(|| {
-            format!("no matching subnet for {kind} {address}: add a --subnet that contains it")
+            format!("no matching subnet for {flag_name} {address}: add a --subnet that contains it")
         })
     };
     for range in flags.ranges {
@@ -81,14 +83,13 @@ pub(crate) fn pools(flags: PoolFlags) -> Result<Vec<AddressPool>, String> {
     Ok(pools)
 }
 
-/// Parses `NAME=ADDRESS`.
+/// Parses `--aux-address NAME=ADDRESS`.
 pub(crate) fn aux(text: &str) -> Result<(String, IpAddr), String> {
     let (name, address) = text.split_once('=').ok_or("it must be NAME=ADDRESS")?;
     let parsed = address.parse().map_err(|_| format!("{address:?} is not a valid IP address"))?;
     Ok((name.to_owned(), parsed))
 }
 
-/// Parses a subnet in CIDR format.
 pub(crate) fn subnet(text: &str) -> Result<IpNet, String> {
     text.parse().map_err(|_| "it must be a subnet like 10.1.0.0/24 or fd00:1::/64".to_owned())
 }
@@ -100,9 +101,8 @@ mod tests {
     #[test]
     fn attachments_have_short_and_long_syntax() {
         assert_eq!(attachment("web").unwrap().target, "web".into());
-        // This is the short ID that `network ls` shows for the predefined network `host`.
-        let by_short_id = attachment("111111111111").unwrap();
-        assert_eq!(by_short_id.target, NetworkTarget::Host);
+        let short_id_of_host = "111111111111";
+        assert_eq!(attachment(short_id_of_host).unwrap().target, NetworkTarget::Host);
         let long = attachment("name=web,alias=a,alias=b,\"driver-opt=x=y,z\"").unwrap();
         assert_eq!((long.target, long.aliases.len()), ("web".into(), 2));
         assert_eq!(long.driver_options["x"], "y,z");
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_assigned_to_their_subnet() {
+    fn only_valid_addresses_are_assigned_to_their_subnet() {
         let net = |text: &str| text.parse::<IpNet>().unwrap();
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         let flags = PoolFlags {

@@ -9,8 +9,10 @@ use types::{
 use super::*;
 use crate::output::format::list;
 
-/// Moves the number of a task into the first 12 digits of its ID, so that short IDs differ.
+/// Moves the number of a task into the first 12 of the 25 base-36 digits of its ID, so that short
+/// IDs differ: the last 13 digits hold fewer than 70 bits.
 const ID_SHIFT: u32 = 70;
+const NOW_SECS: u64 = 160;
 
 /// A task of `web`, created at second `created`. Even numbers run on node 1, odd ones on node 2.
 fn task(number: u128, slot: u64, created: u64, state: TaskState, desired: TaskState) -> Task {
@@ -38,6 +40,7 @@ fn options(format: Option<&str>) -> TaskListOptions {
     }
 }
 
+/// Slot 2 has a failed predecessor, and slot 10 shows that slots are sorted as numbers.
 fn tasks() -> Vec<Task> {
     let mut failed = task(1, 2, 100, TaskState::Failed, TaskState::Shutdown);
     failed.status.err = "task: non-zero exit (137): the kernel ran out of memory".into();
@@ -56,10 +59,13 @@ fn nodes() -> Nodes {
     Nodes(BTreeMap::from([(NodeId::from_number(1), ("alpha".to_owned(), NodeStatus::default()))]))
 }
 
-/// The list at second 160.
 fn show(options: &TaskListOptions) -> String {
-    let rows = options.rows(tasks(), &nodes(), &Trials::new(), Timestamp::from_secs(160));
-    list(&COLUMNS, rows, options.list.format.as_ref(), false).unwrap()
+    show_tasks(options, tasks(), &nodes())
+}
+
+fn show_tasks(options: &TaskListOptions, tasks: Vec<Task>, nodes: &Nodes) -> String {
+    let rows = options.rows(tasks, nodes, &Trials::new(), Timestamp::from_secs(NOW_SECS));
+    list(&COLUMNS, rows, options.list.format.as_ref(), options.list.quiet).unwrap()
 }
 
 #[test]
@@ -67,29 +73,24 @@ fn slots_show_their_newest_task_first() {
     let shown = show(&options(None));
     let id =
         |number: u128| truncate(TaskId::from_number(number << ID_SHIFT).as_str(), SHORT_ID_LEN);
+    let [id1, id2, id3, id4] = [1, 2, 3, 4].map(id);
+    let node2 = "0000000000000000000000002";
     let expected = [
         "ID             NAME        IMAGE     NODE                        DESIRED STATE   \
          CURRENT STATE               ERROR                              PORTS"
             .to_owned(),
+        format!("{id3}   web.1       web:1     {node2}   Running         Running 40 seconds ago"),
         format!(
-            "{}   web.1       web:1     0000000000000000000000002   Running         Running 40 \
-             seconds ago",
-            id(3)
+            "{id2}   web.2       web:1     alpha                       Running         \
+             Running 50 seconds ago"
         ),
         format!(
-            "{}   web.2       web:1     alpha                       Running         Running 50 \
-             seconds ago",
-            id(2)
+            "{id1}    \\_ web.2   web:1     {node2}   Shutdown        \
+             Failed about a minute ago   \"task: non-zero exit (137): th…\""
         ),
         format!(
-            "{}    \\_ web.2   web:1     0000000000000000000000002   Shutdown        Failed about a \
-             minute ago   \"task: non-zero exit (137): th…\"",
-            id(1)
-        ),
-        format!(
-            "{}   web.10      web:1                                 Running         Pending 20 \
-             seconds ago      \"no suitable node (x)\"",
-            id(4)
+            "{id4}   web.10      web:1                                 Running         \
+             Pending 20 seconds ago      \"no suitable node (x)\""
         ),
     ];
     assert_eq!(shown.lines().collect::<Vec<_>>(), expected);
@@ -104,7 +105,7 @@ fn no_trunc_shows_full_text() {
 }
 
 #[test]
-fn template_names_have_no_prefix() {
+fn templates_do_not_indent_older_tasks() {
     let shown = show(&options(Some("{{.Name}} {{.CurrentState}}")));
     assert_eq!(
         shown,
@@ -114,8 +115,8 @@ fn template_names_have_no_prefix() {
 }
 
 #[test]
-fn running_task_heads_its_slot_and_shows_a_lost_node() {
-    let options = options(Some("{{.CurrentState}}"));
+fn running_task_comes_first_and_shows_that_its_node_does_not_report() {
+    let state_only = options(Some("{{.CurrentState}}"));
     for (state, is_unreachable, remark) in [
         (NodeState::Ready, false, ""),
         (NodeState::Unknown, false, ""),
@@ -124,15 +125,14 @@ fn running_task_heads_its_slot_and_shows_a_lost_node() {
         (NodeState::Down, false, " (node down)"),
     ] {
         let status = NodeStatus { state, is_unreachable, ..NodeStatus::default() };
-        let nodes = Nodes([(NodeId::from_number(1), (String::new(), status))].into());
+        let nodes = Nodes([(NodeId::from_number(1), ("alpha".to_owned(), status))].into());
         // The task of an update has failed, and the older task that it should replace still runs.
         let tasks = vec![
             task(4, 1, 140, TaskState::Failed, TaskState::Shutdown),
             task(2, 1, 120, TaskState::Running, TaskState::Running),
         ];
-        let rows = options.rows(tasks, &nodes, &Trials::new(), Timestamp::from_secs(160));
         assert_eq!(
-            list(&COLUMNS, rows, options.list.format.as_ref(), false).unwrap(),
+            show_tasks(&state_only, tasks, &nodes),
             format!("Running 40 seconds ago{remark}\nFailed 20 seconds ago\n")
         );
     }

@@ -1,8 +1,12 @@
-//! Writes and reads HTTP/1 by hand, because libraries would correct or refuse the unusual messages.
+//! Writes and reads HTTP/1 by hand, because the tests of proxies send unusual messages, which
+//! libraries would correct or refuse.
 
 use std::io::{self, BufRead};
 
 use super::Facts;
+
+const CHUNK_BYTES: usize = 5000;
+const ABBREVIATED_FROM_BYTES: usize = 200;
 
 /// A request or a response as it has arrived.
 #[derive(Clone, Debug, Default)]
@@ -21,31 +25,34 @@ pub(super) enum Unframed {
     UntilClose,
 }
 
-/// The bytes of a body with this length.
-pub(super) fn content(length: usize) -> Vec<u8> {
+/// A body of this length with a fixed pattern, by which the receiver recognizes that it is intact.
+pub(super) fn body_pattern(length: usize) -> Vec<u8> {
     (b' '..=b'~').cycle().take(length).collect()
 }
 
 /// The framing header and the bytes on the wire for a body described as `FRAMING LENGTH`, such as
-/// `chunked 100`. The framings `short` and `cut` give a body that ends too early.
+/// `chunked 100`. The framings `short` and `cut` give a body that ends too early. A missing length
+/// is 0, and a framing that is not listed below, such as `none`, has no header.
 pub(super) fn framed(description: &str) -> (String, Vec<u8>) {
     let (framing, length) = description.split_once(' ').unwrap_or((description, ""));
     let length = length.parse().unwrap_or(0);
-    let bytes = content(length);
+    let bytes = body_pattern(length);
     let chunked = |extension: &str, end: &str| {
         let chunk = |part: &[u8]| {
             [format!("{:x}{extension}\r\n", part.len()).as_bytes(), part, b"\r\n"].concat()
         };
-        let chunks = bytes.chunks(5000).flat_map(chunk).chain(end.bytes());
+        let chunks = bytes.chunks(CHUNK_BYTES).flat_map(chunk).chain(end.bytes());
         ("Transfer-Encoding: chunked\r\n".to_owned(), chunks.collect())
     };
+    let last_chunk = "0\r\n\r\n";
+    let no_extension = "";
     match framing {
         "length" => (format!("Content-Length: {length}\r\n"), bytes),
         "short" => (format!("Content-Length: {}\r\n", length + 1), bytes),
-        "chunked" => chunked("", "0\r\n\r\n"),
-        "extensions" => chunked(";a=b", "0\r\n\r\n"),
-        "trailers" => chunked("", "0\r\nX-Sum: 1\r\n\r\n"),
-        "cut" => chunked("", ""),
+        "chunked" => chunked(no_extension, last_chunk),
+        "extensions" => chunked(";a=b", last_chunk),
+        "trailers" => chunked(no_extension, "0\r\nX-Sum: 1\r\n\r\n"),
+        "cut" => chunked(no_extension, ""),
         _ => (String::new(), bytes),
     }
 }
@@ -114,7 +121,7 @@ impl Message {
     /// All values of a header, joined as HTTP allows. `Set-Cookie` must not be joined, so its
     /// values stay on separate lines.
     pub(super) fn header(&self, name: &str) -> Option<String> {
-        let all = self.headers.iter().filter(|(own, _)| own == name);
+        let all = self.headers.iter().filter(|(header_name, _)| header_name == name);
         let values: Vec<&str> = all.map(|(_, value)| value.as_str()).collect();
         let separator = match name {
             "cookie" => "; ",
@@ -124,14 +131,14 @@ impl Message {
         (!values.is_empty()).then(|| values.join(separator))
     }
 
-    /// Adds facts named `SIDE.…`: how the body and each of the header lines in `sent` have arrived.
+    /// Adds facts such as `request.body`: how the body and each header in `sent` have arrived.
     pub(super) fn describe(&self, side: &str, sent: &[String], facts: &mut Facts) {
         for (name, _) in sent.iter().map(|line| split_header(line)) {
             let value = self.header(&name).unwrap_or_else(|| "(none)".to_owned());
             facts.insert(format!("{side}.{name}"), abbreviated(&value));
         }
         let body = match &self.body {
-            Some(body) if *body == content(body.len()) => format!("{} bytes", body.len()),
+            Some(body) if *body == body_pattern(body.len()) => format!("{} bytes", body.len()),
             Some(_) => "other bytes".to_owned(),
             None => "incomplete".to_owned(),
         };
@@ -141,7 +148,7 @@ impl Message {
 
 pub(super) fn abbreviated(text: &str) -> String {
     match text.len() {
-        ..200 => text.to_owned(),
+        ..ABBREVIATED_FROM_BYTES => text.to_owned(),
         length => format!("{length} bytes"),
     }
 }

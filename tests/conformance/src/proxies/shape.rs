@@ -7,7 +7,8 @@ use harness::Random;
 
 use crate::files;
 
-/// The parts that can occur several times in a case: headers of the request and of the response.
+/// The parts that can occur several times in a case: `header` is a header of the request, and
+/// `response` one of the response.
 const REPEATABLE: [&str; 2] = ["header", "response"];
 const SEPARATOR: &str = " && ";
 
@@ -26,12 +27,14 @@ pub(super) struct Case<'a> {
     pub(super) shapes: Vec<&'a Shape>,
 }
 
+/// Reads the shapes, which are grouped by part. A line `  why REASON` belongs to the one above it.
 pub(super) fn read() -> Result<Vec<Shape>> {
     let mut shapes: Vec<Shape> = vec![];
     let text = files::read("proxies/shapes.txt")?;
     for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         if let Some(reason) = line.strip_prefix("  why ") {
-            shapes.last_mut().context("a reason has no shape")?.reason = Some(reason.to_owned());
+            let shape = shapes.last_mut().context("a reason has no shape")?;
+            shape.reason = Some(reason.to_owned());
         } else {
             let (part, value) =
                 line.split_once(' ').with_context(|| format!("{line:?} has no value"))?;
@@ -54,14 +57,15 @@ pub(super) fn each_alone(shapes: &[Shape]) -> Vec<Case<'_>> {
 
 impl<'a> Case<'a> {
     /// Draws one shape for each part, or three if it is repeatable, and keeps each with a
-    /// probability of one half. Shapes with an accepted difference are never kept.
+    /// probability of one half. Shapes with a reason to differ are never kept.
     pub(super) fn random(all: &'a [Shape], random: &mut Random) -> Self {
         let mut shapes = vec![];
-        for part in all.chunk_by(|shape, next| shape.part == next.part) {
-            let is_repeatable = REPEATABLE.contains(&part[0].part.as_str());
-            for _ in 0..if is_repeatable { 3 } else { 1 } {
-                let shape = &part[random.below(part.len())];
-                if random.below(2) == 0 && shape.reason.is_none() && !shapes.contains(&shape) {
+        for alternatives in all.chunk_by(|shape, next| shape.part == next.part) {
+            let draws = if REPEATABLE.contains(&alternatives[0].part.as_str()) { 3 } else { 1 };
+            for _ in 0..draws {
+                let shape = &alternatives[random.below(alternatives.len())];
+                let is_kept = random.below(2) == 0;
+                if is_kept && shape.reason.is_none() && !shapes.contains(&shape) {
                     shapes.push(shape);
                 }
             }
@@ -70,7 +74,7 @@ impl<'a> Case<'a> {
     }
 
     /// Parses the text that `Display` writes for a case.
-    pub(super) fn named(all: &'a [Shape], name: &str) -> Result<Self> {
+    pub(super) fn parse(all: &'a [Shape], text: &str) -> Result<Self> {
         let find = |line: &str| {
             let found =
                 all.iter().find(|shape| line.split_once(' ') == Some((&shape.part, &shape.value)));
@@ -78,7 +82,7 @@ impl<'a> Case<'a> {
                 format!("{line:?} is no shape: run `cargo xtask record --proxies`")
             })
         };
-        let shapes = name.split_terminator(SEPARATOR).map(find).collect::<Result<_>>()?;
+        let shapes = text.split_terminator(SEPARATOR).map(find).collect::<Result<_>>()?;
         Ok(Self { shapes })
     }
 
@@ -86,13 +90,13 @@ impl<'a> Case<'a> {
         self.shapes.iter().any(|shape| shape.reason.is_some())
     }
 
-    /// The value of a part, or its default.
-    pub(super) fn get(&self, part: &str, default: &str) -> String {
+    pub(super) fn value_or(&self, part: &str, default: &str) -> String {
         let shape = self.shapes.iter().find(|shape| shape.part == part);
         shape.map_or_else(|| default.to_owned(), |shape| expanded(&shape.value))
     }
 
-    /// The header lines of the request if `part` is `header`, or of the response for `response`.
+    /// The header lines of the request if `part` is `header`, or of the response for `response`. In
+    /// the file, `${many}` stands for a large number of headers, and `\n` separates several.
     pub(super) fn headers(&self, part: &str) -> Vec<String> {
         let shapes = self.shapes.iter().filter(|shape| shape.part == part);
         let lines = |shape: &&Shape| match shape.value.as_str() {

@@ -9,27 +9,28 @@ use types::task::RestartCondition;
 use types::update::{FailureAction, UpdateOrder};
 
 use super::*;
+use crate::flags::parse::words::words;
 
 #[derive(clap::Parser)]
-struct Line {
+struct CommandLine {
     #[command(flatten)]
     create: Create,
 }
 
-fn spec(flags: &[&str]) -> ServiceSpec {
-    try_spec(flags).unwrap_or_else(|error| panic!("{flags:?}: {error}"))
+fn parse_spec(flags: &[&str]) -> ServiceSpec {
+    try_parse_spec(flags).unwrap_or_else(|error| panic!("{flags:?}: {error}"))
 }
 
 /// Parses a command line that is split like in a shell.
 fn spec_from_line(text: &str) -> ServiceSpec {
-    let words = crate::flags::parse::words::words(text).unwrap();
-    spec(&words.iter().map(String::as_str).collect::<Vec<_>>())
+    let flags = words(text).unwrap();
+    parse_spec(&flags.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
 /// Parses the flags in an environment that has only `HOME=/root`.
-fn try_spec(flags: &[&str]) -> Result<ServiceSpec, String> {
-    let line =
-        Line::try_parse_from(["create"].iter().chain(flags)).map_err(|error| error.to_string())?;
+fn try_parse_spec(flags: &[&str]) -> Result<ServiceSpec, String> {
+    let line = CommandLine::try_parse_from(["create"].iter().chain(flags))
+        .map_err(|error| error.to_string())?;
     let getenv = |name: &str| (name == "HOME").then(|| "/root".to_owned());
     line.create.into_spec(getenv).map_err(|error| error.to_string())
 }
@@ -38,36 +39,37 @@ fn try_spec(flags: &[&str]) -> Result<ServiceSpec, String> {
 fn image_alone_keeps_defaults() {
     let mut expected = ServiceSpec::default();
     Arc::make_mut(&mut expected.task).container.image = "web:1".into();
-    assert_eq!(spec(&["web:1"]), expected);
+    assert_eq!(parse_spec(&["web:1"]), expected);
 }
 
 #[test]
 fn arguments_after_image_are_the_command() {
-    let spec = spec(&["--name", "web", "web:1", "sh", "-c", "echo hi", "--name", "x"]);
+    let spec = parse_spec(&["--name", "web", "web:1", "sh", "-c", "echo hi", "--name", "x"]);
     assert_eq!(spec.name, "web");
     assert_eq!(spec.task.container.args, ["sh", "-c", "echo hi", "--name", "x"]);
 }
 
 #[test]
-fn flags_set_the_container() {
+fn flags_set_container_labels_and_networks() {
     let spec = spec_from_line(
         "-e A=1 -e HOME -e NOPE --env A=2 --label owner=ops -l plain --container-label tier=web \
          --entrypoint \"sh -c 'exec x'\" --hostname h -u 1000:1000 -w /srv --read-only \
-         --stop-signal SIGQUIT --stop-grace-period 1m30s --stop-delay 11s --mount type=bind,src=/a,dst=/b,ro \
-         --mount type=tmpfs,dst=/t,tmpfs-size=1m --ulimit nofile=10:20 --cap-add NET_ADMIN \
-         --cap-drop ALL --security-opt no-new-privileges --group audio --network host --dns 10.0.0.53 --dns fd00::53 \
-         --dns-search corp.example --dns-option ndots:2 --host db:10.0.0.5 web:1",
+         --stop-signal SIGQUIT --stop-grace-period 1m30s --stop-delay 11s \
+         --mount type=bind,src=/a,dst=/b,ro --mount type=tmpfs,dst=/t,tmpfs-size=1m \
+         --ulimit nofile=10:20 --cap-add NET_ADMIN --cap-drop ALL --security-opt no-new-privileges \
+         --group audio --network host --dns 10.0.0.53 --dns fd00::53 --dns-search corp.example \
+         --dns-option ndots:2 --host db:10.0.0.5 web:1",
     );
     let container = &spec.task.container;
+    // The later `A` wins, `HOME` is inherited from the environment, and `NOPE` is not set there.
     assert_eq!(container.env, ["A=2", "HOME=/root", "NOPE"]);
     assert_eq!(spec.labels["owner"], "ops");
     assert_eq!(spec.labels["plain"], "");
     assert_eq!(container.labels["tier"], "web");
     assert_eq!(container.command, ["sh", "-c", "exec x"]);
-    assert_eq!(
-        (&*container.hostname, &*container.user, &*container.dir),
-        ("h", "1000:1000", "/srv")
-    );
+    assert_eq!(container.hostname, "h");
+    assert_eq!(container.user, "1000:1000");
+    assert_eq!(&*container.dir, "/srv");
     assert!(container.read_only);
     assert_eq!(container.stop_signal, "SIGQUIT");
     assert_eq!(container.stop_grace_period, Some(Duration::from_secs(90)));
@@ -88,7 +90,7 @@ fn flags_set_the_container() {
 }
 
 #[test]
-fn flags_set_runtime_options() {
+fn flags_set_runtime_options_logging_and_resources() {
     let spec = spec_from_line(
         "--init -t -i --oom-score-adj -500 --shm-size 1g --sysctl net.core.somaxconn=77 \
          --device /dev/fuse:r --gpus device=1 --device-cgroup-rule 'c 42:* rmw' \
@@ -100,7 +102,9 @@ fn flags_set_runtime_options() {
          --device-read-bps /dev/sda:1m --device-write-iops /dev/sda:50 web:1",
     );
     let container = &spec.task.container;
-    assert!(container.init && container.tty && container.open_stdin);
+    assert!(container.init);
+    assert!(container.tty);
+    assert!(container.open_stdin);
     assert_eq!((container.oom_score_adj, container.shm_size_bytes), (-500, 1 << 30));
     let sysctl = ("net.core.somaxconn".into(), "77".to_owned());
     assert_eq!(container.sysctls, [sysctl].into());
@@ -109,9 +113,10 @@ fn flags_set_runtime_options() {
     assert_eq!(container.device_cgroup_rules, ["c 42:* rmw"]);
     assert_eq!(container.privileges.seccomp.mode, SeccompMode::Unconfined);
     assert_eq!(container.privileges.apparmor.mode, AppArmorMode::Disabled);
-    let label = &container.privileges.selinux;
+    let selinux = &container.privileges.selinux;
     // `label=disable` is overridden by the label options that follow it.
-    assert_eq!((&*label.kind, &*label.user, label.disable), ("t", "u", false));
+    assert!(!selinux.disable);
+    assert_eq!((&*selinux.kind, &*selinux.user), ("t", "u"));
     let log = spec.task.log_driver.as_ref().unwrap();
     assert_eq!((&*log.name, &*log.options["max-file"]), ("local", "3"));
     let resources = &spec.task.resources;
@@ -173,12 +178,12 @@ fn boolean_flags_have_optional_value() {
         (vec!["--read-only", "web"], true),
         (vec!["--read-only=true", "web"], true),
         (vec!["--read-only=false", "web"], false),
-        // The image that follows `--detach` (`-d`) must not be taken as its value.
+        // The image must not be taken as the value of a preceding `--detach` (`-d`) or `-q`.
         (vec!["-d", "web"], false),
         (vec!["-d", "-q", "web"], false),
         (vec!["--detach", "web"], false),
     ] {
-        let spec = spec(&flags);
+        let spec = parse_spec(&flags);
         assert_eq!(spec.task.container.read_only, read_only, "{flags:?}");
         assert_eq!(spec.task.container.image, "web", "{flags:?}");
     }
@@ -189,9 +194,9 @@ fn env_flags_override_env_files() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("env");
     std::fs::write(&path, "# settings\nA=1\nB=2\nHOME\n").unwrap();
-    let spec = spec(&["--env", "B=3", "--env-file", path.to_str().unwrap(), "web:1"]);
+    let spec = parse_spec(&["--env", "B=3", "--env-file", path.to_str().unwrap(), "web:1"]);
     assert_eq!(spec.task.container.env, ["A=1", "B=3", "HOME=/root"]);
-    let missing = try_spec(&["--env-file", "/nope/env", "web:1"]).unwrap_err();
+    let missing = try_parse_spec(&["--env-file", "/nope/env", "web:1"]).unwrap_err();
     assert!(missing.starts_with("/nope/env: "), "{missing}");
 }
 
@@ -216,7 +221,7 @@ fn invalid_flags_are_rejected() {
         (vec!["-e", "=x", "web"], "must be NAME=value or NAME"),
         (vec!["--nope", "web"], "unexpected argument '--nope'"),
     ] {
-        let problem = try_spec(&flags).unwrap_err();
+        let problem = try_parse_spec(&flags).unwrap_err();
         assert!(problem.contains(expected), "{flags:?}: {problem}");
     }
 }

@@ -1,6 +1,7 @@
 //! Parses and chooses the addresses of a node: where its manager listens, which address it
 //! advertises to other nodes, and the data path addresses, which carry the traffic of containers.
-//! In all functions, `machine` lists the addresses of this machine with their interfaces.
+//! The parameter `machine` lists the addresses of this machine with their interfaces.
+//! Texts come from requests, in which an empty one means that the user has not set the option.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -18,7 +19,7 @@ pub enum Error {
     #[error(
         "invalid advertise address {address}: it is not an address of this machine; use an interface \
          name or one of {}, or add --data-path-addr if it belongs to a load balancer or NAT",
-        list_or_none(.machine)
+        describe_choices(.machine)
     )]
     Foreign {
         address: IpAddr,
@@ -32,7 +33,7 @@ pub enum Error {
     DataPathPort(String),
     #[error(
         "invalid data path address {value:?}: {problem}; use an interface name or one of {}",
-        list_or_none(.machine)
+        describe_choices(.machine)
     )]
     DataPath {
         value: String,
@@ -55,7 +56,7 @@ fn describe_ambiguity(addresses: &[IpAddr]) -> String {
     format!("several ({})", join(addresses))
 }
 
-fn list_or_none(addresses: &[IpAddr]) -> String {
+fn describe_choices(addresses: &[IpAddr]) -> String {
     if addresses.is_empty() {
         return "the addresses of this machine, which has none".to_owned();
     }
@@ -80,7 +81,7 @@ pub struct InterfaceAddress {
 }
 
 /// Parses a listen address; empty means all addresses.
-pub fn listen(text: &str, machine: &[InterfaceAddress]) -> Result<SocketAddr, Error> {
+pub fn parse_listen(text: &str, machine: &[InterfaceAddress]) -> Result<SocketAddr, Error> {
     if text.is_empty() {
         return Ok(SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), PORT_DEFAULT));
     }
@@ -90,7 +91,7 @@ pub fn listen(text: &str, machine: &[InterfaceAddress]) -> Result<SocketAddr, Er
 /// Determines the advertise address: the given one, else the listen address if it is specific, else
 /// the machine's only address besides those of container bridges. `data_path` contains the data
 /// path addresses that the user has given.
-pub fn advertise(
+pub fn choose_advertise(
     text: &str,
     listen: SocketAddr,
     data_path: &[IpAddr],
@@ -111,14 +112,9 @@ pub fn advertise(
     if !listen.ip().is_unspecified() {
         return Ok(listen);
     }
-    let candidates = |wanted: fn(&IpAddr) -> bool| -> Vec<IpAddr> {
-        suggested(machine).into_iter().filter(wanted).collect()
-    };
     // On a dual-stack machine the IPv4 address is advertised, as in Docker's swarm mode.
-    let mut found = candidates(IpAddr::is_ipv4);
-    if found.is_empty() {
-        found = candidates(IpAddr::is_ipv6);
-    }
+    let (ipv4, ipv6): (Vec<_>, Vec<_>) = suggested(machine).into_iter().partition(IpAddr::is_ipv4);
+    let found = if ipv4.is_empty() { ipv6 } else { ipv4 };
     match found[..] {
         [only] => Ok(SocketAddr::new(only, listen.port())),
         _ => Err(Error::Ambiguous(found)),
@@ -136,29 +132,25 @@ pub(crate) fn is_foreign(address: IpAddr, machine: &[InterfaceAddress]) -> bool 
 ///
 /// # Errors
 /// If the value is not a usable address or interface of this machine, or has a port.
-pub fn data_path(text: &str, machine: &[InterfaceAddress]) -> Result<Vec<IpAddr>, Error> {
+pub fn parse_data_path(text: &str, machine: &[InterfaceAddress]) -> Result<Vec<IpAddr>, Error> {
     if text.is_empty() {
         return Ok(Vec::new());
     }
     let refused =
         |problem| Error::DataPath { value: text.to_owned(), problem, machine: suggested(machine) };
-    if machine.iter().any(|entry| entry.interface == text) {
-        let entries: Vec<_> =
-            machine.iter().filter(|entry| entry.interface == text).cloned().collect();
-        let found = first_per_family(usable(&entries));
+    let is_interface = |name: &str| machine.iter().any(|entry| entry.interface == name);
+    if is_interface(text) {
+        let found = first_per_family(addresses_of(text, machine).filter(is_usable));
         if found.is_empty() {
             return Err(refused("the interface has no address that other nodes can reach"));
         }
         return Ok(found);
     }
-    let has_port = text.parse::<SocketAddr>().is_ok()
-        || text
-            .split_once(':')
-            .is_some_and(|(name, _)| machine.iter().any(|entry| entry.interface == name));
-    if has_port {
+    let is_interface_with_port = text.split_once(':').is_some_and(|(name, _)| is_interface(name));
+    if is_interface_with_port || text.parse::<SocketAddr>().is_ok() {
         return Err(Error::DataPathPort(text.to_owned()));
     }
-    let Ok(address) = text.trim_matches(['[', ']']).parse::<IpAddr>() else {
+    let Some(address) = parse_ip(text) else {
         return Err(refused("it is neither an IP address nor an interface of this machine"));
     };
     if address.is_unspecified() || address.is_multicast() || is_link_local(&address) {
@@ -172,31 +164,37 @@ pub fn data_path(text: &str, machine: &[InterfaceAddress]) -> Result<Vec<IpAddr>
 }
 
 /// The default data path addresses: the advertise address, and the address of the other family on
-/// the same interface, if any.
+/// the same interface, if any. An unspecified address cannot be a source, and yields none.
 #[must_use]
-pub fn data_path_of(advertised: IpAddr, machine: &[InterfaceAddress]) -> Vec<IpAddr> {
+pub fn default_data_path(advertised: IpAddr, machine: &[InterfaceAddress]) -> Vec<IpAddr> {
     if advertised.is_unspecified() {
         return Vec::new();
     }
-    let interface = machine.iter().find(|entry| entry.address == advertised);
-    let entries: Vec<_> = machine
-        .iter()
-        .filter(|entry| interface.is_some_and(|interface| interface.interface == entry.interface))
-        .cloned()
-        .collect();
-    first_per_family(std::iter::once(advertised).chain(usable(&entries)))
+    let own_entry = machine.iter().find(|entry| entry.address == advertised);
+    let siblings = own_entry.into_iter().flat_map(|entry| addresses_of(&entry.interface, machine));
+    first_per_family(std::iter::once(advertised).chain(siblings.filter(is_usable)))
 }
 
 /// The addresses that a node can advertise: the usable ones that are not on a container bridge.
 fn suggested(machine: &[InterfaceAddress]) -> Vec<IpAddr> {
     let entries = machine.iter().filter(|entry| !is_container_bridge(&entry.interface));
-    usable(&entries.cloned().collect::<Vec<_>>()).collect()
+    entries.map(|entry| entry.address).filter(is_usable).collect()
 }
 
-/// The addresses that are neither loopback nor link-local.
-pub(crate) fn usable(machine: &[InterfaceAddress]) -> impl Iterator<Item = IpAddr> {
-    let addresses = machine.iter().map(|entry| entry.address);
-    addresses.filter(|ip| !ip.is_loopback() && !is_link_local(ip))
+pub(crate) fn addresses_of(
+    interface: &str,
+    machine: &[InterfaceAddress],
+) -> impl Iterator<Item = IpAddr> {
+    machine.iter().filter(move |entry| entry.interface == interface).map(|entry| entry.address)
+}
+
+/// Whether other nodes can reach the address: it is neither loopback nor link-local.
+pub(crate) fn is_usable(ip: &IpAddr) -> bool {
+    !ip.is_loopback() && !is_link_local(ip)
+}
+
+fn parse_ip(text: &str) -> Option<IpAddr> {
+    text.trim_matches(['[', ']']).parse().ok()
 }
 
 /// The first address of each family.
@@ -210,8 +208,8 @@ fn first_per_family(addresses: impl Iterator<Item = IpAddr>) -> Vec<IpAddr> {
     found
 }
 
-/// Parses the address of a manager.
-pub fn remote(text: &str) -> Result<SocketAddr, Error> {
+/// Parses the address of a manager. It is on another machine, so no interface name is accepted.
+pub fn parse_remote(text: &str) -> Result<SocketAddr, Error> {
     let address = parse("remote address", text, PORT_DEFAULT, &[])?;
     if address.ip().is_unspecified() {
         return Err(Error::Unspecified(address.ip()));
@@ -230,7 +228,7 @@ fn parse(
     if let Ok(address) = text.parse::<SocketAddr>() {
         return Ok(address);
     }
-    if let Ok(ip) = text.trim_matches(['[', ']']).parse::<IpAddr>() {
+    if let Some(ip) = parse_ip(text) {
         return Ok(SocketAddr::new(ip, default_port));
     }
     let malformed = || Error::Malformed { field, value: text.to_owned() };
@@ -238,8 +236,7 @@ fn parse(
         Some((name, port)) => (name, port.parse().map_err(|_| malformed())?),
         None => (text, default_port),
     };
-    let addresses: Vec<IpAddr> =
-        machine.iter().filter(|entry| entry.interface == name).map(|entry| entry.address).collect();
+    let addresses: Vec<IpAddr> = addresses_of(name, machine).collect();
     let first_ipv4 = addresses.iter().find(|ip| ip.is_ipv4());
     let first = first_ipv4.or(addresses.first()).ok_or_else(malformed)?;
     Ok(SocketAddr::new(*first, port))
@@ -247,9 +244,10 @@ fn parse(
 
 fn is_container_bridge(interface: &str) -> bool {
     // Docker names the bridge of a network `br-` and 12 hexadecimal digits.
-    let id = interface.strip_prefix("br-").unwrap_or_default();
-    CONTAINER_BRIDGES.iter().any(|name| interface.starts_with(name))
-        || (id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
+    let is_network_id =
+        |id: &str| id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    CONTAINER_BRIDGES.iter().any(|prefix| interface.starts_with(prefix))
+        || interface.strip_prefix("br-").is_some_and(is_network_id)
 }
 
 fn is_link_local(ip: &IpAddr) -> bool {
@@ -260,10 +258,10 @@ fn is_link_local(ip: &IpAddr) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
 
-    fn machine(entries: &[(&str, &str)]) -> Vec<InterfaceAddress> {
+    pub(crate) fn machine(entries: &[(&str, &str)]) -> Vec<InterfaceAddress> {
         let entry = |(interface, address): &(&str, &str)| InterfaceAddress {
             interface: (*interface).to_owned(),
             address: address.parse().unwrap(),
@@ -276,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn listening() {
+    fn listen_address_is_an_ip_or_interface_with_optional_port() {
         let machine = machine(&[("lo", "127.0.0.1"), ("eth0", "10.0.0.5"), ("eth0", "fd00::5")]);
         let table = [
             ("", "0.0.0.0:2377"),
@@ -288,17 +286,17 @@ mod tests {
             ("[::1]:99", "[::1]:99"),
         ];
         for (text, expected) in table {
-            assert_eq!(listen(text, &machine), Ok(addr(expected)), "{text}");
+            assert_eq!(parse_listen(text, &machine), Ok(addr(expected)), "{text}");
         }
         for text in ["nowhere", "eth0:x", "10.0.0.5:99999", "1.2.3"] {
-            assert!(matches!(listen(text, &machine), Err(Error::Malformed { .. })), "{text}");
+            assert!(matches!(parse_listen(text, &machine), Err(Error::Malformed { .. })), "{text}");
         }
     }
 
     #[test]
-    fn advertising() {
+    fn advertise_address_is_given_or_the_only_usable_one() {
         // All cases except the last one are without data path addresses.
-        let advertise = |text, listen, machine: &[_]| advertise(text, listen, &[], machine);
+        let choose = |text, listen, machine: &[_]| choose_advertise(text, listen, &[], machine);
         let any = addr("0.0.0.0:2377");
         let one_ipv4 = machine(&[("lo", "127.0.0.1"), ("eth0", "10.0.0.5"), ("eth0", "fe80::1")]);
         let two_ipv4 =
@@ -309,29 +307,31 @@ mod tests {
             ("docker0", "172.17.0.1"),
             ("br-0a1b2c3d4e5f", "172.18.0.1"),
         ]);
-        assert_eq!(advertise("", any, &docker), Ok(addr("10.0.0.5:2377")));
-        assert_eq!(advertise("", any, &one_ipv4), Ok(addr("10.0.0.5:2377")));
-        assert_eq!(advertise("", any, &only_ipv6), Ok(addr("[fd00::5]:2377")));
-        assert_eq!(advertise("", addr("10.1.0.5:7"), &two_ipv4), Ok(addr("10.1.0.5:7")));
-        assert_eq!(advertise("eth1", any, &two_ipv4), Ok(addr("10.1.0.5:2377")));
-        assert_eq!(advertise("10.1.0.5:5", any, &two_ipv4), Ok(addr("10.1.0.5:5")));
-        assert_eq!(advertise("127.0.0.2:5", any, &two_ipv4), Ok(addr("127.0.0.2:5")));
-        assert!(matches!(advertise("", any, &two_ipv4), Err(Error::Ambiguous(a)) if a.len() == 2));
-        assert!(matches!(advertise("", any, &[]), Err(Error::Ambiguous(a)) if a.is_empty()));
-        assert!(matches!(advertise("0.0.0.0", any, &one_ipv4), Err(Error::Unspecified(_))));
-        let foreign = advertise("10.0.0.77", any, &two_ipv4).unwrap_err();
+        assert_eq!(choose("", any, &docker), Ok(addr("10.0.0.5:2377")));
+        assert_eq!(choose("", any, &one_ipv4), Ok(addr("10.0.0.5:2377")));
+        assert_eq!(choose("", any, &only_ipv6), Ok(addr("[fd00::5]:2377")));
+        assert_eq!(choose("", addr("10.1.0.5:7"), &two_ipv4), Ok(addr("10.1.0.5:7")));
+        assert_eq!(choose("eth1", any, &two_ipv4), Ok(addr("10.1.0.5:2377")));
+        assert_eq!(choose("10.1.0.5:5", any, &two_ipv4), Ok(addr("10.1.0.5:5")));
+        assert_eq!(choose("127.0.0.2:5", any, &two_ipv4), Ok(addr("127.0.0.2:5")));
+        for (machine, count) in [(&two_ipv4[..], 2), (&[], 0)] {
+            let result = choose("", any, machine);
+            assert!(matches!(result, Err(Error::Ambiguous(found)) if found.len() == count));
+        }
+        assert!(matches!(choose("0.0.0.0", any, &one_ipv4), Err(Error::Unspecified(_))));
+        let foreign = choose("10.0.0.77", any, &two_ipv4).unwrap_err();
         assert_eq!(
             foreign.to_string(),
             "invalid advertise address 10.0.0.77: it is not an address of this machine; use an \
              interface name or one of 10.0.0.5, 10.1.0.5, or add --data-path-addr if it belongs to a load \
              balancer or NAT"
         );
-        let behind_nat = super::advertise("192.0.2.1", any, &[[10, 0, 0, 5].into()], &two_ipv4);
+        let behind_nat = choose_advertise("192.0.2.1", any, &[[10, 0, 0, 5].into()], &two_ipv4);
         assert_eq!(behind_nat, Ok(addr("192.0.2.1:2377")));
     }
 
     #[test]
-    fn data_path_address_defaults_to_advertise_address() {
+    fn data_path_addresses_are_parsed_or_follow_the_advertise_address() {
         let ips = |texts: &[&str]| -> Vec<IpAddr> {
             texts.iter().map(|text| text.parse().unwrap()).collect()
         };
@@ -351,7 +351,7 @@ mod tests {
             ("eth0", &["10.0.0.5"]),
             ("eth1", &["fd01::5", "10.1.0.5"]),
         ] {
-            assert_eq!(data_path(text, &machine), Ok(ips(expected)), "{text}");
+            assert_eq!(parse_data_path(text, &machine), Ok(ips(expected)), "{text}");
         }
         for (text, words) in [
             ("10.0.0.5:4789", "it has a port"),
@@ -363,7 +363,7 @@ mod tests {
             ("0.0.0.0", "other nodes cannot reach it"),
             ("fe80::1", "other nodes cannot reach it"),
         ] {
-            let error = data_path(text, &machine).unwrap_err().to_string();
+            let error = parse_data_path(text, &machine).unwrap_err().to_string();
             assert!(error.contains(words), "{text}: {error}");
             assert!(error.starts_with("invalid data path address"), "{error}");
         }
@@ -374,16 +374,16 @@ mod tests {
             ("192.0.2.1", &["192.0.2.1"]),
             ("0.0.0.0", &[]),
         ] {
-            let found = data_path_of(advertised.parse().unwrap(), &machine);
+            let found = default_data_path(advertised.parse().unwrap(), &machine);
             assert_eq!(found, ips(expected), "{advertised}");
         }
     }
 
     #[test]
     fn remote_addresses_are_validated() {
-        assert_eq!(remote("10.0.0.1"), Ok(addr("10.0.0.1:2377")));
-        assert_eq!(remote("10.0.0.1:5"), Ok(addr("10.0.0.1:5")));
-        assert!(matches!(remote("host.example"), Err(Error::Malformed { .. })));
-        assert!(matches!(remote("0.0.0.0:1"), Err(Error::Unspecified(_))));
+        assert_eq!(parse_remote("10.0.0.1"), Ok(addr("10.0.0.1:2377")));
+        assert_eq!(parse_remote("10.0.0.1:5"), Ok(addr("10.0.0.1:5")));
+        assert!(matches!(parse_remote("host.example"), Err(Error::Malformed { .. })));
+        assert!(matches!(parse_remote("0.0.0.0:1"), Err(Error::Unspecified(_))));
     }
 }

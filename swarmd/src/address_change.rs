@@ -14,11 +14,15 @@ pub(crate) fn interface_of(address: IpAddr, machine: &[InterfaceAddress]) -> Str
 
 /// Returns `settings` with each address that this machine has lost replaced by the current address
 /// of the same interface and family. `None` if nothing has changed.
-pub(crate) fn follow(settings: &Settings, machine: &[InterfaceAddress]) -> Option<Settings> {
+pub(crate) fn updated_settings(
+    settings: &Settings,
+    machine: &[InterfaceAddress],
+) -> Option<Settings> {
     let mut changed = settings.clone();
     if let Ok(old) = settings.advertise_addr.parse::<SocketAddr>()
         && let Some(new) = successor(old.ip(), &settings.advertise_interface, machine)
     {
+        // The list of managers contains this node's own address if it is one.
         let managers = changed.managers.iter_mut();
         for text in managers.chain([&mut changed.listen_addr, &mut changed.advertise_addr]) {
             if let Ok(known) = text.parse::<SocketAddr>()
@@ -36,28 +40,20 @@ pub(crate) fn follow(settings: &Settings, machine: &[InterfaceAddress]) -> Optio
     (changed != *settings).then_some(changed)
 }
 
-/// The address of `interface` that replaces `old`, if the machine has lost that.
+/// The address of `interface` that replaces `old`, if the machine no longer has `old`.
 fn successor(old: IpAddr, interface: &str, machine: &[InterfaceAddress]) -> Option<IpAddr> {
     if interface.is_empty() || machine.iter().any(|entry| entry.address == old) {
         return None;
     }
-    let entries: Vec<_> =
-        machine.iter().filter(|entry| entry.interface == interface).cloned().collect();
-    let mut usable = address::usable(&entries);
-    usable.find(|new| new.is_ipv4() == old.is_ipv4())
+    address::addresses_of(interface, machine)
+        .filter(address::is_usable)
+        .find(|new| new.is_ipv4() == old.is_ipv4())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn machine(entries: &[(&str, &str)]) -> Vec<InterfaceAddress> {
-        let entry = |(interface, address): &(&str, &str)| InterfaceAddress {
-            interface: (*interface).to_owned(),
-            address: address.parse().unwrap(),
-        };
-        entries.iter().map(entry).collect()
-    }
+    use crate::address::tests::machine;
 
     fn settings(advertise_addr: &str, interface: &str) -> Settings {
         Settings {
@@ -74,14 +70,13 @@ mod tests {
     #[test]
     fn new_addresses_of_the_same_interfaces_are_used() {
         let before = settings("10.0.0.5:2377", "eth0");
-        let eth0 = ("eth0", "10.0.0.9");
-        let now = machine(&[eth0, ("eth0", "fd00::9"), ("eth1", "10.1.0.9")]);
-        let changed = follow(&before, &now).unwrap();
+        let addresses = machine(&[("eth0", "10.0.0.9"), ("eth0", "fd00::9"), ("eth1", "10.1.0.9")]);
+        let changed = updated_settings(&before, &addresses).unwrap();
         assert_eq!(changed.advertise_addr, "10.0.0.9:2377");
         assert_eq!(changed.managers, ["10.0.0.1:2377", "10.0.0.9:2377"]);
         assert_eq!(changed.listen_addr, "0.0.0.0:2377");
         assert_eq!(changed.data_path, [IpAddr::from([10, 1, 0, 9])]);
-        assert_eq!(follow(&changed, &now), None);
+        assert_eq!(updated_settings(&changed, &addresses), None);
     }
 
     #[test]
@@ -94,7 +89,7 @@ mod tests {
             ("192.0.2.1:2377", "", &[eth1, ("eth0", "10.0.0.5")], "behind NAT"),
         ] {
             let before = settings(advertised, interface);
-            assert_eq!(follow(&before, &machine(addresses)), None, "{reason}");
+            assert_eq!(updated_settings(&before, &machine(addresses)), None, "{reason}");
         }
     }
 }

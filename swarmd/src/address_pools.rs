@@ -6,13 +6,16 @@ use types::cluster::SubnetPool;
 
 use crate::Error;
 
+/// The name of the pools in errors.
+const FIELD: &str = "DefaultAddrPool";
+
 /// Fails if a pool overlaps a subnet to which this machine has a route.
 pub(crate) fn check(pools: &[SubnetPool]) -> Result<(), Error> {
     if pools.is_empty() {
         return Ok(());
     }
     let used = worker::machine_subnets().map_err(|error| Error::Field {
-        field: "DefaultAddrPool",
+        field: FIELD,
         problem: format!("failed to read the routes of this machine: {error}"),
     })?;
     let uname = rustix::system::uname();
@@ -23,7 +26,7 @@ fn check_overlap(pools: &[SubnetPool], used: &[IpNet], hostname: &str) -> Result
     for SubnetPool { base, .. } in pools {
         if let Some(subnet) = used.iter().find(|subnet| overlap(subnet, base)) {
             return Err(Error::Field {
-                field: "DefaultAddrPool",
+                field: FIELD,
                 problem: format!(
                     "{base} overlaps with {subnet}, which node {hostname} uses: choose another pool, \
                      or omit --default-addr-pool"
@@ -48,12 +51,11 @@ mod tests {
             ("fd00::/48", 64, Some("overlaps with fd00::/64")),
         ] {
             let base = base.parse().unwrap();
-            let error = check_overlap(&[SubnetPool { base, size }], &used, "n1")
-                .err()
-                .map(|error| error.to_string())
-                .unwrap_or_default();
-            assert_eq!(error.is_empty(), expected.is_none(), "{base}: {error}");
-            assert!(error.contains(expected.unwrap_or_default()), "{error}");
+            let result = check_overlap(&[SubnetPool { base, size }], &used, "n1");
+            match expected {
+                Some(words) => assert!(result.unwrap_err().to_string().contains(words), "{base}"),
+                None => result.unwrap(),
+            }
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::{Error, address_change, interfaces};
 /// The text that selects the default of an address.
 const DEFAULT: &str = "";
 
-/// Addresses of a node, as given by the user. Empty ones have defaults.
+/// Addresses of a node, as in a request of the user, where an empty text selects the default.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Addresses {
     /// Listen address: all addresses and port 2377 by default.
@@ -27,43 +27,52 @@ impl Addresses {
     /// Binds the listener of a first manager, and returns it with the settings of the node.
     pub(crate) async fn bind(&self) -> Result<(TcpListener, Settings), Error> {
         let machine = machine_addresses()?;
-        let data_path = address::data_path(&self.data_path, &machine)?;
-        let requested = address::listen(&self.listen, &machine)?;
-        let listener = listen(&requested.to_string()).await?;
+        let data_path = address::parse_data_path(&self.data_path, &machine)?;
+        let requested = address::parse_listen(&self.listen, &machine)?;
+        let listener = bind_listener(&requested.to_string()).await?;
+        // The kernel chooses the port if 0 was requested.
         let bound = listener.local_addr().unwrap_or(requested);
-        let advertise = address::advertise(&self.advertise, bound, &data_path, &machine)?;
-        let settings = Settings {
-            managers: vec![advertise.to_string()],
-            ..settings(bound, advertise, data_path, &machine)
-        };
-        Ok((listener, settings))
+        let advertise = address::choose_advertise(&self.advertise, bound, &data_path, &machine)?;
+        Ok((listener, only_manager_settings(bound, advertise, data_path, &machine)))
     }
 
-    /// Returns the settings of an existing node with the addresses that the user has given. The
-    /// other addresses stay as in `old`, or get their defaults if `old` comes from another machine.
+    /// Returns the settings for a recovery, with the addresses that the user has given. The others
+    /// stay as in `old`, or get their defaults if `old` lacks them or comes from another machine.
     pub(crate) fn change(&self, old: Settings, is_other_machine: bool) -> Result<Settings, Error> {
         let is_replaced = |text: &String| !text.is_empty() || is_other_machine;
         let machine = machine_addresses()?;
         let listen = if is_replaced(&self.listen) {
-            address::listen(&self.listen, &machine)?
+            address::parse_listen(&self.listen, &machine)?
         } else {
-            old.listen_addr.parse::<SocketAddr>().or_else(|_| address::listen(DEFAULT, &machine))?
+            old.listen_addr
+                .parse::<SocketAddr>()
+                .or_else(|_| address::parse_listen(DEFAULT, &machine))?
         };
         let data_path = if is_replaced(&self.data_path) {
-            address::data_path(&self.data_path, &machine)?
+            address::parse_data_path(&self.data_path, &machine)?
         } else {
             old.data_path
         };
         let advertise = if is_replaced(&self.advertise) {
-            address::advertise(&self.advertise, listen, &data_path, &machine)?
+            address::choose_advertise(&self.advertise, listen, &data_path, &machine)?
         } else {
             let stored = old.advertise_addr.parse::<SocketAddr>();
-            stored.or_else(|_| address::advertise(DEFAULT, listen, &data_path, &machine))?
+            stored.or_else(|_| address::choose_advertise(DEFAULT, listen, &data_path, &machine))?
         };
-        Ok(Settings {
-            managers: vec![advertise.to_string()],
-            ..settings(listen, advertise, data_path, &machine)
-        })
+        Ok(only_manager_settings(listen, advertise, data_path, &machine))
+    }
+}
+
+/// Settings of the first manager of a new or recovered swarm, which knows only itself as manager.
+fn only_manager_settings(
+    listen: SocketAddr,
+    advertise: SocketAddr,
+    data_path: Vec<IpAddr>,
+    machine: &[InterfaceAddress],
+) -> Settings {
+    Settings {
+        managers: vec![advertise.to_string()],
+        ..settings(listen, advertise, data_path, machine)
     }
 }
 
@@ -74,7 +83,7 @@ fn machine_addresses() -> Result<Vec<InterfaceAddress>, Error> {
     })
 }
 
-/// Settings with the addresses of a new node, which knows no managers and no recovery yet.
+/// Settings of a new node. It knows no managers yet, and no forced recovery of the swarm.
 pub(crate) fn settings(
     listen: SocketAddr,
     advertise: SocketAddr,
@@ -106,7 +115,8 @@ pub(crate) fn data_path(settings: &Settings) -> Vec<IpAddr> {
         Vec::new()
     });
     let advertised = settings.advertise_addr.parse::<SocketAddr>();
-    advertised.map_or_else(|_| Vec::new(), |address| address::data_path_of(address.ip(), &machine))
+    advertised
+        .map_or_else(|_| Vec::new(), |address| address::default_data_path(address.ip(), &machine))
 }
 
 /// TCP port of a node while it is a manager.
@@ -117,19 +127,15 @@ pub(crate) fn manager_port(settings: &Settings) -> u16 {
 
 /// Resolves the address of a manager: an IP address or a host name, with an optional port.
 pub(crate) async fn resolve(text: &str) -> Result<SocketAddr, Error> {
-    let is_name = text.contains(|c: char| c.is_ascii_alphabetic()) && !text.contains(['[', ' ']);
-    let remote = address::remote(text);
-    // IPv6 addresses contain letters too, so a text that parses as an address is not a name.
-    if !is_name || remote.is_ok() {
-        return Ok(remote?);
-    }
-    let (host, port) = match text.split_once(':') {
-        Some((host, port)) => match port.parse() {
-            Ok(port) => (host, port),
-            Err(_) => return Ok(remote?),
-        },
-        None => (text, address::PORT_DEFAULT),
+    let remote = address::parse_remote(text);
+    // IPv6 addresses contain letters too, so a text that parses or has brackets is not a name.
+    let has_letter = text.contains(|symbol: char| symbol.is_ascii_alphabetic());
+    let is_name = remote.is_err() && has_letter && !text.contains(['[', ' ']);
+    let host_and_port = match text.split_once(':') {
+        Some((host, port)) => port.parse::<u16>().ok().map(|port| (host, port)),
+        None => Some((text, address::PORT_DEFAULT)),
     };
+    let Some((host, port)) = host_and_port.filter(|_| is_name) else { return Ok(remote?) };
     let failed = |source| Error::Lookup { host: host.to_owned(), source };
     let found: Vec<SocketAddr> =
         tokio::net::lookup_host((host, port)).await.map_err(failed)?.collect();
@@ -139,7 +145,7 @@ pub(crate) async fn resolve(text: &str) -> Result<SocketAddr, Error> {
 }
 
 /// Determines the advertise address of a joining node: the given one, else the source address of
-/// connections to the manager.
+/// connections to the manager. Without a route to it, the choice is the same as for a new swarm.
 pub(crate) fn advertise_towards(
     text: &str,
     listen: SocketAddr,
@@ -153,11 +159,11 @@ pub(crate) fn advertise_towards(
     {
         return Ok((ip, listen.port()).into());
     }
-    Ok(address::advertise(text, listen, data_path, machine)?)
+    Ok(address::choose_advertise(text, listen, data_path, machine)?)
 }
 
 /// Binds the listener of a manager.
-pub(crate) async fn listen(addr: &str) -> Result<TcpListener, Error> {
+pub(crate) async fn bind_listener(addr: &str) -> Result<TcpListener, Error> {
     let refused = |source| Error::Listen { addr: addr.to_owned(), source };
     let address: SocketAddr =
         addr.parse().map_err(|_| refused(std::io::ErrorKind::InvalidInput.into()))?;

@@ -7,6 +7,7 @@ mod rpcs;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_docker::AuditObject;
 use parking_lot::Mutex;
 use proto::{CONTAINER_KEY, NODE_KEY};
 use tokio::time::Instant;
@@ -17,13 +18,12 @@ use worker::events::Journal;
 
 use crate::control_proxy::ControlProxy;
 
-pub(crate) use api_docker::AuditObject as Object;
-pub(crate) use rpcs::Gate;
+pub(crate) use rpcs::AuthorizeAndAudit;
 
-/// Maximum number of refusals that are recorded in a period. The first record of the next period
+/// Maximum number of refusals that are recorded in a period. The first event of the next period
 /// contains the number of the omitted ones.
 const REFUSALS_MAX: u32 = 20;
-const PERIOD: Duration = Duration::from_secs(10);
+const REFUSAL_PERIOD: Duration = Duration::from_secs(10);
 /// The object ID of these events, which identify their object by the attribute `name` instead.
 const NO_ID: &str = "";
 
@@ -36,11 +36,10 @@ pub(crate) struct Audit {
 }
 
 /// A request that was recorded, and has not ended yet.
-pub(crate) struct Record {
+pub(crate) struct OpenRequest {
     audit: Audit,
     event: Event,
-    /// The swarm of this machine before the request.
-    cluster: Option<ClusterId>,
+    cluster_before: Option<ClusterId>,
 }
 
 /// The number of refusals in the current period.
@@ -61,7 +60,7 @@ impl Audit {
 
     /// Describes the caller of a request.
     pub(crate) fn author(&self, origin: &Origin, request: &str) -> Author {
-        if let Some(api) = self.control.current() {
+        if let Some(api) = self.control.current_api() {
             return api.author(origin, request);
         }
         // Without a manager, only local users can send requests.
@@ -73,7 +72,12 @@ impl Audit {
     }
 
     /// Records an authorized request before it has any effect.
-    pub(crate) fn record(&self, origin: &Origin, request: &str, object: Object) -> Record {
+    pub(crate) fn record(
+        &self,
+        origin: &Origin,
+        request: &str,
+        object: AuditObject,
+    ) -> OpenRequest {
         // The texts are shortened, because the leader drops events that are too large.
         let event = Event::local(Timestamp::now(), EventKind::Audit, "request", NO_ID)
             .with("type", object.kind)
@@ -81,57 +85,57 @@ impl Audit {
             .with("subject", shortened(object.subject))
             .by(&self.author(origin, request));
         self.journal.report(event.clone());
-        Record { audit: self.clone(), event, cluster: self.control.cluster_id() }
+        OpenRequest { audit: self.clone(), event, cluster_before: self.control.cluster_id() }
     }
 
-    /// Records that a request about an object was refused.
-    pub(crate) fn refuse(&self, author: &Author, object: &str, reason: &str) {
+    /// Records that a request was refused. `object` is the name of its container or node, if any.
+    pub(crate) fn record_refusal(&self, author: &Author, object: Option<&str>, reason: &str) {
         let Some(omitted) = self.refusals.lock().add(Instant::now()) else { return };
         let event = Event::local(Timestamp::now(), EventKind::Audit, "refuse", NO_ID)
-            .with("name", shortened(object.to_owned()))
-            .with("error", shortened(reason.to_owned()));
-        // `with` skips an attribute with an empty value.
-        let omitted = if omitted > 0 { omitted.to_string() } else { String::new() };
-        self.journal.report(event.by(author).with("others", omitted));
+            .with("name", shortened(object.unwrap_or_default().to_owned()))
+            .with("error", shortened(reason.to_owned()))
+            .by(author);
+        self.journal.report(if omitted > 0 { event.with("others", omitted) } else { event });
     }
 
     /// Returns an observer that records the denied requests of users, but not those of nodes.
     pub(crate) fn observer(&self) -> DenialObserver {
         let audit = self.clone();
         Arc::new(move |refused: Refused<'_>| {
-            let is_user = match refused.denial {
-                Denial::NotAllowed { .. } => {
-                    matches!(refused.origin.peer, CallerIdentity::Client(_))
-                }
-                Denial::LocalUser { .. }
-                | Denial::ClientRemoved { .. }
-                | Denial::ClientExpired { .. }
-                | Denial::ClientOfOtherCluster { .. } => true,
-                _ => false,
-            };
-            if is_user {
-                // An RPC, `/package.Service/Method`, is recorded as `Method`. A call of Docker's
-                // API does not start with a slash, and is recorded unchanged.
-                let rpc = refused.operation.strip_prefix('/');
-                let request =
-                    rpc.and_then(|path| path.rsplit('/').next()).unwrap_or(refused.operation);
-                let author = audit.author(refused.origin, request);
+            if is_from_user(&refused) {
+                let author = audit.author(refused.origin, request_name(refused.operation));
                 let header = |key| refused.headers.get(key)?.to_str().ok();
                 let object = header(CONTAINER_KEY).or_else(|| header(NODE_KEY));
-                audit.refuse(&author, object.unwrap_or_default(), &refused.denial.to_string());
+                audit.record_refusal(&author, object, &refused.denial.to_string());
             }
         })
     }
 }
 
-impl Record {
+fn is_from_user(refused: &Refused<'_>) -> bool {
+    match refused.denial {
+        Denial::NotAllowed { .. } => matches!(refused.origin.peer, CallerIdentity::Client(_)),
+        Denial::LocalUser { .. }
+        | Denial::ClientRemoved { .. }
+        | Denial::ClientExpired { .. }
+        | Denial::ClientOfOtherCluster { .. } => true,
+        _ => false,
+    }
+}
+
+/// `Method` for the RPC `/package.Service/Method`. Calls of Docker's API have no leading slash.
+fn request_name(operation: &str) -> &str {
+    operation.strip_prefix('/').and_then(|path| path.rsplit('/').next()).unwrap_or(operation)
+}
+
+impl OpenRequest {
     /// Ends the request, and records its `error` if it has failed.
     pub(crate) fn finish(self, error: Option<&str>) {
         let journal = &self.audit.journal;
         let cluster = self.audit.control.cluster_id();
         // If the request has made this machine a member of a swarm, its event is reported again,
         // because the swarm does not receive events from before the join.
-        if cluster.is_some() && cluster != self.cluster {
+        if cluster.is_some() && cluster != self.cluster_before {
             journal.report(self.event.clone());
         }
         if let Some(error) = error {
@@ -146,7 +150,7 @@ impl RefusalCounter {
     /// returns how many refusals were omitted since the last recorded one.
     fn add(&mut self, now: Instant) -> Option<u32> {
         let mut omitted = 0;
-        if now.duration_since(self.since) >= PERIOD {
+        if now.duration_since(self.since) >= REFUSAL_PERIOD {
             omitted = self.count.saturating_sub(REFUSALS_MAX);
             self.since = now;
             self.count = 0;
@@ -171,8 +175,8 @@ mod tests {
         let since = Instant::now();
         let mut counter = RefusalCounter { since, count: 0 };
         let recorded = (0..100).filter_map(|_| counter.add(since)).count();
-        assert_eq!(recorded, 20);
-        assert_eq!(counter.add(since + PERIOD), Some(80), "omitted ones are reported");
-        assert_eq!(counter.add(since + PERIOD), Some(0));
+        assert_eq!(recorded, REFUSALS_MAX as usize);
+        assert_eq!(counter.add(since + REFUSAL_PERIOD), Some(100 - REFUSALS_MAX), "omitted ones");
+        assert_eq!(counter.add(since + REFUSAL_PERIOD), Some(0));
     }
 }

@@ -1,4 +1,4 @@
-//! The inputs for authorizing RPCs: the callers of each one, and the status of certificates.
+//! The callers of each RPC, also as a table for the documentation, and the status of certificates.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -17,12 +17,12 @@ pub fn rules() -> impl Iterator<Item = Rule> {
 }
 
 /// Returns a function that looks up the status of a certificate in the current state of `store`.
-pub(crate) fn registry(store: Store) -> Registry {
+pub(crate) fn certificate_lookup(store: Store) -> Registry {
     Arc::new(move |peer| certificate_status(&store.state(), peer))
 }
 
-/// Decides whether the certificate of a peer is still valid in `state`. A node that is missing in
-/// `state` is accepted: a lagging manager would otherwise reject the leader that updates it.
+/// Decides whether the certificate of a peer is still valid in `state`. Unlike a client, a node
+/// that `state` lacks is accepted: a lagging manager would reject the leader that updates it.
 pub(crate) fn certificate_status(state: &State, peer: &PeerCertificate) -> CertificateStatus {
     let Some(cluster) = state.cluster() else {
         return match peer {
@@ -48,6 +48,7 @@ pub(crate) fn certificate_status(state: &State, peer: &PeerCertificate) -> Certi
         PeerCertificate::Node(_) => CertificateStatus::Good,
         PeerCertificate::Client(client) => match cluster.access.clients.get(&client.client_id) {
             Some(known) if known.role == client.role => CertificateStatus::Good,
+            // The client is unknown, or its certificate has another role than the stored one.
             Some(_) | None => CertificateStatus::Removed,
         },
     }
@@ -55,34 +56,30 @@ pub(crate) fn certificate_status(state: &State, peer: &PeerCertificate) -> Certi
 
 /// The table in `docs/reference/rpcs.md`, with a row for each service and group of callers.
 #[must_use]
-pub fn rendered() -> String {
-    let mut rows: Vec<(&str, &[Caller], Vec<String>)> = vec![];
+pub fn rpc_table_markdown() -> String {
+    // Each row has a service and its callers, and the methods to which they apply.
+    let mut rows: Vec<((&str, &[Caller]), Vec<_>)> = vec![];
     for (path, callers) in rules() {
         // `/swarm.raft.v1.Raft/Vote` has the service `Raft`.
-        let name = path.rsplit('.').next().unwrap_or(path);
-        let (service, rpc) = name.split_once('/').unwrap_or((name, ""));
-        let rpc = format!("`{rpc}`");
-        let row = rows.iter_mut().find(|(name, group, _)| (*name, *group) == (service, callers));
-        match row {
-            Some((_, _, rpcs)) => rpcs.push(rpc),
-            None => rows.push((service, callers, vec![rpc])),
+        let short_name = path.rsplit('.').next().unwrap_or(path);
+        let (service, method) = short_name.split_once('/').expect("RPC paths end with a method");
+        match rows.iter_mut().find(|(key, _)| *key == (service, callers)) {
+            Some((_, methods)) => methods.push(format!("`{method}`")),
+            None => rows.push(((service, callers), vec![format!("`{method}`")])),
         }
     }
     let mut text = String::from("| service | callers | RPCs |\n|---|---|---|\n");
-    for (service, callers, rpcs) in rows {
-        let callers = callers
-            .iter()
-            .map(|caller| {
-                let name = caller.to_string();
-                // A caller is displayed with its article, as in "a manager".
-                name.strip_prefix("a ").unwrap_or(&name).to_owned()
-            })
-            .collect::<Vec<_>>()
-            .join(", ");
-        let rpcs = rpcs.join(", ");
-        writeln!(text, "| `{service}` | {callers} | {rpcs} |").expect("strings accept all text");
+    for ((service, callers), methods) in rows {
+        let names = callers.iter().map(name_without_article).collect::<Vec<_>>().join(", ");
+        let rpcs = methods.join(", ");
+        writeln!(text, "| `{service}` | {names} | {rpcs} |").expect("strings accept all text");
     }
     text
+}
+
+fn name_without_article(caller: &Caller) -> String {
+    let name = caller.to_string();
+    name.strip_prefix("a ").unwrap_or(&name).to_owned()
 }
 
 #[cfg(test)]

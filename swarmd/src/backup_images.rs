@@ -1,4 +1,4 @@
-//! The images of a backup: those of services and their rollbacks that no registry has.
+//! The images of a backup: those that services or their earlier specs use, and no registry has.
 //! The leader lets nodes copy such images from each other, and this manager exports its copies.
 
 use std::collections::BTreeSet;
@@ -18,13 +18,14 @@ use types::image::Reference;
 use types::image_copies::{Holders, NODE_COPIES_MAX, has_same_platform};
 use worker_api::images::Images;
 
-/// Time limit for copies that are on their way to this manager, and the interval of checks.
+/// Time limit for copies that are on their way to this manager.
 const COPY_TIMEOUT: Duration = Duration::from_secs(60);
 const COPY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// Size of a chunk of the archive in bytes.
 const CHUNK_BYTES: usize = 256 << 10;
 /// Maximum number of chunks that wait for the client.
 const CHUNKS_MAX: usize = 16;
+
+type Archive = BoxStream<'static, Result<Part, Status>>;
 
 /// Returns a summary of the images that `state` needs, and their archive. Waits for images that are
 /// still being copied to this manager, whose ID is `own_id`.
@@ -32,11 +33,11 @@ pub(crate) async fn export(
     images: &Images,
     state: &State,
     own_id: NodeId,
-) -> Result<(BackupImages, BoxStream<'static, Result<Part, Status>>), Status> {
-    let mut digests = BTreeSet::new();
+) -> Result<(BackupImages, Archive), Status> {
+    let mut seen_digests = BTreeSet::new();
     let needed: Vec<&Reference> = state
         .images_without_registry()
-        .filter(|name| digests.insert(name.digest().map(str::to_owned)))
+        .filter(|name| seen_digests.insert(name.digest().map(str::to_owned)))
         .collect();
     let deadline = Instant::now() + COPY_TIMEOUT;
     let mut included = vec![];
@@ -56,7 +57,7 @@ pub(crate) async fn export(
         }
         match images.find(name) {
             Some(_) => included.push(name.clone()),
-            None if is_lost_for_good(state, name) => {}
+            None if is_unused_and_lost(state, name) => {}
             None => missing.push(name.to_string()),
         }
     }
@@ -66,30 +67,28 @@ pub(crate) async fn export(
 
 /// Whether only earlier specs of services use the image, and no node has it, not even one that is
 /// down. It does not count as missing, or all backups would fail while those specs are kept.
-fn is_lost_for_good(state: &State, name: &Reference) -> bool {
-    let specs = state.services().map(|service| &service.spec.task);
-    let mut current = specs.filter_map(|task| task.image_without_registry());
-    let holders = Holders::of(name, state.nodes().map(|node| &**node));
-    holders.0.is_empty() && !current.any(|image| image.digest() == name.digest())
+fn is_unused_and_lost(state: &State, name: &Reference) -> bool {
+    let mut in_use =
+        state.services().filter_map(|service| service.spec.task.image_without_registry());
+    let Holders(holders) = Holders::of(name, state.nodes().map(|node| &**node));
+    holders.is_empty() && !in_use.any(|image| image.digest() == name.digest())
 }
 
-/// Whether another node can provide the image to this one.
+/// Whether another node that is connected can provide the image to this one.
 fn has_source(state: &State, name: &Reference, own_id: NodeId) -> bool {
     let Some(own_node) = state.node(own_id) else { return false };
     let holders = Holders::of(name, state.nodes().map(|node| &**node));
-    let mut available = holders.available();
-    available.any(|holder| holder.id != own_node.id && has_same_platform(holder, own_node))
+    holders.available().any(|holder| holder.id != own_id && has_same_platform(holder, own_node))
 }
 
-/// Writes the archive on a thread, which ends when the stream is dropped.
-fn archive(images: &Images, names: Vec<Reference>) -> BoxStream<'static, Result<Part, Status>> {
+/// Writes the images with digests and signatures, on a thread that ends with the stream.
+fn archive(images: &Images, names: Vec<Reference>) -> Archive {
     let (sender, mut receiver) = mpsc::channel(CHUNKS_MAX);
     let writer = BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(sender));
-    let saved = images.save_exact(names, writer);
+    let saving = images.save_exact(names, writer);
+    // The last part marks the archive as complete. Its value has no meaning.
     let end = async move {
-        let saved = saved.await.map_err(api_grpc_machine::status::of);
-        // This part marks the archive as complete.
-        saved.map(|()| Part::ImageEnd(true))
+        saving.await.map(|()| Part::ImageEnd(true)).map_err(api_grpc_machine::status::of)
     };
     let chunks = stream::poll_fn(move |context| receiver.poll_recv(context));
     let parts = chunks.map(|chunk| Ok(Part::ImageData(chunk)));

@@ -8,17 +8,17 @@
 //! connection under this root CA      IssueNodeCertificate    with the token, for a new key
 //! ```
 //!
-//! A node with an invalid certificate takes the same two steps. Instead of a token, the signatures
-//! of the root CAs that it already trusts confirm the current one, and its old key proves its
-//! identity.
+//! A node with an invalid certificate takes the same two steps. Instead of a token, the *lineage*
+//! confirms the current root CA: a chain of signatures from one that the node already trusts. Its
+//! old key proves its identity.
 
 use std::time::Duration;
 
 use manager::signer::Signer;
 use proto::ca::ca_client::CaClient;
 use proto::ca::{
-    GetRootCertificateRequest, IssueNodeCertificateRequest, IssueNodeCertificateResponse,
-    ReissueNodeCertificateRequest,
+    GetRootCertificateRequest, GetRootCertificateResponse, IssueNodeCertificateRequest,
+    IssueNodeCertificateResponse, ReissueNodeCertificateRequest,
 };
 use proto::objects;
 use tokio::time::Instant;
@@ -31,7 +31,7 @@ use types::node::Availability;
 
 use crate::Error;
 
-/// Time limit for an attempt to join, and then for the node to become ready.
+/// Time limit for an attempt to join. The wait for the node to become ready has it too.
 pub(crate) const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Delay before a manager that does not respond is tried again.
 const JOIN_RETRY_PAUSE: Duration = Duration::from_secs(2);
@@ -40,13 +40,13 @@ const UNREACHABLE_TIME_MAX: Duration = Duration::from_secs(5);
 /// How long a join is retried while the manager has no leader. In each attempt, the manager waits
 /// 3 s for a leader before it responds.
 const ELECTION_TIME_MAX: Duration = Duration::from_secs(10);
-/// How long a join that replaces another node is retried while that node is still ready. A node
-/// stays ready for 15 s after its daemon has stopped.
-const IN_USE_TIME_MAX: Duration = Duration::from_secs(30);
+/// How long a machine that takes over an existing node retries while that node is still ready. A
+/// node stays ready for 15 s after its daemon has stopped.
+const NODE_IN_USE_TIME_MAX: Duration = Duration::from_secs(30);
 /// Time limit for a renewal by one manager.
 const RENEW_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The identity with the certificate that a manager has issued.
+/// The response of a manager that has issued a certificate.
 pub(crate) struct Issued {
     pub(crate) identity: Identity,
     /// Addresses of the managers.
@@ -62,6 +62,7 @@ pub(crate) async fn join(
     token: &JoinToken,
     availability: Availability,
 ) -> Result<Issued, Error> {
+    // Boxed, because the TLS handshakes make the future large.
     let attempt = || Box::pin(join_once(addr, token, availability));
     with_retries(|| with_timeout(addr, JOIN_TIMEOUT, attempt())).await
 }
@@ -91,7 +92,7 @@ fn retry_period(error: &Error) -> Duration {
         Error::Refused { status, .. } if manager::signer::has_no_leader(status) => {
             ELECTION_TIME_MAX
         }
-        Error::Refused { status, .. } if manager::signer::is_in_use(status) => IN_USE_TIME_MAX,
+        Error::Refused { status, .. } if manager::signer::is_in_use(status) => NODE_IN_USE_TIME_MAX,
         _ => Duration::ZERO,
     }
 }
@@ -101,31 +102,31 @@ async fn join_once(
     token: &JoinToken,
     availability: Availability,
 ) -> Result<Issued, Error> {
-    let unreachable = |source| Error::Unreachable { addr: addr.to_owned(), source };
-    let refused = |status| Error::Refused { addr: addr.to_owned(), status };
-    let unverified = bootstrap_channel(addr).await.map_err(unreachable)?;
-    let bundle = CaClient::new(unverified)
-        .get_root_certificate(GetRootCertificateRequest {})
-        .await
-        .map_err(refused)?
-        .bundle_pem;
+    let bundle = fetch_unverified_roots(addr).await?.bundle_pem;
     // This comparison is the only proof that the root CA is authentic.
     if !token.matches_bundle(bundle.as_bytes()) {
         return Err(Error::RootMismatch { addr: addr.to_owned() });
     }
     let roots = RootBundle::from_pem(bundle)?;
-    let pinned = pinned_channel(addr, &roots).await.map_err(unreachable)?;
+    let pinned = pinned_channel(addr, &roots).await.map_err(unreachable_at(addr))?;
     let key = PrivateKey::generate()?;
     let request = IssueNodeCertificateRequest {
         csr_pem: key.csr_pem()?,
         token: token.reveal().to_string(),
         availability: objects::Availability::from(availability).into(),
     };
-    let issued = CaClient::new(pinned).issue_node_certificate(request).await.map_err(refused)?;
+    let issued =
+        CaClient::new(pinned).issue_node_certificate(request).await.map_err(refused(addr))?;
     Ok(Issued {
         identity: Identity::new(key, &issued.chain_pem, roots)?,
         managers: issued.managers,
     })
+}
+
+async fn fetch_unverified_roots(addr: &str) -> Result<GetRootCertificateResponse, Error> {
+    let channel = bootstrap_channel(addr).await.map_err(unreachable_at(addr))?;
+    let client = CaClient::new(channel);
+    client.get_root_certificate(GetRootCertificateRequest {}).await.map_err(refused(addr))
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -150,9 +151,10 @@ pub(crate) async fn renew(tls: &Tls, managers: &[String]) -> Result<Issued, Rene
     let identity = tls
         .identity()
         .ok_or_else(|| RenewError::NotNow("this node has no certificate to renew".to_owned()))?;
-    let mut last_error = "no manager is known".to_owned();
+    // If all managers fail, the first of these that is set is reported, because it says the most.
     let mut not_found = None;
     let mut refusal = None;
+    let mut last_error = "no manager is known".to_owned();
     for addr in managers {
         let mut result = if identity.is_expired(Timestamp::now()) {
             with_timeout(addr, RENEW_TIMEOUT, reissue_at(&identity, addr)).await
@@ -180,7 +182,6 @@ pub(crate) async fn renew(tls: &Tls, managers: &[String]) -> Result<Issued, Rene
     }
     Err(match not_found {
         Some(reason) => RenewError::Unknown(reason),
-        // The response of a manager says more than a failed connection to another one.
         None => RenewError::NotNow(refusal.unwrap_or(last_error)),
     })
 }
@@ -190,14 +191,14 @@ async fn with_timeout(
     limit: Duration,
     attempt: impl Future<Output = Result<Issued, Error>>,
 ) -> Result<Issued, Error> {
-    let timeout = tokio::time::timeout(limit, attempt).await;
-    timeout.unwrap_or_else(|_| Err(Error::Timeout { addr: addr.to_owned(), after: limit }))
+    let result = tokio::time::timeout(limit, attempt).await;
+    result.unwrap_or_else(|_| Err(Error::Timeout { addr: addr.to_owned(), after: limit }))
 }
 
 /// Whether one side rejected the other's certificate.
 fn is_rejected(error: &Error) -> bool {
     match error {
-        // The rejection of our certificate only appears with the first request.
+        // In TLS 1.3, a client only sees the rejection of its certificate with its first request.
         Error::Refused { status, .. } => {
             matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied)
                 || transport::tls::refusal(status).is_some()
@@ -209,12 +210,8 @@ fn is_rejected(error: &Error) -> bool {
 async fn renew_at(tls: &Tls, addr: &str) -> Result<Issued, Error> {
     let channel = tls.connect(addr, ExpectRole::Manager, &DialOptions::default()).await?;
     let key = PrivateKey::generate()?;
-    let request = IssueNodeCertificateRequest {
-        csr_pem: key.csr_pem()?,
-        // The current certificate authenticates a renewal. The next two fields are only for joins.
-        token: String::new(),
-        availability: 0,
-    };
+    // The current certificate authenticates a renewal. The other fields are only for joins.
+    let request = IssueNodeCertificateRequest { csr_pem: key.csr_pem()?, ..Default::default() };
     let IssueNodeCertificateResponse { chain_pem, bundle_pem, managers, .. } =
         CaClient::new(channel).issue_node_certificate(request).await.map_err(refused(addr))?;
     // The connection is authenticated, so the root CAs are authentic.
@@ -225,17 +222,12 @@ async fn renew_at(tls: &Tls, addr: &str) -> Result<Issued, Error> {
 /// Authenticates with the key only: verifies the chain from the trusted root CAs to the current
 /// one, then requests a certificate for the known key.
 async fn reissue_at(identity: &Identity, addr: &str) -> Result<Issued, Error> {
-    let unreachable = |source| Error::Unreachable { addr: addr.to_owned(), source };
-    let unverified = bootstrap_channel(addr).await.map_err(unreachable)?;
-    let response = CaClient::new(unverified)
-        .get_root_certificate(GetRootCertificateRequest {})
-        .await
-        .map_err(refused(addr))?;
+    let response = fetch_unverified_roots(addr).await?;
     // The signatures of trusted root CAs are the only proof that the new one is authentic.
     let roots = RootBundle::from_pem(response.bundle_pem)
-        .and_then(|root| identity.roots().follow(&response.lineage, root, Timestamp::now()))
+        .and_then(|offered| identity.roots().follow(&response.lineage, offered, Timestamp::now()))
         .map_err(|source| Error::Lineage { addr: addr.to_owned(), source })?;
-    let pinned = pinned_channel(addr, &roots).await.map_err(unreachable)?;
+    let pinned = pinned_channel(addr, &roots).await.map_err(unreachable_at(addr))?;
     let request = ReissueNodeCertificateRequest {
         node_id: identity.node_id().to_string(),
         csr_pem: identity.key().csr_pem()?,
@@ -244,8 +236,7 @@ async fn reissue_at(identity: &Identity, addr: &str) -> Result<Issued, Error> {
         CaClient::new(pinned).reissue_node_certificate(request).await.map_err(refused(addr))?;
     let roots = RootBundle::from_pem(issued.bundle_pem)?;
     let identity = identity.with_certificate(&issued.chain_pem, roots)?;
-    let managers = issued.managers;
-    Ok(Issued { identity, managers })
+    Ok(Issued { identity, managers: issued.managers })
 }
 
 /// Lets a manager without reachable peers issue its own certificate, with the signing key in its
@@ -260,8 +251,11 @@ pub(crate) async fn reissue_self(identity: &Identity, signer: &Signer) -> Result
 }
 
 fn refused(addr: &str) -> impl FnOnce(Status) -> Error {
-    let addr = addr.to_owned();
-    move |status| Error::Refused { addr, status }
+    move |status| Error::Refused { addr: addr.to_owned(), status }
+}
+
+fn unreachable_at(addr: &str) -> impl FnOnce(transport::tls::Error) -> Error {
+    move |source| Error::Unreachable { addr: addr.to_owned(), source }
 }
 
 #[cfg(test)]
@@ -286,16 +280,16 @@ mod tests {
         let mut in_use = Status::failed_precondition("node n is still in use");
         // Managers mark the reason of a refusal with a metadata key.
         in_use.metadata_mut().insert("swarm-node-in-use", "true".parse().unwrap());
-        // The join is retried for `IN_USE_TIME_MAX`, 30 s.
-        for (down_after, joins) in [(20, true), (60, false)] {
-            let down_at = Instant::now() + Duration::from_secs(down_after);
+        // The join is retried for `NODE_IN_USE_TIME_MAX`, 30 s.
+        for (down_after_secs, should_join) in [(20, true), (60, false)] {
+            let down_at = Instant::now() + Duration::from_secs(down_after_secs);
             let joined = with_retries(|| async {
                 if Instant::now() < down_at {
                     return Err(refused("m1")(in_use.clone()));
                 }
                 Ok(())
             });
-            assert_eq!(joined.await.is_ok(), joins, "{down_after} s");
+            assert_eq!(joined.await.is_ok(), should_join, "{down_after_secs} s");
         }
     }
 
@@ -305,7 +299,7 @@ mod tests {
         without_leader.metadata_mut().insert("swarm-no-leader", "true".parse().unwrap());
         // After this error the node may have joined, so the attempt must not be repeated.
         let unconfirmed = Status::unavailable("the change may still be applied");
-        for (status, expected_attempts) in [(without_leader, 2), (unconfirmed, 1)] {
+        for (status, should_join) in [(without_leader, true), (unconfirmed, false)] {
             let mut attempts = 0;
             let joined = with_retries(|| {
                 attempts += 1;
@@ -319,8 +313,8 @@ mod tests {
                     response
                 }
             });
-            assert_eq!(joined.await.is_ok(), expected_attempts == 2);
-            assert_eq!(attempts, expected_attempts);
+            assert_eq!(joined.await.is_ok(), should_join);
+            assert_eq!(attempts, if should_join { 2 } else { 1 });
         }
     }
 }

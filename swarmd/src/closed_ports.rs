@@ -18,20 +18,15 @@ pub(crate) async fn warnings(manager_addr: Option<&str>, vxlan_port: u16) -> Vec
     let check = move || worker::closed_ports(&ports, worker::Callers::Nodes);
     match tokio::task::spawn_blocking(check).await {
         Ok(Some((firewall, closed))) if !closed.is_empty() => {
-            let finding = Finding::warning(
-                "firewall",
-                format!(
-                    "{} blocks {}, which the other nodes must reach",
-                    firewall.name(),
-                    closed.join(", ")
-                ),
-                format!(
-                    "run this with their address or subnet in place of {NODES}: {}",
-                    firewall.command(&closed, Some(NODES))
-                ),
-            );
-            vec![(&finding).into()]
+            let name = firewall.name();
+            let problem =
+                format!("{name} blocks {}, which the other nodes must reach", closed.join(", "));
+            let command = firewall.command(&closed, Some(NODES));
+            let remedy =
+                format!("run this with their address or subnet in place of {NODES}: {command}");
+            vec![(&Finding::warning("firewall", problem, remedy)).into()]
         }
+        // The check is only advice, so its failure is ignored too.
         _ => vec![],
     }
 }

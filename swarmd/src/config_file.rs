@@ -17,7 +17,8 @@ use types::host_check::Finding;
 pub const PATH_DEFAULT: &str = "/etc/swarmd/daemon.json";
 
 /// A file that marks a directory as Docker's `data-root`.
-const DOCKER_FILE: &str = "engine-id";
+const DOCKER_ROOT_MARKER: &str = "engine-id";
+const DOCKER_SOCKET_DEFAULT: &str = "/var/run/docker.sock";
 
 /// The ranges of user IDs that each user may map into user namespaces.
 const SUBORDINATE_IDS: &str = "/etc/subuid";
@@ -25,7 +26,7 @@ const SUBORDINATE_IDS: &str = "/etc/subuid";
 /// The settings of a file, translated to command-line options.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ConfigFile {
-    /// Options that the command line and the environment do not have.
+    /// Options that the command line and the environment do not already set.
     pub options: Vec<String>,
     pub ignored: Vec<Ignored>,
 }
@@ -46,7 +47,7 @@ impl ConfigFile {
             Err(error) if error.kind() == io::ErrorKind::NotFound && path == PATH_DEFAULT => {
                 Map::new()
             }
-            file => daemon_json::read(file?)?,
+            opened => daemon_json::read(opened?)?,
         };
         let mut file = Self::default();
         for (key, value) in &settings {
@@ -55,9 +56,9 @@ impl ConfigFile {
         }
         // The `log-opts` of the file are meant for its own log driver, so they are dropped if the
         // command line selects another driver.
-        let driver = settings.get("log-driver").and_then(Value::as_str);
-        if let Some(given_driver) = given_value(command, given, "--log-driver")
-            && given_driver != driver.filter(|driver| !driver.is_empty()).unwrap_or("json-file")
+        let named_driver = settings.get("log-driver").and_then(Value::as_str);
+        let file_driver = named_driver.filter(|driver| !driver.is_empty()).unwrap_or("json-file");
+        if given_value(command, given, "--log-driver").is_some_and(|driver| driver != file_driver)
             && file.options.iter().any(|option| option.starts_with("--log-opt="))
         {
             file.options.retain(|option| !option.starts_with("--log-opt="));
@@ -92,8 +93,6 @@ impl ConfigFile {
         command: &Command,
         given: &ArgMatches,
     ) -> Result<(), String> {
-        // One entry for each repetition of the option; `None` is a switch without a value.
-        let mut values = daemon_json::values(value);
         let meaning = daemon_json::meaning(key, value);
         let option = match meaning {
             // This is the setting `debug`, which `read` applies after `log-level`.
@@ -102,30 +101,26 @@ impl ConfigFile {
             Meaning::Option(option) | Meaning::Adapted(option, _) => option,
             // An empty reason means that the value is what `swarmd` always does.
             Meaning::Unnecessary("") => return Ok(()),
-            Meaning::Unnecessary(why) | Meaning::Different(why) | Meaning::Refused(why) => {
+            Meaning::Unnecessary(reason)
+            | Meaning::Different(reason)
+            | Meaning::Refused(reason) => {
                 if is_restriction(key, value) {
                     return Err(format!(
-                        "this restriction would have no effect, so remove it: {why}"
+                        "this restriction would have no effect, so remove it: {reason}"
                     ));
                 }
-                self.ignored.push(Ignored {
-                    key: key.to_owned(),
-                    reason: why.to_owned(),
-                    is_harmless: matches!(meaning, Meaning::Unnecessary(_)),
-                });
+                let is_harmless = matches!(meaning, Meaning::Unnecessary(_));
+                self.ignored.push(Ignored { key: key.into(), reason: reason.into(), is_harmless });
                 return Ok(());
             }
             Meaning::Unknown => {
-                let proposal = daemon_json::similar(key)
+                let suggestion = daemon_json::similar(key)
                     .map(|similar| format!(" (did you mean {similar}?)"))
                     .unwrap_or_default();
-                self.ignore(key, &format!("swarmd has no such setting{proposal}"));
+                self.ignore(key, &format!("swarmd has no such setting{suggestion}"));
                 return Ok(());
             }
         };
-        if key == "hosts" {
-            values = self.socket_of(values).into_iter().map(Some).collect();
-        }
         // An invalid `ip` is only a warning, so that a file with which an older daemon started
         // does not prevent the start after an upgrade.
         if key == "ip"
@@ -134,16 +129,23 @@ impl ConfigFile {
             self.ignore(key, &format!("{value} is not an IP address"));
             return Ok(());
         }
-        if key == "default-network-opts" {
-            values = self.network_options(value).into_iter().map(Some).collect();
-        }
+        // One entry for each repetition of the option; `None` is a switch without a value.
+        let values: Vec<Option<String>> = match key {
+            "hosts" => {
+                self.select_socket(daemon_json::values(value)).into_iter().map(Some).collect()
+            }
+            "default-network-opts" => {
+                self.select_network_options(value).into_iter().map(Some).collect()
+            }
+            _ => daemon_json::values(value),
+        };
         if !values.is_empty() && given_value(command, given, option).is_some() {
             self.ignore(key, &format!("{option} is given"));
             return Ok(());
         }
-        let to_argument = |value: Option<String>| match value {
-            Some(value) => Ok(format!("{option}={}", translate(key, value)?)),
-            None => Ok::<_, String>(option.to_owned()),
+        let to_argument = |entry: Option<String>| match entry {
+            Some(text) => translate(key, text).map(|translated| format!("{option}={translated}")),
+            None => Ok(option.to_owned()),
         };
         let arguments = values.into_iter().map(to_argument).collect::<Result<Vec<_>, _>>()?;
         // Parsing these options alone validates them, and ties an error to this setting.
@@ -158,11 +160,11 @@ impl ConfigFile {
     }
 
     /// Returns the first Unix socket among Docker's `hosts`, and records the others as ignored.
-    fn socket_of(&mut self, hosts: Vec<Option<String>>) -> Option<String> {
+    fn select_socket(&mut self, hosts: Vec<Option<String>>) -> Option<String> {
         let mut socket = None;
         for host in hosts.into_iter().flatten() {
             match host.strip_prefix("unix://") {
-                Some("") if socket.is_none() => socket = Some("/var/run/docker.sock".to_owned()),
+                Some("") if socket.is_none() => socket = Some(DOCKER_SOCKET_DEFAULT.to_owned()),
                 Some(path) if socket.is_none() => socket = Some(path.to_owned()),
                 _ => self.ignore(
                     &format!("hosts: {host}"),
@@ -174,7 +176,7 @@ impl ConfigFile {
     }
 
     /// Returns the supported options of `default-network-opts`, and records the others as ignored.
-    fn network_options(&mut self, drivers: &Value) -> Vec<String> {
+    fn select_network_options(&mut self, drivers: &Value) -> Vec<String> {
         let mut supported = vec![];
         for (driver, options) in drivers.as_object().into_iter().flatten() {
             for option in daemon_json::values(options).into_iter().flatten() {
@@ -191,18 +193,16 @@ impl ConfigFile {
     }
 
     fn ignore(&mut self, key: &str, reason: &str) {
-        self.ignored.push(Ignored {
-            key: key.to_owned(),
-            reason: reason.to_owned(),
-            is_harmless: false,
-        });
+        self.ignored.push(Ignored { key: key.into(), reason: reason.into(), is_harmless: false });
     }
 }
 
 /// Whether the setting restricts containers or clients, so that ignoring it is a security risk.
 fn is_restriction(key: &str, value: &Value) -> bool {
     match key {
+        // `false` forbids traffic between containers.
         "icc" => *value == false,
+        // Neither profile is stricter than the default.
         "seccomp-profile" if *value == "builtin" || *value == "unconfined" => false,
         "no-new-privileges" | "seccomp-profile" | "authorization-plugins" => {
             !daemon_json::values(value).is_empty()
@@ -221,10 +221,11 @@ fn translate(key: &str, value: String) -> Result<String, String> {
         ("data-root", _) if !value.starts_with('/') => {
             Err(format!("{value:?} is not an absolute path"))
         }
-        ("data-root", _) if Path::new(&value).join(DOCKER_FILE).exists() => Err(format!(
+        ("data-root", _) if Path::new(&value).join(DOCKER_ROOT_MARKER).exists() => Err(format!(
             "{value:?} is Docker's directory: use another one, because images and volumes are not shared"
         )),
         ("userns-remap", _) if value.starts_with(char::is_alphabetic) && value != "default" => {
+            // A missing or unreadable file has no range for the user either.
             let ranges = std::fs::read_to_string(SUBORDINATE_IDS).unwrap_or_default();
             range_of_user(&ranges, &value).ok_or_else(|| {
                 format!("{SUBORDINATE_IDS} has no range for {value:?}: use default or START:COUNT")
@@ -244,11 +245,9 @@ fn range_of_user(ranges: &str, owner: &str) -> Option<String> {
 
 /// The first value of an option on the command line or in the environment.
 fn given_value(command: &Command, given: &ArgMatches, option: &str) -> Option<String> {
-    let mut arguments = command.get_arguments();
-    let id = arguments
-        .find(|argument| argument.get_long() == option.strip_prefix("--"))?
-        .get_id()
-        .as_str();
+    let long_name = option.strip_prefix("--");
+    let argument = command.get_arguments().find(|argument| argument.get_long() == long_name)?;
+    let id = argument.get_id().as_str();
     if given.value_source(id)? == ValueSource::DefaultValue {
         return None;
     }

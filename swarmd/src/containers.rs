@@ -8,9 +8,9 @@
 //! For example, `swarmctl exec` on a manager, for a task on another node:
 //!
 //! ```text
-//! router    finds the task and its node by the header of the container
+//! router    finds the task and its node by the request header that names the container
 //! router    requests a permission from the leader, and meanwhile connects to the node
-//! leader    sends the permission to the node, and its ID to the router
+//! leader    sends the permission to the node, and the permission's ID to the router
 //! router    forwards the request with this ID instead of the container
 //! node      takes the permission, which names the task and the user, and responds
 //! ```
@@ -41,7 +41,7 @@ use tonic::service::Routes;
 use tower::Service;
 
 pub(crate) use first_message::peek;
-pub(crate) use local::LocalContainers;
+pub(crate) use local::NodeServices;
 pub(crate) use permitted::PermittedContainers;
 pub(crate) use router::ContainerRouter;
 
@@ -57,16 +57,16 @@ pub(crate) trait Respond: Clone + Send + Sync + 'static {
 const SERVICES: [&str; 7] =
     [CONTAINERS, BUILDS, IMAGES, VOLUMES, LOCAL_CONTAINERS, LOCAL_NETWORKS, PLUGINS];
 
-/// Adds all [`SERVICES`] to `routes`.
-pub(crate) fn add_services<R: Respond>(routes: Routes, inner: &R) -> Routes {
+/// Adds all [`SERVICES`] to `routes`. Each index needs its own line, or it is not served.
+pub(crate) fn add_services<R: Respond>(routes: Routes, handler: &R) -> Routes {
     routes
-        .add_service(Server::<R, 0>(inner.clone()))
-        .add_service(Server::<R, 1>(inner.clone()))
-        .add_service(Server::<R, 2>(inner.clone()))
-        .add_service(Server::<R, 3>(inner.clone()))
-        .add_service(Server::<R, 4>(inner.clone()))
-        .add_service(Server::<R, 5>(inner.clone()))
-        .add_service(Server::<R, 6>(inner.clone()))
+        .add_service(Server::<R, 0>(handler.clone()))
+        .add_service(Server::<R, 1>(handler.clone()))
+        .add_service(Server::<R, 2>(handler.clone()))
+        .add_service(Server::<R, 3>(handler.clone()))
+        .add_service(Server::<R, 4>(handler.clone()))
+        .add_service(Server::<R, 5>(handler.clone()))
+        .add_service(Server::<R, 6>(handler.clone()))
 }
 
 /// One of the [`SERVICES`]. Each needs a type of its own, because tonic routes by a constant name.
@@ -87,9 +87,9 @@ impl<R: Respond, const INDEX: usize> Service<http::Request<Body>> for Server<R, 
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let inner = self.0.clone();
+        let handler = self.0.clone();
         async move {
-            let response = inner.respond(request).await;
+            let response = handler.respond(request).await;
             Ok(response.unwrap_or_else(Status::into_http))
         }
         .boxed()
@@ -102,7 +102,7 @@ fn service(request: &http::Request<Body>) -> &str {
 }
 
 /// Whether a request is for the machine itself, such as for its images, volumes or disk space.
-/// Older daemons accept such a request only on their local socket, not from a manager.
+/// Older daemons reject such a request from a manager, so the router checks their version first.
 fn is_for_machine(request: &http::Request<Body>) -> bool {
     match service(request) {
         CONTAINERS => false,
@@ -111,8 +111,8 @@ fn is_for_machine(request: &http::Request<Body>) -> bool {
     }
 }
 
-/// Whether a request may select its node by naming a container. Other requests must name the node,
-/// because the audit log would not show it otherwise.
+/// Whether a request may select its node by naming a container. Requests for other objects must
+/// name the node, because their entry in the audit log would otherwise not show where they ran.
 fn may_select_by_container(request: &http::Request<Body>) -> bool {
     let container_methods = ["LocalContainers/Commit", "LocalContainers/Export"];
     !is_for_machine(request) || container_methods.contains(&method(request).as_str())
@@ -121,6 +121,7 @@ fn may_select_by_container(request: &http::Request<Body>) -> bool {
 /// The name of the RPC in permissions, such as `Exec`. Except for containers and builds, it
 /// includes the service, as in `Volumes/Remove`, because several services have the same methods.
 fn method(request: &http::Request<Body>) -> String {
+    // The path has the form `/swarm.daemon.v1.Volumes/Remove`.
     let separator = match service(request) {
         CONTAINERS | BUILDS => '/',
         _ => '.',

@@ -23,7 +23,7 @@ use tower::Service;
 use types::{ClusterId, NodeRole};
 
 use crate::LocalNodeStatus;
-use crate::local_status::{LocalNodeState, no_manager};
+use crate::local_status::{LocalNodeState, no_manager_error};
 
 /// How long requests wait until a manager has started.
 const START_MAX: Duration = Duration::from_secs(20);
@@ -32,7 +32,8 @@ const START_MAX: Duration = Duration::from_secs(20);
 #[derive(Clone)]
 pub(crate) struct ControlProxy {
     /// The gRPC routes of the control API. `None` while no manager runs.
-    routes: Arc<watch::Sender<Option<Routes>>>,
+    grpc_routes: Arc<watch::Sender<Option<Routes>>>,
+    /// The same manager for callers in this process. It is set and cleared with `grpc_routes`.
     api: Arc<ArcSwapOption<ControlApi>>,
     status: watch::Receiver<LocalNodeStatus>,
 }
@@ -41,23 +42,23 @@ impl ControlProxy {
     /// Creates a proxy without a manager. Requests wait while `status` shows that a manager is
     /// starting, and are rejected otherwise.
     pub(crate) fn new(status: watch::Receiver<LocalNodeStatus>) -> Self {
-        Self { routes: Arc::default(), api: Arc::default(), status }
+        Self { grpc_routes: Arc::default(), api: Arc::default(), status }
     }
 
     /// Forwards requests to `api`.
     pub(crate) fn open(&self, api: ControlApi) {
         self.api.store(Some(Arc::new(api.clone())));
-        self.routes.send_replace(Some(ControlService::routes(api)));
+        self.grpc_routes.send_replace(Some(ControlService::routes(api)));
     }
 
     /// Rejects new requests. Running requests continue.
     pub(crate) fn close(&self) {
-        self.routes.send_replace(None);
+        self.grpc_routes.send_replace(None);
         self.api.store(None);
     }
 
     /// The API of the manager, if this node has one at the moment.
-    pub(crate) fn current(&self) -> Option<ControlApi> {
+    pub(crate) fn current_api(&self) -> Option<ControlApi> {
         self.api.load().as_deref().cloned()
     }
 
@@ -72,24 +73,24 @@ impl ControlProxy {
         self.status.borrow().is_manager()
     }
 
-    /// Like [`Self::current`], but waits for the manager if it is starting.
-    pub(crate) async fn started(&self) -> Result<ControlApi, Status> {
-        self.wait_for_routes().await?;
-        self.current().ok_or_else(|| no_manager(&self.status.borrow()))
+    /// Like [`Self::current_api`], but waits for the manager if it is starting.
+    pub(crate) async fn started_api(&self) -> Result<ControlApi, Status> {
+        self.wait_for_manager().await?;
+        self.current_api().ok_or_else(|| no_manager_error(&self.status.borrow()))
     }
 
-    /// Like [`Self::started`], and waits until its state is up to date if there is a quorum.
-    pub(crate) async fn caught_up(&self) -> Result<ControlApi, Status> {
-        let api = self.started().await?;
-        // Without a quorum, users still reach containers and read what this manager knows.
+    /// Like [`Self::started_api`], and waits until the manager's copy of the state is up to date.
+    pub(crate) async fn caught_up_api(&self) -> Result<ControlApi, Status> {
+        let api = self.started_api().await?;
+        // Without a quorum this fails, but users still reach containers and read the old state.
         let _ = api.catch_up().await;
         Ok(api)
     }
 
-    /// Like [`Self::caught_up`], to look for a container that this node does not have. On a worker
-    /// or outside of a swarm, the error says that the container was not found.
+    /// Like [`Self::caught_up_api`], to look for a container that this node does not have. On a
+    /// worker or outside of a swarm, the error says that the container was not found.
     pub(crate) async fn api_for_container(&self, key: &str) -> Result<ControlApi, Status> {
-        let refused = match self.caught_up().await {
+        let refused = match self.caught_up_api().await {
             Ok(api) => return Ok(api),
             Err(refused) if self.is_manager() => return Err(refused),
             Err(refused) => refused,
@@ -104,11 +105,11 @@ impl ControlProxy {
         })
     }
 
-    /// Waits for the manager, if it is starting.
-    async fn wait_for_routes(&self) -> Result<Routes, Status> {
-        let mut routes = self.routes.subscribe();
+    /// Returns the gRPC routes of the manager, and waits for them while it is starting.
+    async fn wait_for_manager(&self) -> Result<Routes, Status> {
+        let mut routes = self.grpc_routes.subscribe();
         let mut status = self.status.clone();
-        let start = async {
+        let started_or_failed = async {
             tokio::select! {
                 // Errors are ignored: they only occur when the daemon stops and drops the senders.
                 _ = routes.wait_for(Option::is_some) => {}
@@ -116,9 +117,9 @@ impl ControlProxy {
             }
         };
         // After a timeout, the error below explains what the node is waiting for.
-        let _ = tokio::time::timeout(START_MAX, start).await;
-        let latest = self.routes.borrow().clone();
-        latest.ok_or_else(|| no_manager(&self.status.borrow()))
+        let _ = tokio::time::timeout(START_MAX, started_or_failed).await;
+        let latest = self.grpc_routes.borrow().clone();
+        latest.ok_or_else(|| no_manager_error(&self.status.borrow()))
     }
 }
 
@@ -144,7 +145,7 @@ impl Service<http::Request<Body>> for ControlProxy {
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let proxy = self.clone();
         async move {
-            match proxy.wait_for_routes().await {
+            match proxy.wait_for_manager().await {
                 Ok(mut routes) => routes.call(request).await,
                 Err(refused) => Ok(refused.into_http()),
             }
@@ -163,7 +164,7 @@ mod tests {
         let proxy = ControlProxy::new(status.subscribe());
         let has_waited = async || {
             let started_at = tokio::time::Instant::now();
-            proxy.wait_for_routes().await.unwrap_err();
+            proxy.wait_for_manager().await.unwrap_err();
             started_at.elapsed() >= START_MAX
         };
         for (state, waits) in [
@@ -179,9 +180,9 @@ mod tests {
 
         status.send_modify(|status| status.state = LocalNodeState::Pending);
         // A waiting request continues as soon as the manager is there.
-        let mut waiting = std::pin::pin!(proxy.wait_for_routes());
+        let mut waiting = std::pin::pin!(proxy.wait_for_manager());
         assert!(waiting.as_mut().now_or_never().is_none());
-        proxy.routes.send_replace(Some(Routes::default()));
+        proxy.grpc_routes.send_replace(Some(Routes::default()));
         waiting.await.unwrap();
     }
 }

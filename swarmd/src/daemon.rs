@@ -12,7 +12,7 @@ use types::{Activity, NodeId, Timestamp};
 use worker::events::Journal;
 use worker::{Files, Images, NodeEvents, PluginOptions, VolumeStore};
 
-use crate::advertise::listen;
+use crate::advertise::bind_listener;
 use crate::containers::ContainerRouter;
 use crate::control_proxy::ControlProxy;
 use crate::docker_api::Listener;
@@ -37,17 +37,18 @@ pub struct Daemon {
 
 impl Daemon {
     /// Locks the directory, resumes the node of an earlier start, and serves the socket. The daemon
-    /// also starts if the node fails.
+    /// also starts if the node cannot be resumed.
     #[boxed::future]
     pub async fn start(options: Options) -> Result<Self, Error> {
-        let (monitoring, docker) = listeners(&options).await?;
+        let (monitoring_listener, docker_listener) = listeners(&options).await?;
         let state_dir = StateDir::open(&options.state_dir, &options.run_dir)?;
-        let files = NodeFiles::open(state_dir.certificates())?;
+        let node_files = NodeFiles::open(state_dir.certificates())?;
         let tasks = Arc::new(TaskGroup::default());
+        // Objects report to the journal, whose events go to the leader and to users who watch.
         let events_for_leader = NodeEvents::restore(state_dir.agent(), Timestamp::now());
         let journal = events_for_leader.journal();
-        // `None` with a test engine, which runs no containers and needs no image registry.
         let wireguard = options.engine.wireguard();
+        let runs_containers = wireguard.is_some();
         let peers = Peers::default();
         let dialer = Arc::new(peers.clone());
         let images =
@@ -70,7 +71,7 @@ impl Daemon {
         let containers = ContainerRouter::new(&machine, &control, &peers, &events, &tasks);
         let environment = Arc::new(Environment {
             state_dir,
-            files,
+            files: node_files,
             engine,
             volumes,
             machine,
@@ -83,34 +84,33 @@ impl Daemon {
             secret_drivers: Arc::new(options.secret_drivers),
             peers,
             image_service: images.service_for_nodes(),
-            image_registry: wireguard.is_some().then(|| images.registry().clone()),
+            image_registry: runs_containers.then(|| images.registry().clone()),
             wireguard,
             monitor: Arc::default(),
             manager_access: watch::Sender::default(),
             connected: watch::Sender::default(),
-            activity: Activity::default(),
+            node_activity: Activity::default(),
             agent_activity: Activity::default(),
             log_levels: options.log_levels,
             recent_log: options.recent_log,
-            warnings: options.warnings,
+            config_warnings: options.warnings,
             tasks,
         });
-        if let Some(listener) = monitoring {
+        if let Some(listener) = monitoring_listener {
             monitoring::serve(&environment, listener);
         }
         let membership = Arc::new(Membership::new(environment));
         let stop = CancellationToken::new();
         {
-            // While the node starts, users can read its status, but this lock delays joins and
-            // leaves.
+            // While the node starts, users can read its status, but joins and leaves must wait.
             let mut node = membership.node.lock().await;
             membership.set_pending_if_member();
             let gid = options.socket_gid;
             local_socket::serve(&membership, &options.socket, gid, &stop)?;
-            docker_api::serve(&membership, options.docker_socket, docker, gid, &stop)?;
+            docker_api::serve(&membership, options.docker_socket, docker_listener, gid, &stop)?;
             // `Box::pin`, here and in the methods below, keeps large futures out of the caller's.
             Box::pin(membership.resume_into(&mut node)).await;
-            membership.has_started.send_replace(true);
+            membership.has_resumed.send_replace(true);
         }
         Ok(Self { membership, stop })
     }
@@ -131,7 +131,8 @@ impl Daemon {
     /// it.
     #[boxed::future]
     pub async fn join(&self, request: Join) -> Result<NodeId, Error> {
-        Box::pin(self.membership.join(request, &CancellationToken::new())).await
+        let never_canceled = CancellationToken::new();
+        Box::pin(self.membership.join(request, &never_canceled)).await
     }
 
     /// Leaves the swarm. A manager requires `force`.
@@ -149,7 +150,7 @@ impl Daemon {
     pub fn feed_watchdog(&self) -> impl Future<Output = ()> + Send + 'static {
         let environment = &self.membership.environment;
         watchdog::run(
-            environment.activity.clone(),
+            environment.node_activity.clone(),
             environment.agent_activity.clone(),
             environment.monitor.clone(),
         )
@@ -166,21 +167,22 @@ impl Daemon {
     #[boxed::future]
     pub async fn shutdown(self) {
         // A join that holds the lock for longer is abandoned: it has not started anything yet.
-        let node = tokio::time::timeout(BUSY_TIMEOUT, self.membership.node.lock()).await;
-        if let Ok(Some(node)) = node.map(|mut node| node.take()) {
+        let locked = tokio::time::timeout(BUSY_TIMEOUT, self.membership.node.lock()).await;
+        if let Ok(Some(node)) = locked.map(|mut guard| guard.take()) {
             node.stop().await;
         }
         self.stop.cancel();
-        self.membership.environment.tasks.stop(STOP_TIMEOUT).await;
-        self.membership.environment.events.outgoing.close().await;
-        self.membership.environment.state_dir.unlock();
+        let environment = &self.membership.environment;
+        environment.tasks.stop(STOP_TIMEOUT).await;
+        environment.events.outgoing.close().await;
+        environment.state_dir.unlock();
     }
 }
 
 /// Opens the ports for monitoring and for Docker's clients, before anything else has started.
 async fn listeners(options: &Options) -> Result<(Option<TcpListener>, Option<Listener>), Error> {
     let monitoring = match options.metrics_addr {
-        Some(addr) => Some(listen(&addr.to_string()).await?),
+        Some(addr) => Some(bind_listener(&addr.to_string()).await?),
         None => None,
     };
     let docker = match options.docker_listen {

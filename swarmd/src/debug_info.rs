@@ -10,39 +10,39 @@ use types::{Network, TaskState, Timestamp};
 use worker::NetworkStatistics;
 
 /// The details, by topic. Topics of a manager are `null` on a worker.
-pub(crate) fn collect(networks: &NetworkStatistics, manager: Option<&ManagerStatus>) -> Value {
-    let repair = |(kind, count): (&String, &u64)| json!({ "Kind": kind, "Count": count });
-    let mut network = json!({
-        "Networks": networks.networks,
-        "Checks": networks.passes,
-        "FailedChanges": networks.failed_changes,
-        "Repairs": networks.repairs.iter().map(repair).collect::<Vec<_>>(),
+pub(crate) fn collect(statistics: &NetworkStatistics, manager: Option<&ManagerStatus>) -> Value {
+    let repairs =
+        statistics.repairs.iter().map(|(kind, count)| json!({ "Kind": kind, "Count": count }));
+    let mut network_json = json!({
+        "Networks": statistics.networks,
+        "Checks": statistics.passes,
+        "FailedChanges": statistics.failed_changes,
+        "Repairs": repairs.collect::<Vec<_>>(),
     });
-    if let Some(manager) = manager {
-        let state = &manager.state;
+    if let Some(ManagerStatus { state, .. }) = manager {
         let addresses = state.networks().map(|network| address_usage(state, network));
-        network["Addresses"] = addresses.collect();
+        network_json["Addresses"] = addresses.collect();
     }
     json!({
-        "Raft": manager.map(raft),
-        "Loops": manager.map(loops),
-        "Store": manager.map(|manager| store(&manager.state)),
-        "Network": network,
+        "Raft": manager.map(raft_json),
+        "Loops": manager.map(loops_json),
+        "Store": manager.map(|manager| store_json(&manager.state)),
+        "Network": network_json,
     })
 }
 
-fn raft(manager: &ManagerStatus) -> Value {
+fn raft_json(manager: &ManagerStatus) -> Value {
     let ManagerStatus { raft, log, .. } = manager;
     let hostname = |id: u64| {
-        let has_raft_id = |node: &&std::sync::Arc<types::Node>| {
-            let status = node.manager_status.as_ref();
-            status.is_some_and(|status| status.raft_id == id)
-        };
-        manager.state.nodes().find(has_raft_id).map(|node| node.hostname())
+        let mut nodes = manager.state.nodes();
+        let found = nodes
+            .find(|node| node.manager_status.as_ref().is_some_and(|status| status.raft_id == id));
+        found.map(|node| node.hostname())
     };
-    let member = |member: &Member| {
+    let format_id = |id: u64| format!("{id:016x}");
+    let member_json = |member: &Member| {
         json!({
-            "Member": format!("{:016x}", member.id),
+            "Member": format_id(member.id),
             "Hostname": hostname(member.id),
             "Address": member.addr,
             "Role": if member.voter { "voter" } else { "learner" },
@@ -54,27 +54,28 @@ fn raft(manager: &ManagerStatus) -> Value {
     };
     let commits = u32::try_from(log.commits).unwrap_or(u32::MAX);
     let mean_commit_time = log.commit_time.checked_div(commits);
+    let role = match (raft.is_leader, raft.leader) {
+        (true, _) => "leader",
+        (false, Some(_)) => "follower",
+        (false, None) => "no leader",
+    };
     json!({
-        "Member": format!("{:016x}", raft.member_id),
-        "State": match (raft.is_leader, raft.leader) {
-            (true, _) => "leader",
-            (false, Some(_)) => "follower",
-            (false, None) => "no leader",
-        },
+        "Member": format_id(raft.member_id),
+        "State": role,
         "Term": raft.term,
         "LastLog": log.last_log,
         "LastApplied": log.last_applied,
         "ChangingMembers": raft.is_changing,
         "Commits": log.commits,
         "CommitTime": mean_commit_time.map_or_else(String::new, |mean| format!("{mean:.1?}")),
-        "Members": raft.members.iter().map(member).collect::<Vec<_>>(),
+        "Members": raft.members.iter().map(member_json).collect::<Vec<_>>(),
     })
 }
 
 /// The control loops, such as the scheduler, which run only on the leader.
-fn loops(manager: &ManagerStatus) -> Value {
+fn loops_json(manager: &ManagerStatus) -> Value {
     let time = |at: Option<Timestamp>| at.map(|at| at.to_string());
-    let status = |status: &manager::LoopStatus| {
+    let loop_json = |status: &manager::LoopStatus| {
         let (error_at, error) = status.last_error.clone().unzip();
         json!({
             "Loop": status.name,
@@ -89,16 +90,17 @@ fn loops(manager: &ManagerStatus) -> Value {
     };
     json!({
         "Running": manager.raft.is_leader,
-        "Loops": manager.loops.iter().map(status).collect::<Vec<_>>(),
+        "Loops": manager.loops.iter().map(loop_json).collect::<Vec<_>>(),
     })
 }
 
-fn store(state: &State) -> Value {
+fn store_json(state: &State) -> Value {
     let mut tasks = BTreeMap::<TaskState, usize>::new();
     for task in state.tasks() {
         *tasks.entry(task.status.state).or_default() += 1;
     }
-    let count = |(state, count): (&TaskState, &usize)| json!({ "TaskState": state.as_str(), "Count": count });
+    let counts =
+        tasks.iter().map(|(key, count)| json!({ "TaskState": key.as_str(), "Count": count }));
     json!({
         "Version": state.version().index,
         "Nodes": state.nodes().count(),
@@ -107,11 +109,11 @@ fn store(state: &State) -> Value {
         "Networks": state.networks().count(),
         "Secrets": state.secrets().count(),
         "Configs": state.configs().count(),
-        "TaskStates": tasks.iter().map(count).collect::<Vec<_>>(),
+        "TaskStates": counts.collect::<Vec<_>>(),
     })
 }
 
-/// `FreeAddresses` is that of the fullest subnet of the network.
+/// The users and the free addresses of a network. Of several subnets, the fullest counts.
 fn address_usage(state: &State, network: &Network) -> Value {
     let subnets: Vec<String> =
         network.subnets.iter().map(|subnet| subnet.subnet.to_string()).collect();

@@ -76,7 +76,8 @@ impl AgentDialer {
 #[boxed::future]
 impl worker::ManagerDialer for AgentDialer {
     fn own_addresses(&self) -> Vec<IpAddr> {
-        address::usable(&interface_addresses().unwrap_or_default()).collect()
+        let entries = interface_addresses().unwrap_or_default();
+        entries.iter().map(|entry| entry.address).filter(address::is_usable).collect()
     }
 
     async fn dial(&self, addr: &str) -> Result<Channel, worker::DialError> {

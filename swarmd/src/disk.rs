@@ -20,12 +20,13 @@ impl Drop for Paused {
 /// Pauses all containers if the disk is full. The Raft log reserves disk space, and releases it
 /// when it needs room to open. A running container could use that space first.
 pub(crate) fn pause_containers_if_full(state_dir: &Path, engine: &Engine) -> Option<Paused> {
+    // If the usage is unknown, the start is attempted with running containers.
     let stat = rustix::fs::statvfs(state_dir).ok()?;
-    // The blocks reserved for root count as free, because containers run as root. File systems
-    // without an inode limit report `f_files` as 0.
-    let is_full = stat.f_bfree * stat.f_frsize < FREE_BYTES_MIN
-        || (stat.f_files > 0 && stat.f_ffree < FREE_INODES_MIN);
-    if !is_full {
+    // `f_bfree` includes the blocks reserved for root, as which containers run.
+    let lacks_bytes = stat.f_bfree * stat.f_frsize < FREE_BYTES_MIN;
+    let has_inode_limit = stat.f_files > 0;
+    let lacks_inodes = has_inode_limit && stat.f_ffree < FREE_INODES_MIN;
+    if !lacks_bytes && !lacks_inodes {
         return None;
     }
     tracing::warn!("disk is full, containers are paused until the node has started");

@@ -1,5 +1,4 @@
-//! Serves Docker's API on sockets and TCP, and implements its calls that init, join or leave a
-//! swarm.
+//! Serves Docker's API on sockets and TCP, and implements its calls that change the membership.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -29,6 +28,9 @@ use socket::Socket;
 
 /// Name of the socket in the directory for runtime state.
 const SOCKET: &str = "docker.sock";
+/// Clients keep idle connections for minutes, and reuse them without testing that they are open.
+/// The limit is therefore long, and only keeps forgotten connections from filling the server.
+const IDLE_MAX: std::time::Duration = std::time::Duration::from_hours(1);
 
 /// Creates the sockets, and serves them and `tcp_listener` until `stop`. `extra_socket`, such as
 /// `/var/run/docker.sock`, is served besides the one in the run directory.
@@ -36,7 +38,7 @@ pub(crate) fn serve(
     membership: &Arc<Membership>,
     extra_socket: Option<PathBuf>,
     tcp_listener: Option<Listener>,
-    gid: Option<u32>,
+    socket_gid: Option<u32>,
     stop: &CancellationToken,
 ) -> Result<(), Error> {
     let environment = &membership.environment;
@@ -44,37 +46,34 @@ pub(crate) fn serve(
     let mut connections = SelectAll::new();
     let mut socket_files: Vec<Socket> = vec![];
     for path in std::iter::once(default_socket).chain(extra_socket) {
+        // The extra socket can be the default one. `claim` skips a path that another daemon uses.
         if socket_files.iter().any(|socket| socket.is_at(&path)) {
             continue;
         }
-        if let Some((socket, listener)) = Socket::claim(path, gid)? {
-            let access = Access::of_this_process(gid);
+        if let Some((socket, listener)) = Socket::claim(path, socket_gid)? {
+            let access = Access::of_this_process(socket_gid);
             let incoming = transport::unix::incoming(listener, access, stop.clone());
             connections.push(Box::pin(incoming));
             socket_files.push(socket);
         }
     }
-    let parts = Parts {
-        daemon: Arc::new(DockerDaemon(membership.clone())),
+    let parts = Arc::new(Parts {
+        daemon: Arc::new(DockerDaemon { membership: membership.clone() }),
         builds: api_docker::Builds::default(),
         machine: environment.machine.clone(),
         containers: environment.containers.for_docker(),
         events: environment.events.journal.clone(),
         state_dir: environment.state_dir.path().to_owned(),
-    };
-    let parts = Arc::new(parts);
+    });
     if let Some(listener) = tcp_listener {
         listener.serve(environment, parts.clone(), stop.clone());
     }
-    // Callers on the sockets are local users without certificates.
+    // The policy is the same as on TCP, but local users have no certificates, so none is accepted.
     let reject_certificates = Arc::new(|_: &_| CertificateStatus::Removed);
     let policy = remote::policy(environment, Tls::new(None)?, reject_certificates);
     let stop = stop.clone();
     environment.tasks.spawn("Docker's API", async move {
-        // Clients keep idle connections for minutes, and use them without a check. The limit
-        // is therefore long, and only keeps forgotten connections from filling the server.
-        let idle_max = Some(std::time::Duration::from_hours(1));
-        api_docker::serve(parts, policy, connections, idle_max, stop.clone()).await;
+        api_docker::serve(parts, policy, connections, Some(IDLE_MAX), stop.clone()).await;
         // Without any socket the server returns at once, but this task must last until `stop`.
         stop.cancelled().await;
         drop(socket_files);
@@ -83,14 +82,16 @@ pub(crate) fn serve(
     Ok(())
 }
 
-/// The daemon as Docker's API sees it. Changes of the membership go through `run_to_end`, which
-/// finishes them even if the client disconnects.
-struct DockerDaemon(Arc<Membership>);
+/// The daemon as Docker's API sees it. Changes of the membership finish even if the client
+/// disconnects, except for a join that no manager has accepted yet.
+struct DockerDaemon {
+    membership: Arc<Membership>,
+}
 
 #[boxed::future]
 impl Daemon for DockerDaemon {
     fn node(&self) -> LocalNode {
-        let status = self.0.status().borrow().clone();
+        let status = self.membership.status().borrow().clone();
         let member = status.member.as_ref();
         LocalNode {
             state: match status.state {
@@ -112,20 +113,20 @@ impl Daemon for DockerDaemon {
     }
 
     fn audit(&self, origin: &Origin, operation: &str, object: AuditObject) -> AuditResult {
-        let record = self.0.environment.events.audit.record(origin, operation, object);
+        let record = self.membership.environment.events.audit.record(origin, operation, object);
         Box::new(|error| record.finish(error))
     }
 
     fn cluster(&self) -> Option<ControlApi> {
-        self.0.environment.control.current()
+        self.membership.environment.control.current_api()
     }
 
     async fn started_cluster(&self) -> Option<ControlApi> {
-        self.0.environment.control.started().await.ok()
+        self.membership.environment.control.started_api().await.ok()
     }
 
     async fn init(&self, request: NewSwarm) -> Result<NodeId, ApiError> {
-        let membership = self.0.clone();
+        let membership = self.membership.clone();
         let init = Init {
             listen_addr: request.listen_addr,
             advertise_addr: request.advertise_addr,
@@ -133,12 +134,12 @@ impl Daemon for DockerDaemon {
             availability: request.availability,
             spec: request.spec,
         };
-        let initialized = self.0.run_to_end(async move { membership.init(init).await }).await;
-        initialized.map(|initialized| initialized.node_id).map_err(docker_error)
+        let initializing = self.membership.run_to_end(async move { membership.init(init).await });
+        initializing.await.map(|initialized| initialized.node_id).map_err(docker_error)
     }
 
     async fn join(&self, request: api_docker::Join) -> Result<(), ApiError> {
-        let membership = self.0.clone();
+        let membership = self.membership.clone();
         let canceled = CancellationToken::new();
         let _cancel_on_disconnect = canceled.clone().drop_guard();
         let join = Join {
@@ -149,18 +150,19 @@ impl Daemon for DockerDaemon {
             data_path_addr: request.data_path_addr,
             availability: request.availability,
         };
-        let joined = self.0.run_to_end(async move { membership.join(join, &canceled).await });
-        joined.await.map(drop).map_err(docker_error)
+        let joining =
+            self.membership.run_to_end(async move { membership.join(join, &canceled).await });
+        joining.await.map(drop).map_err(docker_error)
     }
 
     async fn leave(&self, force: bool) -> Result<(), ApiError> {
-        let membership = self.0.clone();
-        let left = self.0.run_to_end(async move { membership.leave(force).await });
-        left.await.map_err(docker_error)
+        let membership = self.membership.clone();
+        let leaving = self.membership.run_to_end(async move { membership.leave(force).await });
+        leaving.await.map_err(docker_error)
     }
 
     async fn unlock(&self, key: &str) -> Result<(), ApiError> {
-        self.0.unlock(key).await.map_err(docker_error)
+        self.membership.unlock(key).await.map_err(docker_error)
     }
 }
 
@@ -169,19 +171,22 @@ fn docker_error(error: Error) -> ApiError {
     let unavailable = |text: &str| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text);
     match &error {
         Error::AlreadyMember => unavailable(
-            "This node is already part of a swarm. Use \"docker swarm leave\" to leave this swarm and join \
-             another one.",
+            "This node is already part of a swarm. Use \"docker swarm leave\" to leave this swarm \
+             and join another one.",
         ),
         Error::NotMember => unavailable("This node is not part of a swarm"),
         Error::LeaveNeedsForce(reason) => unavailable(&format!(
-            "You are attempting to leave the swarm on a node that is participating as a manager: {reason}"
+            "You are attempting to leave the swarm on a node that is participating as a manager: \
+             {reason}"
         )),
         Error::LeaveLocked => unavailable(
-            "Swarm is encrypted and locked. Please unlock it first or use `--force` to ignore this message.",
+            "Swarm is encrypted and locked. Please unlock it first or use `--force` to ignore this \
+             message.",
         ),
         Error::StillJoining { .. } => unavailable(
-            "Timeout was reached before node joined. The attempt to join the swarm will continue in the \
-             background. Use the \"docker info\" command to see the current swarm status of your node.",
+            "Timeout was reached before node joined. The attempt to join the swarm will continue \
+             in the background. Use the \"docker info\" command to see the current swarm status of \
+             your node.",
         ),
         Error::InvalidKey(reason) => {
             let text = format!("swarm could not be unlocked: invalid key provided: {reason}");

@@ -33,6 +33,7 @@ pub(crate) struct Environment {
     pub(crate) volumes: worker::VolumeStore,
     /// The API for the containers, images, volumes and networks of this machine.
     pub(crate) machine: MachineApi,
+    /// Access to the control API, while this node is a manager.
     pub(crate) control: ControlProxy,
     /// Routes requests to the containers of all nodes.
     pub(crate) containers: ContainerRouter,
@@ -42,9 +43,9 @@ pub(crate) struct Environment {
     pub(crate) raft_timing: RaftTiming,
     pub(crate) cert_expiry_min: Duration,
     pub(crate) secret_drivers: Arc<manager::SecretDrivers>,
-    /// Resolves the images of services. `None` with a test engine, which runs no containers.
+    /// Resolves image tags to digests. `None` in tests with an engine that runs no containers.
     pub(crate) image_registry: Option<worker::registry::Client>,
-    /// The implementation that encrypts networks. `None` with a test engine.
+    /// The implementation that encrypts networks. `None` in the same tests.
     pub(crate) wireguard: Option<worker::Wireguard>,
     pub(crate) peers: Peers,
     pub(crate) image_service: ImageTransferService,
@@ -55,13 +56,12 @@ pub(crate) struct Environment {
     /// Whether the agent has a session with the leader.
     pub(crate) connected: watch::Sender<bool>,
     /// Shows whether the main loop of the node hangs.
-    pub(crate) activity: Activity,
+    pub(crate) node_activity: Activity,
     /// Shows whether the agent hangs.
     pub(crate) agent_activity: Activity,
     pub(crate) log_levels: LogLevels,
     pub(crate) recent_log: RecentLog,
-    /// Problems of the configuration.
-    pub(crate) warnings: Vec<Finding>,
+    pub(crate) config_warnings: Vec<Finding>,
     /// Tasks without which the daemon must restart.
     pub(crate) tasks: Arc<TaskGroup>,
 }
@@ -72,16 +72,16 @@ pub(crate) struct ManagerAccess {
     pub(crate) api: ControlApi,
     pub(crate) tls: Tls,
     /// Looks up whether a certificate is still valid in the cluster.
-    pub(crate) registry: Registry,
-    /// The open connections, of which the manager closes those of revoked clients.
+    pub(crate) certificate_lookup: Registry,
+    /// The open connections. The manager closes one when its client is revoked.
     pub(crate) connections: Connections,
     pub(crate) stopping: CancellationToken,
 }
 
 impl Environment {
+    /// The present health problems of the node, which do not include `config_warnings`.
     pub(crate) fn problems(&self) -> Vec<Finding> {
-        let manager = self.monitor.load();
-        let raft = manager.as_ref().map(|manager| manager.raft_status());
+        let raft = self.monitor.load().as_ref().map(|monitor| monitor.raft_status());
         let status = self.status.borrow().clone();
         let is_connected = *self.connected.borrow();
         health::problems(health::Facts {
@@ -93,15 +93,15 @@ impl Environment {
         })
     }
 
-    /// Removes the containers and the state of the swarm. Nothing may use them any longer.
+    /// Removes the containers and, even if some remain, the state of the swarm. No node may run.
     pub(crate) async fn erase(self: &Arc<Self>) -> Result<(), Error> {
-        let removed = self.engine.clear().await;
+        let clear_result = self.engine.clear().await;
         self.remove_swarm_state().await?;
-        removed.map_err(Error::ContainersRemain)
+        clear_result.map_err(Error::ContainersRemain)
     }
 
-    /// Removes the state of the swarm, the identity first: without it, other remaining files are
-    /// ignored after a restart.
+    /// Removes the state of the swarm. The identity goes first, so that after a crash in between,
+    /// the daemon is in no swarm and ignores the remaining files.
     pub(crate) async fn remove_swarm_state(self: &Arc<Self>) -> Result<(), Error> {
         let environment = self.clone();
         let removal = blocking(move || {
@@ -113,7 +113,7 @@ impl Environment {
     }
 }
 
-/// Runs file operations without blocking other tasks.
+/// Runs file operations without blocking other tasks. A panic or a shutdown is [`Error::Stopping`].
 pub(crate) async fn blocking(
     work: impl FnOnce() -> Result<(), Error> + Send + 'static,
 ) -> Result<(), Error> {

@@ -12,11 +12,8 @@ pub(crate) const LOCKED: &str = "swarm is encrypted and needs to be unlocked bef
      run `swarmctl swarm unlock`";
 
 /// Why a node has no manager, given the error in its status, which is empty while it starts.
-fn no_manager_reason(error: &str) -> String {
-    match error {
-        "" => "it is still starting: try again".to_owned(),
-        error => error.to_owned(),
-    }
+fn no_manager_reason(error: &str) -> &str {
+    if error.is_empty() { "it is still starting: try again" } else { error }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -24,7 +21,7 @@ pub enum Error {
     /// Containers, networks or images are unusable.
     #[error(transparent)]
     Worker(#[from] worker::Error),
-    /// The stored events could not be encrypted with another key.
+    /// A rotation of the data key could not encrypt the stored events with the new key.
     #[error(transparent)]
     Events(#[from] files::FileError),
     #[error(
@@ -46,7 +43,7 @@ pub enum Error {
     /// The unlock key is malformed or wrong.
     #[error("{0}")]
     InvalidKey(String),
-    /// The cluster contains an invalid unlock key.
+    /// The cluster contains an invalid unlock key. The source, which follows the text, says why.
     #[error("the swarm's unlock key")]
     UnlockKey(#[from] transport::identity::UnlockKeyError),
     #[error("this node is not part of a swarm")]

@@ -24,7 +24,7 @@ pub(crate) struct EventSource {
     control: ControlProxy,
     /// The events of the objects of this machine.
     pub(crate) journal: Journal,
-    /// The same events on their way to the leader.
+    /// The events of `journal` that the leader has not acknowledged yet.
     pub(crate) outgoing: NodeEvents,
     pub(crate) audit: Audit,
 }
@@ -37,7 +37,7 @@ enum AuditEvents {
 }
 
 impl EventSource {
-    /// Creates the source, and spawns a task that saves unsent audit events until `tasks` stop.
+    /// Creates the source. Until `tasks` stop, it saves unsent audit events to disk for a restart.
     pub(crate) fn start(control: &ControlProxy, outgoing: NodeEvents, tasks: &TaskGroup) -> Self {
         let saving = outgoing.clone().keep_saving(tasks.stopping());
         tasks.spawn("saving audit events", async move {
@@ -50,16 +50,15 @@ impl EventSource {
 
     /// The events that match a query and that the caller may see, in order.
     async fn stream(&self, caller: Caller, query: EventQuery) -> Result<EventStream, Status> {
-        match self.control.caught_up().await {
+        match self.control.caught_up_api().await {
             Ok(api) => api.as_caller(caller).watch_events(query).map_err(api_grpc::status::of),
             // A manager that is unavailable does not fall back to the events of this machine,
             // because users would mistake them for those of the cluster.
             Err(unavailable) if self.control.is_manager() => Err(unavailable),
             // This node is not a manager. `watch_as` hides the events that the caller may not see.
             Err(_) => {
-                let watch = |query| self.journal.watch(query, Timestamp::now());
-                let events = watch_as(caller, query, watch);
-                events.map_err(|error| Status::failed_precondition(error.to_string()))
+                watch_as(caller, query, |visible| self.journal.watch(visible, Timestamp::now()))
+                    .map_err(|error| Status::failed_precondition(error.to_string()))
             }
         }
     }
@@ -71,12 +70,12 @@ impl EventSource {
     async fn respond(
         &self,
         request: Request<wire::WatchRequest>,
-        audit: AuditEvents,
+        audit_events: AuditEvents,
     ) -> Result<Response<Responses<wire::WatchResponse>>, Status> {
         let caller = authorize::caller(&request)?;
-        let query = query(request.into_inner(), audit)?;
+        let query = decode_query(request.into_inner(), audit_events)?;
         let events = self.stream(caller, query).await?;
-        Ok(Response::new(events.map(|batch| Ok(response(&batch))).boxed()))
+        Ok(Response::new(events.map(|batch| Ok(encode_batch(&batch))).boxed()))
     }
 }
 
@@ -97,31 +96,29 @@ impl Events for EventSource {
     }
 }
 
-fn query(request: wire::WatchRequest, audit: AuditEvents) -> Result<EventQuery, Status> {
+fn decode_query(request: wire::WatchRequest, audit: AuditEvents) -> Result<EventQuery, Status> {
     let filters = request
         .filters
         .iter()
         .map(|text| text.parse::<Filter>())
         .collect::<Result<_, _>>()
         .map_err(|problem| Status::invalid_argument(format!("invalid filter: {problem}")))?;
-    let filter = EventFilter::new(filters);
+    let filter =
+        EventFilter::new(filters).map_err(|error| Status::invalid_argument(error.to_string()))?;
     // On the wire, an empty position and a time of 0 mean that the field is not set.
     let position = Some(&request.after).filter(|text| !text.is_empty());
-    let after = position.map(|text| text.parse()).transpose();
-    let time = |time: u64| (time > 0).then_some(Timestamp(time));
+    let time = |nanos: u64| (nanos > 0).then_some(Timestamp(nanos));
     Ok(EventQuery {
-        filter: filter.map_err(|error| Status::invalid_argument(error.to_string()))?,
-        after: after.map_err(Status::invalid_argument)?,
+        filter,
+        after: position.map(|text| text.parse()).transpose().map_err(Status::invalid_argument)?,
         since: time(request.since),
         until: time(request.until),
         with_audit: audit == AuditEvents::Included,
     })
 }
 
-fn response(batch: &Batch) -> wire::WatchResponse {
-    let events = batch.events.iter();
-    wire::WatchResponse {
-        missed: batch.missed,
-        events: events.map(|event| event.encoded(encode_event).to_vec()).collect(),
-    }
+fn encode_batch(batch: &Batch) -> wire::WatchResponse {
+    // Each event caches its encoding, so that all watchers share the cost.
+    let events = batch.events.iter().map(|event| event.encoded(encode_event).to_vec()).collect();
+    wire::WatchResponse { missed: batch.missed, events }
 }

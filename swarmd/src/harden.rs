@@ -1,7 +1,8 @@
-//! Drops privileges that the daemon does not need, before it loads any secrets.
+//! Prepares the process before it loads any secrets: drops privileges, and sets the umask, resource
+//! limits, OOM score and panic hook.
 //!
 //! Containers and their parent processes, the shims, inherit the capability bounding set and
-//! `no_new_privs`, so both stay unchanged. A shim regains its capabilities when it is executed.
+//! `no_new_privs`, so both stay unchanged. A shim runs as root, and so regains that set at `exec`.
 
 use std::panic::PanicHookInfo;
 
@@ -38,27 +39,27 @@ const OOM_SCORE_FILE: &str = "/proc/self/oom_score_adj";
 /// too, the OOM killer takes containers before the daemon, and the daemon before shims.
 const OOM_SCORE_ADJ: i32 = -500;
 
-/// Hardens this process. Must be called while it has one thread. Returns errors for the log, which
-/// does not exist yet.
+/// Hardens this process. Must be called while it has one thread, because capabilities are set per
+/// thread. Returns errors for the log, which does not exist yet.
 #[must_use]
 pub fn harden() -> Vec<String> {
     std::panic::set_hook(Box::new(log_panic));
     let mut failures = vec![];
-    let mut record_failure = |what: &str, result: rustix::io::Result<()>| {
+    let mut record_error = |what: &str, result: rustix::io::Result<()>| {
         if let Err(errno) = result {
             failures.push(format!("{what}: {errno}"));
         }
     };
     // Files without an explicit mode are private to the daemon.
     umask(Mode::from_raw_mode(0o077));
-    record_failure("disable core dumps", forbid_core_dumps());
-    record_failure(
+    record_error("disable core dumps", forbid_core_dumps());
+    record_error(
         "hide memory from other users",
         set_dumpable_behavior(DumpableBehavior::NotDumpable),
     );
-    record_failure("raise the open file limit", raise_open_files());
-    record_failure("lower the OOM score", lower_oom_score());
-    record_failure("drop capabilities", drop_capabilities());
+    record_error("raise the open file limit", raise_open_files());
+    record_error("lower the OOM score", lower_oom_score());
+    record_error("drop capabilities", drop_capabilities());
     failures
 }
 
@@ -69,16 +70,16 @@ fn raise_open_files() -> rustix::io::Result<()> {
     let limit = Rlimit { current: maximum, maximum };
     setrlimit(Resource::Nofile, limit)?;
     // Opening a high descriptor grows the descriptor table now. Once the process has several
-    // threads, each growth stops them for up to 100 ms.
+    // threads, each growth stops them for up to 100 ms. A failure here only costs that time.
     drop(rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), DESCRIPTORS_PREPARED - 1));
     Ok(())
 }
 
-/// Makes the OOM killer prefer containers to the daemon. Containers do not inherit this score.
+/// Makes the OOM killer prefer containers, which set their own score. Keeps a lower score.
 fn lower_oom_score() -> rustix::io::Result<()> {
     let lower = || -> std::io::Result<()> {
-        let score = std::fs::read_to_string(OOM_SCORE_FILE)?;
-        if score.trim().parse().is_ok_and(|score: i32| score > OOM_SCORE_ADJ) {
+        let text = std::fs::read_to_string(OOM_SCORE_FILE)?;
+        if text.trim().parse().is_ok_and(|score: i32| score > OOM_SCORE_ADJ) {
             std::fs::write(OOM_SCORE_FILE, OOM_SCORE_ADJ.to_string())?;
         }
         Ok(())
@@ -95,15 +96,15 @@ fn forbid_core_dumps() -> rustix::io::Result<()> {
 }
 
 fn drop_capabilities() -> rustix::io::Result<()> {
-    let current = capabilities(None)?;
-    set_capabilities(
-        None,
-        CapabilitySets {
-            effective: current.effective - UNNEEDED,
-            permitted: current.permitted - UNNEEDED,
-            inheritable: CapabilitySet::empty(),
-        },
-    )
+    let this_thread = None;
+    let current = capabilities(this_thread)?;
+    let reduced = CapabilitySets {
+        effective: current.effective - UNNEEDED,
+        permitted: current.permitted - UNNEEDED,
+        // Programs that run as root get their capabilities without this set.
+        inheritable: CapabilitySet::empty(),
+    };
+    set_capabilities(this_thread, reduced)
 }
 
 /// Logs the location of a panic without its message, which may contain a secret.

@@ -1,4 +1,4 @@
-//! Health of this node: its problems with their solutions, the most severe first.
+//! Health of this node: the problems of its state, certificate and disk, with their remedies.
 
 use types::host_check::Finding;
 use types::{NodeRole, Timestamp};
@@ -44,6 +44,7 @@ pub(crate) fn problems(facts: Facts<'_>) -> Vec<Finding> {
         )),
         LocalNodeState::Active => problems.extend(connection_problem(&facts)),
     }
+    // A locked manager has no renewal time.
     if let Some(member) = &status.member
         && member.certificate_renewal.is_set()
         && member.certificate_renewal < facts.now
@@ -79,8 +80,8 @@ fn connection_problem(facts: &Facts<'_>) -> Option<Finding> {
     ))
 }
 
-/// Writes the problems as text, with a line for each.
-pub(crate) fn page(problems: &[Finding]) -> String {
+/// The problems as the text of `/readyz`, with a line for each.
+pub(crate) fn as_lines(problems: &[Finding]) -> String {
     let line =
         |finding: &Finding| format!("{}: {}: {}\n", finding.check, finding.problem, finding.remedy);
     problems.iter().map(line).collect()
@@ -121,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn each_problem_is_reported() {
+    fn lost_leader_lock_full_disk_and_late_renewal_are_problems() {
         use LocalNodeState::{Active, Locked};
         use NodeRole::{Manager, Worker};
         let none: [&str; 0] = [];

@@ -1,8 +1,8 @@
-//! Keeps a manager's key file in the desired state: autolock and rotation of the data key.
+//! Loads the keys of a manager's key file, and keeps that file in the state that the cluster wants.
 //!
-//! The data key encrypts the Raft log and the events. With autolock, the unlock key encrypts the
-//! key file. The rotator compares the counters of both keys in the cluster object with those in the
-//! file, so it cannot miss a change. `KeyFile` calls the data key `dek`, and the unlock key `kek`.
+//! The data key encrypts the Raft log and the stored events. If the user has enabled autolock, the
+//! unlock key encrypts the key file. Each key has a counter in the cluster object and in the file's
+//! headers, so no change is missed. `KeyFile` calls the data key `dek`, and the unlock key `kek`.
 //!
 //! A rotation survives a crash after any step, because the file has every key that is in use:
 //!
@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use failure::chain;
 use manager::event_log::EventLog;
-use manager::raft::Raft;
+use manager::raft::{DataKey as RaftKey, Raft};
 use manager::store::Store;
 use tokio::sync::Notify;
 use transport::identity::{DataKey, FilesError, KeyFile, KeyFileError, NodeFiles, UnlockKey};
@@ -44,7 +44,7 @@ pub(crate) type ProgressHook = Arc<dyn Fn(&'static str) + Send + Sync>;
 struct KeyFileState {
     /// Version of the unlock key that the file uses.
     key_version: u64,
-    /// Number of the last requested rotation of the data key that was applied.
+    /// Counts the requested rotations of the data key that are complete.
     data_key_epoch: u64,
     /// Creation time of the data key, in seconds since the Unix epoch.
     data_key_made: u64,
@@ -70,7 +70,7 @@ fn due_actions(file_state: &KeyFileState, wanted: &ClusterLock, now: Timestamp) 
 }
 
 fn unix_seconds(now: Timestamp) -> u64 {
-    now.0 / 1_000_000_000
+    Duration::from_nanos(now.0).as_secs()
 }
 
 impl KeyFileState {
@@ -90,29 +90,25 @@ pub(crate) struct KeyRotator {
     pub(crate) files: NodeFiles,
     pub(crate) raft: Raft,
     pub(crate) events: EventLog,
-    /// Test hook; does nothing in production.
     pub(crate) progress: ProgressHook,
 }
 
 impl KeyRotator {
-    /// Runs until dropped. `exposed` is notified if the node's private key must be replaced,
+    /// Runs until dropped. `key_exposed` is notified if the node's private key must be replaced,
     /// because it was stored in plaintext or under an old unlock key.
-    pub(crate) async fn run(self, store: Store, exposed: Arc<Notify>) {
+    pub(crate) async fn run(self, store: Store, key_exposed: Arc<Notify>) {
         let mut watch = store.watch();
         let mut cached = None;
         loop {
             let wanted = store.state().cluster().map(|cluster| cluster.lock.clone());
-            let pause = match wanted {
-                None => CHECK_INTERVAL,
-                Some(wanted) => match self.reconcile(&mut cached, &wanted, &exposed).await {
-                    Ok(()) => CHECK_INTERVAL,
-                    Err(error) => {
-                        tracing::error!(error = chain(&error), "failed to update key file");
-                        cached = None;
-                        RETRY_PAUSE
-                    }
-                },
-            };
+            let mut pause = CHECK_INTERVAL;
+            if let Some(wanted) = wanted
+                && let Err(error) = self.reconcile(&mut cached, &wanted, &key_exposed).await
+            {
+                tracing::error!(error = chain(&error), "failed to update key file");
+                cached = None;
+                pause = RETRY_PAUSE;
+            }
             tokio::select! {
                 _ = watch.next() => {}
                 () = tokio::time::sleep(pause) => {}
@@ -125,22 +121,24 @@ impl KeyRotator {
         &self,
         cached: &mut Option<KeyFileState>,
         wanted: &ClusterLock,
-        exposed: &Notify,
+        key_exposed: &Notify,
     ) -> Result<(), Error> {
         let file_state = match cached {
             Some(file_state) => *file_state,
-            None => self.read().await?,
+            None => self.read_state().await?,
         };
         *cached = Some(file_state);
         let actions = due_actions(&file_state, wanted, Timestamp::now());
         if actions.relock {
             self.relock(wanted).await?;
+            // The mark in the file is only read at a start, so a running node is notified too.
             if !wanted.unlock_key.is_empty() {
-                exposed.notify_one();
+                key_exposed.notify_one();
             }
             *cached = None;
         }
         if actions.rotate {
+            // The store can lag behind the file, whose epoch must not go back.
             let epoch = wanted.data_key_epoch.max(file_state.data_key_epoch);
             self.rotate_data_key(epoch, Timestamp::now()).await?;
             *cached = None;
@@ -148,7 +146,7 @@ impl KeyRotator {
         Ok(())
     }
 
-    async fn read(&self) -> Result<KeyFileState, Error> {
+    async fn read_state(&self) -> Result<KeyFileState, Error> {
         on_disk(&self.files, |files| {
             let file = files.key_file()?;
             let file_state = file.as_ref().map_or(Ok(KeyFileState::default()), KeyFileState::of);
@@ -157,8 +155,7 @@ impl KeyRotator {
         .await
     }
 
-    /// Encrypts the key file with the cluster's unlock key, or decrypts it when autolock is
-    /// disabled.
+    /// Encrypts the key file with the cluster's unlock key, or decrypts it if that is empty.
     async fn relock(&self, wanted: &ClusterLock) -> Result<(), Error> {
         let key: Option<UnlockKey> = match wanted.unlock_key.as_str() {
             "" => None,
@@ -200,7 +197,7 @@ impl KeyRotator {
         })
         .await?;
         (self.progress)("next data key saved");
-        let raft_key = manager::raft::DataKey::new(*key.bytes());
+        let raft_key = RaftKey::new(*key.bytes());
         self.raft.rotate_key_with_progress(raft_key, Arc::clone(&self.progress)).await?;
         let event_key = Zeroizing::new(*key.bytes());
         // After an error, the file keeps both keys until another attempt succeeds.
@@ -236,9 +233,9 @@ async fn on_disk<T: Send + 'static>(
 pub(crate) async fn raft_log_keys(
     files: &NodeFiles,
     now: Timestamp,
-) -> Result<(manager::raft::DataKey, Option<manager::raft::DataKey>), Error> {
+) -> Result<(RaftKey, Option<RaftKey>), Error> {
     let (key, pending) = load_or_create_data_keys(files, now).await?;
-    let for_raft = |key: DataKey| manager::raft::DataKey::new(*key.bytes());
+    let for_raft = |key: DataKey| RaftKey::new(*key.bytes());
     Ok((for_raft(key), pending.map(for_raft)))
 }
 
@@ -264,8 +261,8 @@ async fn load_or_create_data_keys(
     .await
 }
 
-/// The keys for stored events, which are those of the Raft log. New events are encrypted with the
-/// first one; during a rotation, the second one decrypts older events.
+/// The keys for stored events, which are those of the Raft log. The first encrypts new events:
+/// during a rotation it is the pending key, and the current one follows for older events.
 pub(crate) async fn event_log_keys(
     files: &NodeFiles,
     now: Timestamp,

@@ -4,22 +4,23 @@ use manager::raft::Status;
 
 /// Explains why a manager requires `--force` to leave.
 pub(crate) fn warning(status: &Status) -> String {
-    let voters: Vec<_> = status.members.iter().filter(|member| member.voter).collect();
-    let other_voters = voters.iter().filter(|voter| voter.id != status.member_id).count();
-    let others_reachable =
-        voters.iter().filter(|voter| voter.id != status.member_id && voter.reachable).count();
-    if voters.iter().all(|voter| voter.id != status.member_id) {
+    let voters = status.members.iter().filter(|member| member.voter);
+    let (own, others): (Vec<_>, Vec<_>) = voters.partition(|voter| voter.id == status.member_id);
+    if own.is_empty() {
         return "this node is joining as a manager, and has no vote yet: use --force".to_owned();
     }
+    let other_voters = others.len();
+    let reachable_voters = others.iter().filter(|voter| voter.reachable).count();
+    let remaining_quorum = other_voters / 2 + 1;
     let mut text = "this node is a manager, and leaving removes it from the Raft group".to_owned();
     if other_voters == 0 {
         text.push_str("; it is the last manager, so all state of the swarm is erased: use --force");
         return text;
     }
-    if others_reachable < other_voters / 2 + 1 {
+    if reachable_voters < remaining_quorum {
         text.push_str(&format!(
-            "; {others_reachable} of the {other_voters} other managers can be reached, so the swarm \
-             would be left without a quorum"
+            "; {reachable_voters} of the {other_voters} other managers can be reached, so the \
+             swarm would be left without a quorum"
         ));
     } else if other_voters == 2 {
         text.push_str("; two managers would remain, and losing either one loses quorum");
@@ -56,19 +57,17 @@ mod tests {
     fn warning_names_the_consequences() {
         let leader = |members: &[(u64, bool)]| status(members, true);
         let follower = |members: &[(u64, bool)]| status(members, false);
-        let table = [
-            (leader(&[(1, true)]), "last manager"),
-            (follower(&[]), "no vote yet"),
-            (leader(&[(1, true), (2, false), (3, true)]), "without a quorum"),
-            (leader(&[(1, true), (2, true), (3, true)]), "two managers"),
-            (leader(&[(1, true), (2, true)]), "current leader"),
-            (follower(&[(1, true), (2, true)]), "is a manager"),
-        ];
-        for (status, words) in table {
+        for (status, expected, can_demote) in [
+            (leader(&[(1, true)]), "last manager", false),
+            (follower(&[]), "no vote yet", false),
+            (leader(&[(1, true), (2, false), (3, true)]), "without a quorum", true),
+            (leader(&[(1, true), (2, true), (3, true)]), "two managers", true),
+            (leader(&[(1, true), (2, true)]), "current leader", true),
+            (follower(&[(1, true), (2, true)]), "is a manager", true),
+        ] {
             let text = warning(&status);
-            assert!(text.contains(words), "{text}");
+            assert!(text.contains(expected), "{text}");
             assert!(text.ends_with("--force"), "{text}");
-            let can_demote = !["last manager", "no vote yet"].contains(&words);
             assert_eq!(text.contains("demote it first"), can_demote, "{text}");
         }
     }

@@ -1,19 +1,19 @@
 //! The daemon: options, sockets, joining, role changes, shutdown.
 //!
-//! [`Daemon`] owns the directories, the local socket and at most one `node`, this machine's node in
-//! a swarm. The node owns its agent and, while it is a manager, a `running_manager`.
+//! [`Daemon`] owns the directories, the local socket and at most one `NodeHandle`, this machine's
+//! node in a swarm. The node owns its agent and, while it is a manager, a `RunningManager`.
 //!
 //! If the task of the local socket or of Docker's API fails, the daemon exits, and systemd starts
 //! it again. The node restarts a failed manager.
 //!
 //! | spawned task | module | ends |
 //! |---|---|---|
-//! | services on the local socket | `local_socket` | [`Daemon::shutdown`] |
+//! | gRPC server on the local socket | `local_socket` | [`Daemon::shutdown`] |
 //! | Docker's API | `docker_api` | [`Daemon::shutdown`] |
 //! | node: certificate, role, leaving | `node::actor` | leaving, removal, shutdown |
 //! | worker: agent and image transfers | `node::actor` | with the node |
 //! | monitoring endpoint | `monitoring` | [`Daemon::shutdown`] |
-//! | manager, listener for other nodes, key file | `running_manager` | demotion, or with the node |
+//! | manager, its listener, key rotation | `running_manager` | demotion, or with the node |
 
 pub mod address;
 mod address_change;

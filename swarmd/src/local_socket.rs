@@ -1,4 +1,4 @@
-//! Services on the local socket: daemon, images, volumes, containers and control API.
+//! The gRPC server on the local socket, and the daemon's own RPCs, such as init, join and backup.
 
 use std::fs::Permissions;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
@@ -27,11 +27,11 @@ use transport::Tls;
 use transport::authorize::Policy;
 use transport::tls::CertificateStatus;
 use transport::unix::Access;
-use types::ClusterSpec;
 use types::node::Availability;
+use types::{ClusterSpec, NodeRole};
 
 use crate::advertise::Addresses;
-use crate::audit::Gate;
+use crate::audit::AuthorizeAndAudit;
 use crate::closed_ports;
 use crate::containers::add_services;
 use crate::local_status::LocalNodeState;
@@ -43,7 +43,7 @@ use crate::{Error, Init, Join, authorize, backup_images, debug_info};
 const STOP_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// How long a request for the status waits for the start of the node, which usually takes less.
-const START_MAX: Duration = Duration::from_secs(1);
+const START_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The HTTP/2 flow control window of a connection. It is far larger than the 1 MiB of each stream,
 /// so that a program that does not read its input does not delay the other streams.
@@ -60,6 +60,7 @@ pub(crate) fn create_parent(socket: &Path) -> std::io::Result<()> {
     let Some(parent) = socket.parent().filter(is_missing) else { return Ok(()) };
     let mut builder = std::fs::DirBuilder::new();
     builder.recursive(true).mode(0o755).create(parent)?;
+    // The umask has narrowed the mode.
     std::fs::set_permissions(parent, Permissions::from_mode(0o755))
 }
 
@@ -70,16 +71,15 @@ pub(crate) fn serve(
     gid: Option<u32>,
     stop: &CancellationToken,
 ) -> Result<(), Error> {
-    let refused = |source| Error::Socket { path: socket.to_owned(), source };
-    create_parent(socket).map_err(refused)?;
-    let listener = transport::unix::bind(socket, gid).map_err(refused)?;
+    let socket_error = |source| Error::Socket { path: socket.to_owned(), source };
+    create_parent(socket).map_err(socket_error)?;
+    let listener = transport::unix::bind(socket, gid).map_err(socket_error)?;
     // Callers on the socket are local users without certificates.
-    let without_identity = Tls::new(None)?;
     let environment = &membership.environment;
-    let policy =
-        Policy::new(authorize::rules(), without_identity, Arc::new(|_| CertificateStatus::Removed))
-            .expect("a test checks that no RPC has two rules");
-    let authorize_and_audit = Gate::new(policy, &environment.events.audit);
+    let rejects_all_certificates = Arc::new(|_: &_| CertificateStatus::Removed);
+    let policy = Policy::new(authorize::rules(), Tls::new(None)?, rejects_all_certificates)
+        .expect("a test checks that no RPC has two rules");
+    let authorize_and_audit = AuthorizeAndAudit::new(policy, &environment.events.audit);
     let router = Server::builder()
         .initial_connection_window_size(UNREAD_BYTES_MAX)
         .max_frame_size(transport::tls::BULK_BYTES)
@@ -101,15 +101,15 @@ pub(crate) fn serve(
             served = serving => served.map_err(|error| chain(&error)),
             () = stop_deadline => Ok(()),
         };
-        // Removed, because a socket without a listener would confuse users.
+        // A socket without a listener would confuse users. If it stays, the next start replaces it.
         drop(std::fs::remove_file(socket));
         served
     });
     Ok(())
 }
 
-/// The RPCs of the daemon itself. Changes of the membership go through `run_to_end`, which finishes
-/// them even if the client disconnects.
+/// The RPCs of the daemon itself. Changes of the membership finish even if the client disconnects,
+/// except for a join that no manager has accepted yet.
 struct DaemonService {
     membership: Arc<Membership>,
 }
@@ -121,7 +121,7 @@ impl DaemonRpcs for DaemonService {
         _: Request<GetStatusRequest>,
     ) -> Result<Response<GetStatusResponse>, Status> {
         // After this time, the status says that the node is still starting.
-        let _ = tokio::time::timeout(START_MAX, self.membership.started()).await;
+        let _ = tokio::time::timeout(START_WAIT_MAX, self.membership.wait_until_resumed()).await;
         let status = self.membership.status().borrow().clone();
         let state = match status.state {
             LocalNodeState::Inactive => get_status_response::State::Inactive,
@@ -145,7 +145,7 @@ impl DaemonRpcs for DaemonService {
                 .wireguard
                 .map_or_else(String::new, |wireguard| wireguard.to_string()),
             problems: problems.iter().map(Into::into).collect(),
-            ignored_settings: environment.warnings.iter().map(Into::into).collect(),
+            ignored_settings: environment.config_warnings.iter().map(Into::into).collect(),
             ..GetStatusResponse::default()
         };
         if let Some(member) = status.member {
@@ -197,20 +197,21 @@ impl DaemonRpcs for DaemonService {
         let membership = self.membership.clone();
         let canceled = CancellationToken::new();
         let _cancel_on_disconnect = canceled.clone().drop_guard();
-        let joined =
-            self.membership.run_to_end(async move { membership.join(join, &canceled).await });
-        let node_id = joined.await?;
+        let node_id = self
+            .membership
+            .run_to_end(async move { membership.join(join, &canceled).await })
+            .await?;
+        // It is absent if the node has already left again.
         let member = self.membership.status().borrow().member.clone();
-        let role =
-            objects::NodeRole::from(member.as_ref().map(|member| member.role).unwrap_or_default());
-        let manager = if role == objects::NodeRole::Manager { member } else { None };
-        let manager_addr = manager.map(|member| member.advertise_addr);
+        let role = member.as_ref().map(|member| member.role).unwrap_or_default();
+        let manager_addr =
+            member.filter(|_| role == NodeRole::Manager).map(|member| member.advertise_addr);
         // The node does not know the swarm's port of VXLAN yet, so it checks the default port.
         // `swarmctl doctor` tests the actual one.
         let vxlan_port = types::network::DATA_PATH_PORT_DEFAULT;
         Ok(Response::new(JoinResponse {
             node_id: node_id.to_string(),
-            role: role.into(),
+            role: objects::NodeRole::from(role).into(),
             warnings: closed_ports::warnings(manager_addr.as_deref(), vxlan_port).await,
         }))
     }
@@ -240,7 +241,7 @@ impl DaemonRpcs for DaemonService {
         request: Request<ForceNewClusterRequest>,
     ) -> Result<Response<ForceNewClusterResponse>, Status> {
         let message = request.into_inner();
-        let request = ForceNewCluster {
+        let recovery = ForceNewCluster {
             is_dry_run: message.dry_run,
             force: message.force,
             addresses: Addresses {
@@ -250,9 +251,8 @@ impl DaemonRpcs for DaemonService {
             },
         };
         let membership = self.membership.clone();
-        let recovered =
-            self.membership.run_to_end(async move { membership.force_new_cluster(request).await });
-        Ok(Response::new(recovered.await?))
+        let recovering = async move { membership.force_new_cluster(recovery).await };
+        Ok(Response::new(self.membership.run_to_end(recovering).await?))
     }
 
     async fn backup(
@@ -267,20 +267,18 @@ impl DaemonRpcs for DaemonService {
         let mut image_parts: BoxStream<'static, Result<Part, Status>> = Box::pin(stream::empty());
         if with_images {
             let images = &self.membership.environment.machine.images;
-            let (summary, parts) =
+            let (summary, archive) =
                 backup_images::export(images, &backup.state, backup.node_id).await?;
             header.images = Some(summary);
-            image_parts = parts;
+            image_parts = archive;
         }
-        let count = encoded.len().div_ceil(CHUNK_BYTES);
-        let chunks = (0..count).map(move |index| {
-            let start = index * CHUNK_BYTES;
+        // The stream must own `encoded`, from which `chunks()` could only borrow.
+        let chunks = (0..encoded.len()).step_by(CHUNK_BYTES).map(move |start| {
             Part::Data(encoded[start..encoded.len().min(start + CHUNK_BYTES)].to_vec())
         });
-        let parts = std::iter::once(Part::Header(header)).chain(chunks);
-        let parts = stream::iter(parts.map(Ok::<Part, Status>)).chain(image_parts);
-        let responses = parts.map_ok(|part| BackupResponse { part: Some(part) });
-        Ok(streamed(responses))
+        let state_parts = std::iter::once(Part::Header(header)).chain(chunks);
+        let all_parts = stream::iter(state_parts.map(Ok::<Part, Status>)).chain(image_parts);
+        Ok(streamed(all_parts.map_ok(|part| BackupResponse { part: Some(part) })))
     }
 
     async fn restore(
@@ -297,14 +295,14 @@ impl DaemonRpcs for DaemonService {
         if size > BACKUP_BYTES_MAX {
             return Err(Status::invalid_argument("the backup is too large"));
         }
-        let mut state = Vec::with_capacity(size);
+        let mut encoded = Vec::with_capacity(size);
         while let Some(Part::Data(data)) = parts.message().await?.and_then(|message| message.part) {
-            if state.len() + data.len() > size {
+            if encoded.len() + data.len() > size {
                 return Err(Status::invalid_argument("more data than announced"));
             }
-            state.extend_from_slice(&data);
+            encoded.extend_from_slice(&data);
         }
-        if state.len() != size {
+        if encoded.len() != size {
             return Err(Status::invalid_argument("less data than announced"));
         }
         let addresses = Addresses {
@@ -313,9 +311,8 @@ impl DaemonRpcs for DaemonService {
             data_path: options.data_path_addr,
         };
         let membership = self.membership.clone();
-        let restored =
-            self.membership.run_to_end(async move { membership.restore(addresses, state).await });
-        Ok(Response::new(restored.await?))
+        let restoring = async move { membership.restore(addresses, encoded).await };
+        Ok(Response::new(self.membership.run_to_end(restoring).await?))
     }
 
     async fn get_debug_info(

@@ -25,18 +25,18 @@ pub enum LocalNodeState {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LocalNodeStatus {
     pub state: LocalNodeState,
-    /// Its identity in the swarm.
+    /// Its identity in the swarm. `None` outside a swarm, and until the node has started.
     pub member: Option<NodeMembership>,
     /// Whether it is being promoted or demoted, while its tasks keep running.
     pub is_changing_role: bool,
-    /// The error, or empty.
+    /// The error of the states `Error` and `Locked`, otherwise empty.
     pub error: String,
     /// Addresses of the managers.
     pub managers: Vec<String>,
 }
 
 impl LocalNodeStatus {
-    /// Whether this node is a manager that works, starts or stops.
+    /// Whether this node is a manager that is running, starting or stopping, not locked or failed.
     pub(crate) fn is_manager(&self) -> bool {
         let role = self.member.as_ref().map(|member| member.role);
         let is_up = matches!(self.state, LocalNodeState::Pending | LocalNodeState::Active);
@@ -55,18 +55,19 @@ pub struct NodeMembership {
     pub advertise_addr: String,
     /// End of its certificate's validity; zero while the manager is locked.
     pub certificate_expiry: Timestamp,
-    /// Latest time at which the certificate should have been renewed.
+    /// Latest time at which the certificate should have been renewed; also zero while locked.
     pub certificate_renewal: Timestamp,
 }
 
 /// Response to cluster requests on a node without a running manager.
-pub(crate) fn no_manager(node: &LocalNodeStatus) -> Status {
+pub(crate) fn no_manager_error(node: &LocalNodeStatus) -> Status {
     if node.is_manager() {
         return Status::unavailable(
-            "this manager is stopping, starting or joining the Raft group: try again, or use another manager",
+            "this manager is stopping, starting or joining the Raft group: try again, or use \
+             another manager",
         );
     }
-    let what_to_do = match node.state {
+    let explanation = match node.state {
         LocalNodeState::Locked => return Status::unavailable(LOCKED),
         LocalNodeState::Error => node.error.as_str(),
         LocalNodeState::Inactive => {
@@ -80,7 +81,7 @@ pub(crate) fn no_manager(node: &LocalNodeStatus) -> Status {
         }
     };
     proto::Reason::NotManager.attach(Status::failed_precondition(format!(
-        "this node is not a swarm manager: {what_to_do}"
+        "this node is not a swarm manager: {explanation}"
     )))
 }
 
@@ -91,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn manager_that_restarts_is_unavailable_and_no_worker() {
+    fn only_workers_get_the_advice_to_be_promoted() {
         for (state, role, code) in [
             (LocalNodeState::Active, NodeRole::Manager, Code::Unavailable),
             (LocalNodeState::Pending, NodeRole::Manager, Code::Unavailable),
@@ -105,11 +106,9 @@ mod tests {
                 certificate_expiry: Timestamp(0),
                 certificate_renewal: Timestamp(0),
             };
-            let status = no_manager(&LocalNodeStatus {
-                state,
-                member: Some(member),
-                ..LocalNodeStatus::default()
-            });
+            let node =
+                LocalNodeStatus { state, member: Some(member), ..LocalNodeStatus::default() };
+            let status = no_manager_error(&node);
             assert_eq!(status.code(), code, "{status}");
             assert_eq!(status.message().contains("promote"), role == NodeRole::Worker);
         }

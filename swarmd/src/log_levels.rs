@@ -1,4 +1,4 @@
-//! The log filter, which can change at run time.
+//! The log levels, which a filter such as `info,swarm_raft=debug` sets, also at run time.
 
 use std::sync::Arc;
 
@@ -6,24 +6,23 @@ use parking_lot::Mutex;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::{Registry, reload};
 
-/// The log filter. Clones share it.
+/// The present log levels. Clones share them.
 #[derive(Clone, Default)]
 pub struct LogLevels {
     /// `None` if the program does not write logs, as in tests.
-    layer: Option<reload::Handle<Targets, Registry>>,
-    filter: Arc<Mutex<String>>,
+    handle: Option<reload::Handle<Targets, Registry>>,
+    text: Arc<Mutex<String>>,
 }
 
 impl LogLevels {
-    /// Creates a filter such as `info,swarm_raft=debug`, and its layer.
+    /// Parses a filter, and also returns the layer that applies it.
     pub fn new(filter: &str) -> Result<(Self, reload::Layer<Targets, Registry>), String> {
         let (layer, handle) = reload::Layer::new(parse(filter)?);
-        let this = Self { layer: Some(handle), filter: Arc::new(Mutex::new(filter.to_owned())) };
-        Ok((this, layer))
+        Ok((Self { handle: Some(handle), text: Arc::new(Mutex::new(filter.to_owned())) }, layer))
     }
 
     pub fn get(&self) -> String {
-        self.filter.lock().clone()
+        self.text.lock().clone()
     }
 
     /// Replaces the filter until the daemon restarts.
@@ -32,10 +31,11 @@ impl LogLevels {
     /// If it is invalid. The previous one stays in force.
     pub fn set(&self, filter: &str) -> Result<(), String> {
         let targets = parse(filter)?;
-        let mut current = self.filter.lock();
-        if let Some(layer) = &self.layer {
-            let replaced = layer.reload(targets);
-            replaced.map_err(|error| format!("failed to replace the log filter: {error}"))?;
+        let mut current = self.text.lock();
+        if let Some(handle) = &self.handle {
+            handle
+                .reload(targets)
+                .map_err(|error| format!("failed to replace the log filter: {error}"))?;
         }
         filter.clone_into(&mut current);
         Ok(())
@@ -43,9 +43,8 @@ impl LogLevels {
 }
 
 fn parse(filter: &str) -> Result<Targets, String> {
-    // The user's filter comes last, so that it can override the level of the Raft library.
-    let targets = format!("{},{filter}", manager::raft::LOG_DIRECTIVE).parse();
-    targets.map_err(|error| {
+    // The directive quiets the Raft library. The user's filter comes last, and can override it.
+    format!("{},{filter}", manager::raft::LOG_DIRECTIVE).parse::<Targets>().map_err(|error| {
         format!(
             "invalid log filter {filter:?}: {error}; use a level (off, error, warn, info, debug, \
              trace) or TARGET=LEVEL, separated by commas"

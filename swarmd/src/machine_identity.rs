@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Identifiers of a machine. Empty if unknown.
+/// Identifiers of a machine. In the stored settings, an unknown or unreadable one is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MachineIdentity {
     /// ID of the installed system.
@@ -28,7 +28,7 @@ impl MachineIdentity {
     /// Whether this is another machine. Both identifiers must differ, because a disk can move to
     /// new hardware, and some systems have a new ID after each boot.
     pub(crate) fn is_copy_of(&self, original: &Self) -> bool {
-        let differ = |a: &str, b: &str| !a.is_empty() && !b.is_empty() && a != b;
+        let differ = |own: &str, other: &str| !own.is_empty() && !other.is_empty() && own != other;
         differ(&self.system, &original.system) && differ(&self.hardware, &original.hardware)
     }
 }
@@ -52,8 +52,8 @@ mod tests {
             ("b", "", false),
             ("", "2", false),
         ] {
-            let found = machine(system, hardware).is_copy_of(&original);
-            assert_eq!(found, expected, "{system} {hardware}");
+            let is_copy = machine(system, hardware).is_copy_of(&original);
+            assert_eq!(is_copy, expected, "{system} {hardware}");
         }
         assert!(!machine("b", "2").is_copy_of(&MachineIdentity::default()));
     }

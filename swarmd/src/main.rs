@@ -33,6 +33,8 @@ const BLOCKING_THREADS_MAX: usize = 64;
 const BLOCKING_THREADS_IDLE_MAX: Duration = Duration::from_secs(3);
 
 const LOG_DEFAULT: &str = "info";
+const YEAR_SECS: u64 = 365 * 24 * 3600;
+const DNS_LABEL_BYTES_MAX: usize = 63;
 
 /// Run a swarm node. Containers keep running while the daemon is stopped or replaced.
 ///
@@ -149,12 +151,7 @@ struct Arguments {
     metrics_addr: Option<SocketAddr>,
 
     /// Log filter: LEVEL or TARGET=LEVEL,...
-    #[arg(
-        long,
-        value_name = "FILTER",
-        env = "SWARMD_LOG",
-        default_value = LOG_DEFAULT
-    )]
+    #[arg(long, value_name = "FILTER", env = "SWARMD_LOG", default_value = LOG_DEFAULT)]
     log: String,
 
     /// Log format
@@ -177,7 +174,7 @@ struct Arguments {
         long,
         value_name = "SECONDS",
         default_value_t = swarmd::KEY_PERIOD_DEFAULT.as_secs(),
-        value_parser = clap::value_parser!(u64).range(10..=31_536_000),
+        value_parser = clap::value_parser!(u64).range(10..=YEAR_SECS),
         hide = true
     )]
     wireguard_key_period: u64,
@@ -193,7 +190,7 @@ struct Arguments {
 /// Format of the log on standard error.
 #[derive(Clone, Copy, clap::ValueEnum)]
 enum LogFormat {
-    // Lines for people
+    // Lines for people. These are not doc comments, which clap would list in the help.
     Text,
     // A JSON object per line, for programs
     Json,
@@ -224,8 +221,8 @@ fn parse_key_value(text: &str) -> Result<(String, String), String> {
 
 fn parse_host(text: &str) -> Result<String, String> {
     let is_label = |label: &str| {
-        let is_valid = |c: char| c.is_ascii_alphanumeric() || c == '-';
-        (1..=63).contains(&label.len()) && label.chars().all(is_valid)
+        let is_valid = |symbol: char| symbol.is_ascii_alphanumeric() || symbol == '-';
+        (1..=DNS_LABEL_BYTES_MAX).contains(&label.len()) && label.chars().all(is_valid)
     };
     if text.parse::<std::net::IpAddr>().is_ok() || text.split('.').all(is_label) {
         Ok(text.to_owned())
@@ -248,8 +245,8 @@ fn parse_listen_address(text: &str) -> Result<SocketAddr, String> {
     let default_host = if text.starts_with(':') { "0.0.0.0" } else { "" };
     let found = std::net::ToSocketAddrs::to_socket_addrs(&format!("{default_host}{text}"))
         .map_err(|error| format!("use HOST:PORT, such as 127.0.0.1:9323: {error}"))?;
-    let preferred = found.min_by_key(SocketAddr::is_ipv6);
-    preferred.ok_or_else(|| "the host has no address".to_owned())
+    let ipv4_if_any = found.min_by_key(SocketAddr::is_ipv6);
+    ipv4_if_any.ok_or_else(|| "the host has no address".to_owned())
 }
 
 fn main() -> ExitCode {
@@ -270,6 +267,7 @@ fn main() -> ExitCode {
     }
 }
 
+/// Reads Docker's objects from standard input, and prints the result of checking each, as JSON.
 fn check_docker_objects() -> anyhow::Result<()> {
     let objects: Vec<serde_json::Value> = serde_json::from_reader(std::io::stdin().lock())?;
     let results: Vec<_> = objects.into_iter().map(api_docker::check_object).collect();
@@ -277,18 +275,34 @@ fn check_docker_objects() -> anyhow::Result<()> {
 }
 
 /// Parses a command line, and adds the options of the file that it selects.
-fn configure(mut line: Vec<OsString>) -> anyhow::Result<(Arguments, ConfigFile)> {
-    let given = Arguments::command().get_matches_from(&line);
+fn configure(mut command_line: Vec<OsString>) -> anyhow::Result<(Arguments, ConfigFile)> {
+    let given = Arguments::command().get_matches_from(&command_line);
     let arguments = Arguments::from_arg_matches(&given)?;
+    // The check starts no daemon, so it needs no settings.
     if arguments.check_docker_objects {
         return Ok((arguments, ConfigFile::default()));
     }
     let path = &arguments.config_file;
     let file = ConfigFile::read(path, &Arguments::command(), &given)
         .with_context(|| path.display().to_string())?;
-    // The options of the file go right after the program name.
-    line.splice(1..1, file.options.iter().map(OsString::from));
-    Ok((Arguments::try_parse_from(line)?, file))
+    let after_program_name = 1..1;
+    command_line.splice(after_program_name, file.options.iter().map(OsString::from));
+    Ok((Arguments::try_parse_from(command_line)?, file))
+}
+
+fn start_logging(arguments: &Arguments) -> anyhow::Result<(LogLevels, RecentLog)> {
+    let (log_levels, filter) = LogLevels::new(&arguments.log).map_err(anyhow::Error::msg)?;
+    let recent_log = RecentLog::default();
+    let shared_log = recent_log.clone();
+    let new_writer = move || LogOutput::stderr(shared_log.clone());
+    let is_colored = new_writer().is_colored();
+    let layer = tracing_subscriber::fmt::layer().with_ansi(is_colored).with_writer(new_writer);
+    let output = match arguments.log_format {
+        LogFormat::Text => layer.boxed(),
+        LogFormat::Json => layer.json().boxed(),
+    };
+    tracing_subscriber::registry().with(filter).with(output).init();
+    Ok((log_levels, recent_log))
 }
 
 fn run(hardening_errors: &[String]) -> anyhow::Result<()> {
@@ -296,20 +310,10 @@ fn run(hardening_errors: &[String]) -> anyhow::Result<()> {
     if arguments.check_docker_objects {
         return check_docker_objects();
     }
-    let (log_levels, filter) = LogLevels::new(&arguments.log).map_err(anyhow::Error::msg)?;
-    let recent_log = RecentLog::default();
-    let recent = recent_log.clone();
-    let output = tracing_subscriber::fmt::layer()
-        .with_ansi(LogOutput::stderr(recent.clone()).is_colored())
-        .with_writer(move || LogOutput::stderr(recent.clone()));
-    let output = match arguments.log_format {
-        LogFormat::Text => output.boxed(),
-        LogFormat::Json => output.json().boxed(),
-    };
-    tracing_subscriber::registry().with(filter).with(output).init();
-    let path = arguments.config_file.clone();
+    let (log_levels, recent_log) = start_logging(&arguments)?;
+    let config_path = arguments.config_file.clone();
     for Ignored { key, reason, .. } in &file.ignored {
-        tracing::warn!(file = %path.display(), key, reason, "ignored a setting");
+        tracing::warn!(file = %config_path.display(), key, reason, "ignored a setting");
     }
     if let Err(error) = memory::lock() {
         tracing::warn!(%error, "failed to lock memory, keys may be swapped to disk");
@@ -329,19 +333,22 @@ fn run(hardening_errors: &[String]) -> anyhow::Result<()> {
         .enable_all()
         .build()
         .context("failed to start the runtime")?;
-    let mut options = arguments.into_options(log_levels, recent_log);
-    if !file.options.is_empty() {
-        options = options.with_context(|| format!("with the settings of {}", path.display()));
-    }
-    runtime.block_on(serve(Options { warnings: file.warnings(&path), ..options? }))
+    let options = match arguments.into_options(log_levels, recent_log) {
+        Err(error) if !file.options.is_empty() => {
+            return Err(error.context(format!("with the settings of {}", config_path.display())));
+        }
+        result => result?,
+    };
+    runtime.block_on(serve(Options { warnings: file.warnings(&config_path), ..options }))
 }
 
 impl Arguments {
     fn into_options(self, log_levels: LogLevels, recent_log: RecentLog) -> anyhow::Result<Options> {
-        let groups = Path::new(socket_group::GROUPS);
+        let group_file = Path::new(socket_group::GROUP_FILE);
         let group = self.group.as_deref();
         let log_driver =
             LogDriver { name: self.log_driver, options: self.log_options.into_iter().collect() };
+        // Parsing only validates the driver here.
         log_driver
             .parse()
             .map_err(|problem| anyhow!("invalid --log-driver or --log-opt: {problem}"))?;
@@ -352,7 +359,7 @@ impl Arguments {
             docker_socket: self.docker_socket,
             docker_listen: self.docker_listen,
             docker_names: self.docker_names,
-            socket_gid: group.map(|group| socket_group::number(group, groups)).transpose()?,
+            socket_gid: group.map(|group| socket_group::gid(group, group_file)).transpose()?,
             engine_labels: self.engine_labels.into_iter().collect(),
             engine: EngineChoice::Containers {
                 shim: self.shim,
@@ -406,7 +413,7 @@ async fn serve(options: Options) -> anyhow::Result<()> {
     if let Err(error) = trace::start("swarmd") {
         tracing::warn!(%error, "traces are off");
     }
-    // The hint below needs `--host` for any socket but the default one.
+    // The commands in the message "ready" need `--host` for any socket but the default one.
     let client = if options.socket == Path::new(SOCKET_DEFAULT) {
         "swarmctl".to_owned()
     } else {
@@ -439,7 +446,7 @@ async fn serve(options: Options) -> anyhow::Result<()> {
             tracing::info!("received SIGINT, stopping");
             Ok(())
         }
-        // The service manager starts the daemon again.
+        // The error exit makes the service manager start the daemon again.
         reason = daemon.failed() => Err(anyhow!("the daemon failed: {reason}")),
     };
     service_manager::notify(NotifyState::Stopping);
@@ -466,8 +473,8 @@ mod tests {
     fn with_file(settings: &str, options: &str) -> anyhow::Result<(Arguments, ConfigFile)> {
         let file = tempfile::NamedTempFile::new()?;
         std::fs::write(&file, format!("\u{feff}{{\r\n{settings}\r\n}}\r\n"))?;
-        let line = format!("swarmd --config-file {} {options}", file.path().display());
-        configure(line.split_whitespace().map(OsString::from).collect())
+        let command = format!("swarmd --config-file {} {options}", file.path().display());
+        configure(command.split_whitespace().map(OsString::from).collect())
     }
 
     #[test]
@@ -493,19 +500,21 @@ mod tests {
         for (settings, given, options, ignored) in table {
             let (_, file) = with_file(settings, given).unwrap();
             let keys: Vec<&str> = file.ignored.iter().map(|setting| setting.key.as_str()).collect();
-            assert_eq!(
-                (&*file.options.join(" "), &*keys.join(" ")),
-                (options, ignored),
-                "{settings}"
-            );
+            assert_eq!(file.options.join(" "), options, "{settings}");
+            assert_eq!(keys.join(" "), ignored, "{settings}");
         }
+    }
+
+    #[test]
+    fn arguments_combine_the_file_and_the_command_line() {
         let (arguments, _) = with_file(r#""data-root": "/a", "group": "b""#, "--group c").unwrap();
         assert_eq!((arguments.state_dir, arguments.group), ("/a".into(), Some("c".into())));
     }
 
     #[test]
-    fn invalid_settings_are_named() {
+    fn invalid_settings_and_missing_files_are_errors() {
         let docker = tempfile::tempdir().unwrap();
+        // This file marks the directory of Docker.
         std::fs::write(docker.path().join("engine-id"), "").unwrap();
         let docker_data_root = format!(r#""data-root": {:?}"#, docker.path().to_str().unwrap());
         for (settings, words) in [

@@ -1,7 +1,6 @@
 //! Membership of this machine in a swarm: creates, joins, resumes and leaves it.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use failure::chain;
 use manager::InitialState;
@@ -12,9 +11,7 @@ use types::node::Availability;
 use types::{ClusterSpec, NodeId, NodeRole, System};
 use worker::Files;
 
-use crate::advertise::{
-    Addresses, advertise_towards, data_path, listen, manager_port, resolve, settings,
-};
+use crate::advertise::{self, Addresses, advertise_towards, bind_listener, manager_port, resolve};
 use crate::certificate::{self, Issued, JOIN_TIMEOUT};
 use crate::environment::Environment;
 use crate::local_status::LocalNodeState;
@@ -71,22 +68,22 @@ pub(crate) struct Membership {
     /// Locked while the node joins, leaves or stops.
     pub(crate) node: Mutex<Option<NodeHandle>>,
     /// Whether the attempt to resume the node of an earlier start has ended.
-    pub(crate) has_started: watch::Sender<bool>,
+    pub(crate) has_resumed: watch::Sender<bool>,
 }
 
 impl Membership {
     pub(crate) fn new(environment: Arc<Environment>) -> Self {
-        Self { environment, node: Mutex::default(), has_started: watch::Sender::new(false) }
+        Self { environment, node: Mutex::default(), has_resumed: watch::Sender::new(false) }
     }
 
     pub(crate) fn status(&self) -> watch::Receiver<LocalNodeStatus> {
         self.environment.status.subscribe()
     }
 
-    /// Waits until the node of an earlier start was resumed.
-    pub(crate) async fn started(&self) {
+    /// Waits until the attempt to resume the node of an earlier start has ended.
+    pub(crate) async fn wait_until_resumed(&self) {
         // This cannot fail, because `self` owns the sender.
-        let _ = self.has_started.subscribe().wait_for(|has_started| *has_started).await;
+        let _ = self.has_resumed.subscribe().wait_for(|has_resumed| *has_resumed).await;
     }
 
     /// Shows the status `Pending` until the node has started, if this machine is in a swarm.
@@ -152,25 +149,24 @@ impl Membership {
         let identity = if self.environment.files.is_locked()? {
             tracing::warn!("this manager is locked: waiting for `swarmctl swarm unlock`");
             None
+        } else if let Some(identity) = self.environment.files.load()? {
+            Some(identity)
         } else {
-            match self.environment.files.load()? {
-                Some(identity) => Some(identity),
-                None => {
-                    if let Err(error) = self.environment.engine.clear().await {
-                        tracing::error!(%error, "failed to remove the containers of earlier tasks");
-                    }
-                    return Ok(None);
-                }
+            // This machine is in no swarm, so tasks can only remain from an interrupted leave.
+            if let Err(error) = self.environment.engine.clear().await {
+                tracing::error!(%error, "failed to remove the containers of earlier tasks");
             }
+            return Ok(None);
         };
         // The certificate is readable while the key is locked, so the networks need not wait.
         if let Some(subject) = self.environment.files.subject()? {
             self.environment.engine.use_with_saved_networks(
                 subject.node_id,
-                data_path(&settings),
+                advertise::data_path(&settings),
                 manager_port(&settings),
                 &Files::in_dir(self.environment.state_dir.agent()),
             );
+            // A cloned machine must not run as the same node.
             if MachineIdentity::read().is_copy_of(&settings.machine) {
                 return Err(Error::Copied(subject.node_id));
             }
@@ -179,7 +175,7 @@ impl Membership {
     }
 
     /// Locks the node for joining or creating a swarm; fails if there is one.
-    pub(crate) async fn require_no_swarm(
+    pub(crate) async fn lock_without_swarm(
         &self,
     ) -> Result<MutexGuard<'_, Option<NodeHandle>>, Error> {
         let node = self.node.lock().await;
@@ -194,7 +190,7 @@ impl Membership {
     }
 
     pub(crate) async fn init(&self, request: Init) -> Result<Initialized, Error> {
-        let mut current = self.require_no_swarm().await?;
+        let mut current = self.lock_without_swarm().await?;
         let cert_expiry_min = self.environment.cert_expiry_min;
         manager::control_api::validate::cluster_spec(&request.spec, cert_expiry_min)?;
         address_pools::check(&request.spec.network.pools)?;
@@ -218,7 +214,7 @@ impl Membership {
         let start = Start { identity, settings, manager: Some((bootstrap, listener)) };
         *current = Some(self.start_new_node(start).await?);
         tracing::info!(node = %node_id, addr = advertise, "swarm initialized");
-        if !self.wait_while_pending(JOIN_TIMEOUT).await {
+        if self.wait_until_ready().await.is_err() {
             // This is no error, because the swarm exists, and its status shows the progress.
             tracing::warn!("timed out waiting for the first node to become ready");
         }
@@ -231,34 +227,36 @@ impl Membership {
         request: Join,
         canceled: &CancellationToken,
     ) -> Result<NodeId, Error> {
-        let mut current = self.require_no_swarm().await?;
+        let mut current = self.lock_without_swarm().await?;
         let token: JoinToken = request.token.parse()?;
-        let remote = resolve(&request.remote_addr).await?;
+        let manager_addr = resolve(&request.remote_addr).await?;
         let machine = interfaces::interface_addresses().unwrap_or_default();
-        let data_path = address::data_path(&request.data_path_addr, &machine)?;
-        let requested = address::listen(&request.listen_addr, &machine)?;
-        // The port is bound before the join, but an error only counts if the node becomes a
-        // manager.
-        let listener = listen(&requested.to_string()).await;
+        let data_path_addrs = address::parse_data_path(&request.data_path_addr, &machine)?;
+        let requested = address::parse_listen(&request.listen_addr, &machine)?;
+        // The port is bound before the join, but an error only counts for a manager.
+        let listener = bind_listener(&requested.to_string()).await;
         let bound = match &listener {
             Ok(listener) => listener.local_addr().unwrap_or(requested),
             Err(_) => requested,
         };
-        let advertise =
-            advertise_towards(&request.advertise_addr, bound, remote, &data_path, &machine)?;
-        let remote = remote.to_string();
+        let advertise = advertise_towards(
+            &request.advertise_addr,
+            bound,
+            manager_addr,
+            &data_path_addrs,
+            &machine,
+        )?;
+        let remote = manager_addr.to_string();
         let joining = certificate::join(&remote, &token, request.availability);
-        let Issued { identity, mut managers } =
-            canceled.run_until_cancelled(joining).await.ok_or(Error::Stopping)??;
+        let issued = canceled.run_until_cancelled(joining).await.ok_or(Error::Stopping)?;
+        let Issued { identity, mut managers } = issued?;
         if !managers.contains(&remote) {
             managers.push(remote);
         }
         let node_id = identity.node_id();
         let role = identity.role();
-        let settings = Settings {
-            managers: managers.clone(),
-            ..settings(bound, advertise, data_path, &machine)
-        };
+        let mut settings = advertise::settings(bound, advertise, data_path_addrs, &machine);
+        settings.managers.clone_from(&managers);
         let manager = match role {
             NodeRole::Worker => None,
             NodeRole::Manager => Some((Bootstrap::Join(managers), listener?)),
@@ -266,18 +264,16 @@ impl Membership {
         let node = self.start_new_node(Start { identity, settings, manager }).await?;
         tracing::info!(node = %node_id, %role, "joined a swarm");
         *current = Some(node);
-        if self.wait_while_pending(JOIN_TIMEOUT).await {
-            Ok(node_id)
-        } else {
-            Err(Error::StillJoining { after: JOIN_TIMEOUT })
-        }
+        self.wait_until_ready().await?;
+        Ok(node_id)
     }
 
-    /// Waits until the next command can use the node. Returns `false` after `limit`.
-    pub(crate) async fn wait_while_pending(&self, limit: Duration) -> bool {
+    /// Waits until the node is no longer `Pending`, so that the next command can use it.
+    pub(crate) async fn wait_until_ready(&self) -> Result<(), Error> {
         let mut status = self.status();
         let settled = status.wait_for(|status| status.state != LocalNodeState::Pending);
-        tokio::time::timeout(limit, settled).await.is_ok()
+        let is_settled = tokio::time::timeout(JOIN_TIMEOUT, settled).await.is_ok();
+        if is_settled { Ok(()) } else { Err(Error::StillJoining { after: JOIN_TIMEOUT }) }
     }
 
     /// Saves the identity and starts the node. Removes the identity again on errors.
@@ -287,6 +283,7 @@ impl Membership {
         environment.events.outgoing.forget().await;
         let identity = start.identity.clone();
         let bootstrap = start.manager.as_ref().map(|(bootstrap, _)| bootstrap);
+        // A new swarm only exists once its Raft log does. `NodeHandle::start` then clears the mark.
         let settings = Settings {
             is_incomplete: matches!(bootstrap, Some(Bootstrap::Create(_) | Bootstrap::Restore(_))),
             ..start.settings.clone()
@@ -311,13 +308,13 @@ impl Membership {
     }
 
     /// Decrypts the keys of a locked manager and starts it.
-    pub(crate) async fn unlock(&self, key: &str) -> Result<(), Error> {
+    pub(crate) async fn unlock(&self, text: &str) -> Result<(), Error> {
         let current = self.node.lock().await;
         if !self.environment.files.is_locked()? {
             return Err(Error::NotLocked);
         }
         let key: UnlockKey =
-            key.parse().map_err(|error| Error::InvalidKey(format!("invalid key: {error}")))?;
+            text.parse().map_err(|error| Error::InvalidKey(format!("invalid key: {error}")))?;
         let unlocked = match current.as_ref() {
             Some(node) => node.unlock(key).await,
             // Without a node, as on a copied machine, the keys are only decrypted, for a recovery.
@@ -335,6 +332,7 @@ impl Membership {
         }
     }
 
+    /// Leaves the swarm. A manager, and a node that has failed to start, require `force`.
     pub(crate) async fn leave(&self, force: bool) -> Result<(), Error> {
         let mut current = self.node.lock().await;
         if let Some(node) = current.as_ref().filter(|node| !node.has_ended()) {
@@ -355,6 +353,7 @@ impl Membership {
             ));
         }
         let erased = self.environment.erase().await;
+        // The state of the swarm is gone even if some containers remain.
         if matches!(erased, Ok(()) | Err(Error::ContainersRemain(_))) {
             self.environment.status.send_replace(LocalNodeStatus::default());
         }

@@ -11,19 +11,19 @@ const TRIM_THRESHOLD: libc::c_int = 4 << 20;
 /// Size in bytes from which freed allocations are returned to the system immediately. The buffers
 /// of streams must stay below it, or the kernel would clear new pages for each chunk.
 const MMAP_THRESHOLD: libc::c_int = 2 << 20;
-/// Bytes by which the heap grows beyond a request. `calloc` writes to them, so with the default,
-/// the empty histograms of the database library sled occupy 5 MiB.
+/// Bytes by which the heap grows beyond a request. `calloc` clears this padding too, which makes it
+/// resident. With glibc's default, the empty histograms of the database library sled cost 5 MiB.
 const TOP_PAD: libc::c_int = 0;
 
-/// The daemon is idle after a period in which it has used less than this processor time.
 const IDLE_PERIOD: Duration = Duration::from_secs(2);
-const IDLE_TIME_MAX: Duration = Duration::from_millis(20);
+/// The daemon is idle after a period in which it has used less than this processor time.
+const IDLE_CPU_TIME_MAX: Duration = Duration::from_millis(20);
 /// Memory is returned after the first idle period and again after the fourth, because small
 /// follow-up work, such as a check of the networks, comes seconds after a burst.
 const RELEASE_PERIODS: [u32; 2] = [1, 4];
 
 /// Work that causes fewer page faults has not used enough new memory to be worth a release.
-const FAULTS_MIN: libc::c_long = 1000;
+const BURST_FAULTS_MIN: libc::c_long = 1000;
 
 /// Configures the allocator. Must be called before other threads start.
 pub fn tune_allocator() {
@@ -42,47 +42,48 @@ pub fn tune_allocator() {
 
 /// Returns memory to the system after the start, and after each burst of work. Never returns.
 pub async fn release_when_idle() {
-    let mut time_before = Duration::ZERO;
+    let mut cpu_time_before = Duration::ZERO;
     let mut faults_at_release = 0;
     let mut idle_periods = 0_u32;
     loop {
         tokio::time::sleep(IDLE_PERIOD).await;
-        let (time, faults) = usage();
-        let is_idle = time.saturating_sub(time_before) < IDLE_TIME_MAX;
-        time_before = time;
+        let (cpu_time, faults) = usage();
+        let is_idle = cpu_time.saturating_sub(cpu_time_before) < IDLE_CPU_TIME_MAX;
+        cpu_time_before = cpu_time;
         if !is_idle {
             continue;
         }
         // A burst of work since the last release restarts the count.
-        if faults - faults_at_release > FAULTS_MIN {
+        if faults - faults_at_release > BURST_FAULTS_MIN {
             idle_periods = 0;
         }
         idle_periods = idle_periods.saturating_add(1);
         if RELEASE_PERIODS.contains(&idle_periods) {
+            // The release is optional, and the panic hook logs a failure.
             drop(tokio::task::spawn_blocking(release).await);
-            (time_before, faults_at_release) = usage();
+            (cpu_time_before, faults_at_release) = usage();
         }
     }
 }
 
 /// Processor time and page faults of this process.
 fn usage() -> (Duration, libc::c_long) {
-    // SAFETY: the struct only has numbers, and the call only writes to it.
-    let usage = unsafe {
-        let mut usage = std::mem::zeroed();
-        libc::getrusage(libc::RUSAGE_SELF, &raw mut usage);
-        usage
+    // SAFETY: the struct only has numbers, and the call only writes to it. It cannot fail.
+    let counters = unsafe {
+        let mut buffer = std::mem::zeroed();
+        libc::getrusage(libc::RUSAGE_SELF, &raw mut buffer);
+        buffer
     };
-    let micros =
-        [usage.ru_utime, usage.ru_stime].map(|time| time.tv_sec * 1_000_000 + time.tv_usec);
-    (Duration::from_micros(micros.iter().sum::<i64>().unsigned_abs()), usage.ru_minflt)
+    let micros = |time: libc::timeval| (time.tv_sec * 1_000_000 + time.tv_usec).unsigned_abs();
+    let cpu_time = Duration::from_micros(micros(counters.ru_utime) + micros(counters.ru_stime));
+    (cpu_time, counters.ru_minflt)
 }
 
-/// Returns the free parts of the heap, and the pages of this program's code.
+/// Gives the free parts of the heap, and the pages of this program's code, back to the system.
 ///
 /// Code that has run once would otherwise stay locked forever. Afterwards it is only in the page
 /// cache, from which the kernel can drop it, and its next use locks it again. Kernels before 5.18
-/// keep the code locked.
+/// reject the advice, which is ignored: they keep the code locked.
 fn release() {
     unsafe extern "C" {
         static __executable_start: u8;
@@ -116,16 +117,18 @@ unsafe extern "C" fn __wrap___madvise(
     let advise = |advice: libc::c_int| unsafe {
         libc::syscall(libc::SYS_madvise, start, length, advice) == 0
     };
-    let is_done = advice == libc::MADV_DONTNEED && advise(libc::MADV_DONTNEED_LOCKED);
-    if is_done || advise(advice) { 0 } else { -1 }
+    if advice == libc::MADV_DONTNEED && advise(libc::MADV_DONTNEED_LOCKED) {
+        return 0;
+    }
+    if advise(advice) { 0 } else { -1 }
 }
 
 /// Locks current and future memory of this process. Pages are locked when they are first used, so
 /// this does not increase memory usage.
 ///
 /// # Errors
-/// If the process lacks the permission. With a limit on locked memory this is skipped, because
-/// later allocations would fail.
+/// If the process lacks the permission, or has a limit on locked memory, with which later
+/// allocations would fail.
 pub fn lock() -> std::io::Result<()> {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Memlock);
     let is_exempt = rustix::thread::capabilities(None)

@@ -36,22 +36,21 @@ use crate::health;
 
 pub use self::family::reference;
 
-/// Age up to which requests receive the same metrics. Collecting them costs the same for one client
-/// as for thousands.
+/// Age up to which requests receive the same metrics, so that many clients cost no more than one.
 const AGE_MAX: Duration = Duration::from_secs(1);
 
-/// All metrics, in the order of the reference page.
+/// All metrics, in the order of `docs/reference/metrics.md`, whose text is [`reference()`].
 static GROUPS: [&Group; 4] = [&node::GROUP, &manager::GROUP, &cluster::GROUP, &routes::GROUP];
 
-/// Metrics with the time at which they were collected.
+/// The last metrics with the time of their collection. `None` before the first request.
 type Collected = Option<(Instant, Exposition)>;
 
 /// Serves the endpoint until the daemon stops.
 pub(crate) fn serve(environment: &Arc<Environment>, listener: TcpListener) {
     let endpoint = Endpoint {
         environment: environment.clone(),
-        collected: Arc::default(),
-        collecting: TaskTracker::new(),
+        cache: Arc::default(),
+        tasks: TaskTracker::new(),
     };
     let serving = server::serve(listener, move |request| {
         let endpoint = endpoint.clone();
@@ -63,9 +62,9 @@ pub(crate) fn serve(environment: &Arc<Environment>, listener: TcpListener) {
 #[derive(Clone)]
 struct Endpoint {
     environment: Arc<Environment>,
-    collected: Arc<Mutex<Collected>>,
+    cache: Arc<Mutex<Collected>>,
     /// Owns the task that collects the metrics.
-    collecting: TaskTracker,
+    tasks: TaskTracker,
 }
 
 impl Endpoint {
@@ -77,13 +76,13 @@ impl Endpoint {
             },
             // The response proves that the daemon works.
             "/healthz" => Page::text(StatusCode::OK, "ok\n"),
-            "/readyz" => match self.environment.problems() {
-                problems if problems.is_empty() => Page::text(StatusCode::OK, "ok\n"),
-                problems => {
-                    let page = health::page(&problems);
-                    Page::text(StatusCode::SERVICE_UNAVAILABLE, page)
+            "/readyz" => {
+                let problems = self.environment.problems();
+                if problems.is_empty() {
+                    return Page::text(StatusCode::OK, "ok\n");
                 }
-            },
+                Page::text(StatusCode::SERVICE_UNAVAILABLE, health::as_lines(&problems))
+            }
             _ => Page::text(
                 StatusCode::NOT_FOUND,
                 "not found: the pages are /metrics, /healthz and /readyz\n",
@@ -93,8 +92,8 @@ impl Endpoint {
 
     /// The metrics. `None` if collecting them panicked.
     async fn metrics(&self) -> Option<Exposition> {
-        let mut collected = self.collected.clone().lock_owned().await;
-        if let Some((collected_at, metrics)) = &*collected
+        let mut cache = self.cache.clone().lock_owned().await;
+        if let Some((collected_at, metrics)) = &*cache
             && collected_at.elapsed() < AGE_MAX
         {
             return Some(metrics.clone());
@@ -102,12 +101,12 @@ impl Endpoint {
         let environment = self.environment.clone();
         // A task of its own keeps the lock even if the client disconnects. Otherwise, clients could
         // start any number of collections at once.
-        let collecting = self.collecting.spawn(async move {
-            let metrics = Scrape::collect(&environment).await.encode().await;
-            *collected = Some((Instant::now(), metrics.clone()));
+        let collection = self.tasks.spawn(async move {
+            let metrics = Scrape::collect(&environment).await.into_exposition().await;
+            *cache = Some((Instant::now(), metrics.clone()));
             metrics
         });
-        collecting.await.ok()
+        collection.await.ok()
     }
 }
 

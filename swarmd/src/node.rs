@@ -62,8 +62,6 @@ enum Command {
     Manager {
         response: oneshot::Sender<Option<ManagerHandle>>,
     },
-    /// Never sent: the actor uses it when the channel is closed.
-    HandleDropped,
 }
 
 /// Store and Raft member of the running manager.
@@ -87,14 +85,15 @@ impl NodeHandle {
         let mut actor = actor::NodeActor::new(environment, Some(identity), settings)?;
         if let Some((bootstrap, listener)) = manager {
             actor.start_manager(bootstrap, listener).await?;
-            // The Raft log exists now, so this save clears `is_incomplete` in the stored settings.
+            // The caller has stored the settings with `is_incomplete`, which makes a restart undo
+            // the new swarm. The Raft log exists now, so they are saved without that mark.
             let saved = actor.environment.state_dir.save_settings(&actor.settings);
             if let Err(error) = saved {
                 actor.stop(Absence::Temporary).await;
                 return Err(error.into());
             }
         }
-        Ok(Self::run(actor).await)
+        Ok(Self::spawn(actor).await)
     }
 
     /// Starts a node that is already in a swarm. Failures are retried. Without an identity, its
@@ -105,11 +104,12 @@ impl NodeHandle {
         settings: Settings,
     ) -> Result<Self, Error> {
         let mut actor = actor::NodeActor::new(environment, identity, settings)?;
+        // The managers have known this node since its first start.
         actor.facts.is_registered = true;
-        Ok(Self::run(actor).await)
+        Ok(Self::spawn(actor).await)
     }
 
-    async fn run(mut actor: actor::NodeActor) -> Self {
+    async fn spawn(mut actor: actor::NodeActor) -> Self {
         let (commands, queue) = mpsc::channel(COMMANDS_MAX);
         // Boxed, because the callers' futures are already large.
         Box::pin(actor.start()).await;
@@ -126,20 +126,24 @@ impl NodeHandle {
         self.commands.is_closed()
     }
 
-    /// Leaves the swarm and removes its state.
+    /// Leaves the swarm and removes its state. A running or locked manager requires `force`.
     pub(crate) async fn leave(&self, force: bool) -> Result<(), Error> {
         let (response, receiver) = oneshot::channel();
-        if self.commands.send(Command::Leave { force, response }).await.is_err() {
-            return Err(Error::NotMember);
-        }
+        // The channel is closed once the node has ended.
+        self.commands
+            .send(Command::Leave { force, response })
+            .await
+            .map_err(|_| Error::NotMember)?;
         receiver.await.map_err(|_| Error::Stopping)?
     }
 
     /// Decrypts the keys of a locked node and starts it.
     pub(crate) async fn unlock(&self, key: UnlockKey) -> Result<(), Error> {
         let (response, receiver) = oneshot::channel();
-        let sent = self.commands.send(Command::Unlock { key, response });
-        sent.await.map_err(|_| Error::NotLocked)?;
+        self.commands
+            .send(Command::Unlock { key, response })
+            .await
+            .map_err(|_| Error::NotLocked)?;
         receiver.await.map_err(|_| Error::Stopping)?
     }
 

@@ -1,4 +1,4 @@
-//! Options of the daemon.
+//! Options of the daemon, and opening the engine that they select.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -37,10 +37,10 @@ pub struct Options {
     pub docker_socket: Option<PathBuf>,
     /// Address on which a manager serves Docker's API to clients with certificates.
     pub docker_listen: Option<SocketAddr>,
-    /// Additional host names and addresses by which these clients reach it.
+    /// Additional host names and addresses by which Docker's clients reach `docker_listen`.
     pub docker_names: Vec<String>,
-    /// Group that may access the socket in addition to root and the daemon's user. The socket then
-    /// has mode 0660.
+    /// Group that may access the Unix sockets in addition to root and the daemon's user. They then
+    /// have mode 0660.
     pub socket_gid: Option<u32>,
     /// Engine labels for placement constraints.
     pub engine_labels: Labels,
@@ -55,9 +55,9 @@ pub struct Options {
     /// Address of the monitoring endpoint.
     pub metrics_addr: Option<SocketAddr>,
     pub log_levels: LogLevels,
-    /// The latest lines of the log.
+    /// The latest lines of the daemon's own log.
     pub recent_log: RecentLog,
-    /// Problems of the configuration. The status lists them, but the node is ready.
+    /// Problems of the configuration. The status lists them, but they do not affect readiness.
     pub warnings: Vec<Finding>,
 }
 
@@ -77,7 +77,7 @@ impl Default for RaftTiming {
     }
 }
 
-/// Engine that runs the tasks.
+/// Selects the engine: the executor of tasks, together with their networks.
 #[derive(Clone)]
 pub enum EngineChoice {
     /// Containers on this machine.
@@ -96,13 +96,14 @@ pub enum EngineChoice {
         wireguard: Wireguard,
         /// Whether the daemon adds its interfaces to the firewall of the host.
         firewall: worker::FirewallIntegration,
+        /// Default address and options of local bridge networks.
         bridge_defaults: worker::BridgeDefaults,
         /// Generic resources of the node, such as GPUs.
         resources: NodeResources,
         /// Log driver of tasks without their own.
         log_driver: LogDriver,
     },
-    /// Another engine, for tests.
+    /// An engine that a test has prepared.
     Given(Engine),
 }
 

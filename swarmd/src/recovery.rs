@@ -18,7 +18,6 @@ use types::{Node, NodeId, NodeRole, System, Timestamp};
 
 use crate::Error;
 use crate::advertise::Addresses;
-use crate::certificate::JOIN_TIMEOUT;
 use crate::local_status::LocalNodeState;
 use crate::machine_identity::MachineIdentity;
 use crate::membership::Membership;
@@ -26,7 +25,7 @@ use crate::node::{ManagerHandle, NodeHandle, Start};
 use crate::running_manager::{self, Bootstrap};
 use crate::state_dir::Settings;
 
-/// Time limit for the start of the manager that replaces the others, and the interval of checks.
+/// How long a recovery waits for the present manager of this node, if that is still starting.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 const START_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Time limit for finding managers that still work.
@@ -49,7 +48,7 @@ pub(crate) struct ForceNewCluster {
     pub(crate) is_dry_run: bool,
     /// Proceed even if the managers still have a quorum.
     pub(crate) force: bool,
-    /// Given addresses replace those of the node.
+    /// Addresses that are set replace those of the node.
     pub(crate) addresses: Addresses,
 }
 
@@ -74,8 +73,8 @@ impl Membership {
             return Err(Error::Locked);
         }
         let identity = environment.files.load()?.ok_or(Error::NotMember)?;
-        let old = environment.state_dir.settings()?.unwrap_or_default();
-        let is_copy = MachineIdentity::read().is_copy_of(&old.machine);
+        let old_settings = environment.state_dir.settings()?.unwrap_or_default();
+        let is_copied_state = MachineIdentity::read().is_copy_of(&old_settings.machine);
         let node = current.as_ref().filter(|node| !node.has_ended());
         let manager = match node {
             Some(node) => self.started_manager(node).await,
@@ -84,20 +83,21 @@ impl Membership {
         let mut response = match &manager {
             Some(manager) => preview_recovery(manager, subject.node_id, request.force).await?,
             // The state directory was copied to this machine, and its node does not start here.
-            None if is_copy => {
-                require_original_is_gone(&identity, &old, request.force).await?;
+            None if is_copied_state => {
+                require_original_is_gone(&identity, &old_settings, request.force).await?;
                 wire::ForceNewClusterResponse::default()
             }
             None => {
                 return Err(Error::NoManagerToRecover(self.status().borrow().error.clone()));
             }
         };
-        let mut settings = request.addresses.change(old, is_copy)?;
+        let mut settings = request.addresses.change(old_settings, is_copied_state)?;
         response.node_id = subject.node_id.to_string();
         response.advertise_addr.clone_from(&settings.advertise_addr);
         if request.is_dry_run {
             return Ok(response);
         }
+        // The handle would keep the Raft log open, which is replaced next.
         drop(manager);
         if let Some(node) = current.take() {
             node.stop().await;
@@ -109,11 +109,8 @@ impl Membership {
         self.resume_into(&mut current).await;
         written?;
         tracing::warn!(node = %subject.node_id, "this node is now the only manager of the swarm");
-        if self.wait_while_pending(JOIN_TIMEOUT).await {
-            Ok(response)
-        } else {
-            Err(Error::StillJoining { after: JOIN_TIMEOUT })
-        }
+        self.wait_until_ready().await?;
+        Ok(response)
     }
 
     /// Waits for the manager of the node to start. `None` after an error or a timeout.
@@ -140,6 +137,7 @@ impl Membership {
         let node_id = identity.node_id();
         let addr = settings.advertise_addr.clone();
         let member_addr = addr.clone();
+        // The first entry of the new log records in the store that this is the only manager.
         let first_entry = move |raft_id| {
             let member = ManagerStatus { raft_id, addr: member_addr };
             manager::recovery(node_id, member, &System::host())
@@ -153,33 +151,33 @@ impl Membership {
     /// The state of the cluster, confirmed by a quorum.
     #[boxed::future]
     pub(crate) async fn backup(&self) -> Result<Backup, Error> {
-        let manager = match self.node.lock().await.as_ref() {
+        let running = match self.node.lock().await.as_ref() {
             Some(node) if !node.has_ended() => node.manager().await,
             Some(_) | None => None,
-        }
-        .ok_or(Error::NoManagerToBackUp)?;
+        };
+        let manager = running.ok_or(Error::NoManagerToBackUp)?;
         manager.raft.read_barrier().await.map_err(|_| Error::UnconfirmedBackup)?;
         let state = manager.store.state();
         let cluster = state.cluster().ok_or(Error::NoManagerToBackUp)?;
-        let node_id = self.status().borrow().member.as_ref().map(|own| own.node_id);
-        let Some(node_id) = node_id else { return Err(Error::NoManagerToBackUp) };
-        let mut header = wire::BackupHeader {
+        let own_id = self.status().borrow().member.as_ref().map(|own| own.node_id);
+        let node_id = own_id.ok_or(Error::NoManagerToBackUp)?;
+        let created_at = Timestamp::now().0;
+        let state_to_encode = Arc::clone(&state);
+        let encode = move || codec::encode_snapshot(&state_to_encode);
+        let encoded = tokio::task::spawn_blocking(encode).await.map_err(|_| Error::Stopping)?;
+        let header = wire::BackupHeader {
             cluster_id: cluster.id.to_string(),
-            created_at: Timestamp::now().0,
+            created_at,
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            size_bytes: 0,
+            size_bytes: encoded.len() as u64,
             nodes: saturating_u32(state.nodes().count()),
             services: saturating_u32(state.services().count()),
             networks: saturating_u32(state.networks().count()),
             secrets: saturating_u32(state.secrets().count()),
             configs: saturating_u32(state.configs().count()),
+            // The caller adds them if the user wants a backup with images.
             images: None,
         };
-        let shared = Arc::clone(&state);
-        let encoded = tokio::task::spawn_blocking(move || codec::encode_snapshot(&shared))
-            .await
-            .map_err(|_| Error::Stopping)?;
-        header.size_bytes = encoded.len() as u64;
         Ok(Backup { header, encoded, state, node_id })
     }
 
@@ -192,15 +190,16 @@ impl Membership {
     pub(crate) async fn restore(
         &self,
         addresses: Addresses,
-        state: Vec<u8>,
+        snapshot: Vec<u8>,
     ) -> Result<wire::RestoreResponse, Error> {
-        let mut current = self.require_no_swarm().await?;
+        let mut current = self.lock_without_swarm().await?;
         let (listener, settings) = addresses.bind().await?;
         let cert_expiry_min = self.environment.cert_expiry_min;
         let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let volumes = self.environment.machine.volumes.describe().await;
-        let decode =
-            move || RestoredState::new(state, &hostname, &volumes, cert_expiry_min, System::host());
+        let decode = move || {
+            RestoredState::new(snapshot, &hostname, &volumes, cert_expiry_min, System::host())
+        };
         let restored = tokio::task::spawn_blocking(decode).await.map_err(|_| Error::Stopping)??;
         let response = wire::RestoreResponse {
             node_id: restored.identity.node_id().to_string(),
@@ -216,11 +215,8 @@ impl Membership {
         let node = &response.node_id;
         let cluster = &response.cluster_id;
         tracing::warn!(node, cluster, "swarm restored from a backup");
-        if self.wait_while_pending(JOIN_TIMEOUT).await {
-            Ok(response)
-        } else {
-            Err(Error::StillJoining { after: JOIN_TIMEOUT })
-        }
+        self.wait_until_ready().await?;
+        Ok(response)
     }
 }
 
@@ -280,7 +276,7 @@ async fn preview_recovery(
     })
 }
 
-/// Fails if managers of the cluster respond, including the one from which the state was copied.
+/// Fails if managers respond, including the one whose state was copied, unless `force` is set.
 async fn require_original_is_gone(
     identity: &Identity,
     old: &Settings,

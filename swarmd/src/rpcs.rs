@@ -32,17 +32,17 @@ const READ_OR_FORWARDED: &[Caller] =
     &[Caller::Local, Caller::Operator, Caller::Reader, Caller::Manager];
 /// Write access: local processes, and remote clients with the operator role.
 const WRITE: &[Caller] = &[Caller::Local, Caller::Operator];
-/// Write access, and managers that forward requests to the leader.
+/// Write access, and managers that forward a request to the leader or to the node that it concerns.
 const WRITE_OR_FORWARDED: &[Caller] = &[Caller::Local, Caller::Operator, Caller::Manager];
-/// The same callers, for RPCs about images, volumes and the like, which managers route to a node.
-const ROUTED: &[Caller] = WRITE_OR_FORWARDED;
+/// A shorter name for the RPCs about objects of a machine, such as images, on any node.
+const ANY_NODE: &[Caller] = WRITE_OR_FORWARDED;
 /// Everyone: a joining machine has no certificate yet.
 pub(crate) const ANYONE: &[Caller] = &Caller::ALL;
 
 pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
     vec![
-        // The token or the client certificate determines what is issued.
         unrecorded(ca::GET_ROOT_CERTIFICATE, ANYONE),
+        // The token or the client certificate determines what is issued.
         recorded(ca::ISSUE_NODE_CERTIFICATE, ANYONE, Daemon),
         // The request is signed with the key that the cluster knows for the node.
         recorded(ca::REISSUE_NODE_CERTIFICATE, ANYONE, Daemon),
@@ -111,7 +111,7 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         in_raft_log(control::LOGIN_REGISTRY, WRITE),
         in_raft_log(control::LOGOUT_REGISTRY, WRITE),
         unrecorded(control::LIST_REGISTRIES, READ),
-        // Contents arrive encrypted and are never returned; readers see names and labels.
+        // The data of secrets arrives encrypted and is never returned.
         unrecorded(control::GET_SEAL_KEY, WRITE),
         in_raft_log(control::CREATE_SECRET, WRITE),
         unrecorded(control::LIST_SECRETS, READ),
@@ -146,10 +146,11 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         // A backup changes nothing, but is recorded because it contains all keys of the cluster.
         recorded(daemon::BACKUP, LOCAL, Daemon),
         recorded(daemon::RESTORE, LOCAL, Daemon),
-        // Managers forward these to the node of the container, with a permission of the leader.
+        // Managers forward requests for a container to its node, with a permission of the leader.
         session(containers::EXEC, WRITE_OR_FORWARDED),
         session(containers::ATTACH, WRITE_OR_FORWARDED),
         session(containers::FORWARD, WRITE_OR_FORWARDED),
+        // It only describes a file, and returns no content.
         unrecorded(containers::GET_FILE, WRITE_OR_FORWARDED),
         session(containers::READ_FILES, WRITE_OR_FORWARDED),
         session(containers::WRITE_FILES, WRITE_OR_FORWARDED),
@@ -175,18 +176,18 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
             (request.key, request.name)
         }),
         named(local_containers::UPDATE, LOCAL, Container, |request| request.key),
-        unrecorded(local_containers::LIST, ROUTED),
-        named(local_containers::PRUNE, ROUTED, Container, |request| request.filters.join(" ")),
-        named_pair(local_containers::COMMIT, ROUTED, Container, |request| {
+        unrecorded(local_containers::LIST, ANY_NODE),
+        named(local_containers::PRUNE, ANY_NODE, Container, |request| request.filters.join(" ")),
+        named_pair(local_containers::COMMIT, ANY_NODE, Container, |request| {
             (request.key, request.image)
         }),
-        named(local_containers::EXPORT, ROUTED, Container, |request| request.key),
+        named(local_containers::EXPORT, ANY_NODE, Container, |request| request.key),
         named(local_networks::CREATE, LOCAL, Network, |request| {
             request.spec.unwrap_or_default().name
         }),
-        unrecorded(local_networks::LIST, ROUTED),
+        unrecorded(local_networks::LIST, ANY_NODE),
         named(local_networks::REMOVE, LOCAL, Network, |request| request.key),
-        named(local_networks::PRUNE, ROUTED, Network, |request| request.filters.join(" ")),
+        named(local_networks::PRUNE, ANY_NODE, Network, |request| request.filters.join(" ")),
         named_pair(local_networks::CONNECT_NETWORK, LOCAL, Network, |request| {
             (request.endpoint.unwrap_or_default().network, request.container)
         }),
@@ -197,13 +198,13 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         session(builds::BUILD, WRITE_OR_FORWARDED),
         recorded(builds::SHELL, WRITE_OR_FORWARDED, Builder),
         recorded(builds::READ_STEP, WRITE_OR_FORWARDED, Builder),
-        unrecorded(builds::GET_USAGE, ROUTED),
-        recorded(builds::PRUNE, ROUTED, Builder),
-        recorded(images::LOAD, ROUTED, Image),
-        named(images::IMPORT, ROUTED, Image, |request| request.name),
-        unrecorded(images::LIST, ROUTED),
-        unrecorded(images::INSPECT, ROUTED),
-        named(images::REMOVE, ROUTED, Image, |request| request.key),
+        unrecorded(builds::GET_USAGE, ANY_NODE),
+        recorded(builds::PRUNE, ANY_NODE, Builder),
+        recorded(images::LOAD, ANY_NODE, Image),
+        named(images::IMPORT, ANY_NODE, Image, |request| request.name),
+        unrecorded(images::LIST, ANY_NODE),
+        unrecorded(images::INSPECT, ANY_NODE),
+        named(images::REMOVE, ANY_NODE, Image, |request| request.key),
         named(images::PULL, LOCAL, Image, |request| request.name),
         named(images::PUSH, LOCAL, Image, |request| request.name),
         named_pair(images::TAG, LOCAL, Image, |request| (request.key, request.name)),
@@ -211,27 +212,27 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         unrecorded(images::GET_HISTORY, LOCAL),
         named(images::LOGIN, LOCAL, Image, |request| request.registry),
         unrecorded(images::LIST_TAGS, LOCAL),
-        recorded(images::PRUNE, ROUTED, Image),
+        recorded(images::PRUNE, ANY_NODE, Image),
         named(images::ADD_SIGNATURE, LOCAL, Image, |request| request.name),
         unrecorded(images::VERIFY, LOCAL),
-        named(volumes::CREATE, ROUTED, Volume, |request| request.name),
-        unrecorded(volumes::LIST, ROUTED),
-        unrecorded(volumes::INSPECT, ROUTED),
-        named(volumes::UPDATE, ROUTED, Volume, |request| request.name),
-        named(volumes::REMOVE, ROUTED, Volume, |request| request.name),
-        named(volumes::PRUNE, ROUTED, Volume, |request| request.names.join(" ")),
-        named(volumes::EXPORT, ROUTED, Volume, |request| request.name),
-        named(volumes::IMPORT, ROUTED, Volume, |request| request.name),
+        named(volumes::CREATE, ANY_NODE, Volume, |request| request.name),
+        unrecorded(volumes::LIST, ANY_NODE),
+        unrecorded(volumes::INSPECT, ANY_NODE),
+        named(volumes::UPDATE, ANY_NODE, Volume, |request| request.name),
+        named(volumes::REMOVE, ANY_NODE, Volume, |request| request.name),
+        named(volumes::PRUNE, ANY_NODE, Volume, |request| request.names.join(" ")),
+        named(volumes::EXPORT, ANY_NODE, Volume, |request| request.name),
+        named(volumes::IMPORT, ANY_NODE, Volume, |request| request.name),
         // Operators may manage plugins: a plugin can be root on its node, but so can their
         // services. Settings of plugins can be passwords, so only names are recorded.
-        unrecorded(plugins::GET_PRIVILEGES, ROUTED),
-        named_pair(plugins::INSTALL, ROUTED, Daemon, |request| (request.remote, request.alias)),
-        unrecorded(plugins::LIST, ROUTED),
-        unrecorded(plugins::INSPECT, ROUTED),
-        named(plugins::ENABLE, ROUTED, Daemon, |request| request.name),
-        named(plugins::DISABLE, ROUTED, Daemon, |request| request.name),
-        named(plugins::SET, ROUTED, Daemon, |request| request.name),
-        named(plugins::REMOVE, ROUTED, Daemon, |request| request.name),
+        unrecorded(plugins::GET_PRIVILEGES, ANY_NODE),
+        named_pair(plugins::INSTALL, ANY_NODE, Daemon, |request| (request.remote, request.alias)),
+        unrecorded(plugins::LIST, ANY_NODE),
+        unrecorded(plugins::INSPECT, ANY_NODE),
+        named(plugins::ENABLE, ANY_NODE, Daemon, |request| request.name),
+        named(plugins::DISABLE, ANY_NODE, Daemon, |request| request.name),
+        named(plugins::SET, ANY_NODE, Daemon, |request| request.name),
+        named(plugins::REMOVE, ANY_NODE, Daemon, |request| request.name),
     ]
 });
 
@@ -245,59 +246,60 @@ pub(crate) struct Row {
 /// How the audit log records a call by a user.
 pub(crate) enum Recording {
     /// The RPC changes nothing and returns no keys or files, or users cannot call it.
-    None,
+    Unrecorded,
     /// The entry of the Raft log contains the user, so a change never exists without its record.
     InRaftLog,
     /// The node of the container records the start and the end.
     Session,
     /// The daemon records the request before the service receives it.
-    OnArrival { kind: EventKind, names: Option<Names> },
+    OnArrival { kind: EventKind, names: Option<NameDecoder> },
 }
 
 /// Returns the name of the object of an encoded request, and that of a second object, which can be
 /// empty. Returns `None` if the request is invalid.
-pub(crate) type Names = Box<dyn Fn(Bytes) -> Option<(String, String)> + Send + Sync>;
+pub(crate) type NameDecoder = Box<dyn Fn(Bytes) -> Option<(String, String)> + Send + Sync>;
 
 /// The row of the RPC with this path.
 pub(crate) fn find(path: &str) -> Option<&'static Row> {
     TABLE.iter().find(|row| row.path == path)
 }
 
-fn unrecorded<Q>(rpc: Rpc<Q>, callers: &'static [Caller]) -> Row {
-    Row { path: rpc.path, callers, recording: Recording::None }
+fn unrecorded<Request>(rpc: Rpc<Request>, callers: &'static [Caller]) -> Row {
+    Row { path: rpc.path, callers, recording: Recording::Unrecorded }
 }
 
-fn in_raft_log<Q>(rpc: Rpc<Q>, callers: &'static [Caller]) -> Row {
+fn in_raft_log<Request>(rpc: Rpc<Request>, callers: &'static [Caller]) -> Row {
     Row { path: rpc.path, callers, recording: Recording::InRaftLog }
 }
 
-fn session<Q>(rpc: Rpc<Q>, callers: &'static [Caller]) -> Row {
+fn session<Request>(rpc: Rpc<Request>, callers: &'static [Caller]) -> Row {
     Row { path: rpc.path, callers, recording: Recording::Session }
 }
 
 /// Recorded without reading the request, which can contain keys.
-fn recorded<Q>(rpc: Rpc<Q>, callers: &'static [Caller], kind: EventKind) -> Row {
+fn recorded<Request>(rpc: Rpc<Request>, callers: &'static [Caller], kind: EventKind) -> Row {
     Row { path: rpc.path, callers, recording: Recording::OnArrival { kind, names: None } }
 }
 
 /// Recorded with the name of its object.
-fn named<Q: Message + Default + 'static>(
-    rpc: Rpc<Q>,
+fn named<Request: Message + Default + 'static>(
+    rpc: Rpc<Request>,
     callers: &'static [Caller],
     kind: EventKind,
-    name: fn(Q) -> String,
+    name: fn(Request) -> String,
 ) -> Row {
-    let names: Names = Box::new(move |bytes| Some((name(Q::decode(bytes).ok()?), String::new())));
+    let names: NameDecoder =
+        Box::new(move |bytes| Some((name(Request::decode(bytes).ok()?), String::new())));
     Row { path: rpc.path, callers, recording: Recording::OnArrival { kind, names: Some(names) } }
 }
 
 /// Recorded with the names of its object and of a second one.
-fn named_pair<Q: Message + Default + 'static>(
-    rpc: Rpc<Q>,
+fn named_pair<Request: Message + Default + 'static>(
+    rpc: Rpc<Request>,
     callers: &'static [Caller],
     kind: EventKind,
-    names: fn(Q) -> (String, String),
+    names: fn(Request) -> (String, String),
 ) -> Row {
-    let names: Names = Box::new(move |bytes| Q::decode(bytes).ok().map(names));
-    Row { path: rpc.path, callers, recording: Recording::OnArrival { kind, names: Some(names) } }
+    let decoder: NameDecoder = Box::new(move |bytes| Request::decode(bytes).ok().map(names));
+    Row { path: rpc.path, callers, recording: Recording::OnArrival { kind, names: Some(decoder) } }
 }

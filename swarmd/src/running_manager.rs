@@ -30,7 +30,7 @@ use transport::identity::NodeFiles;
 use transport::tls::{AcceptPolicy, Connections};
 use types::{NodeId, System, Timestamp};
 
-use crate::audit::Gate;
+use crate::audit::AuthorizeAndAudit;
 use crate::containers::{ContainerRouter, add_services};
 use crate::dialer::RaftDialer;
 use crate::environment::ManagerAccess;
@@ -75,7 +75,7 @@ pub(crate) struct Context {
 pub(crate) struct RunningManager {
     manager: Manager,
     /// Notified when the private key of the node must be replaced.
-    exposed: Arc<Notify>,
+    private_key_exposed: Arc<Notify>,
     /// Connections to Docker's API on TCP.
     docker_connections: Connections,
 }
@@ -105,14 +105,16 @@ impl RunningManager {
             system: System::host(),
         };
         let manager = Manager::start(parts, bootstrap).await?;
-        let this = Self {
-            docker_connections: Connections::new(authorize::registry(manager.store().clone())),
+        let running = Self {
+            docker_connections: Connections::new(authorize::certificate_lookup(
+                manager.store().clone(),
+            )),
             manager,
-            exposed: Arc::default(),
+            private_key_exposed: Arc::default(),
         };
-        this.serve(&context.tls, context.containers, context.events, listener);
-        this.spawn_key_rotator(context.files);
-        Ok(this)
+        running.serve(&context.tls, context.containers, context.events, listener);
+        running.spawn_key_rotator(context.files);
+        Ok(running)
     }
 
     pub(crate) fn api(&self) -> &ControlApi {
@@ -124,7 +126,7 @@ impl RunningManager {
         ManagerAccess {
             api: self.api().clone(),
             tls: tls.clone(),
-            registry: authorize::registry(self.manager.store().clone()),
+            certificate_lookup: authorize::certificate_lookup(self.manager.store().clone()),
             connections: self.docker_connections.clone(),
             stopping: self.manager.tasks().stopping(),
         }
@@ -146,8 +148,8 @@ impl RunningManager {
 
     /// Whether this manager is a member of the Raft group, as far as it knows.
     pub(crate) fn is_member(&self) -> bool {
-        let status = self.manager.raft().status();
-        let status = status.borrow();
+        let receiver = self.manager.raft().status();
+        let status = receiver.borrow();
         status.members.iter().any(|member| member.id == status.member_id && member.voter)
     }
 
@@ -159,7 +161,7 @@ impl RunningManager {
     /// Waits until the node's private key must be replaced, because it was stored in plaintext or
     /// under an old unlock key.
     pub(crate) async fn key_exposed(&self) {
-        self.exposed.notified().await;
+        self.private_key_exposed.notified().await;
     }
 
     /// Waits until the manager no longer works, and returns the reason.
@@ -180,11 +182,11 @@ impl RunningManager {
         listener: TcpListener,
     ) {
         let tasks = self.manager.tasks();
-        let registry = authorize::registry(self.manager.store().clone());
-        let connections = Connections::new(registry.clone());
-        let policy = Policy::new(authorize::rules(), tls.clone(), registry)
+        let lookup = authorize::certificate_lookup(self.manager.store().clone());
+        let connections = Connections::new(lookup.clone());
+        let policy = Policy::new(authorize::rules(), tls.clone(), lookup)
             .expect("a test checks that no RPC has two rules");
-        let authorize_and_audit = Gate::new(policy, &events.audit);
+        let authorize_and_audit = AuthorizeAndAudit::new(policy, &events.audit);
         let router = Server::builder()
             .http2_keepalive_interval(Some(KEEPALIVE))
             .http2_keepalive_timeout(Some(KEEPALIVE))
@@ -217,8 +219,7 @@ impl RunningManager {
     fn manager_address_check(&self) -> Arc<dyn Fn(IpAddr) -> bool + Send + Sync> {
         let status = self.manager.raft().status();
         Arc::new(move |addr| {
-            let status = status.borrow();
-            status.members.iter().any(|member| {
+            status.borrow().members.iter().any(|member| {
                 let known: Option<SocketAddr> = member.addr.parse().ok();
                 known.is_some_and(|known| known.ip().to_canonical() == addr)
             })
@@ -255,7 +256,7 @@ impl RunningManager {
             events: self.manager.events().clone(),
             progress: Arc::new(|_| ()),
         };
-        let rotation = rotator.run(self.manager.store().clone(), self.exposed.clone());
+        let rotation = rotator.run(self.manager.store().clone(), self.private_key_exposed.clone());
         self.manager.tasks().spawn_endless("key rotation", rotation);
     }
 }

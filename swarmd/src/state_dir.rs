@@ -24,7 +24,7 @@ const RAFT: &str = "raft";
 const WORKER: &str = "worker";
 const TASKS: &str = "tasks";
 const AGENT: &str = "agent";
-/// Endpoints of the node's networks, in the agent's directory.
+/// The cached endpoint table of the node's networks, in the agent's directory.
 const ENDPOINTS: &str = "networks";
 const IMAGES: &str = "images";
 const VOLUMES: &str = "volumes";
@@ -42,7 +42,7 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
-    /// A newer daemon has written the files.
+    /// The format version of a directory cannot be checked, or is that of a newer daemon.
     #[error(transparent)]
     Format(#[from] files::FileError),
     /// The settings are corrupted.
@@ -83,7 +83,7 @@ pub struct Settings {
     /// The machine that joined, to detect a copy of this directory on another one.
     #[serde(default)]
     pub machine: MachineIdentity,
-    /// When one manager last replaced all others, as far as this node knows, in nanoseconds since
+    /// When one manager last replaced all others with `--force-new-cluster`, in nanoseconds since
     /// 1970; 0 if never. Managers that do not know this recovery are obsolete.
     #[serde(default)]
     pub recovered_at: u64,
@@ -97,7 +97,7 @@ pub struct Settings {
 pub struct StateDir {
     path: PathBuf,
     run_dir: PathBuf,
-    lock: Mutex<Option<File>>,
+    lock_file: Mutex<Option<File>>,
 }
 
 impl StateDir {
@@ -115,23 +115,23 @@ impl StateDir {
         let Some(file) = files::lock(&lock).map_err(io_error("lock", &lock))? else {
             return Err(Error::InUse(path.to_owned()));
         };
-        let this = Self {
+        let state_dir = Self {
             path: path.to_owned(),
             run_dir: run_dir.to_owned(),
-            lock: Mutex::new(Some(file)),
+            lock_file: Mutex::new(Some(file)),
         };
-        let worker = this.worker();
+        let worker = state_dir.worker();
         files::create_private_dir(&worker).map_err(io_error("create", &worker))?;
         files::require_format(&worker, WORKER_FORMAT)?;
         files::require_format(run_dir, RUN_FORMAT)?;
-        this.move_agent_files()?;
-        Ok(this)
+        state_dir.migrate_old_layout()?;
+        Ok(state_dir)
     }
 
     /// Migrates the layout of the first releases: moves their endpoints file to the agent's
     /// directory unless the one there is newer, and removes their list of managers, which the
     /// settings contain too.
-    fn move_agent_files(&self) -> Result<(), Error> {
+    fn migrate_old_layout(&self) -> Result<(), Error> {
         let previous = self.worker().join(ENDPOINTS);
         let current = self.agent().join(ENDPOINTS);
         let modified =
@@ -150,7 +150,7 @@ impl StateDir {
 
     /// Unlocks the directory. Nothing may be written to it afterwards.
     pub fn unlock(&self) {
-        self.lock.lock().take();
+        *self.lock_file.lock() = None;
     }
 
     pub fn path(&self) -> &Path {
@@ -197,7 +197,7 @@ impl StateDir {
         self.path.join(VOLUMES)
     }
 
-    /// Reads the settings of the node.
+    /// Reads the settings of the node. `None` if there are none, as outside a swarm.
     pub fn settings(&self) -> Result<Option<Settings>, Error> {
         let path = self.path.join(SETTINGS);
         let text = match fs::read(&path) {
@@ -205,15 +205,13 @@ impl StateDir {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(io_error("read", &path)(error)),
         };
-        let settings = serde_json::from_slice(&text);
-        settings.map(Some).map_err(|source| Error::Settings { path, source })
+        serde_json::from_slice(&text).map(Some).map_err(|source| Error::Settings { path, source })
     }
 
     /// Replaces the settings atomically and durably.
     pub fn save_settings(&self, settings: &Settings) -> Result<(), Error> {
         let path = self.path.join(SETTINGS);
-        let text = serde_json::to_vec_pretty(settings)
-            .map_err(|source| Error::Settings { path: path.clone(), source })?;
+        let text = serde_json::to_vec_pretty(settings).expect("settings are valid JSON");
         files::replace(&path, &text).map_err(io_error("write", &path))
     }
 
@@ -223,7 +221,7 @@ impl StateDir {
     }
 
     /// Keeps a copy of identity, Raft log and settings in `removed`, in place of the previous copy.
-    /// The caller then deletes the originals. Can be repeated after a crash.
+    /// The copy has hard links, so the caller must delete the originals. Can be repeated.
     ///
     /// # Errors
     /// On file system errors. The originals never change.
@@ -237,8 +235,7 @@ impl StateDir {
         }
         remove_tree(&copy)?;
         fs::rename(&unfinished, &copy).map_err(io_error("create", &copy))?;
-        let synced = File::open(&self.path).and_then(|dir| dir.sync_all());
-        synced.map_err(io_error("write", &self.path))
+        File::open(&self.path).and_then(|dir| dir.sync_all()).map_err(io_error("write", &self.path))
     }
 
     /// Removes the state of the swarm except the identity, which the caller removes first.
@@ -255,11 +252,10 @@ impl StateDir {
 
 /// Creates a directory that all users can read, because they need access to the socket in it.
 fn create_public_dir(path: &Path) -> Result<(), Error> {
-    let made = fs::DirBuilder::new().recursive(true).create(path);
-    made.map_err(io_error("create", path))?;
-    let mode = fs::metadata(path).map(|metadata| metadata.permissions().mode() | 0o755);
-    mode.and_then(|mode| fs::set_permissions(path, fs::Permissions::from_mode(mode)))
-        .map_err(io_error("change the mode of", path))
+    fs::DirBuilder::new().recursive(true).create(path).map_err(io_error("create", path))?;
+    let failed = || io_error("change the mode of", path);
+    let mode = fs::metadata(path).map_err(failed())?.permissions().mode();
+    fs::set_permissions(path, fs::Permissions::from_mode(mode | 0o755)).map_err(failed())
 }
 
 fn is_in_memory(path: &Path) -> bool {
@@ -303,15 +299,15 @@ mod tests {
     fn directory_is_locked_by_one_daemon() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state");
-        let first = StateDir::open(&path, &dir.path().join("run")).unwrap();
+        let open = || StateDir::open(&path, &dir.path().join("run"));
+        let first = open().unwrap();
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o700);
-        let second = StateDir::open(&path, &dir.path().join("run")).unwrap_err();
+        let second = open().unwrap_err();
         assert!(matches!(&second, Error::InUse(used) if *used == path));
         assert!(second.to_string().contains("in use"), "{second}");
         first.unlock();
-        let next = StateDir::open(&path, &dir.path().join("run")).unwrap();
-        drop(next);
-        StateDir::open(&path, &dir.path().join("run")).unwrap();
+        drop(open().unwrap());
+        open().unwrap();
     }
 
     #[test]
@@ -348,6 +344,7 @@ mod tests {
         for number in ["1", "2"] {
             let log = state.raft().join("log");
             fs::create_dir_all(&log).unwrap();
+            // One file exists in both rounds, and one only in its own.
             fs::write(log.join("000"), number).unwrap();
             fs::write(log.join(number), number).unwrap();
             state.save_settings(&Settings::default()).unwrap();
@@ -382,15 +379,13 @@ mod tests {
 
     #[test]
     fn settings_of_earlier_versions_are_read() {
+        // The files were recorded from earlier releases.
         for (version, dir) in stored::copies(&["manager/state/swarm.json"]) {
             let text = fs::read(dir.path().join(SETTINGS)).unwrap();
             let state = StateDir::open(dir.path(), &dir.path().join("run")).unwrap();
-            let settings = state.settings().unwrap();
-            let lost = stored::lost_fields(
-                &serde_json::from_slice(&text).unwrap(),
-                &serde_json::to_value(settings).unwrap(),
-                &[],
-            );
+            let rewritten = serde_json::to_value(state.settings().unwrap()).unwrap();
+            let lost =
+                stored::lost_fields(&serde_json::from_slice(&text).unwrap(), &rewritten, &[]);
             assert!(lost.is_empty(), "{version}: {lost:?}");
         }
     }
@@ -421,6 +416,12 @@ mod tests {
         assert_eq!(state.settings().unwrap(), None);
         assert!(!state.raft().exists() && !state.agent().exists());
         assert!(state.images().exists(), "images are the machine's, not the swarm's");
+    }
+
+    #[test]
+    fn old_settings_are_read_but_newer_and_damaged_ones_are_not() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = StateDir::open(dir.path(), &dir.path().join("run")).unwrap();
         // A file from a release without separate data path addresses.
         let previous =
             r#"{"listen_addr":"0.0.0.0:2377","advertise_addr":"10.0.0.1:2377","managers":[]}"#;

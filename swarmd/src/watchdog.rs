@@ -13,7 +13,7 @@ use types::Activity;
 
 use crate::service_manager::notify;
 
-/// Ticks per time limit of systemd. Each notifies it, so one late tick does not restart the daemon.
+/// A tick notifies systemd. There are several per time limit, so a late one causes no restart.
 const TICKS_PER_LIMIT: u32 = 4;
 /// Maximum number of ticks for a step, in which a loop handles one event: 3 times systemd's limit.
 const STEP_TICKS_MAX: u32 = 3 * TICKS_PER_LIMIT;
@@ -38,6 +38,7 @@ impl HangDetector {
         let previous = std::mem::take(&mut self.steps);
         let mut hanging = vec![];
         for (name, activity, ticks_max) in loops {
+            // A loop that waits for an event has no step.
             let Some(step) = activity.step() else { continue };
             let ticks = match previous.get(name) {
                 Some((previous_step, ticks)) if *previous_step == step => ticks + 1,
@@ -55,8 +56,8 @@ impl HangDetector {
 /// Notifies systemd regularly, if its watchdog is enabled and no loop hangs. Must run on the same
 /// threads as the daemon: if all of them are blocked, systemd restarts the daemon as well.
 pub(crate) async fn run(
-    node: Activity,
-    agent: Activity,
+    node_activity: Activity,
+    agent_activity: Activity,
     manager: Arc<ArcSwapOption<ManagerMonitor>>,
 ) {
     let mut limit_us = 0;
@@ -68,12 +69,12 @@ pub(crate) async fn run(
     // Ticks in quick succession after a pause would leave the loops no time to continue.
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut detector = HangDetector::default();
-    let mut reported = vec![];
+    let mut reported_hanging = vec![];
     loop {
         interval.tick().await;
         let mut loops = vec![
-            ("node", node.clone(), NODE_STEP_TICKS_MAX),
-            ("agent", agent.clone(), STEP_TICKS_MAX),
+            ("node", node_activity.clone(), NODE_STEP_TICKS_MAX),
+            ("agent", agent_activity.clone(), STEP_TICKS_MAX),
         ];
         if let Some(manager) = &*manager.load() {
             let leader_loops = manager.activities();
@@ -82,10 +83,10 @@ pub(crate) async fn run(
         let hanging = detector.tick(loops);
         if hanging.is_empty() {
             notify(NotifyState::Watchdog);
-        } else if hanging != reported {
+        } else if hanging != reported_hanging {
             tracing::error!(loops = ?hanging, "the daemon hangs, systemd will restart it");
         }
-        reported = hanging;
+        reported_hanging = hanging;
     }
 }
 

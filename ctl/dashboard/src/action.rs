@@ -19,7 +19,8 @@ pub enum Verb {
     UpdateConfig,
 }
 
-/// Each verb with its key in requests, its label, and its command, in the order of the enum.
+/// Rows of (verb, key in requests, button label, subcommand of `swarmctl`). A verb is the index of
+/// its row, so the order must be that of the enum.
 const VERBS: [(Verb, &str, &str, &str); 12] = [
     (Verb::Scale, "scale", "Scale", "service scale"),
     (Verb::Restart, "restart", "Restart", "service update --force"),
@@ -112,7 +113,7 @@ impl Action {
 
     /// A fingerprint of the state on which the action is based: the number of each service's
     /// deployment, and for a promotion the canary steps that it has passed. The server refuses the
-    /// action if this has changed since the plan: a second rollback would undo the first one.
+    /// action if this has changed since the preview: a second rollback would undo the first one.
     pub(crate) fn basis(&self, swarm: &Snapshot) -> String {
         let services = swarm.services.iter().filter(|service| match self.verb {
             Verb::RollBack | Verb::Promote => service.name() == self.name,
@@ -130,6 +131,7 @@ impl Action {
     }
 }
 
+/// Quotes a word for a POSIX shell, if it needs that.
 #[must_use]
 pub fn quote(word: &str) -> String {
     if !word.is_empty()

@@ -22,7 +22,7 @@ pub(crate) enum Page {
     Events,
     Audit,
     Search,
-    Missing,
+    NotFound,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,19 +33,16 @@ pub(crate) enum Tab {
 }
 
 impl Page {
+    /// Parses a path without a leading slash, such as `services/web/logs`.
     pub(crate) fn parse(path: &str) -> Self {
-        // Percent-decodes each segment with the query parser, as the value of an unnamed parameter.
-        let decoded: Vec<_> = path
-            .split_terminator('/')
-            .map(|segment| parameter(&format!("={segment}"), ""))
-            .collect();
+        let decoded: Vec<_> = path.split_terminator('/').map(decode_segment).collect();
         let segments: Vec<_> = decoded.iter().map(String::as_str).collect();
-        let (segments, tab) = match segments[..] {
+        let (page_segments, tab) = match segments[..] {
             [_, _, "logs"] => (&segments[..2], Tab::Logs),
             [_, _, "history"] => (&segments[..2], Tab::History),
             _ => (&segments[..], Tab::Tasks),
         };
-        match *segments {
+        match *page_segments {
             [] => Self::Overview,
             ["stacks"] => Self::Stacks,
             ["stacks", name] => Self::Stack(name.to_owned(), tab),
@@ -53,7 +50,7 @@ impl Page {
             ["services", name] => Self::Service(name.to_owned(), tab),
             ["jobs"] => Self::Jobs,
             ["nodes"] => Self::Nodes,
-            ["nodes", id] => id.parse().map_or(Self::Missing, Self::Node),
+            ["nodes", id] => id.parse().map_or(Self::NotFound, Self::Node),
             ["containers"] => Self::Containers,
             ["containers", name] => Self::Container(name.to_owned()),
             ["routes"] => Self::Routes,
@@ -62,17 +59,22 @@ impl Page {
             ["events"] => Self::Events,
             ["audit"] => Self::Audit,
             ["search"] => Self::Search,
-            _ => Self::Missing,
+            _ => Self::NotFound,
         }
     }
 }
 
-/// The relative URL of an object. `kind` is the first path segment, such as `services`.
-pub(crate) fn of(kind: &str, name: &str) -> String {
+/// Percent-decodes a path segment with the query parser, as the value of an unnamed parameter.
+fn decode_segment(segment: &str) -> String {
+    parameter(&format!("={segment}"), "")
+}
+
+/// The relative URL of an object. `kind` is a first segment that [`Page::parse`] knows.
+pub(crate) fn object_url(kind: &str, name: &str) -> String {
     format!("{kind}/{}", form_urlencoded::byte_serialize(name.as_bytes()).collect::<String>())
 }
 
-/// The decoded value of a parameter in a query. Empty if the parameter is missing.
+/// The decoded value of a parameter in a query. A missing one is empty, like a blank form field.
 pub(crate) fn parameter(query: &str, name: &str) -> String {
     let found = form_urlencoded::parse(query.as_bytes()).find(|(key, _)| key == name);
     found.map(|(_, value)| value.into_owned()).unwrap_or_default()
@@ -83,10 +85,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_label_names_a_stack() {
+    fn any_stack_name_survives_its_url() {
         // The name of a stack is the value of a label on its services, so it can be any text.
         for name in ["shop", "logs", "a/b?c#d", "a b+&=%ü"] {
-            assert_eq!(Page::parse(&of("stacks", name)), Page::Stack(name.to_owned(), Tab::Tasks));
+            let url = object_url("stacks", name);
+            assert_eq!(Page::parse(&url), Page::Stack(name.to_owned(), Tab::Tasks));
         }
     }
 }

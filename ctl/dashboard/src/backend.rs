@@ -5,13 +5,14 @@ use std::time::Duration;
 use futures::future::LocalBoxFuture;
 use futures::stream::LocalBoxStream;
 use proto::containers::WatchStatisticsResponse;
-use proto::control::list_deployments_request::Of;
+use proto::control::list_deployments_request::Of as HistorySubject;
 use proto::logs::{LogLine, LogOptions};
 use types::{ChangePlan, Event, NodeId};
 
 use crate::action::Action;
 use crate::snapshot::{Deployment, Findings, Machine, Snapshot};
 
+/// A request to the daemon that is in progress.
 pub type Call<'a, T> = LocalBoxFuture<'a, Result<T, String>>;
 /// A stream of updates from the daemon.
 pub type Feed<T> = LocalBoxStream<'static, Result<T, String>>;
@@ -21,12 +22,14 @@ pub type Feed<T> = LocalBoxStream<'static, Result<T, String>>;
 pub trait Backend {
     /// Polls cheaply whether the swarm has changed. Reconnects if the connection has failed.
     fn pulse(&self) -> Call<'_, Pulse>;
+    /// Reads all objects of the swarm.
     fn snapshot(&self) -> Call<'_, Snapshot>;
     /// Runs the expensive checks of `swarmctl doctor`, which cause work on all nodes.
     fn examine(&self) -> Call<'_, Findings>;
+    /// Reads the containers and volumes of one machine.
     fn machine(&self, node: Option<NodeId>) -> Call<'_, Machine>;
     /// The deployments of a service or stack, oldest first.
-    fn history(&self, of: Of) -> Call<'_, Vec<Deployment>>;
+    fn history(&self, subject: HistorySubject) -> Call<'_, Vec<Deployment>>;
     /// The counters of the containers and routes of a machine, measured once in each `period`.
     fn statistics(
         &self,
@@ -38,7 +41,7 @@ pub trait Backend {
     fn events(&self, is_audit: bool) -> Call<'_, Feed<Vec<Event>>>;
     /// Shows what the action would change, without executing it.
     fn plan(&self, action: Action) -> Call<'_, ChangePlan>;
-    /// Executes the action. `content` is the new data if it concerns a secret or config.
+    /// Executes the action. `content` is the data of a secret or config; other actions ignore it.
     fn apply(&self, action: Action, content: Vec<u8>) -> Call<'_, ()>;
 }
 
@@ -52,6 +55,8 @@ pub struct Pulse {
 
 #[derive(Clone, PartialEq, Eq)]
 pub enum LogSource {
+    /// The IDs of the services.
     Services(Vec<String>),
+    /// A name or ID.
     Container(String),
 }

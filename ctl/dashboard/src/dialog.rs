@@ -9,10 +9,11 @@ use crate::address::parameter;
 use crate::parts::{Tone, badge, command, differences, prose, table};
 use crate::snapshot::Snapshot;
 
-const TASKS_MAX: usize = 50;
+const SHOWN_TASKS_MAX: usize = 50;
 
-/// Renders the dialog. The inputs for the content of a secret or config have no `name`, so the
-/// requests for a plan omit the content, and only the confirmation sends it.
+/// Renders the dialog. `script.js` requests it again with all named inputs whenever one changes.
+/// Those for the content of a secret or config have no `name`: only the confirmation sends it.
+/// The script also writes the error of a failed confirmation into `#failure`.
 pub(crate) fn form(
     swarm: &Snapshot,
     verb: Verb,
@@ -22,7 +23,9 @@ pub(crate) fn form(
     let name = parameter(query, "name");
     let number = parameter(query, "number");
     // An action on a node has its ID as `name`, and the heading shows the hostname instead.
-    let node = name.parse().ok().and_then(|id| swarm.nodes.get(&id));
+    let node_view = name.parse().ok().and_then(|id| swarm.nodes.get(&id));
+    let subject = node_view.map_or_else(|| name.clone(), |view| view.node.hostname());
+    let shows_subject = node_view.is_some() || !verb.creates();
     // `basis` is a fingerprint of the swarm, by which the server detects an outdated plan.
     let confirmation_query = planned
         .as_ref()
@@ -30,10 +33,7 @@ pub(crate) fn form(
         .map(|(_, action)| format!("{}&basis={}", action.query(), action.basis(swarm)));
     html! {
         form autocomplete="off" {
-            h2 #action {
-                (verb.label()) " "
-                @if let Some(node) = node { (node.node.hostname()) } @else if !verb.creates() { (name) }
-            }
+            h2 #action { (verb.label()) " " @if shows_subject { (subject) } }
             input type="hidden" name="verb" value=(verb.key());
             @if verb.creates() {
                 label { "Name" input name="name" required autofocus; }
@@ -41,7 +41,10 @@ pub(crate) fn form(
                 input type="hidden" name="name" value=(name);
             }
             @if verb == Verb::Scale {
-                label { "Replicas" input type="number" name="number" min="0" value=(number) required autofocus; }
+                label {
+                    "Replicas"
+                    input type="number" name="number" min="0" value=(number) required autofocus;
+                }
             } @else {
                 input type="hidden" name="number" value=(number);
             }
@@ -52,17 +55,19 @@ pub(crate) fn form(
             }
             div {
                 @match planned {
-                    Ok((changes, action)) => {
-                        h3 { "Plan" } (render_plan(changes))
+                    Ok((plan, action)) => {
+                        h3 { "Plan" } (render_plan(plan))
                         h3 { "Command" } (command(swarm, &action.command()))
                     }
+                    // Before the user has typed a name, an error would only distract.
                     Err(problem) => { @if !name.is_empty() { p.error { (prose(problem)) } } }
                 }
             }
             p.error #failure role="alert" {}
             footer {
                 button type="button" data-close autofocus[!verb.has_content()] { "Cancel" }
-                button.primary #confirm disabled[confirmation_query.is_none()] value=[confirmation_query] { "Confirm" }
+                button.primary #confirm disabled[confirmation_query.is_none()]
+                    value=[confirmation_query] { "Confirm" }
             }
         }
     }
@@ -70,24 +75,25 @@ pub(crate) fn form(
 
 fn render_plan(plan: &ChangePlan) -> Markup {
     let count = |effect| plan.tasks.iter().filter(|task| task.effect == effect).count();
-    let shown_tasks = plan.tasks.iter().take(TASKS_MAX);
-    let tasks = table(&["Task", "Effect", "Node"], shown_tasks, |task| {
+    let shown_tasks = plan.tasks.iter().take(SHOWN_TASKS_MAX);
+    let task_table = table(&["Task", "Effect", "Node"], shown_tasks, |task| {
         let effect = match task.effect {
             TaskEffect::Start => badge(Tone::Good, "starts"),
             TaskEffect::Stop => badge(Tone::Quiet, "stops"),
             TaskEffect::Wait => badge(Tone::Warning, "waits"),
         };
-        html! { tr { td { (task.name) } td { (effect) } td.wide { (task.node) " " (task.reason) } } }
+        let details = html! { (task.node) " " (task.reason) };
+        html! { tr { td { (task.name) } td { (effect) } td.wide { (details) } } }
     });
     html! {
         (differences(&plan.objects))
         @for warning in &plan.warnings { p { (prose(warning)) } }
-        @if let Some(tasks) = tasks {
+        @if let Some(task_table) = task_table {
             p {
                 "Tasks: " (count(TaskEffect::Start)) " start, " (count(TaskEffect::Stop)) " stop, "
                 (count(TaskEffect::Wait)) " wait, " (plan.kept_tasks) " continue."
             }
-            (tasks)
+            (task_table)
         }
     }
 }

@@ -1,12 +1,12 @@
 //! The feeds of a page: data that it needs in addition to the snapshot of the swarm, such as logs
 //! and statistics. Each feed is read while the page is open, and its size is bounded.
 
-use std::cell::RefCell;
+use std::cell::{RefCell, RefMut};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use futures::TryStreamExt as _;
-use proto::control::list_deployments_request::Of;
+use proto::control::list_deployments_request::Of as HistorySubject;
 use proto::logs::{LogLine, LogOptions};
 use tokio::time::sleep;
 use types::{Event, NodeId, Timestamp};
@@ -18,10 +18,10 @@ use crate::source::{RETRY_PAUSE, Source, with_timeout};
 
 /// Maximum number of log lines, and of events, that a page keeps.
 pub(crate) const LINES_MAX: usize = 300;
+/// Longer log lines are truncated.
 const LINE_BYTES_MAX: usize = 2000;
 
-/// Intervals for reading the containers and volumes of a machine. Each read of another node needs a
-/// new connection.
+/// The containers of another node are read rarely, because each read needs a new connection.
 const OTHER_MACHINE_PERIOD: Duration = Duration::from_secs(15);
 const OWN_MACHINE_PERIOD: Duration = Duration::from_millis(700);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(15);
@@ -31,13 +31,13 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(15);
 pub(crate) enum Need {
     Statistics(Option<NodeId>),
     Machine(Option<NodeId>),
-    /// The number is the sum of the services' versions, so that each change restarts the feed.
-    History(Of, u64),
+    /// The number is the sum of the subject's service versions, so a change restarts the feed.
+    History(HistorySubject, u64),
     Logs(LogSource),
     Events {
         is_audit: bool,
     },
-    /// The expensive checks of `swarmctl doctor`.
+    /// The expensive checks of `swarmctl doctor`. Their result arrives in [`Source::examination`].
     Examination,
 }
 
@@ -46,17 +46,19 @@ pub(crate) enum Need {
 pub(crate) struct Feeds {
     /// The text that the user searches for, in lower case.
     pub(crate) filter: String,
-    /// The number of earlier lines to read from each task.
+    /// The number of lines to read from each task that precede the opening of the page.
     pub(crate) tail: u64,
     pub(crate) meter: Meter,
     pub(crate) machines: BTreeMap<Option<NodeId>, Machine>,
     pub(crate) history: Option<Vec<Deployment>>,
     /// Log lines, oldest first, each with a unique number for the ID of its HTML element.
     pub(crate) lines: VecDeque<(u64, LogLine)>,
-    line_count: u64,
+    last_line_number: u64,
+    /// Newest first.
     pub(crate) events: VecDeque<Event>,
+    /// The last error of each feed that is failing.
     pub(crate) problems: Vec<(Need, String)>,
-    pub(crate) has_changed: bool,
+    pub(crate) needs_rendering: bool,
 }
 
 impl Feeds {
@@ -70,16 +72,16 @@ impl Feeds {
     }
 
     fn add_lines(&mut self, lines: Vec<LogLine>) {
-        for mut line in lines {
-            if !self.matches([&*String::from_utf8_lossy(&line.line)]) {
+        for mut entry in lines {
+            if !self.matches([&*String::from_utf8_lossy(&entry.line)]) {
                 continue;
             }
-            if line.line.len() > LINE_BYTES_MAX {
-                line.line = [&line.line[..LINE_BYTES_MAX], "…".as_bytes()].concat();
+            if entry.line.len() > LINE_BYTES_MAX {
+                entry.line = [&entry.line[..LINE_BYTES_MAX], "…".as_bytes()].concat();
             }
-            self.line_count += 1;
-            let index = self.lines.partition_point(|(_, other)| other.timestamp <= line.timestamp);
-            self.lines.insert(index, (self.line_count, line));
+            self.last_line_number += 1;
+            let index = self.lines.partition_point(|(_, other)| other.timestamp <= entry.timestamp);
+            self.lines.insert(index, (self.last_line_number, entry));
             if self.lines.len() > LINES_MAX {
                 self.lines.pop_front();
             }
@@ -89,8 +91,8 @@ impl Feeds {
     fn add_events(&mut self, events: Vec<Event>) {
         for event in events {
             let words = [&event.kind.to_string(), &event.action, &event.id];
-            if self.matches(words.into_iter().chain(event.attributes.values()).map(String::as_str))
-            {
+            let texts = words.into_iter().chain(event.attributes.values());
+            if self.matches(texts.map(String::as_str)) {
                 self.events.push_front(event);
                 self.events.truncate(LINES_MAX);
             }
@@ -105,16 +107,16 @@ impl Feeds {
         }
     }
 
-    /// Records that the feed of `need` has new data, which clears its last error.
+    /// Clears the last error of the feed for `need`, and has the page rendered again.
     fn mark_changed(&mut self, need: &Need) -> &mut Self {
         self.problems.retain(|(other, _)| other != need);
-        self.has_changed = true;
+        self.needs_rendering = true;
         self
     }
 }
 
 impl Need {
-    /// Writes the data to `feeds`, and tries again after errors. Never returns.
+    /// Writes the data to `feeds`, and pauses longer after each error. Never returns.
     pub(crate) async fn supply(self, source: &Source, feeds: &RefCell<Feeds>) {
         let mut retry_pause = RETRY_PAUSE;
         loop {
@@ -132,46 +134,44 @@ impl Need {
     /// Reads the data once, or until its stream ends. Returns the pause before the next read.
     async fn read(&self, source: &Source, feeds: &RefCell<Feeds>) -> Result<Duration, String> {
         let backend = &source.backend;
-        let changed_feeds =
-            || std::cell::RefMut::map(feeds.borrow_mut(), |feeds| feeds.mark_changed(self));
+        let mark_changed = || RefMut::map(feeds.borrow_mut(), |feeds| feeds.mark_changed(self));
         match self {
             Self::Statistics(node) => {
-                let mut feed = with_timeout(backend.statistics(*node, meter::PERIOD)).await?;
-                while let Some(counters) = with_timeout(Box::pin(feed.try_next())).await? {
-                    changed_feeds().meter.add(*node, counters, Timestamp::now());
+                let mut stream = with_timeout(backend.statistics(*node, meter::PERIOD)).await?;
+                while let Some(counters) = with_timeout(Box::pin(stream.try_next())).await? {
+                    mark_changed().meter.add(*node, counters, Timestamp::now());
                 }
             }
             Self::Machine(node) => {
                 let machine = with_timeout(backend.machine(*node)).await?;
-                changed_feeds().machines.insert(*node, machine);
-                return Ok(node.map_or(OWN_MACHINE_PERIOD, |_| OTHER_MACHINE_PERIOD));
+                mark_changed().machines.insert(*node, machine);
+                return Ok(if node.is_some() { OTHER_MACHINE_PERIOD } else { OWN_MACHINE_PERIOD });
             }
-            Self::History(of, _) => {
-                let history = with_timeout(backend.history(of.clone())).await?;
-                changed_feeds().history = Some(history);
+            Self::History(subject, _) => {
+                let history = with_timeout(backend.history(subject.clone())).await?;
+                mark_changed().history = Some(history);
             }
             Self::Logs(log_source) => {
-                let since = feeds
-                    .borrow()
-                    .lines
-                    .back()
-                    .map_or(0, |(_, line)| line.timestamp.saturating_add(1));
+                // After a reconnect, continue behind the newest line. 0 sets no lower limit.
+                let newest = feeds.borrow().lines.back().map(|(_, line)| line.timestamp);
+                let since = newest.map_or(0, |timestamp| timestamp.saturating_add(1));
                 let tail = Some(feeds.borrow().tail);
                 let options = LogOptions { follow: true, tail, since, ..LogOptions::default() };
-                let mut feed = with_timeout(backend.logs(log_source.clone(), options)).await?;
+                let mut stream = with_timeout(backend.logs(log_source.clone(), options)).await?;
                 // The stream is open, so an earlier error no longer applies.
                 feeds.borrow_mut().mark_changed(self);
-                while let Some(lines) = feed.try_next().await? {
-                    changed_feeds().add_lines(lines);
+                while let Some(lines) = stream.try_next().await? {
+                    mark_changed().add_lines(lines);
                     // All pages share one task, so a flood of lines must not keep it busy.
                     tokio::task::yield_now().await;
                 }
             }
             Self::Events { is_audit } => {
-                let mut feed = with_timeout(backend.events(*is_audit)).await?;
-                changed_feeds().events.clear();
-                while let Some(events) = feed.try_next().await? {
-                    changed_feeds().add_events(events);
+                let mut stream = with_timeout(backend.events(*is_audit)).await?;
+                // Each new stream repeats the events of the last day.
+                mark_changed().events.clear();
+                while let Some(events) = stream.try_next().await? {
+                    mark_changed().add_events(events);
                 }
             }
             Self::Examination => {
@@ -191,14 +191,14 @@ mod tests {
     #[test]
     fn flood_of_lines_leaves_the_newest_that_match() {
         let mut feeds = Feeds::new(" Error ");
-        let line = |timestamp: u64| LogLine {
-            timestamp,
-            line: ["ERROR", "fine"][timestamp as usize % 2].repeat(500).into(),
-            ..LogLine::default()
+        // Only the lines with even timestamps match, and their text exceeds `LINE_BYTES_MAX`.
+        let line = |timestamp: u64| {
+            let word = if timestamp.is_multiple_of(2) { "ERROR" } else { "fine" };
+            LogLine { timestamp, line: word.repeat(LINE_BYTES_MAX).into(), ..LogLine::default() }
         };
         feeds.add_lines((0..2000).rev().map(line).collect());
-        // The lines with even timestamps match, and the newest `LINES_MAX` remain, truncated.
-        assert!(feeds.lines.iter().map(|(_, line)| line.timestamp).eq((1400..2000).step_by(2)));
+        let newest_matches = (2000 - 2 * LINES_MAX as u64..2000).step_by(2);
+        assert!(feeds.lines.iter().map(|(_, line)| line.timestamp).eq(newest_matches));
         assert!(feeds.lines.iter().all(|(_, line)| line.line.ends_with("…".as_bytes())));
     }
 }

@@ -1,8 +1,8 @@
 //! The stream of an open page: runs its feeds, and sends its HTML whenever that differs.
 //!
 //! A page is rendered from the snapshot of the swarm, which all pages share, and from its own
-//! feeds. The snapshot determines which feeds the page needs. For example, on the page of a
-//! service:
+//! feeds: data such as logs or statistics, read from the daemon while the page is open. The
+//! snapshot determines which feeds the page needs. For example, on the page of a service:
 //!
 //! ```text
 //! event                            reaction
@@ -30,14 +30,14 @@ use crate::view::View;
 use crate::{meter, pages};
 
 /// Shortest time between two updates that feeds cause.
-const FRAME: Duration = Duration::from_millis(250);
+const FRAME_PERIOD: Duration = Duration::from_millis(250);
 
-/// The number of earlier log lines that a page reads from all running tasks together. With a
-/// filter it reads more, because few of them match.
+/// The number of log lines from before the opening of a page that it reads from all running tasks
+/// together. With a filter it reads more, because few of them match.
 const UNFILTERED_LINES: usize = 10 * LINES_MAX;
 const FILTERED_LINES: usize = 20_000;
 
-/// Calls `read` with the [`View`] of a page, which has all data that its rendering needs.
+/// Builds the [`View`] of a page, and passes it to `read`.
 pub(crate) fn with_view<T>(
     source: &Source,
     state: &State,
@@ -68,19 +68,20 @@ pub(crate) async fn run(source: &Source, page: Page, filter: &str, html: watch::
         feed_futures: FuturesUnordered::new(),
         running: Vec::new(),
     };
-    let mut states = source.subscribe().await;
-    let mut frames = interval(FRAME);
+    let mut state_receiver = source.subscribe().await;
+    let mut frames = interval(FRAME_PERIOD);
     frames.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    // No real snapshot is this allocation, so the first one counts as new.
     let mut shown_snapshot = Rc::default();
     let mut next_sample = Instant::now();
     loop {
         let is_frame_due = tokio::select! {
             _ = frames.tick() => true,
-            Ok(()) = states.changed() => false,
+            Ok(()) = state_receiver.changed() => false,
             // Polling runs the feeds. A feed only ends after it was aborted.
             Some(_) = open_page.feed_futures.next() => continue,
         };
-        let state = states.borrow().clone();
+        let state = state_receiver.borrow().clone();
         let is_new_snapshot = !Rc::ptr_eq(&shown_snapshot, &state.swarm);
         if is_new_snapshot {
             open_page.divide_earlier_lines(&state);
@@ -90,14 +91,13 @@ pub(crate) async fn run(source: &Source, page: Page, filter: &str, html: watch::
             open_page.sample_load(&state);
             next_sample = Instant::now() + meter::PERIOD / 2;
         }
-        if is_new_snapshot || (is_frame_due && feeds.borrow().has_changed) {
-            let rendered = open_page.with_view(&state, pages::live).into_string();
-            html.send_if_modified(|stored| {
-                let previous = std::mem::replace(stored, rendered);
-                previous != *stored
-            });
+        if is_new_snapshot || (is_frame_due && feeds.borrow().needs_rendering) {
+            let rendered = open_page.read_view(&state, pages::live_part).into_string();
+            if *html.borrow() != rendered {
+                html.send_replace(rendered);
+            }
             shown_snapshot = state.swarm;
-            feeds.borrow_mut().has_changed = false;
+            feeds.borrow_mut().needs_rendering = false;
         }
     }
 }
@@ -110,49 +110,48 @@ struct OpenPage<'a> {
     earlier_lines: usize,
     /// The futures that write to `feeds`.
     feed_futures: FuturesUnordered<Abortable<LocalBoxFuture<'a, ()>>>,
-    /// The need of each running feed, with the handle that stops its future.
+    /// Each running feed, with the handle that stops its future.
     running: Vec<(Need, AbortHandle)>,
 }
 
 impl OpenPage<'_> {
-    fn with_view<T>(&self, state: &State, read: impl FnOnce(&View<'_>) -> T) -> T {
+    fn read_view<T>(&self, state: &State, read: impl FnOnce(&View<'_>) -> T) -> T {
         with_view(self.source, state, &self.page, &self.feeds.borrow(), read)
     }
 
     /// Gives each running task of the page an equal share of the earlier log lines.
     fn divide_earlier_lines(&self, state: &State) {
-        let tasks = self.with_view(state, |view| match view.page {
+        let task_count = self.read_view(state, |view| match view.page {
             Page::Container(_) => 1,
-            _ => view.tasks().iter().filter(|task| view.swarm.runs(task)).count(),
+            _ => view.tasks().iter().filter(|task| view.swarm.is_running(task)).count(),
         });
-        self.feeds.borrow_mut().tail = self.earlier_lines.div_ceil(tasks.max(1)) as u64;
+        self.feeds.borrow_mut().tail = self.earlier_lines.div_ceil(task_count.max(1)) as u64;
     }
 
     /// Makes the running feeds match those that the page needs for this snapshot.
     fn start_and_stop_feeds(&mut self, state: &State) {
-        let needs = self.with_view(state, |view| view.needs());
+        let needs = self.read_view(state, |view| view.needs());
         for (need, handle) in self.running.extract_if(.., |(need, _)| !needs.contains(need)) {
             handle.abort();
             self.feeds.borrow_mut().forget(&need);
         }
         for need in needs {
-            if self.running.iter().all(|(running, _)| *running != need) {
-                let future = need.clone().supply(self.source, self.feeds).boxed_local();
-                let (future, handle) = abortable(future);
+            if !self.running.iter().any(|(started, _)| *started == need) {
+                let (future, handle) =
+                    abortable(need.clone().supply(self.source, self.feeds).boxed_local());
                 self.feed_futures.push(future);
                 self.running.push((need, handle));
             }
         }
     }
 
-    /// Adds a point to the charts. It always causes an update, which also refreshes relative times
-    /// such as "5 seconds ago" and the banner.
+    /// Adds a point to the charts and has the page rendered again, which also refreshes relative
+    /// times such as "5 seconds ago" and the banner.
     fn sample_load(&self, state: &State) {
-        // The containers and services whose load the page shows; `None` for all.
-        let meter_keys = self.with_view(state, |view| view.meter_keys());
-        let is_measured = |key: &str| meter_keys.as_ref().is_none_or(|keys| keys.contains(key));
+        let chart_keys = self.read_view(state, |view| view.chart_keys());
+        let is_measured = |key: &str| chart_keys.as_ref().is_none_or(|keys| keys.contains(key));
         let mut feeds = self.feeds.borrow_mut();
         feeds.meter.sample(is_measured, Timestamp::now());
-        feeds.has_changed = true;
+        feeds.needs_rendering = true;
     }
 }

@@ -15,22 +15,23 @@ use crate::address::Page;
 use crate::parts::{button, command, prose, section};
 use crate::view::View;
 
-/// Address and title of each entry of the menu, and `true` if only a swarm has that page.
-const MENU: [(&str, &str, bool); 11] = [
-    (".", "Overview", false),
-    ("stacks", "Stacks", true),
-    ("services", "Services", true),
-    ("jobs", "Jobs", true),
-    ("routes", "Routes", true),
-    ("nodes", "Nodes", true),
-    ("containers", "Containers", false),
-    ("volumes", "Volumes", false),
-    ("secrets", "Secrets and configs", true),
-    ("events", "Events", false),
-    ("audit", "Audit", false),
+/// Address and page of each entry of the menu.
+const MENU: [(&str, Page); 11] = [
+    (".", Page::Overview),
+    ("stacks", Page::Stacks),
+    ("services", Page::Services),
+    ("jobs", Page::Jobs),
+    ("routes", Page::Routes),
+    ("nodes", Page::Nodes),
+    ("containers", Page::Containers),
+    ("volumes", Page::Volumes),
+    ("secrets", Page::Contents),
+    ("events", Page::Events),
+    ("audit", Page::Audit),
 ];
 
-/// The complete HTML of a page. `base` is the path at which its relative links start.
+/// The complete HTML of a page. `base` is the path at which its relative links start. `script.js`
+/// fills the empty elements, and filters the page as the user types into a `data-filter` input.
 pub(crate) fn document(view: &View<'_>, base: &str) -> Markup {
     let search_text = (*view.page == Page::Search).then_some(&view.feeds.filter);
     html! {
@@ -49,13 +50,14 @@ pub(crate) fn document(view: &View<'_>, base: &str) -> Markup {
                 header #top {
                     a.brand href="." { img src="icon.svg" alt="" width="24" height="24"; "swarm" }
                     form action="search" role="search" {
-                        input #search type="search" name="q" value=[search_text] data-filter[search_text.is_some()]
-                            placeholder="Search (press /)" aria-label="Search" autocomplete="off";
+                        input #search type="search" name="q" value=[search_text]
+                            data-filter[search_text.is_some()] placeholder="Search (press /)"
+                            aria-label="Search" autocomplete="off";
                     }
                     span.context { (view.swarm.name) @if view.swarm.is_reader { " · read-only" } }
                 }
                 p.banner #offline role="alert" {}
-                #live { (live(view)) }
+                #live { (live_part(view)) }
                 dialog aria-labelledby="action" {}
                 p #toast role="status" {}
             }
@@ -64,25 +66,33 @@ pub(crate) fn document(view: &View<'_>, base: &str) -> Markup {
 }
 
 /// The part of a page that is replaced while the page is open.
-pub(crate) fn live(view: &View<'_>) -> Markup {
-    let entries = MENU.iter().filter(|(address, _, needs_swarm)| {
-        (view.swarm.is_swarm() || !needs_swarm) && !(view.swarm.is_reader && *address == "audit")
-    });
+pub(crate) fn live_part(view: &View<'_>) -> Markup {
+    let feed_problem = view.feeds.problems.first().filter(|_| view.banner.is_none());
     html! {
         nav #menu aria-label="Pages" {
-            @for (address, title, _) in entries {
-                a href=(address) aria-current=[(*title == menu_title(view.page)).then_some("page")] { (title) }
+            @for (address, page) in MENU.iter().filter(|(_, page)| is_offered(view, page)) {
+                @let current = (menu_title(page) == menu_title(view.page)).then_some("page");
+                a href=(address) aria-current=[current] { (menu_title(page)) }
             }
         }
+        // The script merges elements by position, so those for problems exist even while empty.
         main #main tabindex="-1" {
             p.banner role="alert" { @if let Some(banner) = &view.banner { (prose(banner)) } }
             div {
-                @if let (None, Some((_, problem))) = (&view.banner, view.feeds.problems.first()) {
+                @if let Some((_, problem)) = feed_problem {
                     p.note { "This page is incomplete: " (prose(problem)) }
                 }
             }
-            (content(view).unwrap_or_else(|| missing(view)))
+            (main_part(view).unwrap_or_else(|| not_found_page(view)))
         }
+    }
+}
+
+fn is_offered(view: &View<'_>, menu_entry: &Page) -> bool {
+    match menu_entry {
+        Page::Overview | Page::Containers | Page::Volumes | Page::Events => true,
+        Page::Audit => !view.swarm.is_reader,
+        _ => view.swarm.is_swarm(),
     }
 }
 
@@ -100,7 +110,7 @@ fn menu_title(page: &Page) -> &'static str {
         Page::Events => "Events",
         Page::Audit => "Audit",
         Page::Search => "Search",
-        Page::Missing => "Not found",
+        Page::NotFound => "Not found",
     }
 }
 
@@ -114,7 +124,7 @@ fn title(view: &View<'_>) -> String {
     }
 }
 
-fn missing(view: &View<'_>) -> Markup {
+fn not_found_page(view: &View<'_>) -> Markup {
     html! {
         header { h1 { (title(view)) } }
         .empty {
@@ -129,7 +139,7 @@ fn missing(view: &View<'_>) -> Markup {
 
 /// The main part of a page; `None` if its object does not exist. A list without rows shows a hint,
 /// and an example command unless that is empty.
-fn content(view: &View<'_>) -> Option<Markup> {
+fn main_part(view: &View<'_>) -> Option<Markup> {
     let (table, hint, example) = match view.page {
         Page::Overview => return Some(overview::page(view)),
         Page::Stack(name, tab) => return details::stack(view, name, *tab),
@@ -138,7 +148,7 @@ fn content(view: &View<'_>) -> Option<Markup> {
         }
         Page::Node(id) => return Some(details::node(view, view.swarm.nodes.get(id)?)),
         Page::Container(name) => return machine::container(view, name),
-        Page::Missing => return None,
+        Page::NotFound => return None,
         Page::Stacks => (
             lists::stacks(view),
             "A stack is an application from a compose file.",
@@ -160,9 +170,11 @@ fn content(view: &View<'_>) -> Option<Markup> {
             "service update --route-add shop.example.com web",
         ),
         Page::Nodes => (lists::nodes(view), "Only managers know the nodes of a swarm.", "init"),
-        Page::Containers => {
-            (containers(view), "Containers of all nodes appear here.", "run -d --name web nginx")
-        }
+        Page::Containers => (
+            container_tables(view),
+            "Containers of all nodes appear here.",
+            "run -d --name web nginx",
+        ),
         Page::Volumes => (
             machine::volumes(view),
             "A volume keeps data beyond its container.",
@@ -177,7 +189,7 @@ fn content(view: &View<'_>) -> Option<Markup> {
         Page::Events | Page::Audit => {
             (streams::events(view), "Entries of the last day appear here.", "")
         }
-        Page::Search => (search(view), "Search for a name, ID, image, host or label.", ""),
+        Page::Search => (search_results(view), "Search for a name, ID, image, host or label.", ""),
     };
     Some(list_page(view, table, hint, example))
 }
@@ -189,41 +201,40 @@ fn list_page(view: &View<'_>, table: Option<Markup>, hint: &str, example: &str) 
             @if *view.page != Page::Search { (streams::filter(view)) }
             @if *view.page == Page::Contents {
                 // The new object has no name yet.
-                @for verb in [Verb::CreateSecret, Verb::CreateConfig] { (button(view.swarm, verb, "", None)) }
+                @for verb in [Verb::CreateSecret, Verb::CreateConfig] {
+                    (button(view.swarm, verb, ""))
+                }
             }
         }
         @if let Some(table) = table {
             (table)
         } @else if view.feeds.filter.is_empty() {
-            .empty { h2 { "Nothing here yet" } p { (hint) } @if !example.is_empty() { (command(view.swarm, example)) } }
+            .empty {
+                h2 { "Nothing here yet" } p { (hint) }
+                @if !example.is_empty() { (command(view.swarm, example)) }
+            }
         } @else {
             .empty { p { "Nothing matches “" (view.feeds.filter) "”." } }
         }
-        @if matches!(view.page, Page::Containers | Page::Search) && view.is_large() {
-            p.note { "In a swarm of this size, containers without a service are on the pages of their nodes." }
+        @if matches!(view.page, Page::Containers | Page::Search) && view.has_many_nodes() {
+            p.note { "In a swarm of this size, containers without a service are on the pages of \
+                      their nodes." }
         }
     }
 }
 
-fn containers(view: &View<'_>) -> Option<Markup> {
-    sections([
-        ("Tasks", lists::tasks(view)),
-        (
-            if view.swarm.is_swarm() { "Without a service" } else { "On this machine" },
-            machine::containers(view),
-        ),
-    ])
+fn container_tables(view: &View<'_>) -> Option<Markup> {
+    let local_title = if view.swarm.is_swarm() { "Without a service" } else { "On this machine" };
+    sections([("Tasks", lists::tasks(view)), (local_title, machine::containers(view))])
 }
 
 /// The tables below their titles; `None` if all of them are empty.
 fn sections<const N: usize>(tables: [(&str, Option<Markup>); N]) -> Option<Markup> {
-    tables
-        .iter()
-        .any(|(_, table)| table.is_some())
-        .then(|| html! { @for (title, table) in tables { (section(title, table)) } })
+    let has_rows = tables.iter().any(|(_, table)| table.is_some());
+    has_rows.then(|| html! { @for (title, table) in tables { (section(title, table)) } })
 }
 
-fn search(view: &View<'_>) -> Option<Markup> {
+fn search_results(view: &View<'_>) -> Option<Markup> {
     if view.feeds.filter.is_empty() {
         return None;
     }

@@ -1,17 +1,18 @@
 //! Reusable HTML components of the pages, such as badges, links, buttons and tables.
 
-use maud::{Markup, Render, html};
+use maud::{Markup, PreEscaped, Render, html};
 use syntax::human;
 use types::change_plan::{ObjectEffect, ObjectPlan};
 use types::{Labels, Timestamp};
 
 use crate::action::{Action, Verb};
-use crate::address;
+use crate::address::object_url;
 use crate::snapshot::{NodeView, Snapshot};
 
-const ROWS_MAX: usize = 200;
+const SHOWN_ROWS_MAX: usize = 200;
 
-/// The kind of a state. The style sheet gives each a symbol and a color.
+/// How a state is judged: `Busy` is still in progress, and `Quiet` needs no attention, like an
+/// ended task. The style sheet gives each a symbol and a color.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Tone {
     Good,
@@ -39,28 +40,29 @@ pub(crate) fn badge(tone: Tone, text: &str) -> Markup {
 
 /// A link to the page of an object. `kind` is the first segment of its path, such as `services`.
 pub(crate) fn link(kind: &str, name: &str) -> Markup {
-    html! { a href=(address::of(kind, name)) { (name) } }
+    html! { a href=(object_url(kind, name)) { (name) } }
 }
 
 pub(crate) fn node_link(node: Option<&NodeView>) -> Markup {
-    html! { @if let Some(node) = node { a href={ "nodes/" (node.node.id) } { (node.node.hostname()) } } }
+    let Some(NodeView { node, .. }) = node else { return Markup::default() };
+    html! { a href={ "nodes/" (node.id) } { (node.hostname()) } }
 }
 
 pub(crate) fn ago(now: Timestamp, then: Timestamp) -> Markup {
     html! { time title=(then) { (human::ago(now, then)) } }
 }
 
-/// A time of day, which the script changes to the user's time zone.
+/// An empty element, which `script.js` fills with the time of day in the user's time zone.
 pub(crate) fn clock(at: Timestamp) -> Markup {
     html! { time datetime=(at) {} }
 }
 
-/// An image without its digest.
-pub(crate) fn image(image: &str) -> Markup {
-    html! { span title=(image) { (image.split('@').next().unwrap_or_default()) } }
+/// The name of an image without its digest, with the full reference as tooltip.
+pub(crate) fn image(reference: &str) -> Markup {
+    html! { span title=(reference) { (reference.split('@').next().unwrap_or_default()) } }
 }
 
-/// A message whose commands are in backticks.
+/// Renders a message, with the commands between its backticks as code.
 pub(crate) fn prose(text: &str) -> Markup {
     prose_with(text, str::to_owned)
 }
@@ -69,13 +71,24 @@ pub(crate) fn prose(text: &str) -> Markup {
 pub(crate) fn prose_with(text: &str, rewrite_command: impl Fn(&str) -> String) -> Markup {
     html! {
         @for (index, part) in text.split('`').enumerate() {
-            @if index % 2 == 1 { code { (rewrite_command(part)) } } @else { (part) }
+            @let is_in_backticks = index % 2 == 1;
+            @if is_in_backticks { code { (rewrite_command(part)) } } @else { (part) }
         }
     }
 }
 
-/// A button that opens the dialog of an [`Action`]. Users who may only read see no buttons.
-pub(crate) fn button(swarm: &Snapshot, verb: Verb, name: &str, number: Option<u64>) -> Markup {
+/// A button for which `script.js` opens the dialog of an [`Action`]. Readers see no buttons.
+pub(crate) fn button(swarm: &Snapshot, verb: Verb, name: &str) -> Markup {
+    button_with_number(swarm, verb, name, None)
+}
+
+/// Like [`button`], with the initial replica count, or the deployment to which a rollback returns.
+pub(crate) fn button_with_number(
+    swarm: &Snapshot,
+    verb: Verb,
+    name: &str,
+    number: Option<u64>,
+) -> Markup {
     let action = Action { verb, name: name.to_owned(), number };
     html! {
         @if !swarm.is_reader {
@@ -96,19 +109,20 @@ pub(crate) fn command(swarm: &Snapshot, arguments: &str) -> Markup {
 }
 
 /// A button that copies the command for opening a shell in the container.
-pub(crate) fn shell(swarm: &Snapshot, container: &str) -> Markup {
+pub(crate) fn copy_exec_button(swarm: &Snapshot, container: &str) -> Markup {
     let line = format!("{} exec -it {} sh", swarm.program, crate::action::quote(container));
     html! { @if !swarm.is_reader { button.small data-copy=(line) title=(line) { "Copy exec" } } }
 }
 
-/// A table with a row for each of the first [`ROWS_MAX`] items. `None` without items.
+/// A table with a row for each of the first [`SHOWN_ROWS_MAX`] items. `None` without items.
 pub(crate) fn table<T>(
     columns: &[&str],
     items: impl IntoIterator<Item = T>,
     row: impl Fn(T) -> Markup,
 ) -> Option<Markup> {
+    // `count` below may poll the iterator again after its end.
     let mut items = items.into_iter().fuse();
-    let rows: Vec<_> = items.by_ref().take(ROWS_MAX).map(row).collect();
+    let rows: Vec<_> = items.by_ref().take(SHOWN_ROWS_MAX).map(row).collect();
     (!rows.is_empty()).then(|| table_markup(columns, &rows, items.count()))
 }
 
@@ -120,27 +134,28 @@ fn table_markup(columns: &[&str], rows: &[Markup], omitted_rows: usize) -> Marku
                 tbody { @for row in rows { (row) } }
             }
         }
-        @if omitted_rows > 0 { p.note { (omitted_rows) " more are not shown. The search finds them." } }
+        @if omitted_rows > 0 {
+            p.note { (omitted_rows) " more are not shown. The search finds them." }
+        }
     }
 }
 
+/// The section exists even without content, because `script.js` merges elements by position.
 pub(crate) fn section(title: &str, content: Option<Markup>) -> Markup {
     html! { section { @if let Some(content) = content { h2 { (title) } (content) } } }
 }
 
 /// A list of names and values, without the empty values.
 pub(crate) fn facts(facts: &[(&str, Markup)]) -> Markup {
-    html! {
-        dl.facts {
-            @for (name, value) in facts { @if !value.0.is_empty() { div { dt { (name) } dd { (value) } } } }
-        }
-    }
+    let shown = facts.iter().filter(|(_, PreEscaped(value))| !value.is_empty());
+    html! { dl.facts { @for (name, value) in shown { div { dt { (name) } dd { (value) } } } } }
 }
 
 pub(crate) fn labels(labels: &Labels) -> Markup {
     html! { @for (key, value) in labels { code.label { (key) "=" (value) } " " } }
 }
 
+/// The old and new values of the fields that a change sets, for each object.
 pub(crate) fn differences(objects: &[ObjectPlan]) -> Markup {
     html! {
         @for object in objects {

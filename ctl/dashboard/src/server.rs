@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::{self, FuturesUnordered, LocalBoxStream};
 use http::response::Builder;
-use http::{Method, Request};
+use http::{HeaderMap, Method, Request, StatusCode};
 use http_body_util::{BodyExt as _, Limited, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::server::conn::http1;
@@ -28,7 +28,7 @@ use crate::action::{Action, Verb};
 use crate::address::{Page, parameter};
 use crate::backend::Backend;
 use crate::feeds::Feeds;
-use crate::source::{Source, with_timeout};
+use crate::source::{Source, State, with_timeout};
 use crate::{dialog, live, pages};
 
 const CONNECTIONS_MAX: usize = 256;
@@ -46,9 +46,9 @@ const STREAMS_MAX: usize = 4;
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
     form-action 'self'; base-uri 'self'; frame-ancestors 'none'";
 
-type Response = http::Result<
-    http::Response<StreamBody<LocalBoxStream<'static, Result<Frame<Bytes>, Infallible>>>>,
->;
+type Body = StreamBody<LocalBoxStream<'static, Result<Frame<Bytes>, Infallible>>>;
+/// The error means that a header is invalid.
+type Response = http::Result<http::Response<Body>>;
 
 pub struct Server {
     listener: TcpListener,
@@ -74,14 +74,16 @@ impl Server {
         })
     }
 
-    /// The address with the token.
+    /// The URL that contains the secret token with which a browser logs in.
     pub fn url(&self) -> String {
-        self.access.url()
+        self.access.login_url()
     }
 
     /// Serves requests and keeps the snapshot of the swarm up to date. Never returns.
     pub fn run(&self) -> futures::future::LocalBoxFuture<'_, ()> {
-        Box::pin(async { tokio::join!(self.source.run(), self.accept()).0 })
+        Box::pin(async {
+            tokio::join!(self.source.run(), self.accept());
+        })
     }
 
     async fn accept(&self) {
@@ -98,7 +100,7 @@ impl Server {
                     TokioIo::new(stream),
                     service_fn(|request| self.respond(request)),
                 )),
-                // The pause avoids a busy loop, for example while file descriptors are exhausted.
+                // The cause is temporary, like a lack of descriptors. The pause avoids a busy loop.
                 Err(_) => tokio::time::sleep(ACCEPT_RETRY_PAUSE).await,
             }
         }
@@ -107,107 +109,113 @@ impl Server {
     async fn respond(&self, request: Request<Incoming>) -> Response {
         let (request, body) = request.into_parts();
         let query = request.uri.query().unwrap_or_default();
-        let base = &self.access.base;
         let path = match self.access.check(&request.method, &request.uri, &request.headers) {
             Verdict::Permitted(path) => path,
-            Verdict::Refused(reason) => return text(403, reason),
-            Verdict::Login => {
-                // If the user came from another site, the browser would follow an HTTP redirect
-                // without the `SameSite=Strict` cookie. A refresh counts as same-site.
-                let site = request.headers.get("sec-fetch-site");
-                let head = if site.is_some_and(|site| site != "none") {
-                    head(200, "text/html").header("refresh", format!("0; url={base}"))
-                } else {
-                    head(303, "text/html").header("location", base)
-                };
-                return with_body(
-                    head.header("set-cookie", self.access.cookie()),
-                    "<link rel=icon href=\"".to_owned() + base + "icon.svg\">",
-                );
-            }
+            Verdict::Refused(reason) => return text(StatusCode::FORBIDDEN, reason),
+            Verdict::Login => return self.login(&request.headers),
         };
+        let file = |kind: &str, source: &'static str| with_body(head(StatusCode::OK, kind), source);
+        let refuse = |error: String| text(StatusCode::BAD_REQUEST, &error);
+        let done = || text(StatusCode::OK, "Done");
+        let filter = parameter(query, "q");
         match (&request.method, path) {
-            (&Method::GET, "style.css") => {
-                with_body(head(200, "text/css"), include_str!("../assets/style.css"))
-            }
+            (&Method::GET, "style.css") => file("text/css", include_str!("../assets/style.css")),
             (&Method::GET, "script.js") => {
-                with_body(head(200, "text/javascript"), include_str!("../assets/script.js"))
+                file("text/javascript", include_str!("../assets/script.js"))
             }
-            (&Method::GET, "icon.svg") => {
-                with_body(head(200, "image/svg+xml"), include_str!("../assets/icon.svg"))
-            }
+            (&Method::GET, "icon.svg") => file("image/svg+xml", include_str!("../assets/icon.svg")),
             (&Method::GET, _) => match path.strip_prefix("live/") {
-                Some(path) => self.stream(Page::parse(path), parameter(query, "q")),
-                None => {
-                    let page = Page::parse(path);
-                    let filter = parameter(query, "q");
-                    let state = self.source.subscribe().await.borrow().clone();
-                    let document = live::with_view(
-                        &self.source,
-                        &state,
-                        &page,
-                        &Feeds::new(&filter),
-                        |view| pages::document(view, base),
-                    );
-                    html(if page == Page::Missing { 404 } else { 200 }, &document)
-                }
+                Some(path) => self.stream(Page::parse(path), filter),
+                None => self.page(&Page::parse(path), &filter).await,
             },
-            (&Method::POST, "plan" | "apply" | "examine") => {
-                self.act(path, query, body).await.unwrap_or_else(|error| text(400, &error))
+            (&Method::POST, "examine") => {
+                // The snapshot is refreshed first, because a new swarm or role drops findings.
+                self.fresh_state().await;
+                self.source.examine().await;
+                done()
             }
-            _ => text(405, "Pages need GET, and actions POST."),
+            (&Method::POST, "plan") => {
+                self.preview(query).await.map_or_else(refuse, |form| html(StatusCode::OK, &form))
+            }
+            (&Method::POST, "apply") => {
+                self.apply(query, body).await.map_or_else(refuse, |()| done())
+            }
+            _ => text(StatusCode::METHOD_NOT_ALLOWED, "Pages need GET, and actions POST."),
         }
     }
 
-    async fn act(&self, path: &str, query: &str, body: Incoming) -> Result<Response, String> {
-        let swarm = self.source.subscribe().await.borrow().swarm.clone();
-        let backend = &self.source.backend;
-        match path {
-            "examine" => self.source.examine().await,
-            "plan" => {
-                let planned = async {
-                    let action = Action::parse(query)?;
-                    Ok((with_timeout(backend.plan(action.clone())).await?, action))
-                };
-                return Ok(html(
-                    200,
-                    &dialog::form(&swarm, Verb::from_query(query)?, query, &planned.await),
-                ));
-            }
-            // The remaining path is `apply`.
-            _ => {
-                let action = Action::parse(query)?;
-                // The basis is a fingerprint of the state for which the user has seen the plan.
-                if action.basis(&swarm) != parameter(query, "basis") {
-                    return Err(format!(
-                        "{} has changed since this plan: cancel, and look again",
-                        action.name
-                    ));
-                }
-                let content = Limited::new(body, CONTENT_BYTES_MAX).collect().await.map_err(|_| {
-                    format!("the content is incomplete or too large: a secret can have {SECRET_BYTES_MAX} bytes, a config {CONFIG_BYTES_MAX}")
-                })?;
-                with_timeout(backend.apply(action, content.to_bytes().into())).await?;
-            }
+    /// Sets the cookie, and sends the browser to the overview.
+    fn login(&self, headers: &HeaderMap) -> Response {
+        let base = &self.access.base_path;
+        // If the user came from another site, the browser would follow an HTTP redirect without the
+        // `SameSite=Strict` cookie. A refresh counts as same-site. `none` is a typed address.
+        let redirect = if headers.get("sec-fetch-site").is_some_and(|site| site != "none") {
+            head(StatusCode::OK, "text/html").header("refresh", format!("0; url={base}"))
+        } else {
+            head(StatusCode::SEE_OTHER, "text/html").header("location", base)
+        };
+        // Without this link, the browser would request `/favicon.ico`, which is refused.
+        let icon_link = format!("<link rel=icon href=\"{base}icon.svg\">");
+        with_body(redirect.header("set-cookie", self.access.set_cookie_header()), icon_link)
+    }
+
+    async fn fresh_state(&self) -> State {
+        self.source.subscribe().await.borrow().clone()
+    }
+
+    async fn page(&self, page: &Page, filter: &str) -> Response {
+        let state = self.fresh_state().await;
+        let document = live::with_view(&self.source, &state, page, &Feeds::new(filter), |view| {
+            pages::document(view, &self.access.base_path)
+        });
+        let status = if *page == Page::NotFound { StatusCode::NOT_FOUND } else { StatusCode::OK };
+        html(status, &document)
+    }
+
+    /// The dialog that shows what the action in `query` would change.
+    async fn preview(&self, query: &str) -> Result<Markup, String> {
+        let swarm = self.fresh_state().await.swarm;
+        let verb = Verb::from_query(query)?;
+        let plan_and_action = async {
+            let action = Action::parse(query)?;
+            Ok((with_timeout(self.source.backend.plan(action.clone())).await?, action))
+        };
+        Ok(dialog::form(&swarm, verb, query, &plan_and_action.await))
+    }
+
+    async fn apply(&self, query: &str, body: Incoming) -> Result<(), String> {
+        let swarm = self.fresh_state().await.swarm;
+        let action = Action::parse(query)?;
+        // The basis is a fingerprint of the state for which the user has seen the preview.
+        if action.basis(&swarm) != parameter(query, "basis") {
+            let name = action.name;
+            return Err(format!("{name} has changed since this plan: cancel, and look again"));
         }
-        Ok(text(200, "Done"))
+        let content = Limited::new(body, CONTENT_BYTES_MAX).collect().await.map_err(|_| {
+            format!(
+                "the content is incomplete or too large: a secret can have {SECRET_BYTES_MAX} \
+                 bytes, a config {CONFIG_BYTES_MAX}"
+            )
+        })?;
+        with_timeout(self.source.backend.apply(action, content.to_bytes().into())).await
     }
 
     /// The server-sent events of an open page. They end with `pause` when newer pages displace it.
     fn stream(&self, page: Page, filter: String) -> Response {
         let mut streams = self.streams.borrow_mut();
-        let (keep_alive, displaced) = oneshot::channel();
+        let (slot, displaced) = oneshot::channel();
         streams.retain(|stream| !stream.is_closed());
-        streams.push_back(keep_alive);
+        streams.push_back(slot);
         if streams.len() > STREAMS_MAX {
             streams.pop_front();
         }
         let source = self.source.clone();
-        let (sender, updates) = watch::channel(String::new());
-        let updates = stream::unfold(updates, |mut updates| async {
-            updates.changed().await.ok()?;
-            let line = serde_json::Value::from(escape::text(&updates.borrow_and_update()));
-            Some((format!("retry: 1000\ndata: {line}\n\n"), updates))
+        let (sender, receiver) = watch::channel(String::new());
+        let updates = stream::unfold(receiver, |mut receiver| async {
+            receiver.changed().await.ok()?;
+            // JSON puts the HTML on one line. `retry` is the browser's pause in ms to reconnect.
+            let line = serde_json::Value::from(escape::text(&receiver.borrow_and_update()));
+            Some((format!("retry: 1000\ndata: {line}\n\n"), receiver))
         });
         let running = async move {
             tokio::select! {
@@ -217,12 +225,12 @@ impl Server {
         };
         let events =
             updates.take_until(running).chain(stream::iter(["event: pause\ndata:\n\n".to_owned()]));
-        head(200, "text/event-stream")
+        head(StatusCode::OK, "text/event-stream")
             .body(StreamBody::new(events.map(|event| Ok(Frame::data(event.into()))).boxed_local()))
     }
 }
 
-fn head(status: u16, media_type: &str) -> Builder {
+fn head(status: StatusCode, media_type: &str) -> Builder {
     Builder::new()
         .status(status)
         .header("content-type", format!("{media_type}; charset=utf-8"))
@@ -236,11 +244,11 @@ fn with_body(head: Builder, body: impl Into<Bytes>) -> Response {
     head.body(StreamBody::new(stream::iter([Ok(Frame::data(body.into()))]).boxed_local()))
 }
 
-fn text(status: u16, text: &str) -> Response {
-    with_body(head(status, "text/plain"), escape::text(text).into_owned())
+fn text(status: StatusCode, message: &str) -> Response {
+    with_body(head(status, "text/plain"), escape::text(message).into_owned())
 }
 
 /// Templates only escape markup, so this escapes control characters and bidirectional marks.
-fn html(status: u16, markup: &Markup) -> Response {
+fn html(status: StatusCode, markup: &Markup) -> Response {
     with_body(head(status, "text/html"), escape::text(&markup.0).into_owned())
 }

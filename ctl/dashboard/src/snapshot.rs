@@ -31,7 +31,7 @@ pub struct Snapshot {
     pub configs: Vec<Config>,
     pub networks: Vec<types::Network>,
     pub routes: Vec<RouteView>,
-    /// The addresses of the proxies, to which the DNS records of routes must point.
+    /// The addresses of the proxies as one text. The DNS records of routes must point to them.
     pub proxies: String,
     pub findings: Findings,
 }
@@ -45,7 +45,7 @@ pub struct NodeView {
 
 pub struct ServiceView {
     pub service: Service,
-    /// Numbers of tasks.
+    // `running`, `desired` and `updated` are numbers of tasks.
     pub running: u64,
     pub desired: u64,
     /// Running tasks with the present spec, during an update.
@@ -57,6 +57,7 @@ pub struct ServiceView {
 pub struct Job {
     pub schedule: String,
     pub status: String,
+    /// The active runs, the outcome of the last one, and the time of the next.
     pub runs: proto::control::JobView,
 }
 
@@ -69,6 +70,7 @@ pub struct RouteView {
 /// An entry in the history of a service or stack.
 pub struct Deployment {
     pub view: DeploymentView,
+    /// The changes in a few words.
     pub summary: String,
 }
 
@@ -96,21 +98,18 @@ impl NodeView {
 }
 
 impl Snapshot {
-    /// Sorts services, secrets and configs by name. Among the tasks, ended ones come last.
+    /// Sorts by name. Tasks are sorted by service and slot, newest first, with the ended ones last.
     pub(crate) fn sort(&mut self) {
-        self.services.sort_by(|a, b| natural::order(a.name(), b.name()));
-        self.secrets.sort_by(|a, b| natural::order(&a.spec.name, &b.spec.name));
-        self.configs.sort_by(|a, b| natural::order(&a.spec.name, &b.spec.name));
+        self.services.sort_by(|left, right| natural::order(left.name(), right.name()));
+        self.secrets.sort_by(|left, right| natural::order(&left.spec.name, &right.spec.name));
+        self.configs.sort_by(|left, right| natural::order(&left.spec.name, &right.spec.name));
         self.tasks.sort_by_cached_key(|task| {
-            (
-                task.status.state.is_terminal(),
-                task.service_name.clone(),
-                task.slot,
-                std::cmp::Reverse(task.meta.created_at),
-            )
+            let newest_first = std::cmp::Reverse(task.meta.created_at);
+            (task.status.state.is_terminal(), task.service_name.clone(), task.slot, newest_first)
         });
     }
 
+    /// Whether the daemon is a manager. Only then does the snapshot contain a swarm.
     pub(crate) fn is_swarm(&self) -> bool {
         !self.nodes.is_empty()
     }
@@ -125,7 +124,7 @@ impl Snapshot {
 
     pub(crate) fn nodes_by_name(&self) -> Vec<&NodeView> {
         let mut nodes: Vec<_> = self.nodes.values().collect();
-        nodes.sort_by(|a, b| natural::order(&a.node.hostname(), &b.node.hostname()));
+        nodes.sort_by(|left, right| natural::order(&left.node.hostname(), &right.node.hostname()));
         nodes
     }
 
@@ -135,7 +134,7 @@ impl Snapshot {
             && self.node_of(task).is_some_and(|node| node.node.status.state == NodeState::Down)
     }
 
-    pub(crate) fn runs(&self, task: &Task) -> bool {
+    pub(crate) fn is_running(&self, task: &Task) -> bool {
         task.status.state == TaskState::Running && !self.is_lost(task)
     }
 }

@@ -13,9 +13,10 @@ use crate::snapshot::{Findings, Snapshot};
 
 /// Shortest interval of the pulse: a cheap call that shows whether the swarm has changed.
 const PULSE_PERIOD: Duration = Duration::from_millis(300);
+/// Pause after a failed call. It also limits other short waits for a fresh snapshot.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(2);
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time for which pages reuse the result of the expensive checks.
+/// Time for which pages reuse the result of an [`Examination`].
 const EXAMINATION_PERIOD: Duration = Duration::from_mins(5);
 
 /// Age at which a snapshot is read again although its version is current. Some facts, such as an
@@ -25,37 +26,45 @@ const SNAPSHOT_AGE_MAX: Duration = Duration::from_mins(1);
 /// Time without a response after which data counts as old.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
 
+/// The data that all pages share, and the backend from which it is read.
 pub(crate) struct Source {
     pub(crate) backend: Box<dyn Backend>,
     state: watch::Sender<State>,
     wants_refresh: Notify,
     pub(crate) wants_examination: Notify,
-    /// The time and result of the last examination: the expensive checks of `swarmctl doctor`.
     pub(crate) examination: RefCell<Option<Examination>>,
 }
 
-pub(crate) type Examination = (Timestamp, Result<Findings, String>);
+/// A run of the expensive checks of `swarmctl doctor`.
+pub(crate) struct Examination {
+    pub(crate) at: Timestamp,
+    pub(crate) findings: Result<Findings, String>,
+}
+
+#[derive(Clone, Copy)]
+struct LastRead {
+    version: u64,
+    at: Instant,
+}
 
 #[derive(Clone, Default)]
 pub(crate) struct State {
     pub(crate) swarm: Rc<Snapshot>,
     /// When the daemon last confirmed that `swarm` is current.
     confirmed_at: Timestamp,
+    /// A lost connection, or the warning of the last pulse.
     problem: Option<String>,
 }
 
 impl State {
     /// The warning for the top of the page, if the snapshot may be outdated.
     pub(crate) fn banner(&self, now: Timestamp) -> Option<String> {
-        let age = now.since(self.confirmed_at);
-        match self.problem.as_deref() {
-            problem if age < SILENCE_MAX => problem.map(str::to_owned),
-            problem => Some(format!(
-                "{}. Last update: {}.",
-                problem.unwrap_or("The daemon does not respond"),
-                syntax::human::ago(now, self.confirmed_at).to_lowercase()
-            )),
+        if now.since(self.confirmed_at) < SILENCE_MAX {
+            return self.problem.clone();
         }
+        let problem = self.problem.as_deref().unwrap_or("The daemon does not respond");
+        let age = syntax::human::ago(now, self.confirmed_at).to_lowercase();
+        Some(format!("{problem}. Last update: {age}."))
     }
 }
 
@@ -74,11 +83,12 @@ impl Source {
             wants_examination: Notify::new(),
             examination: RefCell::default(),
         };
-        source.refresh(&mut None).await?;
+        let mut last_read = None;
+        source.refresh(&mut last_read).await?;
         Ok(source)
     }
 
-    /// Waits briefly for a fresh state. Polling continues as long as the receiver exists.
+    /// Waits briefly for a fresh state, else the old one stays. Polls while the receiver exists.
     pub(crate) async fn subscribe(&self) -> watch::Receiver<State> {
         let mut receiver = self.state.subscribe();
         self.wants_refresh.notify_one();
@@ -86,7 +96,7 @@ impl Source {
         receiver
     }
 
-    /// Never returns.
+    /// Refreshes the snapshot and runs the requested examinations. Never returns.
     pub(crate) async fn run(&self) {
         tokio::join!(self.poll_while_pages_are_open(), self.examine_on_request());
     }
@@ -95,13 +105,10 @@ impl Source {
     async fn examine_on_request(&self) {
         loop {
             self.wants_examination.notified().await;
-            let last_success = self
-                .examination
-                .borrow()
-                .as_ref()
-                .filter(|(_, findings)| findings.is_ok())
-                .map(|(at, _)| *at);
-            if last_success.is_none_or(|at| Timestamp::now().since(at) > EXAMINATION_PERIOD) {
+            let is_reusable = self.examination.borrow().as_ref().is_some_and(|last| {
+                last.findings.is_ok() && Timestamp::now().since(last.at) <= EXAMINATION_PERIOD
+            });
+            if !is_reusable {
                 self.examine().await;
             }
         }
@@ -110,7 +117,7 @@ impl Source {
     async fn poll_while_pages_are_open(&self) {
         let mut last_read = None;
         loop {
-            while self.state.is_closed() {
+            while self.state.receiver_count() == 0 {
                 self.wants_refresh.notified().await;
             }
             let start = Instant::now();
@@ -132,8 +139,8 @@ impl Source {
         }
     }
 
-    /// Reads a new snapshot if the last one is outdated. `last_read` has its version and time.
-    async fn refresh(&self, last_read: &mut Option<(u64, Instant)>) -> Result<(), String> {
+    /// Reads a new snapshot if the last one is outdated.
+    async fn refresh(&self, last_read: &mut Option<LastRead>) -> Result<(), String> {
         let pulse = with_timeout(self.backend.pulse()).await?;
         // Without a quorum or a swarm (version 0), the version does not show changes, so the
         // snapshot expires sooner. A new warning makes it expire at once.
@@ -146,15 +153,16 @@ impl Source {
             SNAPSHOT_AGE_MAX
         };
         let mut swarm = self.state.borrow().swarm.clone();
-        if last_read.is_none_or(|(seen, at)| seen != pulse.version || at.elapsed() > age_max) {
-            let mut new = with_timeout(self.backend.snapshot()).await?;
-            new.sort();
-            if new.own_node != swarm.own_node || new.is_swarm() != swarm.is_swarm() {
+        if last_read.is_none_or(|last| last.version != pulse.version || last.at.elapsed() > age_max)
+        {
+            let mut fresh = with_timeout(self.backend.snapshot()).await?;
+            fresh.sort();
+            if fresh.own_node != swarm.own_node || fresh.is_swarm() != swarm.is_swarm() {
                 // The findings are stale once the daemon has another swarm or role.
-                self.examination.take();
+                *self.examination.borrow_mut() = None;
             }
-            swarm = Rc::new(new);
-            *last_read = Some((pulse.version, Instant::now()));
+            swarm = Rc::new(fresh);
+            *last_read = Some(LastRead { version: pulse.version, at: Instant::now() });
         }
         self.state.send_replace(State {
             swarm,
@@ -166,6 +174,6 @@ impl Source {
 
     pub(crate) async fn examine(&self) {
         let findings = with_timeout(self.backend.examine()).await;
-        self.examination.replace(Some((Timestamp::now(), findings)));
+        self.examination.replace(Some(Examination { at: Timestamp::now(), findings }));
     }
 }

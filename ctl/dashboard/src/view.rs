@@ -1,4 +1,4 @@
-//! The input of a page, and the feeds that it needs.
+//! The input of a page, and its feeds: the data that is read in the background while it is open.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -11,8 +11,8 @@ use crate::feeds::{Feeds, Need};
 use crate::snapshot::{ServiceView, Snapshot};
 use crate::source::Examination;
 
-/// Maximum number of nodes that a page contacts. With it, all open pages together stay below the
-/// limit of 128 concurrent requests on the connection to the daemon.
+/// Maximum number of nodes that a page contacts. Up to four live pages with a stream for each node
+/// stay below the limit of 128 concurrent requests on the connection to the daemon.
 pub(crate) const NODES_MAX: usize = 25;
 
 /// All data from which a page is rendered.
@@ -22,17 +22,19 @@ pub(crate) struct View<'a> {
     pub(crate) feeds: &'a Feeds,
     /// The last run of the expensive checks of `swarmctl doctor`.
     pub(crate) examination: Option<&'a Examination>,
+    /// The warning that the snapshot may be outdated.
     pub(crate) banner: Option<String>,
     pub(crate) now: Timestamp,
 }
 
 impl<'a> View<'a> {
-    /// Whether the filter selects an object with these texts and labels.
+    /// Whether the filter text that the user has typed occurs in these texts or labels.
     pub(crate) fn shows(&self, texts: &[&str], labels: &Labels) -> bool {
         self.feeds.matches(texts.iter().copied())
             || labels.iter().any(|(key, value)| self.feeds.matches([&*format!("{key}={value}")]))
     }
 
+    /// The services of the page's service or stack; on other pages, all.
     pub(crate) fn services(&self) -> Vec<&'a ServiceView> {
         let services = self.swarm.services.iter().filter(|service| match self.page {
             Page::Service(name, _) => service.name() == name,
@@ -42,6 +44,7 @@ impl<'a> View<'a> {
         services.collect()
     }
 
+    /// The tasks that belong to the page.
     pub(crate) fn tasks(&self) -> Vec<&'a Task> {
         let services: HashSet<_> =
             self.services().iter().map(|service| service.service.id).collect();
@@ -54,7 +57,7 @@ impl<'a> View<'a> {
     }
 
     /// The container names and service IDs whose load the charts add up; `None` for all.
-    pub(crate) fn meter_keys(&self) -> Option<HashSet<String>> {
+    pub(crate) fn chart_keys(&self) -> Option<HashSet<String>> {
         match self.page {
             Page::Container(name) => Some([name.clone()].into()),
             Page::Service(..) | Page::Stack(..) => {
@@ -69,22 +72,22 @@ impl<'a> View<'a> {
     /// The nodes that run tasks of the page, or proxies for its routes. Those with a proxy come
     /// first.
     pub(crate) fn measured_nodes(&self) -> Vec<NodeId> {
-        let is_routed = self.services().iter().any(|service| service.service.spec.has_routes());
+        let has_routes = self.services().iter().any(|service| service.service.spec.has_routes());
         let task_nodes: BTreeSet<_> = self
             .tasks()
             .iter()
-            .filter(|task| self.swarm.runs(task))
+            .filter(|task| self.swarm.is_running(task))
             .filter_map(|task| task.node_id)
             .collect();
         let ready = self.swarm.nodes.values().filter(|node| node.is_ready());
         let mut nodes: Vec<_> = ready
-            .filter(|node| (is_routed && node.has_proxy) || task_nodes.contains(&node.node.id))
+            .filter(|node| (has_routes && node.has_proxy) || task_nodes.contains(&node.node.id))
             .collect();
         nodes.sort_by_key(|node| !node.has_proxy);
         nodes.iter().map(|node| node.node.id).collect()
     }
 
-    pub(crate) fn is_large(&self) -> bool {
+    pub(crate) fn has_many_nodes(&self) -> bool {
         self.swarm.nodes.len() > NODES_MAX
     }
 
@@ -95,12 +98,13 @@ impl<'a> View<'a> {
             swarm.nodes.values().filter(|node| node.is_ready()).map(|node| Some(node.node.id));
         // The daemon's own machine is requested as `None`, which needs no further connection.
         let machine = |node| Need::Machine(if node == swarm.own_node { None } else { node });
-        let history = |of| {
+        let history = |subject| {
             // The sum changes with any of the services, so that the history is read again.
             let version_sum =
                 self.services().iter().map(|service| service.service.meta.version.index).sum();
-            vec![Need::History(of, version_sum)]
+            vec![Need::History(subject, version_sum)]
         };
+        // The order matters: the arms behind a guarded wildcard can rely on its negation.
         let mut needs = match self.page {
             Page::Events | Page::Audit => {
                 vec![Need::Events { is_audit: *self.page == Page::Audit }]
@@ -114,11 +118,11 @@ impl<'a> View<'a> {
                 vec![Need::Machine(None), Need::Statistics(None)]
             }
             _ if !swarm.is_swarm() => vec![Need::Machine(None)],
-            Page::Overview if !self.is_large() => {
+            Page::Overview if !self.has_many_nodes() => {
                 ready.map(Need::Statistics).chain([Need::Examination]).collect()
             }
             Page::Containers | Page::Search => ready
-                .filter(|node| !self.is_large() || *node == swarm.own_node)
+                .filter(|node| !self.has_many_nodes() || *node == swarm.own_node)
                 .map(machine)
                 .collect(),
             Page::Node(id) => ready
@@ -141,14 +145,15 @@ impl<'a> View<'a> {
                 .collect(),
             _ => vec![],
         };
-        // Readers may not make these calls, and each refusal would be recorded in the audit log.
-        needs.retain(|need| {
-            !swarm.is_reader
-                || !matches!(
+        // Users with the read-only role may not make these calls, and each refusal is audited.
+        if swarm.is_reader {
+            needs.retain(|need| {
+                !matches!(
                     need,
                     Need::Machine(_) | Need::Examination | Need::Events { is_audit: true }
                 )
-        });
+            });
+        }
         needs
     }
 }

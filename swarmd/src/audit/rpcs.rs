@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use api_docker::AuditObject;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use proto::{CONTAINER_KEY, NODE_KEY};
@@ -12,9 +13,9 @@ use tower::{Layer, Service};
 use transport::authorize::{Authorize, Authorized, Caller, Origin, Policy};
 use types::EventKind;
 
-use super::{Audit, Object};
+use super::Audit;
 use crate::containers::peek;
-use crate::rpcs::{self, Names, Recording};
+use crate::rpcs::{self, NameDecoder, Recording};
 
 /// `Raft/Vote` for `/swarm.raft.v1.Raft/Vote`.
 fn short_name(path: &str) -> &str {
@@ -23,21 +24,20 @@ fn short_name(path: &str) -> &str {
 
 /// Authorizes and records requests: the layer of every gRPC server that users reach.
 #[derive(Clone)]
-pub(crate) struct Gate {
+pub(crate) struct AuthorizeAndAudit {
     authorize: Authorize,
     audit: Audit,
 }
 
-impl Gate {
+impl AuthorizeAndAudit {
     pub(crate) fn new(policy: Policy, audit: &Audit) -> Self {
-        Self {
-            authorize: Arc::new(policy.with_observer(audit.observer())).into(),
-            audit: audit.clone(),
-        }
+        // The observer records the requests that the policy refuses.
+        let observed = Arc::new(policy.with_observer(audit.observer()));
+        Self { authorize: observed.into(), audit: audit.clone() }
     }
 }
 
-impl<S> Layer<S> for Gate {
+impl<S> Layer<S> for AuthorizeAndAudit {
     type Service = Authorized<Audited<S>>;
 
     fn layer(&self, inner: S) -> Self::Service {
@@ -67,12 +67,8 @@ where
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let origin = request.extensions().get::<Origin>().filter(|origin| {
-            let users = [Caller::Local, Caller::Operator, Caller::Reader];
-            // A forwarded request was already recorded by the manager that received it first.
-            users.contains(&origin.peer.caller()) && origin.forwarded_by.is_none()
-        });
-        let Some(&origin) = origin else { return self.inner.call(request).boxed() };
+        let Some(origin) = user_origin(&request) else { return self.inner.call(request).boxed() };
+        // Other RPCs are not recorded at all, or by the service that handles them.
         let row = rpcs::find(request.uri().path());
         let Some(Recording::OnArrival { kind, names }) = row.map(|row| &row.recording) else {
             return self.inner.call(request).boxed();
@@ -84,21 +80,20 @@ where
         let audit = self.audit.clone();
         async move {
             let (head, body) = request.into_parts();
-            let name = short_name(head.uri.path());
-            let (service, method) = name.split_once('/').unwrap_or_default();
+            let (service, method) = short_name(head.uri.path()).split_once('/').unwrap_or_default();
             let (mut object, body) = match read_object(*kind, names.as_ref(), body).await {
                 Ok(found) => found,
                 Err(status) => return Ok(status.into_http()),
             };
             let header = |key| head.headers.get(key)?.to_str().ok();
             match (header(CONTAINER_KEY), header(NODE_KEY)) {
-                // With this header, the service ignores the container that the message names.
+                // With a container header, the service ignores the one in the message.
                 (Some(container), _) => object.name = container.to_owned(),
                 // Without a container, these services act on the node itself.
                 (None, Some(node)) if matches!(service, "Containers" | "Builds") => {
                     object.name = node.to_owned();
                 }
-                // Objects of different nodes can have the same name, so the node is added.
+                // Objects of different nodes can have the same name. The subject can be empty.
                 (None, Some(node)) => {
                     let subject = format!("{} on node {node}", object.subject);
                     object.subject = subject.trim_start().to_owned();
@@ -116,20 +111,28 @@ where
     }
 }
 
-/// Returns the object of a request, and the body that still contains the request. `names` decodes
-/// the name of the object and its subject, a second object such as the new name in a rename.
+/// The origin of a request that comes directly from a user. A forwarded request was already
+/// recorded by the manager that received it first.
+fn user_origin(request: &http::Request<Body>) -> Option<Origin> {
+    let origin = request.extensions().get::<Origin>()?;
+    let is_user = matches!(origin.peer.caller(), Caller::Local | Caller::Operator | Caller::Reader);
+    (is_user && origin.forwarded_by.is_none()).then_some(*origin)
+}
+
+/// Reads the object of a request from its first message, and returns a body that still contains
+/// that message. The subject is a second object, such as the new name in a rename.
 async fn read_object(
     kind: EventKind,
-    names: Option<&Names>,
+    decode_names: Option<&NameDecoder>,
     body: Body,
-) -> Result<(Object, Body), Status> {
-    let Some(names) = names else {
-        return Ok((Object { kind, name: String::new(), subject: String::new() }, body));
+) -> Result<(AuditObject, Body), Status> {
+    let Some(decode_names) = decode_names else {
+        return Ok((AuditObject { kind, name: String::new(), subject: String::new() }, body));
     };
     let (message, body) = peek(body).await?;
     // An invalid message is recorded without names. The service then reports it.
-    let (name, subject) = names(message.into()).unwrap_or_default();
-    Ok((Object { kind, name, subject }, body))
+    let (name, subject) = decode_names(message.into()).unwrap_or_default();
+    Ok((AuditObject { kind, name, subject }, body))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The rules are complete, strict and equal to the documentation.
+//! The rules are complete, strict and documented, and the cluster state can revoke certificates.
 
 use std::collections::BTreeSet;
 
@@ -11,11 +11,10 @@ use types::{ClientId, Cluster, ClusterId, ClusterSpec, NodeId, Timestamp};
 use super::*;
 use crate::rpcs::ANYONE;
 
-/// The file with the table, between these two lines.
-const DOC: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/rpcs.md");
-const BEGIN: &str =
+const RPCS_PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/rpcs.md");
+const TABLE_BEGIN: &str =
     "<!-- rpc table: written by `SWARM_WRITE_DOCS=1 cargo test -p swarmd authorize` -->\n";
-const END: &str = "<!-- end of the rpc table -->\n";
+const TABLE_END: &str = "<!-- end of the rpc table -->\n";
 
 // The numbers from which IDs are made.
 const NORMAL_NODE: u128 = 1;
@@ -24,12 +23,14 @@ const DEMOTED_NODE: u128 = 77;
 const READER_CLIENT: u128 = 5;
 const UNKNOWN_CLIENT: u128 = 6;
 
+/// The second at which `DEMOTED_NODE` was demoted.
+const DEMOTED_AT: u64 = 10_000;
+
 #[test]
 fn every_rpc_has_exactly_one_rule() {
-    let rules: BTreeSet<&str> = rules().map(|(path, _)| path).collect();
-    let rpcs: BTreeSet<&str> = proto::rpc_paths().collect();
-    assert_eq!(rules, rpcs);
-    assert_eq!(TABLE.len(), rules.len(), "each RPC has only one rule");
+    let ruled_paths: BTreeSet<&str> = rules().map(|(path, _)| path).collect();
+    assert_eq!(ruled_paths, proto::rpc_paths().collect::<BTreeSet<_>>());
+    assert_eq!(TABLE.len(), ruled_paths.len(), "each RPC has only one rule");
 }
 
 #[test]
@@ -44,24 +45,26 @@ fn only_ca_rpcs_are_public() {
 fn workers_and_users_cannot_call_each_others_rpcs() {
     let users = [Caller::Local, Caller::Operator, Caller::Reader];
     for (path, callers) in rules().filter(|(_, callers)| *callers != ANYONE) {
-        let allows_users = users.iter().any(|user| callers.contains(user));
-        assert!(!allows_users || !callers.contains(&Caller::Worker), "{path}");
-        let method = path.strip_prefix("/swarm.control.v1.Control/");
-        let is_forwarded = matches!(method, Some("ServiceLogs" | "VerifyNetworks"))
-            || path.starts_with("/swarm.containers.")
-            || path.starts_with("/swarm.builds.")
-            || path.starts_with("/swarm.local.")
-            || path.starts_with("/swarm.daemon.v1.Images/")
-            || path.starts_with("/swarm.daemon.v1.Plugins/")
-            || path.starts_with("/swarm.daemon.v1.Volumes/");
-        let allows_managers = callers.contains(&Caller::Manager);
-        // Managers may call an RPC of users only if they forward it for them.
-        assert!(!allows_users || !allows_managers || is_forwarded, "{path}");
+        if users.iter().any(|user| callers.contains(user)) {
+            assert!(!callers.contains(&Caller::Worker), "{path}");
+            // Managers may call an RPC of users only if they forward it for them.
+            assert!(!callers.contains(&Caller::Manager) || is_forwarded(path), "{path}");
+        }
     }
 }
 
+fn is_forwarded(path: &str) -> bool {
+    let packages = ["/swarm.containers.", "/swarm.builds.", "/swarm.local."];
+    let daemon_service =
+        path.strip_prefix("/swarm.daemon.v1.").and_then(|rest| rest.split_once('/'));
+    let control_method = path.strip_prefix("/swarm.control.v1.Control/");
+    packages.iter().any(|package| path.starts_with(package))
+        || matches!(daemon_service, Some(("Images" | "Plugins" | "Volumes", _)))
+        || matches!(control_method, Some("ServiceLogs" | "VerifyNetworks"))
+}
+
 #[test]
-fn callers_with_write_access_can_read() {
+fn readers_only_read_and_each_higher_role_may_do_more() {
     for (path, callers) in rules() {
         let may = |caller| callers.contains(&caller);
         assert!(!may(Caller::Reader) || may(Caller::Operator), "{path}");
@@ -76,12 +79,13 @@ fn callers_with_write_access_can_read() {
 
 #[test]
 fn reference_page_contains_the_rpc_table() {
-    let text = std::fs::read_to_string(DOC).unwrap();
-    let (before, rest) = text.split_once(BEGIN).expect("the table's beginning");
-    let (shown, after) = rest.split_once(END).expect("the table's end");
-    let table = rendered();
+    let text = std::fs::read_to_string(RPCS_PAGE).unwrap();
+    let (before, rest) = text.split_once(TABLE_BEGIN).expect("the table's beginning");
+    let (shown, after) = rest.split_once(TABLE_END).expect("the table's end");
+    let table = rpc_table_markdown();
     if std::env::var_os("SWARM_WRITE_DOCS").is_some() {
-        std::fs::write(DOC, format!("{before}{BEGIN}{table}{END}{after}")).unwrap();
+        std::fs::write(RPCS_PAGE, format!("{before}{TABLE_BEGIN}{table}{TABLE_END}{after}"))
+            .unwrap();
         return;
     }
     assert!(
@@ -93,12 +97,12 @@ fn reference_page_contains_the_rpc_table() {
 
 /// A certificate that was issued at the second `issued_at`, and is valid from `BACKDATE` earlier.
 fn node(role: NodeRole, number: u128, issued_at: u64) -> PeerCertificate {
-    let not_before = Timestamp::from_secs(issued_at).0 - Timestamp::default().plus(BACKDATE).0;
+    let not_before = Timestamp::from_secs(issued_at - BACKDATE.as_secs());
     PeerCertificate::Node(NodeIdentity {
         node_id: NodeId::from_number(number),
         role,
         cluster_id: ClusterId::from_number(1),
-        cert_not_before: Timestamp(not_before),
+        cert_not_before: not_before,
         cert_not_after: Timestamp(u64::MAX),
     })
 }
@@ -130,7 +134,7 @@ async fn store_with_revocations() -> Store {
     cluster.revoked = [(NodeId::from_number(REMOVED_NODE), Timestamp(u64::MAX))].into();
     cluster.access = Access {
         clients: [(ClientId::from_number(READER_CLIENT), known)].into(),
-        demoted: [(NodeId::from_number(DEMOTED_NODE), Timestamp::from_secs(10_000))].into(),
+        demoted: [(NodeId::from_number(DEMOTED_NODE), Timestamp::from_secs(DEMOTED_AT))].into(),
         ..Access::default()
     };
     LocalProposer::new(store.clone()).propose(vec![Action::Create(cluster.into())]).await.unwrap();
@@ -139,18 +143,18 @@ async fn store_with_revocations() -> Store {
 
 #[tokio::test]
 async fn stored_role_overrides_certificate() {
-    // `DEMOTED_NODE` was demoted at second 10,000.
     let store = store_with_revocations().await;
     for (peer, expected) in [
-        (node(NodeRole::Worker, NORMAL_NODE, 20_000), CertificateStatus::Good),
-        (node(NodeRole::Manager, NORMAL_NODE, 20_000), CertificateStatus::Good),
-        (node(NodeRole::Worker, REMOVED_NODE, 20_000), CertificateStatus::Removed),
-        (node(NodeRole::Manager, REMOVED_NODE, 20_000), CertificateStatus::Removed),
-        (node(NodeRole::Manager, DEMOTED_NODE, 9_999), CertificateStatus::Demoted),
-        (node(NodeRole::Manager, DEMOTED_NODE, 10_000), CertificateStatus::Demoted),
-        (node(NodeRole::Manager, DEMOTED_NODE, 10_001), CertificateStatus::Good),
-        (node(NodeRole::Worker, DEMOTED_NODE, 9_999), CertificateStatus::Good),
+        (node(NodeRole::Worker, NORMAL_NODE, 2 * DEMOTED_AT), CertificateStatus::Good),
+        (node(NodeRole::Manager, NORMAL_NODE, 2 * DEMOTED_AT), CertificateStatus::Good),
+        (node(NodeRole::Worker, REMOVED_NODE, 2 * DEMOTED_AT), CertificateStatus::Removed),
+        (node(NodeRole::Manager, REMOVED_NODE, 2 * DEMOTED_AT), CertificateStatus::Removed),
+        (node(NodeRole::Manager, DEMOTED_NODE, DEMOTED_AT - 1), CertificateStatus::Demoted),
+        (node(NodeRole::Manager, DEMOTED_NODE, DEMOTED_AT), CertificateStatus::Demoted),
+        (node(NodeRole::Manager, DEMOTED_NODE, DEMOTED_AT + 1), CertificateStatus::Good),
+        (node(NodeRole::Worker, DEMOTED_NODE, DEMOTED_AT - 1), CertificateStatus::Good),
         (client(ClientRole::Reader, READER_CLIENT), CertificateStatus::Good),
+        // The role in this certificate differs from the stored one.
         (client(ClientRole::Operator, READER_CLIENT), CertificateStatus::Removed),
         (client(ClientRole::Reader, UNKNOWN_CLIENT), CertificateStatus::Removed),
     ] {
@@ -161,8 +165,8 @@ async fn stored_role_overrides_certificate() {
 #[test]
 fn without_cluster_state_only_node_certificates_are_accepted() {
     let state = Store::new().state();
-    let manager = node(NodeRole::Manager, NORMAL_NODE, 20_000);
+    let manager = node(NodeRole::Manager, NORMAL_NODE, 2 * DEMOTED_AT);
     assert_eq!(certificate_status(&state, &manager), CertificateStatus::Good);
-    let client = client(ClientRole::Operator, READER_CLIENT);
-    assert_eq!(certificate_status(&state, &client), CertificateStatus::Removed);
+    let operator = client(ClientRole::Operator, READER_CLIENT);
+    assert_eq!(certificate_status(&state, &operator), CertificateStatus::Removed);
 }

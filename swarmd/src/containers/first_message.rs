@@ -19,14 +19,15 @@ const HEADER_BYTES: usize = 5;
 /// Maximum size of a message. The service rejects larger ones.
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
 
-/// Returns the image names, command, path or port of a request, and its unchanged body.
+/// Returns the image names, command, path or port of a request, and its unchanged body. The text is
+/// truncated for the audit log, and is empty for other methods.
 pub(super) async fn subject(method: &str, body: Body) -> Result<(String, Body), Status> {
     let decode = match method {
         "Build" => image_names,
         "Exec" => command,
         "Forward" => port,
-        "ReadFiles" => source,
-        "WriteFiles" => destination,
+        "ReadFiles" => read_path,
+        "WriteFiles" => write_path,
         _ => return Ok((String::new(), body)),
     };
     let (message, body) = peek(body).await?;
@@ -40,11 +41,12 @@ pub(super) async fn subject(method: &str, body: Body) -> Result<(String, Body), 
 pub(crate) async fn peek(mut body: Body) -> Result<(Vec<u8>, Body), Status> {
     let mut buffer = Vec::new();
     let message = loop {
-        if let Some(length) = message_length(&buffer) {
-            let end = HEADER_BYTES + length;
-            if length > MESSAGE_BYTES_MAX || buffer.len() >= end {
-                break buffer.get(HEADER_BYTES..end).unwrap_or_default().to_vec();
+        match message_length(&buffer) {
+            Some(length) if length > MESSAGE_BYTES_MAX => break vec![],
+            Some(length) if buffer.len() >= HEADER_BYTES + length => {
+                break buffer[HEADER_BYTES..][..length].to_vec();
             }
+            Some(_) | None => {}
         }
         match body.frame().await.transpose()?.map(Frame::into_data) {
             Some(Ok(data)) => buffer.extend_from_slice(&data),
@@ -52,13 +54,13 @@ pub(crate) async fn peek(mut body: Body) -> Result<(Vec<u8>, Body), Status> {
             Some(Err(_)) | None => break vec![],
         }
     };
-    let first = futures::stream::iter([Ok(Frame::data(buffer.into()))]);
-    let frames = first.chain(BodyStream::new(body));
+    let buffered = futures::stream::iter([Ok(Frame::data(buffer.into()))]);
+    let frames = buffered.chain(BodyStream::new(body));
     Ok((message, Body::new(StreamBody::new(frames))))
 }
 
 fn message_length(buffer: &[u8]) -> Option<usize> {
-    let length = buffer.get(1..HEADER_BYTES)?.try_into().ok()?;
+    let [_is_compressed, length @ ..] = *buffer.first_chunk::<HEADER_BYTES>()?;
     usize::try_from(u32::from_be_bytes(length)).ok()
 }
 
@@ -92,11 +94,11 @@ fn port(message: &[u8]) -> Option<String> {
     Some(format!("{}/{protocol}", start.port))
 }
 
-fn source(message: &[u8]) -> Option<String> {
+fn read_path(message: &[u8]) -> Option<String> {
     Some(ReadFilesRequest::decode(message).ok()?.path)
 }
 
-fn destination(message: &[u8]) -> Option<String> {
+fn write_path(message: &[u8]) -> Option<String> {
     match WriteFilesRequest::decode(message).ok()?.part? {
         Part::Options(options) => Some(options.path),
         Part::Data(_) => None,
@@ -112,12 +114,13 @@ mod tests {
 
     fn framed(message: &impl prost::Message) -> Vec<u8> {
         let length = u32::try_from(message.encoded_len()).unwrap();
-        let header = [&[0][..], &length.to_be_bytes()].concat();
-        [header, message.encode_to_vec()].concat()
+        let uncompressed = [0];
+        [&uncompressed[..], &length.to_be_bytes(), &message.encode_to_vec()].concat()
     }
 
     #[tokio::test]
     async fn subjects_are_read_without_changing_the_body() {
+        // The secrets in the environment and in the input must not appear in a subject.
         let start = StartExec {
             args: ["sh", "-c", "echo a"].map(str::to_owned).to_vec(),
             env: vec!["PASSWORD=secret".to_owned()],
@@ -136,9 +139,9 @@ mod tests {
                 ..WriteFilesOptions::default()
             })),
         });
-        // The header announces a message of 4 GiB.
+        // The header announces a message of 4 GiB, of which one byte follows.
         let oversized = [0, 0xff, 0xff, 0xff, 0xff, 7].to_vec();
-        let truncated = exec[..9].to_vec();
+        let truncated = exec[..HEADER_BYTES + 4].to_vec();
         for (method, first, expected) in [
             ("Exec", &exec, r#"sh -c "echo a""#),
             ("Exec", &input, ""),
@@ -151,7 +154,7 @@ mod tests {
             ("Attach", &input, ""),
         ] {
             // A second message follows, unless its bytes would be read as the rest of the first.
-            let is_incomplete = first.len() <= truncated.len();
+            let is_incomplete = first.is_empty() || [&oversized, &truncated].contains(&first);
             let sent = if is_incomplete { first.clone() } else { [&first[..], &input].concat() };
             // The body arrives in chunks that do not align with its messages.
             for size in [1, 7, 1000] {

@@ -1,4 +1,5 @@
-//! Serves permitted requests for the containers and other objects of this node.
+//! Serves requests for this node's containers and other objects, once they are permitted: by the
+//! router of this node, or by the leader if they come from another node.
 
 use api_grpc_machine::{
     BuildsService, ContainersService, ExitCode, ImagesService, LocalContainersService,
@@ -35,36 +36,30 @@ const BUILD_MESSAGE_BYTES_MAX: usize = 9 << 20;
 
 /// Serves all containers of this node, with or without a service, and its other objects.
 #[derive(Clone)]
-pub(crate) struct LocalContainers {
-    api: Containers,
+pub(crate) struct NodeServices {
+    containers: Containers,
     services: Routes,
     journal: Journal,
 }
 
-impl LocalContainers {
+impl NodeServices {
     pub(super) fn new(machine: &MachineApi, journal: &Journal) -> Self {
-        let containers = ContainersService::new(machine.containers.clone());
         let builds = BuildsServer::new(BuildsService::new(machine.clone()));
-        let images = ImagesService::new(machine.images.clone());
-        let volumes = VolumesService(machine.volumes.clone());
-        let local = LocalContainersService(machine.containers.clone());
-        let networks = NetworksService(machine.networks.clone());
-        let services = Routes::new(ContainersServer::new(containers))
-            .add_service(builds.max_decoding_message_size(BUILD_MESSAGE_BYTES_MAX))
-            .add_service(ImagesServer::new(images))
-            .add_service(VolumesServer::new(volumes))
-            .add_service(PluginsServer::new(PluginsService(machine.plugins.clone())))
-            .add_service(LocalContainersServer::new(local))
-            .add_service(LocalNetworksServer::new(networks));
-        Self {
-            api: machine.containers.clone(),
-            services: services.prepare(),
-            journal: journal.clone(),
-        }
+        let containers = machine.containers.clone();
+        let services =
+            Routes::new(ContainersServer::new(ContainersService::new(containers.clone())))
+                .add_service(builds.max_decoding_message_size(BUILD_MESSAGE_BYTES_MAX))
+                .add_service(ImagesServer::new(ImagesService::new(machine.images.clone())))
+                .add_service(VolumesServer::new(VolumesService(machine.volumes.clone())))
+                .add_service(PluginsServer::new(PluginsService(machine.plugins.clone())))
+                .add_service(LocalContainersServer::new(LocalContainersService(containers.clone())))
+                .add_service(LocalNetworksServer::new(NetworksService(machine.networks.clone())));
+        Self { containers, services: services.prepare(), journal: journal.clone() }
     }
 
+    /// Finds a container of this node by name, ID or ID prefix.
     pub(super) async fn find(&self, key: &str) -> Result<Option<FoundContainer>, Status> {
-        self.api.find(key).await.map_err(status::of)
+        self.containers.find(key).await.map_err(status::of)
     }
 
     /// Responds to a request, and records its start and end as events unless it only inspects.
@@ -93,6 +88,7 @@ impl LocalContainers {
                 Err(status) => return status.into_http(),
             };
             request = http::Request::from_parts(parts, body);
+            // An invalid message has no command here. The service rejects it later.
             let command = shortened(arguments(&message).unwrap_or_default().join(" "));
             exec = Some(DockerExec { id, command });
         }
@@ -102,7 +98,7 @@ impl LocalContainers {
         let request = request.map(|body| Body::new(body.map_err(cancellation_as_error)));
         // An event without an action, from which the session derives its events.
         let template = match permitted.task {
-            Some(id) => self.api.event(id, "").await,
+            Some(id) => self.containers.event(id, "").await,
             None => None,
         };
         let session = Session::start(&self.journal, permitted, template, exec, exit_code);

@@ -8,12 +8,12 @@ use tonic::body::Body;
 use transport::authorize::Origin;
 use worker::ContainerPermissions;
 
-use super::{LocalContainers, Respond, method};
+use super::{NodeServices, Respond, method};
 
 /// Responds to managers, if the leader has permitted the request.
 #[derive(Clone)]
 pub(crate) struct PermittedContainers {
-    pub(crate) containers: LocalContainers,
+    pub(crate) containers: NodeServices,
     /// The permissions that the leader has sent to this node. Each is valid for one request.
     pub(crate) permissions: ContainerPermissions,
     /// Ends all responses.

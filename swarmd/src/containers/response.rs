@@ -1,4 +1,5 @@
-//! Bodies of responses that always end with a status, also if a connection or the daemon ends.
+//! Makes the gRPC streams from a container's node end with a status, also if the connection to that
+//! node fails or this daemon stops.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -10,12 +11,12 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::Status;
 use tonic::body::Body;
 
-/// The body of a response. It holds a guard `G`, such as a session, until the response is dropped.
+/// The body of a response. It holds a guard `G` until it is dropped, such as the record of an exec.
 pub(super) struct ResponseBody<G> {
     body: Body,
     stop: Pin<Box<WaitForCancellationFutureOwned>>,
     /// Hostname of the node with the container, for the error message.
-    node: String,
+    hostname: String,
     has_ended: bool,
     _guard: G,
 }
@@ -24,7 +25,7 @@ impl<G: Send + Unpin + 'static> ResponseBody<G> {
     /// Wraps the response of a node. `stop` ends it.
     pub(super) fn wrap(
         response: http::Response<Body>,
-        node: String,
+        hostname: String,
         stop: CancellationToken,
         guard: G,
     ) -> http::Response<Body> {
@@ -36,7 +37,7 @@ impl<G: Send + Unpin + 'static> ResponseBody<G> {
             Body::new(Self {
                 body,
                 stop: Box::pin(stop.cancelled_owned()),
-                node,
+                hostname,
                 has_ended: false,
                 _guard: guard,
             })
@@ -50,8 +51,7 @@ impl<G: Send + Unpin + 'static> ResponseBody<G> {
             "{reason}: builds end, but containers keep running unless their node has failed"
         );
         let mut trailers = HeaderMap::new();
-        // This cannot fail, because any text is encoded as a valid header.
-        drop(Status::unavailable(text).add_header(&mut trailers));
+        Status::unavailable(text).add_header(&mut trailers).expect("any text can be encoded");
         Frame::trailers(trailers)
     }
 }
@@ -76,8 +76,9 @@ impl<G: Send + Unpin + 'static> HttpBody for ResponseBody<G> {
                 self.has_ended = frame.is_trailers();
                 frame
             }
+            // A complete response ends with trailers, so an end without them is a loss too.
             Some(Err(_)) | None => {
-                let reason = format!("lost the connection to node {}", self.node);
+                let reason = format!("lost the connection to node {}", self.hostname);
                 self.end(&reason)
             }
         };
@@ -95,24 +96,22 @@ mod tests {
     async fn interrupted_responses_end_with_a_status() {
         let data = || Ok(Frame::data(Bytes::from_static(b"a")));
         let status_ok = HeaderMap::from_iter([(Status::GRPC_STATUS, 0.into())]);
-        // An empty `expected_error` stands for the status `Ok`.
         for (frames, is_stopped, expected_error) in [
-            (vec![data(), Ok(Frame::trailers(status_ok))], false, ""),
-            (vec![data()], false, "lost the connection to node n2"),
-            (vec![Err(Status::unknown("reset"))], false, "lost the connection"),
-            (vec![data()], true, "is stopping"),
+            (vec![data(), Ok(Frame::trailers(status_ok))], false, None),
+            (vec![data()], false, Some("lost the connection to node n2")),
+            (vec![Err(Status::unknown("reset"))], false, Some("lost the connection")),
+            (vec![data()], true, Some("is stopping")),
         ] {
             let stop = CancellationToken::new();
             if is_stopped {
                 stop.cancel();
             }
             let body = Body::new(StreamBody::new(futures::stream::iter(frames)));
-            let response = http::Response::new(body);
-            let response = ResponseBody::wrap(response, "n2".to_owned(), stop, ());
-            let body = response.into_body().collect().await.unwrap();
-            let status = Status::from_header_map(body.trailers().unwrap()).unwrap();
-            assert!(status.message().contains(expected_error), "{status}");
-            assert_eq!(status.code() == tonic::Code::Ok, expected_error.is_empty());
+            let response = ResponseBody::wrap(http::Response::new(body), "n2".to_owned(), stop, ());
+            let received = response.into_body().collect().await.unwrap();
+            let status = Status::from_header_map(received.trailers().unwrap()).unwrap();
+            assert!(status.message().contains(expected_error.unwrap_or_default()), "{status}");
+            assert_eq!(status.code() == tonic::Code::Ok, expected_error.is_none());
         }
     }
 }

@@ -20,19 +20,19 @@ use worker_api::MachineApi;
 
 use super::first_message::subject;
 use super::response::ResponseBody;
-use super::{LocalContainers, Respond, is_for_machine, may_select_by_container, method};
+use super::{NodeServices, Respond, is_for_machine, may_select_by_container, method};
 use crate::audit::Audit;
 use crate::control_proxy::ControlProxy;
 use crate::events::EventSource;
 use crate::peers::{CONTAINER_REQUESTS_MAX, Peers};
 
-/// Responds to users. Clones share all state.
+/// Serves a request of a user on this node, or forwards it to another. Clones share all state.
 #[derive(Clone)]
 pub(crate) struct ContainerRouter {
-    containers: LocalContainers,
+    own_node: NodeServices,
     audit: Audit,
     control: ControlProxy,
-    nodes: Peers,
+    peers: Peers,
     /// Limits the concurrent requests to other nodes.
     forward_permits: Arc<Semaphore>,
     stop: CancellationToken,
@@ -40,7 +40,7 @@ pub(crate) struct ContainerRouter {
     is_open_to_operators: bool,
 }
 
-/// The container of a request; without a task, all containers of the node.
+/// The destination of a request. A request for a whole machine, such as its images, has no task.
 struct Target {
     task: Option<TaskId>,
     /// The node with the container, and the API that permits requests to it. `None` for this node.
@@ -52,6 +52,7 @@ impl Target {
         Self { task, remote: None }
     }
 
+    /// `container_node` returns `None` if the node is this one.
     fn new(api: ControlApi, found: &ContainerTarget) -> Result<Self, Error> {
         let node = api.container_node(found.node)?;
         Ok(Self { task: found.task, remote: node.map(|node| (api, node)) })
@@ -59,38 +60,37 @@ impl Target {
 }
 
 impl ContainerRouter {
-    /// Creates a router for the containers of this node, and those of others while `control` has a
-    /// manager. All responses end with `tasks`.
+    /// Creates a router. It only reaches other nodes while this node is a manager. Open responses
+    /// end when `tasks` stops.
     pub(crate) fn new(
         machine: &MachineApi,
         control: &ControlProxy,
-        nodes: &Peers,
+        peers: &Peers,
         events: &EventSource,
         tasks: &TaskGroup,
     ) -> Self {
         Self {
-            containers: LocalContainers::new(machine, &events.journal),
+            own_node: NodeServices::new(machine, &events.journal),
             audit: events.audit.clone(),
             control: control.clone(),
-            nodes: nodes.clone(),
+            peers: peers.clone(),
             forward_permits: Arc::new(Semaphore::new(CONTAINER_REQUESTS_MAX)),
             stop: tasks.stopping(),
             is_open_to_operators: false,
         }
     }
 
-    /// The containers of this node.
-    pub(crate) fn local(&self) -> &LocalContainers {
-        &self.containers
+    pub(crate) fn own_node(&self) -> &NodeServices {
+        &self.own_node
     }
 
     /// The router for Docker's API. Operators can create local containers through that API, so they
     /// also reach them.
     pub(crate) fn for_docker(&self) -> api_docker::Containers {
         let router = Self { is_open_to_operators: true, ..self.clone() };
-        // The index only selects the name under which tonic routes, which is not used here.
-        let router = api_docker::Router::new(super::Server::<_, 0>(router));
-        api_docker::Containers::new(router, self.stop.clone())
+        // `Server` makes it a tower service. Its index is arbitrary, because only tonic reads that.
+        let service = api_docker::Router::new(super::Server::<_, 0>(router));
+        api_docker::Containers::new(service, self.stop.clone())
     }
 
     async fn find_target(
@@ -102,10 +102,8 @@ impl ContainerRouter {
             (None, None) => Ok(Target::on_this_node(None)),
             (Some(key), None) => self.find_container(key, may_reach_local).await,
             (None, Some(key)) => {
-                let api = self.control.caught_up().await?;
-                let found = api.find_node(key);
-                let target = found.and_then(|found| Target::new(api, &found));
-                target.map_err(status::of)
+                let api = self.control.caught_up_api().await?;
+                api.find_node(key).and_then(|found| Target::new(api, &found)).map_err(status::of)
             }
             (Some(_), Some(_)) => Err(Status::invalid_argument(format!(
                 "the request has both headers {CONTAINER_KEY} and {NODE_KEY}: use one of them"
@@ -116,22 +114,20 @@ impl ContainerRouter {
     /// Finds a container on this node or, through the manager, on any node. Without
     /// `may_reach_local`, only the containers of tasks are found.
     async fn find_container(&self, key: &str, may_reach_local: bool) -> Result<Target, Status> {
-        let here = if may_reach_local { self.containers.find(key).await } else { Ok(None) };
+        let here = if may_reach_local { self.own_node.find(key).await } else { Ok(None) };
         let api = match &here {
             Ok(Some(found)) if found.is_exact => {
                 self.check_not_ambiguous(key)?;
                 return Ok(Target::on_this_node(Some(found.id)));
             }
             // After an inexact match or a failed lookup, the key can still match a task on another
-            // node.
-            Ok(Some(_)) | Err(_) => self.control.current(),
+            // node. Only a key without any match here waits for the manager, and fails on a worker.
+            Ok(Some(_)) | Err(_) => self.control.current_api(),
             Ok(None) => Some(self.control.api_for_container(key).await?),
         };
-        let found = api.map(|api| {
-            let found = api.find_container(key)?;
-            Target::new(api, &found)
-        });
-        match found {
+        let in_swarm =
+            api.map(|api| api.find_container(key).and_then(|task| Target::new(api, &task)));
+        match in_swarm {
             Some(Ok(target)) => Ok(target),
             Some(Err(error)) if !matches!(error, Error::NotFound { .. }) => Err(status::of(error)),
             // Managers only know the containers of tasks, so the result of this node counts.
@@ -145,9 +141,8 @@ impl ContainerRouter {
 
     /// Fails if `key`, which names a container of this node, is also the name of a service.
     fn check_not_ambiguous(&self, key: &str) -> Result<(), Status> {
-        let service = self.control.current().map(|api| api.get_service(key));
-        match service {
-            Some(Ok(found)) if found.service.spec.name == key => {
+        match self.control.current_api().map(|api| api.get_service(key)) {
+            Some(Ok(view)) if view.service.spec.name == key => {
                 Err(Status::failed_precondition(format!(
                     "{key} is ambiguous: use /{key} for the container, or a task of `swarmctl \
                      service ps {key}` for the service"
@@ -165,77 +160,42 @@ impl ContainerRouter {
         description: ContainerRequest,
         mut request: http::Request<Body>,
     ) -> Result<http::Response<Body>, Status> {
-        let is_machine = is_for_machine(&request);
-        if is_machine {
+        let is_machine_request = is_for_machine(&request);
+        if is_machine_request {
             api.check_machine_requests(node.id).map_err(status::of)?;
         }
-        let guard = self.forward_permits.clone().try_acquire_owned().map_err(|_| {
+        let connection_permit = self.forward_permits.clone().try_acquire_owned().map_err(|_| {
             Status::resource_exhausted(format!(
                 "this manager already has {CONTAINER_REQUESTS_MAX} connections to containers: use \
                  another one"
             ))
         })?;
         // The permission arrives at the node while this manager connects.
-        let (permission, connection) = tokio::join!(
+        let (permitted, dialed) = tokio::join!(
             api.permit_container(node.id, description),
-            self.nodes.dial_containers(node.id, node.addr, is_machine),
+            self.peers.dial_containers(node.id, node.addr, is_machine_request),
         );
-        let permission = permission.map_err(status::of)?;
-        let unreachable = |error: String| {
+        let permission_id = permitted.map_err(status::of)?;
+        let not_reached = |error: String| {
             let hostname = &node.hostname;
             Status::unavailable(format!("failed to connect to node {hostname}: {error}"))
         };
-        let connection = connection.map_err(|error| unreachable(chain(&*error)))?;
+        let connection = dialed.map_err(|error| not_reached(chain(&*error)))?;
         let headers = request.headers_mut();
         headers.remove(CONTAINER_KEY);
         headers.remove(NODE_KEY);
-        let permission = HeaderValue::try_from(permission)
+        let permission = HeaderValue::try_from(permission_id)
             .map_err(|error| Status::internal(error.to_string()))?;
         headers.insert(PERMISSION_KEY, permission);
         // The extensions describe the connection of the user, not the one to the node.
         *request.extensions_mut() = http::Extensions::new();
         let response =
-            connection.oneshot(request).await.map_err(|error| unreachable(chain(&error)))?;
-        Ok(ResponseBody::wrap(response, node.hostname, self.stop.clone(), guard))
+            connection.oneshot(request).await.map_err(|error| not_reached(chain(&error)))?;
+        Ok(ResponseBody::wrap(response, node.hostname, self.stop.clone(), connection_permit))
     }
-}
 
-impl Respond for ContainerRouter {
-    async fn respond(&self, request: http::Request<Body>) -> Result<http::Response<Body>, Status> {
-        let origin = request
-            .extensions()
-            .get::<Origin>()
-            .copied()
-            .ok_or_else(|| Status::internal("the caller is unknown"))?;
-        if !matches!(origin.peer, CallerIdentity::Local(_) | CallerIdentity::Client(_)) {
-            let problem = "managers send requests to the node of the container";
-            return Err(Status::failed_precondition(problem));
-        }
-        let author = self.audit.author(&origin, &method(&request));
-        let object = request.headers().get(CONTAINER_KEY).cloned();
-        let description = ContainerRequest {
-            method: author.request.clone(),
-            user: author.user.clone(),
-            origin: author.origin.clone(),
-            certificate: author.certificate.clone(),
-            ..ContainerRequest::default()
-        };
-        // Requests that only inspect a container have no events, and are not audited.
-        let is_session = description.events().is_some();
-        let response = self.route(&origin, description, request).await;
-        if let Err(refused) = &response
-            && is_session
-        {
-            let object = object.as_ref().and_then(|object| object.to_str().ok());
-            self.audit.refuse(&author, object.unwrap_or_default(), refused.message());
-        }
-        response
-    }
-}
-
-impl ContainerRouter {
-    /// Sends a request to the node of its container, after adding its task and subject to
-    /// `description`.
+    /// Sends a request to the node of its container. It adds the task to `description`, and the
+    /// subject for the audit log, such as the command of an exec.
     async fn route(
         &self,
         origin: &Origin,
@@ -254,8 +214,8 @@ impl ContainerRouter {
         }
         let target = self.find_target(request.headers(), may_reach_local).await?;
         let (parts, body) = request.into_parts();
-        let (subject, body) = subject(&description.method, body).await?;
-        description.subject = subject;
+        let (text, body) = subject(&description.method, body).await?;
+        description.subject = text;
         description.task = target.task;
         let mut request = http::Request::from_parts(parts, body);
         if !may_reach_local {
@@ -263,8 +223,42 @@ impl ContainerRouter {
         }
         match target.remote {
             Some((api, node)) => self.forward(api, node, description, request).await,
-            None => Ok(self.containers.respond(request, &description, self.stop.clone()).await),
+            None => Ok(self.own_node.respond(request, &description, self.stop.clone()).await),
         }
+    }
+}
+
+impl Respond for ContainerRouter {
+    async fn respond(&self, request: http::Request<Body>) -> Result<http::Response<Body>, Status> {
+        let origin = request
+            .extensions()
+            .get::<Origin>()
+            .copied()
+            .ok_or_else(|| Status::internal("the caller is unknown"))?;
+        // The RPCs also admit managers, but those must call the listener for nodes.
+        if !matches!(origin.peer, CallerIdentity::Local(_) | CallerIdentity::Client(_)) {
+            let problem = "managers send requests to the node of the container";
+            return Err(Status::failed_precondition(problem));
+        }
+        let author = self.audit.author(&origin, &method(&request));
+        let container_header = request.headers().get(CONTAINER_KEY).cloned();
+        let description = ContainerRequest {
+            method: author.request.clone(),
+            user: author.user.clone(),
+            origin: author.origin.clone(),
+            certificate: author.certificate.clone(),
+            ..ContainerRequest::default()
+        };
+        // Requests that enter a container have events. Those that only inspect it are not audited.
+        let is_audited = description.events().is_some();
+        let response = self.route(&origin, description, request).await;
+        if let Err(refused) = &response
+            && is_audited
+        {
+            let key = container_header.as_ref().and_then(|value| value.to_str().ok());
+            self.audit.record_refusal(&author, key, refused.message());
+        }
+        response
     }
 }
 

@@ -15,14 +15,15 @@ use transport::tls::{AcceptPolicy, NamedTls, Registry};
 use crate::environment::{Environment, ManagerAccess};
 use crate::{Error, advertise, audit};
 
-/// Delay after a failed `accept`.
+/// Delay after a failed `accept`, which avoids a busy loop while file descriptors are exhausted.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// Time limit for the headers of a request, also between requests.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 
-/// The authorization of Docker's calls, with denials recorded in the audit log.
-pub(super) fn policy(environment: &Environment, tls: Tls, registry: Registry) -> Policy {
-    let policy = Policy::new(api_docker::rules(), tls, registry)
+/// The authorization of Docker's calls, with denials recorded in the audit log. `lookup` returns
+/// whether a certificate is still valid.
+pub(super) fn policy(environment: &Environment, tls: Tls, lookup: Registry) -> Policy {
+    let policy = Policy::new(api_docker::rules(), tls, lookup)
         .expect("a test checks that no call exists twice");
     policy.with_observer(environment.events.audit.observer())
 }
@@ -37,8 +38,10 @@ pub(crate) struct Listener {
 impl Listener {
     pub(crate) async fn bind(addr: SocketAddr, mut names: Vec<String>) -> Result<Self, Error> {
         names.push("localhost".to_owned());
-        names.extend(Some(audit::hostname()).filter(|name| name.is_ascii()));
-        let socket = advertise::listen(&addr.to_string()).await?;
+        // A certificate can only contain ASCII names.
+        let hostname = audit::hostname();
+        names.extend(hostname.is_ascii().then_some(hostname));
+        let socket = advertise::bind_listener(&addr.to_string()).await?;
         Ok(Self { socket, names })
     }
 
@@ -49,16 +52,16 @@ impl Listener {
         parts: Arc<Parts>,
         stop: CancellationToken,
     ) {
-        let tasks = &environment.tasks;
-        let environment = environment.clone();
+        let shared = environment.clone();
         let serving = async move {
             loop {
-                let manager = self.wait_for_manager(&environment).await;
-                let served = self.serve_with(manager, &environment, parts.clone()).await;
-                served.map_err(|error| failure::chain(&error))?;
+                let manager = self.wait_for_manager(&shared).await;
+                self.serve_with(manager, &shared, parts.clone())
+                    .await
+                    .map_err(|error| failure::chain(&error))?;
             }
         };
-        tasks.spawn("Docker's API on TCP", async move {
+        environment.tasks.spawn("Docker's API on TCP", async move {
             stop.run_until_cancelled(serving).await.unwrap_or(Ok(()))
         });
     }
@@ -88,17 +91,16 @@ impl Listener {
         environment: &Environment,
         parts: Arc<Parts>,
     ) -> std::io::Result<()> {
-        // `incoming` consumes a listener, so it gets a duplicate, and the port stays open
-        // afterwards.
-        let socket = rustix::io::fcntl_dupfd_cloexec(&self.socket, 0)?;
-        let socket = TcpListener::from_std(socket.into())?;
+        // `incoming` consumes a listener, so it gets a duplicate, and the port stays open.
+        let duplicate = rustix::io::fcntl_dupfd_cloexec(&self.socket, 0)?;
+        let socket = TcpListener::from_std(duplicate.into())?;
         let api = manager.api;
         let names = self.names.clone();
         let issue_certificate = move |local_ip: IpAddr| {
-            let issued = api
-                .issue_server(&[&names[..], &[local_ip.to_string()]].concat())
-                .inspect_err(|error| tracing::debug!(%error, "no certificate"));
-            issued.ok()
+            let all_names = [&names[..], &[local_ip.to_string()]].concat();
+            api.issue_server(&all_names)
+                .inspect_err(|error| tracing::debug!(%error, "no certificate"))
+                .ok()
         };
         let tls = NamedTls { node: manager.tls.clone(), issue: Arc::new(issue_certificate) };
         let admission = AcceptPolicy {
@@ -108,8 +110,8 @@ impl Listener {
             is_manager: Arc::new(|_| false),
         };
         let incoming = transport::tls::incoming(socket, tls, admission, manager.stopping.clone());
-        let policy = policy(environment, manager.tls, manager.registry);
-        api_docker::serve(parts, policy, incoming, Some(IDLE_MAX), manager.stopping).await;
+        let authorization = policy(environment, manager.tls, manager.certificate_lookup);
+        api_docker::serve(parts, authorization, incoming, Some(IDLE_MAX), manager.stopping).await;
         // Sessions in containers outlive their requests. A stopped manager cannot close them when
         // their client is revoked, so they are closed now.
         manager.connections.close_all();

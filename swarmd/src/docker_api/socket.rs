@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::{self, ErrorKind};
+use std::os::fd::AsFd as _;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
@@ -24,12 +25,12 @@ pub(super) struct Socket {
 }
 
 impl Socket {
-    /// Creates the socket. Returns `None` if the path is in use.
+    /// Creates the socket, which the group `gid` may use too. Returns `None` if the path is in use.
     pub(super) fn claim(
         path: PathBuf,
         gid: Option<u32>,
     ) -> Result<Option<(Self, UnixListener)>, Error> {
-        let claim = || {
+        let try_claim = || {
             if let Some(reason) = obstacle(&path)? {
                 let path = path.display();
                 tracing::error!(%path, reason, "Docker's clients do not reach this daemon there");
@@ -40,11 +41,11 @@ impl Socket {
             let socket = Self {
                 file_id: file_id_at(&path)?,
                 path: path.clone(),
-                _listener: rustix::io::fcntl_dupfd_cloexec(&listener, 0)?,
+                _listener: listener.as_fd().try_clone_to_owned()?,
             };
             Ok(Some((socket, listener)))
         };
-        claim().map_err(|source| Error::Socket { path, source })
+        try_claim().map_err(|source| Error::Socket { path, source })
     }
 
     /// Whether a path leads to this socket.
@@ -56,6 +57,7 @@ impl Socket {
 impl Drop for Socket {
     fn drop(&mut self) {
         if self.is_at(&self.path) {
+            // After an error, the next start replaces the file.
             drop(fs::remove_file(&self.path));
         }
     }
@@ -80,6 +82,7 @@ fn obstacle(path: &Path) -> io::Result<Option<&'static str>> {
     let probe = rustix::net::socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
     match rustix::net::connect(probe, &SocketAddrUnix::new(path)?) {
         Err(Errno::CONNREFUSED) => Ok(None),
+        // Any other error, such as a full backlog, may come from a living daemon.
         Ok(()) | Err(_) => Ok(Some("another daemon serves this socket")),
     }
 }

@@ -1,4 +1,5 @@
-//! The key file follows the cluster, and a manager starts after a crash at any step.
+//! Changes of the data key, which encrypts the Raft log, and of the unlock key, which locks the key
+//! file. A manager starts after a crash at any step.
 
 use std::path::{Path, PathBuf};
 
@@ -9,39 +10,39 @@ use types::{ClusterId, NodeId, NodeRole};
 
 use super::*;
 
-/// A day in nanoseconds, the unit of `Timestamp`.
-const DAY: u64 = 24 * 3600 * 1_000_000_000;
+const DAY_SECS: u64 = 24 * 3600;
 
 #[test]
 fn key_actions_follow_from_key_file_state() {
     let file_state = KeyFileState {
         key_version: 3,
         data_key_epoch: 5,
-        data_key_made: 100 * 24 * 3600,
+        data_key_made: 100 * DAY_SECS,
         is_rotating: false,
     };
+    let day = |number: u64| Timestamp::from_secs(number * DAY_SECS);
     let desired = |key_version, data_key_epoch| ClusterLock {
-        unlock_key: String::new(),
         key_version,
         data_key_epoch,
+        ..ClusterLock::default()
     };
-    let now = Timestamp(101 * DAY);
-    // The last column is (relock, rotate). The data key was made on day 100, and lasts 90 days.
-    let table = [
-        (file_state, desired(3, 5), now, (false, false)),
-        (file_state, desired(4, 5), now, (true, false)),
-        (file_state, desired(4, 6), now, (true, true)),
+    let unchanged = || desired(file_state.key_version, file_state.data_key_epoch);
+    let nothing = KeyActions { relock: false, rotate: false };
+    let rotation = KeyActions { rotate: true, ..nothing };
+    // The data key was made on day 100, and lasts 90 days.
+    for (state, wanted, now, expected) in [
+        (file_state, unchanged(), day(101), nothing),
+        (file_state, desired(4, 5), day(101), KeyActions { relock: true, ..nothing }),
+        (file_state, desired(4, 6), day(101), KeyActions { relock: true, ..rotation }),
         // The store may lag behind the file.
-        (file_state, desired(2, 4), now, (false, false)),
-        (file_state, desired(3, 5), Timestamp(189 * DAY), (false, false)),
-        (file_state, desired(3, 5), Timestamp(190 * DAY), (false, true)),
+        (file_state, desired(2, 4), day(101), nothing),
+        (file_state, unchanged(), day(189), nothing),
+        (file_state, unchanged(), day(190), rotation),
         // A clock that was set back is no reason for a rotation.
-        (file_state, desired(3, 5), Timestamp(DAY), (false, false)),
-        (KeyFileState { is_rotating: true, ..file_state }, desired(3, 5), now, (false, true)),
-    ];
-    for (file_state, desired, now, expected) in table {
-        let KeyActions { relock, rotate } = due_actions(&file_state, &desired, now);
-        assert_eq!((relock, rotate), expected, "{file_state:?} {desired:?} {now:?}");
+        (file_state, unchanged(), day(1), nothing),
+        (KeyFileState { is_rotating: true, ..file_state }, unchanged(), day(101), rotation),
+    ] {
+        assert_eq!(due_actions(&state, &wanted, now), expected, "{state:?} {wanted:?} {now:?}");
     }
 }
 
@@ -66,10 +67,10 @@ impl manager::raft::StateMachine for Concatenation {
     }
 }
 
-struct Unreachable;
+struct NoPeers;
 
 #[boxed::future]
-impl manager::raft::Dialer for Unreachable {
+impl manager::raft::Dialer for NoPeers {
     async fn dial(&self, _: &str) -> Result<Channel, manager::raft::BoxError> {
         Err("unreachable".into())
     }
@@ -84,8 +85,8 @@ fn identity() -> Identity {
         role: NodeRole::Manager,
         node_id: NodeId::from_number(2),
     };
-    let chain = root.issue(&key.csr_pem().unwrap(), &subject, Duration::ZERO, now).unwrap();
-    Identity::new(key, &chain, root.bundle().clone()).unwrap()
+    let chain_pem = root.issue(&key.csr_pem().unwrap(), &subject, Duration::ZERO, now).unwrap();
+    Identity::new(key, &chain_pem, root.bundle().clone()).unwrap()
 }
 
 /// Starts a Raft member in `dir`, with the data keys of `files`.
@@ -94,9 +95,9 @@ async fn start(dir: &Path, files: &NodeFiles) -> (Raft, Arc<Concatenation>) {
     let member_id = 7;
     let mut options = manager::raft::Options::new(dir.join("raft"), member_id, key);
     options.pending_key = pending;
-    let bytes = Arc::new(Concatenation::default());
-    let raft = Raft::start(options, bytes.clone(), Arc::new(Unreachable)).await.unwrap();
-    (raft, bytes)
+    let applied = Arc::new(Concatenation::default());
+    let raft = Raft::start(options, applied.clone(), Arc::new(NoPeers)).await.unwrap();
+    (raft, applied)
 }
 
 #[tokio::test]
@@ -111,13 +112,13 @@ async fn errors_of_the_key_file_name_their_cause() {
     assert!(names_cause && !error.contains("locked"), "{error}");
 }
 
-fn copy(from: &Path, to: &Path) {
+fn copy_tree(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
         let path = entry.unwrap().path();
         let target = to.join(path.file_name().unwrap());
         if path.is_dir() {
-            copy(&path, &target);
+            copy_tree(&path, &target);
         } else {
             std::fs::copy(&path, target).unwrap();
         }
@@ -158,7 +159,7 @@ async fn manager_starts_and_resumes_rotation_after_crash() {
         Arc::new(move |step| {
             let mut crashes = crashes.lock();
             let to = dir.with_file_name(format!("crash{}", crashes.len()));
-            copy(&dir, &to);
+            copy_tree(&dir, &to);
             crashes.push((step, to));
         })
     };
@@ -171,13 +172,12 @@ async fn manager_starts_and_resumes_rotation_after_crash() {
     let keys = [UnlockKey::generate().unwrap(), UnlockKey::generate().unwrap()];
     let [first, second] = keys.each_ref().map(|key| key.reveal().to_string());
     let autolock_off = String::new();
-    let settings = [(first, 1, 1), (second, 2, 2), (autolock_off, 3, 3)];
     let mut last_lock = ClusterLock::default();
-    for (unlock_key, key_version, data_key_epoch) in settings {
-        last_lock = ClusterLock { unlock_key, key_version, data_key_epoch };
-        let exposed = Notify::new();
-        rotator.reconcile(&mut None, &last_lock, &exposed).await.unwrap();
-        let was_notified = futures::FutureExt::now_or_never(exposed.notified()).is_some();
+    for (unlock_key, round) in [first, second, autolock_off].into_iter().zip(1..) {
+        last_lock = ClusterLock { unlock_key, key_version: round, data_key_epoch: round };
+        let key_exposed = Notify::new();
+        rotator.reconcile(&mut None, &last_lock, &key_exposed).await.unwrap();
+        let was_notified = futures::FutureExt::now_or_never(key_exposed.notified()).is_some();
         let has_autolock = !last_lock.unlock_key.is_empty();
         assert_eq!(was_notified, has_autolock, "a new unlock key requests a new private key");
         assert_eq!(NodeFiles::open(files.dir()).unwrap().is_locked().unwrap(), has_autolock);
@@ -185,15 +185,15 @@ async fn manager_starts_and_resumes_rotation_after_crash() {
     raft.shutdown().await;
     drop(rotator);
 
-    // Restart from each copy.
+    // Restart from each copy. The count shows that Raft reports its own steps too.
     let crashes = crashes.lock().clone();
     assert!(crashes.len() > 30, "{} steps", crashes.len());
     for (step, dir) in crashes {
         let files = NodeFiles::open(dir.join("certificates")).unwrap();
         unlock(&files, &keys);
         assert!(files.load().unwrap().is_some(), "after {step:?}");
-        let (raft, bytes) = start(&dir, &files).await;
-        let found = String::from_utf8(bytes.0.lock().clone()).unwrap();
+        let (raft, applied) = start(&dir, &files).await;
+        let found = String::from_utf8(applied.0.lock().clone()).unwrap();
         assert_eq!(found, "before the snapshot, after", "after {step:?}");
         let rotator = KeyRotator {
             files: files.clone(),
@@ -202,12 +202,10 @@ async fn manager_starts_and_resumes_rotation_after_crash() {
             progress: Arc::new(|_| ()),
         };
         rotator.reconcile(&mut None, &last_lock, &Notify::new()).await.unwrap();
-        let file_state = rotator.read().await.unwrap();
-        assert_eq!(
-            (file_state.key_version, file_state.data_key_epoch, file_state.is_rotating),
-            (3, 3, false),
-            "after {step:?}"
-        );
+        let state = rotator.read_state().await.unwrap();
+        assert_eq!(state.key_version, last_lock.key_version, "after {step:?}");
+        assert_eq!(state.data_key_epoch, last_lock.data_key_epoch, "after {step:?}");
+        assert!(!state.is_rotating, "after {step:?}");
         raft.shutdown().await;
     }
 }

@@ -15,8 +15,9 @@ use super::scrape::Scrape;
 
 pub(super) static GROUP: Group = Group {
     title: "Cluster",
-    about: "Only on the leader, because the state of other managers can be old. Queries with `max by` \
-            also work during a change of\nthe leader.",
+    // The line break wraps the generated reference page.
+    about: "Only on the leader, because the state of other managers can be old. Queries with `max \
+            by` also work during a change of\nthe leader.",
     families: FAMILIES,
 };
 
@@ -25,10 +26,10 @@ const SERVICE: &[&str] = &["service"];
 
 const FAMILIES: &[Family] = &[
     gauge("swarm_cluster_nodes", "Number of nodes", &["state"], |scrape, out| {
-        let states =
-            [NodeState::Ready, NodeState::Down, NodeState::Disconnected, NodeState::Unknown];
         let Some(state) = leader_state(scrape) else { return };
-        for node_state in states {
+        for node_state in
+            [NodeState::Ready, NodeState::Down, NodeState::Disconnected, NodeState::Unknown]
+        {
             let nodes = state.nodes().filter(|node| node.status.state == node_state);
             out.add([&node_state.to_string()], nodes.count());
         }
@@ -51,7 +52,9 @@ const FAMILIES: &[Family] = &[
         |scrape, out| {
             let Some(state) = leader_state(scrape) else { return };
             let mut counts = BTreeMap::<TaskState, usize>::new();
-            state.tasks().for_each(|task| *counts.entry(task.status.state).or_default() += 1);
+            for task in state.tasks() {
+                *counts.entry(task.status.state).or_default() += 1;
+            }
             for task_state in TaskState::ALL {
                 let count = counts.get(&task_state).copied().unwrap_or(0);
                 out.add([task_state.as_str()], count);
@@ -70,9 +73,8 @@ const FAMILIES: &[Family] = &[
         SERVICE,
         |scrape, out| {
             add_per_service(scrape, out, |view| {
-                let update = view.service.update_status.as_ref();
-                let state = update.map(|update| update.state);
-                u64::from(matches!(state, Some(UpdateState::Paused | UpdateState::RollbackPaused)))
+                let update = view.service.update_status.as_ref().map(|status| status.state);
+                u64::from(matches!(update, Some(UpdateState::Paused | UpdateState::RollbackPaused)))
             });
         },
     ),
@@ -87,7 +89,8 @@ const FAMILIES: &[Family] = &[
         SERVICE,
         |scrape, out| {
             for (service, trial) in trials(scrape) {
-                out.add([&service.spec.name], f64::from(trial.share) / 100.0);
+                let percent = f64::from(trial.share);
+                out.add([&service.spec.name], percent / 100.0);
             }
         },
     ),
@@ -99,11 +102,10 @@ const FAMILIES: &[Family] = &[
             let Some(state) = leader_state(scrape) else { return };
             for (service, _) in trials(scrape) {
                 for side in [Side::Stable, Side::Candidate] {
-                    let tasks = state
-                        .tasks_of_service(service.id)
-                        .filter(|task| service.side(task) == side);
-                    let running = tasks.filter(|task| {
-                        task.is_runnable() && task.status.state == TaskState::Running
+                    let running = state.tasks_of_service(service.id).filter(|task| {
+                        let is_running =
+                            task.is_runnable() && task.status.state == TaskState::Running;
+                        is_running && service.side(task) == side
                     });
                     out.add([&service.spec.name, side.as_str()], running.count());
                 }
@@ -116,8 +118,8 @@ const FAMILIES: &[Family] = &[
         &["service", "state"],
         |scrape, out| {
             let Some(leader) = scrape.leader() else { return };
-            for ((service, task_state), count) in &leader.ended_tasks {
-                if let Some(service) = leader.state.service(*service) {
+            for ((service_id, task_state), count) in &leader.ended_tasks {
+                if let Some(service) = leader.state.service(*service_id) {
                     out.add([&service.spec.name, task_state.as_str()], *count);
                 }
             }
@@ -130,10 +132,10 @@ const FAMILIES: &[Family] = &[
         |scrape, out| {
             let Some(state) = leader_state(scrape) else { return };
             for network in state.networks() {
-                let subnets = network.subnets.iter();
-                let free = subnets.map(|subnet| state.allocations().free(network, subnet));
-                if let Some(free) = free.min() {
-                    out.add([&network.spec.name], u64::try_from(free).unwrap_or(u64::MAX));
+                let free_in = |subnet| state.allocations().free(network, subnet);
+                if let Some(least_free) = network.subnets.iter().map(free_in).min() {
+                    // An IPv6 subnet can have more addresses than a `u64` counts.
+                    out.add([&network.spec.name], u64::try_from(least_free).unwrap_or(u64::MAX));
                 }
             }
         },
@@ -148,12 +150,12 @@ const FAMILIES: &[Family] = &[
     }),
 ];
 
+/// The state of the cluster; `None` unless this node is the leader.
 fn leader_state(scrape: &Scrape) -> Option<&State> {
     scrape.leader().map(|leader| &*leader.state)
 }
 
-/// The running trials: canary or blue-green deployments, in which the tasks of a new spec (the
-/// candidate side) receive a share of the traffic, in percent, next to the old (stable) ones.
+/// The canary and blue-green deployments that have no result yet.
 fn trials(scrape: &Scrape) -> impl Iterator<Item = (&Service, Trial)> {
     let services = leader_state(scrape).into_iter().flat_map(State::services);
     services.filter_map(|service| Some((&**service, service.open_trial()?)))

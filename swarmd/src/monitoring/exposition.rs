@@ -1,6 +1,5 @@
 //! The metrics as text, in the two formats that monitoring programs read.
 
-use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
@@ -25,7 +24,8 @@ pub(super) struct Exposition {
 
 impl Exposition {
     pub(super) fn new(open_metrics: String) -> Self {
-        Self { text: to_text(&open_metrics).into(), open_metrics: open_metrics.into() }
+        let text = to_text(&open_metrics).into();
+        Self { open_metrics: open_metrics.into(), text }
     }
 
     /// The response to a request with these headers.
@@ -44,17 +44,17 @@ impl Exposition {
 /// Converts OpenMetrics to the text format, which has no `# EOF`, and in which the `# HELP` and
 /// `# TYPE` lines name a counter with its suffix `_total`.
 fn to_text(open_metrics: &str) -> String {
-    let families = GROUPS.iter().flat_map(|group| group.families);
+    let metrics = GROUPS.iter().flat_map(|group| group.families);
     let counters: BTreeSet<&str> =
-        families.filter(|family| family.kind == Kind::Counter).map(|family| family.name).collect();
+        metrics.filter(|metric| metric.kind == Kind::Counter).map(|metric| metric.name).collect();
     let mut text = String::with_capacity(open_metrics.len());
     for line in open_metrics.lines().filter(|line| *line != "# EOF") {
         // `# HELP NAME …` or `# TYPE NAME …`
         let name = line.strip_prefix("# ").and_then(|rest| rest.split(' ').nth(1));
-        text += &match name.filter(|name| counters.contains(name)) {
-            Some(name) => Cow::from(line.replacen(name, &format!("{name}_total"), 1)),
-            None => Cow::from(line),
-        };
+        match name.filter(|name| counters.contains(name)) {
+            Some(counter) => text.push_str(&line.replacen(counter, &format!("{counter}_total"), 1)),
+            None => text.push_str(line),
+        }
         text.push('\n');
     }
     text

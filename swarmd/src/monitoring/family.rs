@@ -1,5 +1,5 @@
-//! Metric families: each defines name, help, labels and source of a metric. The exposition and the
-//! reference page are both created from these definitions.
+//! Metric families: each defines name, help, labels and source of a metric. The response to
+//! Prometheus and the reference page are both created from these definitions.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -100,6 +100,7 @@ pub(super) struct Samples<'a> {
     encoder: MetricEncoder<'a>,
     /// Number of added series, including those beyond [`SERIES_MAX`].
     count: u64,
+    /// The first error of the encoder, after which nothing more is written.
     result: fmt::Result,
 }
 
@@ -109,7 +110,14 @@ impl Samples<'_> {
         self.add([], value);
     }
 
-    /// Adds a value with its labels, in the order of the definition.
+    /// Like [`Self::set`], but omits the metric if the value is unknown.
+    pub(super) fn set_some(&mut self, value: Option<impl Value>) {
+        if let Some(value) = value {
+            self.set(value);
+        }
+    }
+
+    /// Adds a value of a counter or gauge with its labels, in the order of the definition.
     pub(super) fn add<const N: usize>(&mut self, labels: [&str; N], value: impl Value) {
         let kind = self.family.kind;
         self.write(&labels, |encoder| match kind {
@@ -130,17 +138,17 @@ impl Samples<'_> {
 
     fn write(
         &mut self,
-        labels: &[&str],
+        values: &[&str],
         encode: impl FnOnce(&mut MetricEncoder<'_>) -> fmt::Result,
     ) {
-        debug_assert_eq!(labels.len(), self.family.labels.len(), "{}", self.family.name);
+        debug_assert_eq!(values.len(), self.family.labels.len(), "{}", self.family.name);
         self.count += 1;
         if self.count > SERIES_MAX || self.result.is_err() {
             return;
         }
         let names = self.family.labels.iter().copied();
         let labels: Vec<(&str, String)> =
-            names.zip(labels.iter().copied().map(escape_label)).collect();
+            names.zip(values.iter().copied().map(escape_label)).collect();
         self.result = if labels.is_empty() {
             encode(&mut self.encoder)
         } else {
@@ -149,12 +157,12 @@ impl Samples<'_> {
     }
 }
 
-/// Escapes a label value. Nodes and users choose names, which must not forge other samples.
+/// Escapes control characters and quotes. Users choose names, which must not forge other samples.
 fn escape_label(text: &str) -> String {
-    let text = escape::value(text);
-    text.replace('\\', r"\\").replace('"', "\\\"")
+    escape::value(text).replace('\\', r"\\").replace('"', "\\\"")
 }
 
+/// The value of a sample. Times are converted to seconds.
 pub(super) trait Value {
     fn into_f64(self) -> f64;
 }

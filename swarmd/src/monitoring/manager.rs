@@ -32,10 +32,10 @@ const FAMILIES: &[Family] = &[
     }),
     gauge("swarm_raft_members", "Members of the Raft group", &["role"], |scrape, out| {
         if let Some(manager) = &scrape.manager {
-            for (role, is_voter) in [("voter", true), ("learner", false)] {
-                let members = manager.raft.members.iter();
-                out.add([role], members.filter(|member| member.voter == is_voter).count());
-            }
+            let members = &manager.raft.members;
+            let voters = members.iter().filter(|member| member.voter).count();
+            out.add(["voter"], voters);
+            out.add(["learner"], members.len() - voters);
         }
     }),
     gauge(
@@ -43,10 +43,8 @@ const FAMILIES: &[Family] = &[
         "Members that do not respond to the leader; only on the leader",
         &[],
         |scrape, out| {
-            if let Some(leader) = scrape.leader() {
-                let members = leader.raft.members.iter();
-                out.set(members.filter(|member| !member.reachable).count());
-            }
+            let members = scrape.leader().map(|leader| leader.raft.members.iter());
+            out.set_some(members.map(|all| all.filter(|member| !member.reachable).count()));
         },
     ),
     counter(
@@ -82,8 +80,8 @@ const FAMILIES: &[Family] = &[
         }
     }),
     gauge("swarm_loop_lag", "Number of log entries not processed yet", LOOP, |scrape, out| {
-        if let Some(leader) = scrape.leader() {
-            leader.loops.iter().for_each(|status| out.add([status.name], status.lag));
+        for status in scrape.leader().into_iter().flat_map(|leader| &leader.loops) {
+            out.add([status.name], status.lag);
         }
     }),
     gauge(
@@ -91,8 +89,8 @@ const FAMILIES: &[Family] = &[
         "Number of decisions that are not committed yet, or of messages not delivered yet",
         LOOP,
         |scrape, out| {
-            if let Some(leader) = scrape.leader() {
-                leader.loops.iter().for_each(|status| out.add([status.name], status.queue_length));
+            for status in scrape.leader().into_iter().flat_map(|leader| &leader.loops) {
+                out.add([status.name], status.queue_length);
             }
         },
     ),
@@ -107,16 +105,16 @@ const FAMILIES: &[Family] = &[
     }),
 ];
 
+/// Sets the value if this node is a manager.
 fn set_on_manager<V: Value>(
     scrape: &Scrape,
     out: &mut Samples<'_>,
     value: impl Fn(&ManagerStatus) -> V,
 ) {
-    if let Some(manager) = &scrape.manager {
-        out.set(value(manager));
-    }
+    out.set_some(scrape.manager.as_ref().map(value));
 }
 
+/// The loops of this manager, also if it no longer leads: their last runs and errors remain.
 fn loops(scrape: &Scrape) -> impl Iterator<Item = &LoopStatus> {
     scrape.manager.iter().flat_map(|manager| &manager.loops)
 }

@@ -16,17 +16,17 @@ pub(super) static GROUP: Group = Group {
 
 const FAMILIES: &[Family] = &[
     gauge("swarm_proxy_up", "1 if the proxy serves its ports", &[], |scrape, out| {
-        scrape.proxy.iter().for_each(|proxy| out.set(proxy.is_up));
+        out.set_some(scrape.proxy.as_ref().map(|proxy| proxy.is_up));
     }),
     gauge("swarm_proxy_connections", "Open connections of clients", &[], |scrape, out| {
-        scrape.proxy.iter().for_each(|proxy| out.set(proxy.connections));
+        out.set_some(scrape.proxy.as_ref().map(|proxy| proxy.connections));
     }),
     counter(
         "swarm_route_requests",
         "Requests by status class, such as `5xx`",
         &["route", "side", "status"],
         |scrape, out| {
-            for (route, side) in routes(scrape) {
+            for (route, side) in statistics_by_side(scrape) {
                 for (class, count) in (1..).zip(route.responses) {
                     out.add([&route.route, side, &format!("{class}xx")], count);
                 }
@@ -39,7 +39,7 @@ const FAMILIES: &[Family] = &[
         kind: Kind::Histogram,
         labels: &["route", "side"],
         read: |scrape, out| {
-            for (route, side) in routes(scrape) {
+            for (route, side) in statistics_by_side(scrape) {
                 out.add_histogram(&[&route.route, side], route.seconds, &route.durations);
             }
         },
@@ -48,7 +48,7 @@ const FAMILIES: &[Family] = &[
         "swarm_route_certificate_expiry_timestamp_seconds",
         "Expiry of the certificate; 0 without one",
         &["host"],
-        |scrape, out| add_per_host(scrape, out, |route| route.not_after),
+        |scrape, out| add_per_host(scrape, out, |status| status.not_after),
     ),
     gauge(
         "swarm_route_certificate_renewal_timestamp_seconds",
@@ -60,7 +60,7 @@ const FAMILIES: &[Family] = &[
 
 /// The statistics of each route, with the label `side`: `candidate` for the new tasks of a canary
 /// or blue-green deployment, otherwise `stable`.
-fn routes(scrape: &Scrape) -> impl Iterator<Item = (&RouteStatistics, &str)> {
+fn statistics_by_side(scrape: &Scrape) -> impl Iterator<Item = (&RouteStatistics, &str)> {
     let routes = scrape.proxy.iter().flat_map(|proxy| &proxy.routes);
     routes.map(|route| (route, if route.is_candidate { "candidate" } else { "stable" }))
 }
@@ -68,9 +68,10 @@ fn routes(scrape: &Scrape) -> impl Iterator<Item = (&RouteStatistics, &str)> {
 /// Adds a time of the certificate of each host with TLS. Only the leader reports them.
 fn add_per_host(scrape: &Scrape, out: &mut Samples<'_>, time: fn(&RouteStatus) -> Timestamp) {
     let Some(leader) = scrape.leader() else { return };
-    let mut routes = manager::control_api::route_list(&leader.state).routes;
-    routes.dedup_by(|a, b| a.route.host == b.route.host);
-    for status in routes.iter().filter(|route| route.route.tls != Tls::Off) {
+    let mut statuses = manager::control_api::route_list(&leader.state).routes;
+    // The list is ordered by host, and the routes of a host share its certificate.
+    statuses.dedup_by(|next, previous| next.route.host == previous.route.host);
+    for status in statuses.iter().filter(|status| status.route.tls != Tls::Off) {
         out.add([&status.route.host], time(status));
     }
 }

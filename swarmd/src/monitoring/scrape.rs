@@ -10,15 +10,15 @@ use prometheus_client::encoding::{DescriptorEncoder, text};
 use prometheus_client::registry::Registry;
 use rustix::fs::{StatVfs, statvfs};
 use types::Timestamp;
-use worker::{ContainerStatistics, NetworkStatistics};
+use worker::{ContainerStatistics, NetworkStatistics, ProxyStatistics};
 
 use super::GROUPS;
 use super::exposition::Exposition;
-use super::process::Process;
+use super::process::Usage;
 use crate::LocalNodeStatus;
 use crate::environment::Environment;
 
-/// Source of all metrics.
+/// Source of all metrics. A part is `None` if this node does not have it, or it cannot be read.
 pub(super) struct Scrape {
     pub(super) now: Timestamp,
     pub(super) node: LocalNodeStatus,
@@ -26,23 +26,23 @@ pub(super) struct Scrape {
     pub(super) is_connected: bool,
     /// Whether `/readyz` reports no problem.
     pub(super) is_ready: bool,
-    pub(super) process: Option<Process>,
+    pub(super) process: Option<Usage>,
     /// File system of the state directory.
     pub(super) disk: Option<StatVfs>,
     pub(super) is_disk_full: bool,
     pub(super) containers: Vec<ContainerStatistics>,
     pub(super) networks: NetworkStatistics,
-    pub(super) proxy: Option<worker::ProxyStatistics>,
+    pub(super) proxy: Option<ProxyStatistics>,
     pub(super) manager: Option<ManagerStatus>,
     /// Number of time series that encoding has omitted, because their metric has too many.
-    pub(super) dropped: AtomicU64,
+    pub(super) dropped_series: AtomicU64,
 }
 
 impl Scrape {
     pub(super) async fn collect(environment: &Arc<Environment>) -> Self {
         let containers = environment.engine.executor.statistics().await;
         let dir = environment.state_dir.path();
-        let monitor = environment.monitor.load_full();
+        let manager_monitor = environment.monitor.load_full();
         let node = environment.status.borrow().clone();
         let is_connected = *environment.connected.borrow();
         Self {
@@ -50,14 +50,14 @@ impl Scrape {
             node,
             is_connected,
             is_ready: environment.problems().is_empty(),
-            process: Process::read(),
+            process: Usage::read(),
             disk: statvfs(dir).ok(),
             is_disk_full: worker::host_check::disk::shortage(dir).is_some(),
             containers,
             networks: environment.engine.networks.statistics(),
             proxy: environment.engine.networks.proxy_statistics().await,
-            manager: monitor.map(|monitor| monitor.status()),
-            dropped: AtomicU64::new(0),
+            manager: manager_monitor.map(|monitor| monitor.status()),
+            dropped_series: AtomicU64::new(0),
         }
     }
 
@@ -66,17 +66,16 @@ impl Scrape {
         self.manager.as_ref().filter(|manager| manager.raft.is_leader)
     }
 
-    /// Writes all metrics as text. Visits all tasks of the cluster, so it must not
-    /// run on the threads of other requests.
-    pub(super) async fn encode(self) -> Exposition {
-        let encode = move || {
+    /// Writes all metrics as text. That visits all tasks, and so must not block the async runtime.
+    pub(super) async fn into_exposition(self) -> Exposition {
+        let write = move || {
             let mut registry = Registry::default();
             registry.register_collector(Box::new(self));
             let mut out = String::new();
             text::encode(&mut out, &registry).expect("writing to a string cannot fail");
             Exposition::new(out)
         };
-        match tokio::task::spawn_blocking(encode).await {
+        match tokio::task::spawn_blocking(write).await {
             Ok(metrics) => metrics,
             // The error is a panic, because the runtime only cancels the task when it shuts down.
             Err(error) => std::panic::resume_unwind(error.into_panic()),
@@ -84,6 +83,7 @@ impl Scrape {
     }
 }
 
+// `Collector` requires this trait.
 impl fmt::Debug for Scrape {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Scrape").finish_non_exhaustive()
@@ -92,11 +92,11 @@ impl fmt::Debug for Scrape {
 
 impl Collector for Scrape {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        // In reverse order, the group of this node comes last. It reports the number of dropped
-        // series, which is only known after the other groups.
+        // The node's metrics are first in `GROUPS`, but must be written last: they include the
+        // number of dropped series, which is only known after the others.
         for group in GROUPS.iter().rev() {
             for family in group.families {
-                family.encode(self, &self.dropped, &mut encoder)?;
+                family.encode(self, &self.dropped_series, &mut encoder)?;
             }
         }
         Ok(())

@@ -26,8 +26,9 @@ const REQUEST_BYTES_MAX: usize = 8 << 10;
 /// Pause after a failed `accept`, for example when the process has too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-const TEXT: &str = "text/plain; charset=utf-8";
+const PLAIN_TEXT_MEDIA_TYPE: &str = "text/plain; charset=utf-8";
 
+/// A response, which can also be an error.
 pub(super) struct Page {
     status: StatusCode,
     media_type: &'static str,
@@ -36,11 +37,18 @@ pub(super) struct Page {
 
 impl Page {
     pub(super) fn text(status: StatusCode, body: impl Into<Bytes>) -> Self {
-        Self { status, media_type: TEXT, body: body.into() }
+        Self { status, media_type: PLAIN_TEXT_MEDIA_TYPE, body: body.into() }
     }
 
     pub(super) fn with_media_type(self, media_type: &'static str) -> Self {
         Self { media_type, ..self }
+    }
+
+    fn into_response(self) -> Response<Full<Bytes>> {
+        let mut response = Response::new(Full::new(self.body));
+        *response.status_mut() = self.status;
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(self.media_type));
+        response
     }
 }
 
@@ -51,12 +59,13 @@ pub(super) async fn serve<F>(
 ) where
     F: Future<Output = Page> + Send + 'static,
 {
-    let mut connections = JoinSet::new();
-    let mut open = VecDeque::<AbortHandle>::new();
+    let mut tasks = JoinSet::new();
+    let mut oldest_first = VecDeque::<AbortHandle>::new();
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
-            Some(_) = connections.join_next() => continue,
+            // A task logs its own errors, and the panic hook logs a panic.
+            Some(_) = tasks.join_next() => continue,
         };
         let stream = match accepted {
             Ok((stream, _)) => stream,
@@ -66,13 +75,13 @@ pub(super) async fn serve<F>(
                 continue;
             }
         };
-        open.retain(|connection| !connection.is_finished());
-        if open.len() >= CONNECTIONS_MAX
-            && let Some(oldest) = open.pop_front()
+        oldest_first.retain(|task| !task.is_finished());
+        if oldest_first.len() >= CONNECTIONS_MAX
+            && let Some(oldest) = oldest_first.pop_front()
         {
             oldest.abort();
         }
-        open.push_back(connections.spawn(serve_connection(stream, respond.clone())));
+        oldest_first.push_back(tasks.spawn(serve_connection(stream, respond.clone())));
     }
 }
 
@@ -81,11 +90,11 @@ where
     F: Future<Output = Page>,
 {
     let service = service_fn(move |request: Request<Incoming>| {
-        let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
-        let page = if is_read { Some(respond(request.into_parts().0)) } else { None };
+        let (head, _body) = request.into_parts();
+        let responding = matches!(head.method, Method::GET | Method::HEAD).then(|| respond(head));
         async move {
-            Ok::<_, Infallible>(match page {
-                Some(page) => response(page.await),
+            Ok::<_, Infallible>(match responding {
+                Some(future) => future.await.into_response(),
                 None => not_allowed(),
             })
         }
@@ -100,18 +109,9 @@ where
     }
 }
 
-fn response(page: Page) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::new(page.body));
-    *response.status_mut() = page.status;
-    let media_type = HeaderValue::from_static(page.media_type);
-    response.headers_mut().insert(CONTENT_TYPE, media_type);
-    response
-}
-
 fn not_allowed() -> Response<Full<Bytes>> {
     let page = Page::text(StatusCode::METHOD_NOT_ALLOWED, "only GET is supported\n");
-    let mut response = response(page);
-    let methods = HeaderValue::from_static("GET, HEAD");
-    response.headers_mut().insert(ALLOW, methods);
+    let mut response = page.into_response();
+    response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
     response
 }

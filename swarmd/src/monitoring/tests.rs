@@ -16,6 +16,8 @@ const REFERENCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/
 
 /// Time limit of a test with a real network.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Exceeds the socket buffers, so that the server cannot finish a response that is not read.
+const LARGE_BYTES: usize = 8 << 20;
 
 #[test]
 fn reference_page_contains_all_metrics() {
@@ -37,14 +39,14 @@ fn names_follow_the_conventions_of_prometheus() {
         let name = family.name;
         assert!(names.insert(name), "{name} is defined twice");
         assert!(name.starts_with("swarm_") || name.starts_with("process_"), "{name}");
-        let is_valid = |c: char| c.is_ascii_lowercase() || c == '_';
+        let is_valid = |symbol: char| symbol.is_ascii_lowercase() || symbol == '_';
         assert!(name.chars().all(is_valid), "{name}");
         // Names use base units, and omit the suffixes that the encoder adds.
         for suffix in ["_total", "_count", "_sum", "_bucket", "_ms", "_kib", "_percent"] {
             assert!(!name.ends_with(suffix), "{name}");
         }
-        let is_time = name.ends_with("_timestamp_seconds");
-        assert!(!is_time || family.kind == Kind::Gauge, "{name}");
+        let is_timestamp = name.ends_with("_timestamp_seconds");
+        assert!(!is_timestamp || family.kind == Kind::Gauge, "{name}");
         assert!(!family.help.ends_with('.') && !family.help.contains('\n'), "{name}");
     }
 }
@@ -72,10 +74,10 @@ fn get(path: &str) -> String {
 }
 
 #[tokio::test]
-async fn only_reading_is_allowed() {
+async fn get_is_served_by_path_and_other_requests_are_refused() {
     let (address, listener) = listen().await;
     let respond =
-        |request: Parts| async move { Page::text(StatusCode::OK, request.uri.path().to_owned()) };
+        |head: Parts| async move { Page::text(StatusCode::OK, head.uri.path().to_owned()) };
     let _server = spawn_until_dropped(server::serve(listener, respond));
     for (text, status, body) in [
         (get("/metrics?x=1"), "200 OK", "/metrics"),
@@ -87,8 +89,8 @@ async fn only_reading_is_allowed() {
         ),
         ("nonsense\r\n\r\n".into(), "400 Bad Request", ""),
     ] {
-        let response = request(address, &text).await.unwrap_or_default();
-        let (head, received_body) = response.split_once("\r\n\r\n").unwrap_or_default();
+        let response = request(address, &text).await.unwrap();
+        let (head, received_body) = response.split_once("\r\n\r\n").unwrap();
         assert!(head.starts_with(&format!("HTTP/1.1 {status}")), "{response:?}");
         assert_eq!(received_body, body);
     }
@@ -96,30 +98,31 @@ async fn only_reading_is_allowed() {
 
 #[tokio::test]
 async fn clients_receive_the_format_that_they_accept() {
+    // The older format has `_total` in HELP and TYPE, and no `# EOF`. Help texts stay unchanged.
     let open_metrics = "# HELP swarm_ready Help of swarm_ready.\n# TYPE swarm_ready gauge\n\
                         swarm_ready 1.0\n# HELP process_cpu_seconds Help: # a b.\n\
                         # TYPE process_cpu_seconds counter\nprocess_cpu_seconds_total 2.0\n# EOF\n";
-    let text = "# HELP swarm_ready Help of swarm_ready.\n# TYPE swarm_ready gauge\n\
+    let plain = "# HELP swarm_ready Help of swarm_ready.\n# TYPE swarm_ready gauge\n\
                 swarm_ready 1.0\n# HELP process_cpu_seconds_total Help: # a b.\n\
                 # TYPE process_cpu_seconds_total counter\nprocess_cpu_seconds_total 2.0\n";
     let (address, listener) = listen().await;
     let metrics = Exposition::new(open_metrics.to_owned());
-    let respond = move |request: Parts| {
+    let respond = move |head: Parts| {
         let metrics = metrics.clone();
-        async move { metrics.page(&request.headers) }
+        async move { metrics.page(&head.headers) }
     };
     let _server = spawn_until_dropped(server::serve(listener, respond));
     for (accept, media_type, expected) in [
-        ("", "text/plain; version=0.0.4;", text),
-        ("Accept: */*\r\n", "text/plain; version=0.0.4;", text),
+        ("", "text/plain; version=0.0.4;", plain),
+        ("Accept: */*\r\n", "text/plain; version=0.0.4;", plain),
         (
             "Accept: application/openmetrics-text;version=1.0.0;q=0.5,text/plain;q=0.3\r\n",
             "application/openmetrics-text; version=1.0.0;",
             open_metrics,
         ),
     ] {
-        let get = format!("GET /metrics HTTP/1.1\r\nHost: x\r\n{accept}\r\n");
-        let response = request(address, &get).await.unwrap();
+        let request_text = format!("GET /metrics HTTP/1.1\r\nHost: x\r\n{accept}\r\n");
+        let response = request(address, &request_text).await.unwrap();
         let (head, body) = response.split_once("\r\n\r\n").unwrap();
         assert!(head.contains(&format!("content-type: {media_type}")), "{head}");
         assert_eq!(body, expected, "{accept}");
@@ -130,7 +133,7 @@ async fn clients_receive_the_format_that_they_accept() {
 #[tokio::test]
 async fn clients_that_never_read_do_not_keep_others_out() {
     let (address, listener) = listen().await;
-    let large = Bytes::from(vec![b'x'; 8 << 20]);
+    let large = Bytes::from(vec![b'x'; LARGE_BYTES]);
     let respond = move |_| {
         let body = large.clone();
         async move { Page::text(StatusCode::OK, body) }
@@ -147,8 +150,8 @@ async fn clients_that_never_read_do_not_keep_others_out() {
             idle.push(stream);
         }
         let response = request(address, &get("/metrics")).await.unwrap();
-        assert_eq!(response.split_once("\r\n\r\n").unwrap().1.len(), 8 << 20);
-        // An early connection, which has sent no request, was closed or reset.
+        assert_eq!(response.split_once("\r\n\r\n").unwrap().1.len(), LARGE_BYTES);
+        // An early connection without a request was closed, or reset, which the read reports.
         let mut rest = vec![];
         drop(idle[1].read_to_end(&mut rest).await);
         assert_eq!(rest, b"");

@@ -1,4 +1,5 @@
-//! Carries out the actions of the node actor, and records their results as facts.
+//! Carries out the actions that `decide` chooses, and records their results in the facts from which
+//! it chooses the next ones.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use super::actor::NodeActor;
 use super::decide::Action;
 use super::facts::{Certificate, ManagerState, Membership, PAUSE_MIN, RenewalCause, RenewalError};
 use super::repair;
-use crate::advertise::{self, listen};
+use crate::advertise::{self, bind_listener};
 use crate::certificate::{self, Issued, RenewError};
 use crate::containers::PermittedContainers;
 use crate::dialer::{AgentDialer, reachable_addr};
@@ -35,7 +36,8 @@ pub(super) enum Absence {
 }
 
 impl NodeActor {
-    /// Carries out an action that does not end the node's life.
+    /// Carries out an action that does not stop or erase the node. Each needs an identity, and
+    /// `decide` chooses none while the keys are locked.
     pub(super) async fn carry_out(&mut self, action: Action) {
         match action {
             Action::StartAgent => self.start_agent(),
@@ -52,31 +54,26 @@ impl NodeActor {
         }
     }
 
-    // --- Agent ---
-
     fn start_agent(&mut self) {
         let Ok(identity) = self.identity() else { return };
         self.facts.has_agent = true;
         let environment = &self.environment;
         let permissions = ContainerPermissions::default();
+        let dialer = AgentDialer::new(self.tls.clone(), &self.settings, self.rejected.clone());
         let worker = Worker::start(worker::Parts {
             node_id: identity.node_id(),
             data_path: advertise::data_path(&self.settings),
             manager_port: advertise::manager_port(&self.settings),
-            managers: self.managers(),
+            managers: self.manager_addrs(),
             announcements: self.announcements_tx.clone(),
-            dialer: Arc::new(AgentDialer::new(
-                self.tls.clone(),
-                &self.settings,
-                self.rejected.clone(),
-            )),
+            dialer: Arc::new(dialer),
             engine: environment.engine.clone(),
             state: Files::in_dir(environment.state_dir.agent()),
             records: Files::in_dir(environment.state_dir.task_records()),
             notices: self.notices_tx.clone(),
             permissions: permissions.clone(),
             events: environment.events.outgoing.clone(),
-            connected: self.environment.connected.clone(),
+            connected: environment.connected.clone(),
             activity: environment.agent_activity.clone(),
             tls: self.tls_info.subscribe(),
             system: System::host(),
@@ -95,11 +92,12 @@ impl NodeActor {
             volumes,
             announcements: self.announcements_tx.clone(),
             containers: PermittedContainers {
-                containers: environment.containers.local().clone(),
+                containers: environment.containers.own_node().clone(),
                 permissions,
                 stop: stop.clone(),
             },
         };
+        // Despite its name, this task serves all `services`. Its future is large, and so is boxed.
         let serving = Box::pin(peers.run(self.tls.clone(), services, stop));
         worker.tasks().spawn("image transfers", async move {
             serving.await;
@@ -110,13 +108,14 @@ impl NodeActor {
 
     pub(super) async fn stop_agent(&mut self, absence: Absence) {
         if let Some(worker) = self.worker.take() {
-            worker.stop(absence == Absence::Permanent).await;
+            let is_leaving = absence == Absence::Permanent;
+            worker.stop(is_leaving).await;
         }
         self.environment.connected.send_replace(false);
     }
 
-    /// Stops agent and manager, and saves the new addresses of this machine, with which the next
-    /// steps start them again. Containers keep running.
+    /// Stops agent and manager, and saves the new addresses of this machine, with which the actor
+    /// then starts them again. Containers keep running.
     async fn change_address(&mut self) {
         self.stop(Absence::Temporary).await;
         self.facts.has_agent = false;
@@ -131,14 +130,13 @@ impl NodeActor {
         if let Err(error) = self.environment.state_dir.save_settings(&settings) {
             tracing::error!(error = chain(&error), "failed to save new node address");
         }
+        // The old address is gone, so the new one is used even if it could not be saved.
         self.settings = settings;
     }
 
-    // --- Certificate ---
-
     async fn renew(&mut self) {
-        let reachable = |addr: &String| reachable_addr(addr, &self.tls, &self.settings);
-        let managers: Vec<String> = self.managers().iter().map(reachable).collect();
+        let to_dial = |addr: &String| reachable_addr(addr, &self.tls, &self.settings);
+        let managers: Vec<String> = self.manager_addrs().iter().map(to_dial).collect();
         match certificate::renew(&self.tls, &managers).await {
             Ok(issued) => self.adopt_issued(issued).await,
             Err(RenewError::Removed(reason)) => {
@@ -149,9 +147,11 @@ impl NodeActor {
                 self.facts.is_removed = true;
             }
             Err(RenewError::Unknown(reason)) => {
-                self.renewal_failed(reason, RenewalCause::NodeUnknown)
+                self.record_failed_renewal(reason, RenewalCause::NodeUnknown)
             }
-            Err(RenewError::NotNow(reason)) => self.renewal_failed(reason, RenewalCause::Managers),
+            Err(RenewError::NotNow(reason)) => {
+                self.record_failed_renewal(reason, RenewalCause::Managers)
+            }
         }
     }
 
@@ -159,7 +159,7 @@ impl NodeActor {
         let (Ok(identity), Some(manager)) = (self.identity(), &self.manager) else { return };
         match certificate::reissue_self(&identity, manager.signer()).await {
             Ok(issued) => self.adopt_issued(issued).await,
-            Err(error) => self.renewal_failed(chain(&error), RenewalCause::ThisNode),
+            Err(error) => self.record_failed_renewal(chain(&error), RenewalCause::ThisNode),
         }
     }
 
@@ -167,7 +167,7 @@ impl NodeActor {
     pub(super) async fn adopt_issued(&mut self, issued: Issued) {
         let was_expired =
             self.identity().is_ok_and(|identity| identity.is_expired(Timestamp::now()));
-        let mut renewed = certificate(&issued.identity);
+        let mut renewed = certificate_facts(&issued.identity);
         if was_expired {
             // An expired certificate is reissued for its old key. Another renewal follows at once,
             // which the new certificate authenticates, and replaces the key.
@@ -175,19 +175,19 @@ impl NodeActor {
         }
         if let Err(error) = self.adopt(issued.identity).await {
             let reason = format!("failed to save the new certificate: {}", chain(&error));
-            return self.renewal_failed(reason, RenewalCause::ThisNode);
+            return self.record_failed_renewal(reason, RenewalCause::ThisNode);
         }
         tracing::info!(role = %renewed.role, until = %renewed.not_after, "certificate renewed");
         self.rejected.send_replace(None);
-        self.facts.renewed(renewed, Timestamp::now());
+        self.facts.record_renewal(renewed, Timestamp::now());
     }
 
-    fn renewal_failed(&mut self, reason: String, cause: RenewalCause) {
+    fn record_failed_renewal(&mut self, reason: String, cause: RenewalCause) {
         tracing::info!(reason, "failed to renew certificate, retrying");
-        self.facts.renewal_failed(RenewalError { reason, cause }, Timestamp::now());
+        self.facts.record_failed_renewal(RenewalError { reason, cause }, Timestamp::now());
     }
 
-    /// Adopts the trusted root CAs of the managers if they have changed.
+    /// Adopts the root CAs from a notice of the leader, if it contains any and they have changed.
     pub(super) async fn adopt_roots(&mut self, bundle_pem: &str) -> Result<(), Error> {
         let identity = self.identity()?;
         if bundle_pem.is_empty() || bundle_pem.as_bytes() == identity.roots().pem() {
@@ -208,18 +208,16 @@ impl NodeActor {
         Ok(())
     }
 
-    // --- Manager ---
-
+    /// Carries out `Action::StartManager`, and replaces a Raft log that is obsolete or damaged.
     async fn resume_manager(&mut self) {
         if self.facts.has_raft_log && self.has_missed_recovery().await {
             // Another manager was forced to form a new Raft group, which replaces this one's.
             self.leave_old_group();
             return;
         }
-        let paused = disk::pause_containers_if_full(
-            self.environment.state_dir.path(),
-            &self.environment.engine,
-        );
+        let environment = &self.environment;
+        let paused =
+            disk::pause_containers_if_full(environment.state_dir.path(), &environment.engine);
         let mut started = self.bind_and_start_manager().await;
         if let Err(error) = &started
             && repair::is_damaged(error)
@@ -234,13 +232,13 @@ impl NodeActor {
         if let Err(error) = &result {
             tracing::error!(error, "failed to start manager");
         }
-        self.facts.manager_started(result, Timestamp::now());
+        self.facts.record_manager_start(result, Timestamp::now());
     }
 
     /// Starts a manager with its log, or as a new member without one.
     async fn bind_and_start_manager(&mut self) -> Result<(), Error> {
-        let listener = listen(&self.settings.listen_addr).await?;
-        let bootstrap = Bootstrap::Join(self.managers());
+        let listener = bind_listener(&self.settings.listen_addr).await?;
+        let bootstrap = Bootstrap::Join(self.manager_addrs());
         self.start_manager(bootstrap, listener).await
     }
 
@@ -289,6 +287,7 @@ impl NodeActor {
 
     async fn stop_manager(&mut self) {
         self.facts.manager = ManagerState::Stopped;
+        // The group can remove a stopped manager, so the next start must confirm its membership.
         if self.facts.membership == Membership::Member {
             self.facts.membership = Membership::Unknown;
         }
@@ -324,16 +323,12 @@ impl NodeActor {
             Ok(())
         });
         let result = deleted.await.map_err(|error| chain(&error));
-        if let Err(error) = &result {
-            tracing::error!(error, "failed to delete the Raft log");
+        match &result {
+            Ok(()) => self.must_archive_log = false,
+            Err(error) => tracing::error!(error, "failed to delete the Raft log"),
         }
-        if result.is_ok() {
-            self.must_archive_log = false;
-        }
-        self.facts.raft_log_deleted(result, Timestamp::now());
+        self.facts.record_log_deletion(result, Timestamp::now());
     }
-
-    // --- Leaving and stopping ---
 
     async fn leave_raft_group(&self) {
         let (Ok(identity), Some(manager)) = (self.identity(), &self.manager) else { return };
@@ -362,6 +357,7 @@ impl NodeActor {
         if let Err(error) = self.copy_state().await {
             let error = chain(&error);
             tracing::error!(error, "failed to archive swarm state");
+            // Users see the error, and the next attempt waits for a pause.
             self.facts.manager_error = Some(error);
             self.facts.role_changes.record(Timestamp::now());
             return None;
@@ -370,7 +366,8 @@ impl NodeActor {
     }
 }
 
-/// Demotes this node: the leader removes it from the Raft group, and it remains a worker.
+/// Demotes this node, and waits until the leader has removed it from the Raft group. It retries
+/// forever, so the caller sets a timeout.
 async fn demote(identity: &Identity, manager: &RunningManager) {
     let proposer = manager.inner().proposer();
     loop {
@@ -388,8 +385,8 @@ async fn demote(identity: &Identity, manager: &RunningManager) {
 }
 
 /// Properties of an identity's certificate. The renewal time is random, so that nodes do not renew
-/// at the same time.
-pub(super) fn certificate(identity: &Identity) -> Certificate {
+/// at the same time. Without randomness, it is the middle of the permitted period.
+pub(super) fn certificate_facts(identity: &Identity) -> Certificate {
     Certificate {
         role: identity.role(),
         not_before: identity.not_before(),

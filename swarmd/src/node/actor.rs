@@ -13,7 +13,7 @@ use types::node::TlsInfo;
 use worker::{Announcement, NodeNotice, Worker};
 
 use super::Command;
-use super::act::{Absence, certificate};
+use super::act::{Absence, certificate_facts};
 use super::decide::{Action, decide};
 use super::facts::{Facts, Request};
 use crate::dialer::Rejection;
@@ -22,6 +22,7 @@ use crate::running_manager::RunningManager;
 use crate::state_dir::Settings;
 use crate::{Error, LocalNodeStatus};
 
+/// The state of this machine's node. The sibling modules add its methods.
 pub(super) struct NodeActor {
     pub(super) environment: Arc<Environment>,
     pub(super) facts: Facts,
@@ -41,29 +42,28 @@ pub(super) struct NodeActor {
     pub(super) next_address_check: Instant,
     /// Settings with a changed address of this machine, until `Action::ChangeAddress` applies them.
     pub(super) new_settings: Option<Settings>,
-    /// The managers that have announced themselves to this node, and the time of the last recovery,
-    /// in which one manager has replaced all others. The worker sends through `announcements_tx`.
+    /// The present managers, as they have announced themselves, and the time at which one of them
+    /// last replaced all others by force. The worker sends through `announcements_tx`.
     pub(super) announcements: watch::Receiver<Announcement>,
     pub(super) announcements_tx: watch::Sender<Announcement>,
-    /// Whether to keep a copy of the Raft log that is deleted next.
+    /// Set when the Raft log is damaged or was replaced in a recovery: its deletion keeps a copy.
     pub(super) must_archive_log: bool,
 }
 
-/// Result of a step.
-enum Step {
+enum StepOutcome {
     /// Facts may have changed: decide again.
     Acted,
-    /// Nothing to do until this time, or until something happens.
+    /// Nothing to do until something happens, or until this time if there is one.
     Wait(Option<Timestamp>),
-    /// The node's life has ended.
+    /// The node has stopped or left.
     Ended(Result<(), Error>),
 }
 
 /// The caller that waits for the end of the node, after a request to leave or to stop.
 pub(super) enum Waiter {
     None,
-    Left(oneshot::Sender<Result<(), Error>>),
-    Stopped(oneshot::Sender<()>),
+    Leave(oneshot::Sender<Result<(), Error>>),
+    Stop(oneshot::Sender<()>),
 }
 
 impl NodeActor {
@@ -107,8 +107,9 @@ impl NodeActor {
     /// Uses an identity that is already saved on disk.
     pub(super) fn use_identity(&mut self, identity: Identity) -> Result<(), Error> {
         let key_file = self.environment.files.key_file()?;
+        // The key file has this mark if its private key was once stored in plaintext.
         self.facts.is_key_exposed = key_file.is_some_and(|file| file.wants_renewal());
-        self.facts.certificate = Some(certificate(&identity));
+        self.facts.certificate = Some(certificate_facts(&identity));
         self.tls_info.send_replace(identity.tls_info());
         Ok(self.tls.swap(identity)?)
     }
@@ -118,36 +119,37 @@ impl NodeActor {
         self.tls.identity().ok_or(Error::Locked)
     }
 
-    /// Starts manager and agent. A locked node waits, and a removed one ends in [`NodeActor::run`].
+    /// Starts manager and agent. Returns earlier if the node is locked or was removed.
     pub(super) async fn start(&mut self) {
         while !self.facts.has_agent && !self.facts.is_removed {
-            if !matches!(self.step().await, Step::Acted) {
+            if !matches!(self.step().await, StepOutcome::Acted) {
                 return;
             }
         }
     }
 
+    /// Acts until the node stops or leaves, and then responds to the caller that requested that.
     pub(super) async fn run(mut self, mut commands: mpsc::Receiver<Command>) {
         let mut waiter = Waiter::None;
         let ended = loop {
             match self.step().await {
-                Step::Acted => {}
-                Step::Wait(until) => self.wait(&mut commands, until, &mut waiter).await,
-                Step::Ended(result) => break result,
+                StepOutcome::Acted => {}
+                StepOutcome::Wait(until) => self.wait(&mut commands, until, &mut waiter).await,
+                StepOutcome::Ended(result) => break result,
             }
         };
         if self.facts.request != Some(Request::Stop) {
-            // The daemon can start another node once the channel is closed. The channel is
-            // closed while the status is locked, so that the status neither announces the end too
-            // early nor replaces the status of the next node.
+            // Unlike a stopped node, this one has left. The daemon can start another once the
+            // command channel is closed. Closing it inside the update keeps the status from
+            // announcing the end too early, or replacing that of the next node.
             self.environment.status.send_modify(|status| {
                 commands.close();
                 *status = LocalNodeStatus::default();
             });
         }
         match waiter {
-            Waiter::Left(response) => drop(response.send(ended)),
-            Waiter::Stopped(response) => drop(response.send(())),
+            Waiter::Leave(response) => drop(response.send(ended)),
+            Waiter::Stop(response) => drop(response.send(())),
             Waiter::None => {
                 if let Err(error) = ended {
                     tracing::error!(error = chain(&error), "failed to remove swarm state");
@@ -156,23 +158,24 @@ impl NodeActor {
         }
     }
 
-    /// Carries out the next actions.
-    async fn step(&mut self) -> Step {
+    /// Carries out the next actions, and returns the outcome of the last one.
+    async fn step(&mut self) -> StepOutcome {
         // The watchdog detects a hang by how long this guard exists.
-        let _busy = self.environment.activity.begin();
+        let _busy = self.environment.node_activity.begin();
         self.observe().await;
-        let mut step = Step::Wait(None);
+        let mut step = StepOutcome::Wait(None);
         for action in decide(&self.facts, Timestamp::now()) {
             step = match action {
-                Action::Wait(until) => Step::Wait(Some(until)),
+                Action::Wait(until) => StepOutcome::Wait(Some(until)),
                 Action::Stop => {
                     self.stop(Absence::Temporary).await;
-                    return Step::Ended(Ok(()));
+                    return StepOutcome::Ended(Ok(()));
                 }
-                Action::DeleteState => return Step::Ended(self.erase().await),
+                Action::DeleteState => return StepOutcome::Ended(self.erase().await),
                 Action::ArchiveState => match self.archive_state().await {
-                    Some(result) => return Step::Ended(result),
-                    None => Step::Acted,
+                    Some(result) => return StepOutcome::Ended(result),
+                    // The copy has failed, and is tried again later.
+                    None => StepOutcome::Acted,
                 },
                 action => {
                     if action == Action::StopManager {
@@ -181,7 +184,7 @@ impl NodeActor {
                     }
                     // Boxed, because the callers' futures are already large.
                     Box::pin(self.carry_out(action)).await;
-                    Step::Acted
+                    StepOutcome::Acted
                 }
             };
         }

@@ -9,34 +9,36 @@ use crate::running_manager::RunningManager;
 use crate::{Error, leave};
 
 impl NodeActor {
-    /// Handles a command. A request to leave or to stop is only recorded for the next decision, and
-    /// `waiter` keeps its response channel until the node has ended.
+    /// Handles a command. A request to leave or to stop is only recorded as a fact, on which the
+    /// actor then acts; `waiter` keeps its response channel. A send fails if the caller has gone.
     pub(super) async fn handle(&mut self, command: Command, waiter: &mut Waiter) {
         match command {
-            Command::Leave { force, response: left } => match self.check_leave(force) {
+            Command::Leave { force, response } => match self.check_leave(force) {
                 Ok(()) => {
                     self.facts.request = Some(Request::Leave);
-                    *waiter = Waiter::Left(left);
+                    *waiter = Waiter::Leave(response);
                 }
-                Err(error) => drop(left.send(Err(error))),
+                Err(error) => drop(response.send(Err(error))),
             },
-            Command::Unlock { key, response: unlocked } => {
-                let result = self.unlock(key).await;
-                drop(unlocked.send(result));
-            }
-            Command::Stop { response: stopped } => {
+            Command::Unlock { key, response } => drop(response.send(self.unlock(key).await)),
+            Command::Stop { response } => {
                 self.facts.request = Some(Request::Stop);
-                *waiter = Waiter::Stopped(stopped);
+                *waiter = Waiter::Stop(response);
             }
             Command::Manager { response } => {
-                let manager = self.manager.as_ref().map(RunningManager::inner);
-                drop(response.send(manager.map(|manager| ManagerHandle {
+                let running = self.manager.as_ref().map(RunningManager::inner);
+                let handle = running.map(|manager| ManagerHandle {
                     store: manager.store().clone(),
                     raft: manager.raft().clone(),
-                })));
+                });
+                drop(response.send(handle));
             }
-            Command::HandleDropped => self.facts.request = Some(Request::Stop),
         }
+    }
+
+    /// The node only knows its certificate once its keys are decrypted.
+    fn is_locked(&self) -> bool {
+        self.facts.certificate.is_none()
     }
 
     /// Fails for a running or locked manager, unless `force` is set.
@@ -44,23 +46,22 @@ impl NodeActor {
         if force {
             return Ok(());
         }
-        let is_locked = self.facts.certificate.is_none();
         match &self.manager {
             Some(manager) => {
                 let status = manager.inner().raft().status().borrow().clone();
                 Err(Error::LeaveNeedsForce(leave::warning(&status)))
             }
-            None if is_locked => Err(Error::LeaveLocked),
+            None if self.is_locked() => Err(Error::LeaveLocked),
             None => Ok(()),
         }
     }
 
     /// Decrypts the node's keys and starts the node.
-    async fn unlock(&mut self, key: UnlockKey) -> Result<(), Error> {
-        if self.facts.certificate.is_some() {
+    async fn unlock(&mut self, unlock_key: UnlockKey) -> Result<(), Error> {
+        if !self.is_locked() {
             return Err(Error::NotLocked);
         }
-        self.environment.files.unlock(&key)?;
+        self.environment.files.unlock(&unlock_key)?;
         let identity = self.environment.files.load()?.ok_or(Error::NotMember)?;
         self.use_identity(identity)?;
         tracing::info!("manager unlocked");

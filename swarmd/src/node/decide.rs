@@ -41,7 +41,7 @@ pub(super) enum Action {
     Wait(Timestamp),
 }
 
-/// Returns the next actions, in order. Without actions, the node waits until facts change.
+/// Returns the next actions, in order. Only a locked node gets none, and waits without a deadline.
 pub(super) fn decide(facts: &Facts, now: Timestamp) -> Vec<Action> {
     match (facts.request, facts.manager) {
         (Some(Request::Stop), _) => return vec![Action::Stop],
@@ -52,13 +52,13 @@ pub(super) fn decide(facts: &Facts, now: Timestamp) -> Vec<Action> {
         (None, _) => {}
     }
     let Some(certificate) = facts.certificate else {
-        // The node waits for its unlock key.
+        // The certificate is unknown while the keys are locked. Only the user can unlock them.
         return vec![];
     };
-    let mut plan = Plan::new(now);
+    let mut next = NextActions::new(now);
     if facts.is_removed {
-        plan.attempt(Action::ArchiveState, &facts.role_changes);
-        return plan.finish();
+        next.attempt(Action::ArchiveState, &facts.role_changes);
+        return next.finish();
     }
     if facts.has_new_address {
         return vec![Action::ChangeAddress];
@@ -71,26 +71,27 @@ pub(super) fn decide(facts: &Facts, now: Timestamp) -> Vec<Action> {
         // Other nodes reject an expired certificate, so it is renewed before anything starts.
         return vec![Action::RenewCertificate];
     }
-    plan.reconcile_manager(facts);
+    next.reconcile_manager(facts);
     if !facts.has_agent {
-        plan.attempt(Action::StartAgent, &facts.agent_failures);
+        next.attempt(Action::StartAgent, &facts.agent_failures);
     }
-    if must_renew && plan.actions.is_empty() {
-        plan.attempt(Action::RenewCertificate, &facts.renewals);
+    // A renewal waits for the other actions. One that is already due needs no pause after them.
+    if must_renew && next.actions.is_empty() {
+        next.attempt(Action::RenewCertificate, &facts.renewals);
     } else {
-        plan.wake_at = plan.wake_at.min(certificate.renew_at.max(now));
+        next.wake_by(certificate.renew_at.max(now));
     }
-    plan.finish()
+    next.finish()
 }
 
 /// Actions that are due, and the time of the next one.
-struct Plan {
+struct NextActions {
     now: Timestamp,
     actions: Vec<Action>,
     wake_at: Timestamp,
 }
 
-impl Plan {
+impl NextActions {
     fn new(now: Timestamp) -> Self {
         Self { now, actions: vec![], wake_at: now.plus(WAIT_MAX) }
     }
@@ -100,16 +101,20 @@ impl Plan {
         if attempts.is_due(self.now) {
             self.actions.push(action);
         } else {
-            self.wake_at = self.wake_at.min(attempts.next_at);
+            self.wake_by(attempts.next_at);
         }
+    }
+
+    fn wake_by(&mut self, time: Timestamp) {
+        self.wake_at = self.wake_at.min(time);
     }
 
     /// Starts or stops the manager according to certificate and membership.
     fn reconcile_manager(&mut self, facts: &Facts) {
-        let should_manage = facts.should_manage();
+        let should_run_manager = facts.should_run_manager();
         match facts.manager {
             ManagerState::Ended => self.actions.push(Action::StopManager),
-            ManagerState::Running { .. } if !should_manage => {
+            ManagerState::Running { .. } if !should_run_manager => {
                 self.actions.push(Action::StopManager);
             }
             ManagerState::Running { is_api_open, .. } => {
@@ -118,14 +123,13 @@ impl Plan {
                     self.actions.push(Action::OpenControlApi);
                 }
             }
-            ManagerState::Stopped if should_manage => {
+            ManagerState::Stopped if should_run_manager => {
                 self.attempt(Action::StartManager, &facts.role_changes);
             }
-            ManagerState::Stopped => {
-                if facts.has_raft_log {
-                    self.attempt(Action::DeleteRaftLog, &facts.role_changes);
-                }
+            ManagerState::Stopped if facts.has_raft_log => {
+                self.attempt(Action::DeleteRaftLog, &facts.role_changes);
             }
+            ManagerState::Stopped => {}
         }
     }
 
@@ -139,20 +143,16 @@ pub(super) fn status(facts: &Facts, now: Timestamp) -> (LocalNodeState, String) 
     let Some(certificate) = facts.certificate else {
         return (LocalNodeState::Locked, LOCKED.to_owned());
     };
-    let error = facts.manager_error.clone();
-    if let Some(error) = error.or_else(|| certificate_error(facts, now)) {
+    if let Some(error) = facts.manager_error.clone().or_else(|| certificate_error(facts, now)) {
         return (LocalNodeState::Error, error);
     }
     let is_ready = match facts.manager {
-        ManagerState::Running { is_api_open, .. } => is_api_open && facts.should_manage(),
+        ManagerState::Running { is_api_open, .. } => is_api_open && facts.should_run_manager(),
         ManagerState::Stopped => certificate.role == NodeRole::Worker,
         ManagerState::Ended => false,
     };
-    if facts.is_registered && is_ready {
-        (LocalNodeState::Active, String::new())
-    } else {
-        (LocalNodeState::Pending, String::new())
-    }
+    let is_active = facts.is_registered && is_ready;
+    (if is_active { LocalNodeState::Active } else { LocalNodeState::Pending }, String::new())
 }
 
 /// Describes a failed renewal. `None` while the certificate is usable.
@@ -170,8 +170,10 @@ fn certificate_error(facts: &Facts, now: Timestamp) -> Option<String> {
             "node certificate is not valid before {from} (local time {now}): {reason}"
         ));
     }
+    if error.cause == RenewalCause::NodeUnknown {
+        return Some(reason.clone());
+    }
     match facts.rejection {
-        _ if error.cause == RenewalCause::NodeUnknown => Some(reason.clone()),
         Some(Rejection::Certificate) => {
             Some(format!("mutual TLS with the managers failed: {reason}"))
         }

@@ -13,9 +13,9 @@ pub(super) const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// Everything that [`decide`](super::decide::decide) considers.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Facts {
-    /// The request of the user or the daemon.
+    /// A pending request of the user or the daemon to end the node.
     pub(super) request: Option<Request>,
-    /// The certificate. `None` while its key is locked.
+    /// `None` while the key file is encrypted by autolock, until the user unlocks it.
     pub(super) certificate: Option<Certificate>,
     /// The managers require another role or root CA than those of the certificate.
     pub(super) is_renewal_requested: bool,
@@ -31,6 +31,7 @@ pub(super) struct Facts {
     pub(super) has_new_address: bool,
     /// The node was a worker, and its manager does not serve users yet.
     pub(super) is_promoted: bool,
+    /// Whether a Raft log may exist on disk. Even a failed start of the manager can leave one.
     pub(super) has_raft_log: bool,
     /// Whether the agent was started.
     pub(super) has_agent: bool,
@@ -146,20 +147,19 @@ impl Attempts {
 }
 
 impl Facts {
-    /// The leader has sent the role of this node, and whether it must renew its certificate.
-    pub(super) fn notice_received(&mut self, role: NodeRole, renew_now: bool) {
+    /// Records the role that the leader has sent, and whether it demands a new certificate.
+    pub(super) fn record_notice(&mut self, role: NodeRole, renew_now: bool) {
         self.is_registered = true;
-        let requested =
+        let is_requested =
             self.certificate.is_some_and(|certificate| certificate.role != role || renew_now);
-        if requested && !self.is_renewal_requested {
+        if is_requested && !self.is_renewal_requested {
             // A new request of the managers does not wait for the pause after earlier attempts.
             self.renewals = Attempts::default();
         }
-        self.is_renewal_requested = requested;
+        self.is_renewal_requested = is_requested;
     }
 
-    /// The node received a new certificate.
-    pub(super) fn renewed(&mut self, certificate: Certificate, now: Timestamp) {
+    pub(super) fn record_renewal(&mut self, certificate: Certificate, now: Timestamp) {
         // If the reason for this renewal can recur at once, the pause keeps growing.
         let may_recur = self.rejection.is_some()
             || self.membership == Membership::Removed
@@ -169,6 +169,7 @@ impl Facts {
         } else {
             self.renewals = Attempts::default();
         }
+        // The certificate can have a new role, which takes effect without a pause.
         self.role_changes = Attempts::default();
         let was_worker = self.certificate.is_some_and(|old| old.role == NodeRole::Worker);
         self.is_promoted =
@@ -185,33 +186,31 @@ impl Facts {
         }
     }
 
-    /// No manager renewed the certificate.
-    pub(super) fn renewal_failed(&mut self, error: RenewalError, now: Timestamp) {
+    pub(super) fn record_failed_renewal(&mut self, error: RenewalError, now: Timestamp) {
         self.renewals.record(now);
         self.renewal_error = Some(error);
     }
 
-    /// A manager was started, or failed to start.
-    pub(super) fn manager_started(&mut self, result: Result<(), String>, now: Timestamp) {
+    /// Records a start of the manager, or its failure.
+    pub(super) fn record_manager_start(&mut self, result: Result<(), String>, now: Timestamp) {
         self.role_changes.record(now);
         self.has_raft_log = true;
         self.manager_error = result.err();
     }
 
-    /// The Raft log was deleted, or could not be deleted.
-    pub(super) fn raft_log_deleted(&mut self, result: Result<(), String>, now: Timestamp) {
+    /// Records the deletion of the Raft log, or its failure.
+    pub(super) fn record_log_deletion(&mut self, result: Result<(), String>, now: Timestamp) {
         self.role_changes.record(now);
         self.has_raft_log = result.is_err();
         self.manager_error = result.err();
     }
 
-    /// The agent has failed. Containers keep running.
-    pub(super) fn agent_failed(&mut self, now: Timestamp) {
+    pub(super) fn record_agent_failure(&mut self, now: Timestamp) {
         self.has_agent = false;
         self.agent_failures.record(now);
     }
 
-    pub(super) fn should_manage(&self) -> bool {
+    pub(super) fn should_run_manager(&self) -> bool {
         let role = self.certificate.map(|certificate| certificate.role);
         role == Some(NodeRole::Manager) && self.membership != Membership::Removed
     }
@@ -219,7 +218,7 @@ impl Facts {
     /// Whether a node that runs its tasks starts or stops its manager because of a new role.
     pub(super) fn is_changing_role(&self) -> bool {
         let is_demoted = self.membership == Membership::Removed
-            || (self.manager != ManagerState::Stopped && !self.should_manage());
+            || (self.manager != ManagerState::Stopped && !self.should_run_manager());
         self.is_registered && (self.is_promoted || is_demoted)
     }
 
@@ -236,11 +235,11 @@ impl Facts {
     /// certificates expired, no quorum can form to renew them.
     pub(super) fn must_issue_own(&self, now: Timestamp) -> bool {
         let is_expired = self.certificate.is_some_and(|certificate| certificate.is_expired(now));
-        let is_leaderless =
+        let has_no_other_leader =
             matches!(self.manager, ManagerState::Running { is_follower: false, .. });
         // The node first tries the other managers, and does so again after its own attempt fails.
-        let may_issue =
+        let have_managers_failed =
             self.renewal_error.as_ref().is_some_and(|error| error.cause != RenewalCause::ThisNode);
-        is_expired && is_leaderless && may_issue
+        is_expired && has_no_other_leader && have_managers_failed
     }
 }

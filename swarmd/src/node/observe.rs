@@ -1,4 +1,4 @@
-//! Updates the facts of the node from its agent and manager, and waits for them to change.
+//! Updates the facts, from which the node's actions are decided, and waits for them to change.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use worker::NodeNotice;
 use super::Command;
 use super::act::Absence;
 use super::actor::{NodeActor, Waiter};
-use super::facts::{ManagerState, Membership};
+use super::facts::{ManagerState, Membership, Request};
 use crate::running_manager::RunningManager;
 use crate::{address_change, interfaces};
 
@@ -21,9 +21,10 @@ use crate::{address_change, interfaces};
 const ADDRESS_PERIOD: Duration = Duration::from_secs(5);
 
 impl NodeActor {
-    /// Reads the states of worker and manager, the leader's latest notice about this node, and the
-    /// latest rejection by a manager.
+    /// Reads the leader's latest notice about this node, the machine's addresses, the latest
+    /// rejection by a manager, and the states of agent and manager.
     pub(super) async fn observe(&mut self) {
+        // The channel cannot be closed, because the actor keeps a sender.
         if self.notices.has_changed().unwrap_or(false) {
             let notice = self.notices.borrow_and_update().clone();
             if let Some(notice) = notice {
@@ -32,9 +33,10 @@ impl NodeActor {
         }
         if Instant::now() >= self.next_address_check {
             self.next_address_check = Instant::now() + ADDRESS_PERIOD;
-            self.new_settings = interfaces::interface_addresses()
-                .ok()
-                .and_then(|machine| address_change::follow(&self.settings, &machine));
+            // If the interfaces cannot be listed, the next check tries again.
+            let addresses = interfaces::interface_addresses().ok();
+            self.new_settings =
+                addresses.and_then(|all| address_change::updated_settings(&self.settings, &all));
             self.facts.has_new_address = self.new_settings.is_some();
         }
         if self.facts.rejection.is_none() {
@@ -47,18 +49,23 @@ impl NodeActor {
         if let Some(reason) = failed {
             tracing::error!(reason, "the agent has failed; containers keep running");
             self.stop_agent(Absence::Temporary).await;
-            self.facts.agent_failed(Timestamp::now());
+            self.facts.record_agent_failure(Timestamp::now());
         }
         if self.manager.as_ref().is_some_and(|manager| *manager.joined().borrow()) {
             self.facts.membership = Membership::Member;
         }
-        // After a recovery of the cluster, a replaced manager is still a member of its old group.
-        // Only the announcements of the new managers reveal that, so they override the above.
+        // A manager that was replaced in a forced recovery still belongs to its old group. The new
+        // managers announce themselves to all nodes, which overrides that membership.
         self.observe_announcements();
+        self.observe_manager();
+    }
+
+    fn observe_manager(&mut self) {
         let Some(manager) = &self.manager else { return };
-        // `None` while the manager works. A failed background task ends it too.
+        // `None` while the manager works, so `Running` does not occur. A failed task ends it too.
         let end_state = manager.ended().now_or_never();
         let status = manager.inner().raft().current_status();
+        // Only `Action::OpenControlApi` changes this flag, so it is carried over.
         let is_api_open =
             matches!(self.facts.manager, ManagerState::Running { is_api_open: true, .. });
         self.facts.manager = ManagerState::Running {
@@ -95,13 +102,14 @@ impl NodeActor {
         }
         let role = notice.node.spec.role;
         let renew_now = notice.node.certificate.renew_now;
-        self.facts.notice_received(role, renew_now);
+        self.facts.record_notice(role, renew_now);
         if self.facts.is_renewal_requested {
             tracing::info!(%role, renew_now, "managers requested a new certificate");
         }
     }
 
-    /// Waits until facts may have changed, or `until`. Handles a command if one arrives.
+    /// Waits until facts may have changed, or `until`. Handles a command if one arrives, and keeps
+    /// the response channel of a request to leave or stop in `waiter`.
     pub(super) async fn wait(
         &mut self,
         commands: &mut mpsc::Receiver<Command>,
@@ -112,57 +120,46 @@ impl NodeActor {
         let is_known_member = self.facts.membership == Membership::Member;
         let is_rejected = self.facts.rejection.is_some();
         let mut rejected = self.rejected.subscribe();
-        let manager_ended = async {
-            match manager {
-                Some(manager) => drop(manager.ended().await),
-                None => std::future::pending().await,
-            }
-        };
-        let worker = self.worker.as_ref();
-        let agent_failed = async {
-            match worker {
-                Some(worker) => drop(worker.failed().await),
-                None => std::future::pending().await,
-            }
-        };
-        let joined = async {
-            match manager.map(RunningManager::joined) {
-                Some(mut joined) if !is_known_member => {
-                    if joined.wait_for(|has_joined| *has_joined).await.is_err() {
-                        std::future::pending::<()>().await;
-                    }
-                }
-                Some(_) | None => std::future::pending().await,
-            }
-        };
-        let key_exposed = async {
-            match manager {
-                Some(manager) => manager.key_exposed().await,
-                None => std::future::pending().await,
-            }
-        };
-        let alarm = async {
-            match until {
-                Some(until) => tokio::time::sleep(until.since(Timestamp::now())).await,
-                None => std::future::pending().await,
-            }
-        };
+        let manager_ended = or_pending(manager.map(RunningManager::ended));
+        let agent_failed = or_pending(self.worker.as_ref().map(|worker| worker.failed()));
+        let joined = or_pending(manager.filter(|_| !is_known_member).map(wait_until_joined));
+        let private_key_exposed = or_pending(manager.map(RunningManager::key_exposed));
+        let alarm = or_pending(until.map(|time| tokio::time::sleep(time.since(Timestamp::now()))));
         let command = tokio::select! {
-            command = commands.recv() => command.unwrap_or(Command::HandleDropped),
+            command = commands.recv() => command,
             Ok(_) = rejected.wait_for(Option::is_some), if !is_rejected => return,
             // `changed` marks the value as seen, but `observe` must still find it new.
             Ok(()) = self.notices.changed() => return self.notices.mark_changed(),
             Ok(()) = self.announcements.changed() => return self.announcements.mark_changed(),
-            () = manager_ended => return,
-            () = agent_failed => return,
+            _ = manager_ended => return,
+            _ = agent_failed => return,
             () = joined => return,
-            () = key_exposed => {
+            () = private_key_exposed => {
                 self.facts.is_key_exposed = true;
                 return;
             }
             () = alarm => return,
             () = tokio::time::sleep_until(self.next_address_check) => return,
         };
-        self.handle(command, waiter).await;
+        match command {
+            Some(command) => self.handle(command, waiter).await,
+            // The daemon has dropped its handle to the node.
+            None => self.facts.request = Some(Request::Stop),
+        }
+    }
+}
+
+/// Waits for the future, or forever if there is none.
+async fn or_pending<F: Future>(future: Option<F>) -> F::Output {
+    match future {
+        Some(future) => future.await,
+        None => std::future::pending().await,
+    }
+}
+
+async fn wait_until_joined(manager: &RunningManager) {
+    // The channel closes if the manager ends, for which the caller waits separately.
+    if manager.joined().wait_for(|has_joined| *has_joined).await.is_err() {
+        std::future::pending::<()>().await;
     }
 }

@@ -10,32 +10,26 @@ use crate::local_status::NodeMembership;
 
 impl NodeActor {
     /// All known manager addresses, those of the most current source first.
-    pub(super) fn managers(&self) -> Vec<String> {
-        let mut addrs: Vec<String> = vec![];
-        let mut add = |known: Vec<String>| {
-            for addr in known {
-                if !addrs.contains(&addr) {
-                    addrs.push(addr);
-                }
-            }
-        };
+    pub(super) fn manager_addrs(&self) -> Vec<String> {
+        let mut all = vec![];
         if let Some(manager) = &self.manager {
-            let own = &self.settings.advertise_addr;
-            add(manager.group().addrs(own));
-            add(vec![own.clone()]);
+            // The group lists only its voters, and this manager may not be one yet.
+            let own_addr = &self.settings.advertise_addr;
+            all.extend(manager.group().addrs(own_addr));
+            all.push(own_addr.clone());
         }
-        add(self.announcements.borrow().managers.values().cloned().collect());
-        if let Some(notice) = &*self.notices.borrow() {
-            add(notice.managers.clone());
-        }
-        add(self.settings.managers.clone());
-        addrs
+        all.extend(self.announcements.borrow().managers.values().cloned());
+        all.extend(self.notices.borrow().iter().flat_map(|notice| notice.managers.clone()));
+        all.extend_from_slice(&self.settings.managers);
+        let mut seen = std::collections::HashSet::new();
+        all.retain(|addr| seen.insert(addr.clone()));
+        all
     }
 
     /// The manager addresses that users see. While this node has a session, the leader sends it
     /// every change, so addresses that are not in its list are obsolete.
-    fn current_managers(&self) -> Vec<String> {
-        let known = self.managers();
+    fn current_manager_addrs(&self) -> Vec<String> {
+        let known = self.manager_addrs();
         let is_connected = *self.environment.connected.borrow();
         match &*self.notices.borrow() {
             Some(notice) if is_connected => without_obsolete(known, &notice.managers),
@@ -43,25 +37,25 @@ impl NodeActor {
         }
     }
 
+    /// Updates the status that users and the other parts of the daemon watch.
     pub(super) fn publish(&self) {
         let identity = self.tls.identity();
         let subject = match &identity {
             Some(identity) => Some(identity.subject()),
-            // The certificate is readable while its key is locked.
+            // Locked keys leave the certificate readable. After an error, no identity is shown.
             None => self.environment.files.subject().unwrap_or_default(),
         };
+        // Both times are zero while the node is locked. `renew_at` spreads renewals by a random
+        // number, of which the largest gives the latest time.
+        let expiry = identity.as_ref().map(Identity::not_after);
+        let latest_renewal = identity.as_ref().map(|identity| identity.renew_at(u32::MAX));
         let member = subject.map(|subject| NodeMembership {
             node_id: subject.node_id,
             cluster_id: subject.cluster_id,
             role: subject.role,
             advertise_addr: self.settings.advertise_addr.clone(),
-            certificate_expiry: identity
-                .as_ref()
-                .map_or_else(Timestamp::default, Identity::not_after),
-            // `renew_at` spreads renewals by a random number. The largest gives the latest time.
-            certificate_renewal: identity
-                .as_ref()
-                .map_or_else(Timestamp::default, |identity| identity.renew_at(u32::MAX)),
+            certificate_expiry: expiry.unwrap_or_default(),
+            certificate_renewal: latest_renewal.unwrap_or_default(),
         });
         let (state, error) = status(&self.facts, Timestamp::now());
         let status = LocalNodeStatus {
@@ -69,7 +63,7 @@ impl NodeActor {
             member,
             is_changing_role: self.facts.is_changing_role(),
             error,
-            managers: self.current_managers(),
+            managers: self.current_manager_addrs(),
         };
         self.environment.status.send_if_modified(|last| {
             let is_new = *last != status;
@@ -79,7 +73,7 @@ impl NodeActor {
     }
 }
 
-/// Removes addresses that are not in the leader's list, unless that is empty.
+/// Removes addresses that are not in the leader's list. An empty list carries no information.
 fn without_obsolete(mut known: Vec<String>, current: &[String]) -> Vec<String> {
     known.retain(|addr| current.is_empty() || current.contains(addr));
     known

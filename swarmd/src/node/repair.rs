@@ -15,23 +15,24 @@ use types::NodeRole;
 use super::actor::NodeActor;
 use super::facts::Membership;
 use crate::environment::blocking;
+use crate::running_manager::RunningManager;
 use crate::{Error, certificate};
 
-/// Time limits for querying the other managers before this one starts. The one for connecting is
-/// short, because a machine that is off never accepts. Busy machines take longer to respond.
+/// Time limit for connecting to another manager. It is short: a machine that is off never accepts.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
+/// Time limit for the responses of all other managers, which take longer on busy machines.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl NodeActor {
     /// Whether another manager knows a recovery of the cluster that this one has missed. The
     /// managers that were replaced could otherwise form a quorum of the old group.
     pub(super) async fn has_missed_recovery(&self) -> bool {
-        let known = self.settings.recovered_at;
+        let own_recovery = Some(self.settings.recovered_at);
         let requests: FuturesUnordered<_> =
             self.other_managers().into_iter().map(|addr| recovered_at(&self.tls, addr)).collect();
-        let any_newer = requests.any(|at| std::future::ready(at.is_some_and(|at| at > known)));
-        let has_missed = tokio::time::timeout(RESPONSE_TIMEOUT, any_newer).await;
-        has_missed.unwrap_or(false)
+        let any_newer = requests.any(|answer| std::future::ready(answer > own_recovery));
+        // Silent managers must not prevent the start. An announcement reveals a recovery later.
+        tokio::time::timeout(RESPONSE_TIMEOUT, any_newer).await.unwrap_or(false)
     }
 
     /// Saves the announced time of the last recovery, and leaves the Raft group if that recovery
@@ -44,12 +45,12 @@ impl NodeActor {
                 tracing::error!(error = chain(&error), "failed to save the last recovery");
             }
         }
-        let Some(manager) = &self.manager else { return };
-        let manager = manager.inner();
+        let Some(manager) = self.manager.as_ref().map(RunningManager::inner) else { return };
         let state = manager.store().state();
         let predates_recovery = state
             .cluster()
             .is_some_and(|cluster| cluster.access.recovered_at < announced.recovered_at);
+        // The list is empty until the first announcement.
         let members = &announced.managers;
         let is_replaced = !members.is_empty() && !members.contains_key(&manager.raft().member_id());
         if predates_recovery && is_replaced {
@@ -67,8 +68,7 @@ impl NodeActor {
         self.must_archive_log = true;
     }
 
-    /// Replaces a damaged Raft log: the manager joins the group again as a new member. A copy of
-    /// the log remains.
+    /// Archives and deletes a damaged Raft log, so that the manager joins again as a new member.
     ///
     /// # Errors
     /// If the other managers have no quorum. The log could then be the only copy of the state.
@@ -86,21 +86,21 @@ impl NodeActor {
         self.adopt_issued(issued).await;
         self.must_archive_log = true;
         self.delete_raft_log().await;
-        // `delete_raft_log` records its failure there.
+        // `delete_raft_log` records its failure in `facts.manager_error`.
         match self.facts.manager_error.clone() {
             Some(error) => Err(unrepaired(error)),
             None => Ok(()),
         }
     }
 
-    /// Keeps a copy of identity, Raft log and settings.
+    /// Archives identity, Raft log and settings in the state directory, for a manual recovery.
     pub(super) async fn copy_state(&self) -> Result<(), Error> {
         let environment = self.environment.clone();
         blocking(move || Ok(environment.state_dir.archive()?)).await
     }
 
     fn other_managers(&self) -> Vec<String> {
-        let mut managers = self.managers();
+        let mut managers = self.manager_addrs();
         managers.retain(|addr| *addr != self.settings.advertise_addr);
         managers
     }
@@ -120,10 +120,9 @@ pub(super) fn is_damaged(error: &Error) -> bool {
 /// The time of the last recovery that the manager at `addr` knows. `None` if it does not respond.
 async fn recovered_at(tls: &Tls, addr: String) -> Option<u64> {
     let options = DialOptions { tcp_timeout: CONNECT_TIMEOUT, ..DialOptions::default() };
-    let channel = tls.connect(&addr, ExpectRole::Manager, &options).await;
-    let client = CaClient::new(channel.ok()?);
-    let root = client.get_root_certificate(GetRootCertificateRequest {});
-    Some(root.await.ok()?.recovered_at)
+    let channel = tls.connect(&addr, ExpectRole::Manager, &options).await.ok()?;
+    let response = CaClient::new(channel).get_root_certificate(GetRootCertificateRequest {}).await;
+    Some(response.ok()?.recovered_at)
 }
 
 #[cfg(test)]

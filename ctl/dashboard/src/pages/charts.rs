@@ -7,30 +7,39 @@ use crate::meter::Load;
 use crate::parts::clock;
 use crate::view::View;
 
-/// The lowest top of each scale, so that noise stays small.
+// Each scale reaches at least this value, so that an idle service shows a flat line.
 const CPUS_SCALE_MIN: f64 = 0.05;
 const BYTES_SCALE_MIN: f64 = 1e6;
 const RATE_SCALE_MIN: f64 = 1.0;
 
-pub(super) fn without_requests(view: &View<'_>) -> Markup {
-    let has_requests = false;
-    all(view, has_requests)
+// The geometry of a chart, in SVG units. `y` grows downwards.
+const WIDTH: f64 = 300.0;
+const HEIGHT: f64 = 60.0;
+const ZERO_Y: f64 = 59.0;
+const SCALE_HEIGHT: f64 = 52.0;
+
+pub(super) fn resources(view: &View<'_>) -> Markup {
+    html! { .charts { (processor_and_memory(view)) } }
 }
 
-pub(super) fn all(view: &View<'_>, has_requests: bool) -> Markup {
+pub(super) fn resources_and_requests(view: &View<'_>) -> Markup {
+    let rate_chart = |title: &str, value: fn(&Load) -> f64| {
+        chart(view, title, value, RATE_SCALE_MIN, |rate| format!("{rate:.1}/s"))
+    };
+    let requests = rate_chart("Requests", |load| load.requests_per_second);
+    let errors = rate_chart("Errors (5xx)", |load| load.errors_per_second);
+    html! { .charts { (processor_and_memory(view)) (requests) (errors) } }
+}
+
+fn processor_and_memory(view: &View<'_>) -> Markup {
+    let format_cpus = |cpus: f64| format!("{cpus:.2} CPUs");
+    let format_bytes = |bytes: f64| human::memory(bytes as u64);
     html! {
-        .charts {
-            (chart(view, "Processor", |load| load.cpus, CPUS_SCALE_MIN, |cpus| format!("{cpus:.2} CPUs")))
-            (chart(view, "Memory", |load| load.bytes, BYTES_SCALE_MIN, |bytes| human::memory(bytes as u64)))
-            @if has_requests {
-                (chart(view, "Requests", |load| load.requests, RATE_SCALE_MIN, |rate| format!("{rate:.1}/s")))
-                (chart(view, "Errors (5xx)", |load| load.errors, RATE_SCALE_MIN, |rate| format!("{rate:.1}/s")))
-            }
-        }
+        (chart(view, "Processor", |load| load.cpus, CPUS_SCALE_MIN, format_cpus))
+        (chart(view, "Memory", |load| load.memory_bytes, BYTES_SCALE_MIN, format_bytes))
     }
 }
 
-/// An SVG chart of 300 by 60 units, with zero at y = 59 and the top of the scale 52 units higher.
 fn chart(
     view: &View<'_>,
     title: &str,
@@ -40,27 +49,28 @@ fn chart(
 ) -> Markup {
     let meter = &view.feeds.meter;
     let peak = meter.history.iter().map(|(_, load)| value(load)).fold(0.0, f64::max);
-    let [start, end] = [meter.history.first(), meter.history.last()]
-        .map(|sample| sample.map(|(at, _)| *at).unwrap_or_default());
-    let points: String = meter
-        .history
-        .iter()
-        .map(|(at, load)| {
-            format!(
-                "{:.1},{:.1} ",
-                300.0 * at.since(start).div_duration_f64(end.since(start)),
-                59.0 - 52.0 * value(load) / peak.max(scale_min)
-            )
-        })
-        .collect();
+    let latest = meter.latest.map_or("–".to_owned(), |load| format_value(value(&load)));
+    let start = meter.history.first().map(|(at, _)| *at).unwrap_or_default();
+    let end = meter.history.last().map(|(at, _)| *at).unwrap_or_default();
+    let points = meter.history.iter().map(|(at, load)| {
+        let x = WIDTH * at.since(start).div_duration_f64(end.since(start));
+        let y = ZERO_Y - SCALE_HEIGHT * value(load) / peak.max(scale_min);
+        format!("{x:.1},{y:.1} ")
+    });
+    let line = (start < end).then(|| points.collect::<String>());
     html! {
         figure.card {
-            figcaption { span.note { (title) } b { (meter.latest.map_or("–".to_owned(), |load| format_value(value(&load)))) } }
-            svg viewBox="0 0 300 60" preserveAspectRatio="none" aria-hidden="true" {
-                @if start < end { polygon points={ (points) "300,60 0,60" } {} polyline points=(points) {} }
+            figcaption { span.note { (title) } b { (latest) } }
+            svg viewBox=(format!("0 0 {WIDTH} {HEIGHT}")) preserveAspectRatio="none"
+                aria-hidden="true" {
+                @if let Some(line) = &line {
+                    polygon points=(format!("{line}{WIDTH},{HEIGHT} 0,{HEIGHT}")) {}
+                    polyline points=(line) {}
+                }
             }
             p.note {
-                @if start.is_set() { "Peak " (format_value(peak)) " since " (clock(start)) } @else { "No measurement yet" }
+                @if start.is_set() { "Peak " (format_value(peak)) " since " (clock(start)) }
+                @else { "No measurement yet" }
             }
         }
     }

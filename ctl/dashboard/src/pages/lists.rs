@@ -1,26 +1,26 @@
-//! Tables of the objects that the page and its filter select. A table without rows is `None`.
+//! Tables of the objects that the page and the user's filter text select. A table without rows is
+//! `None`. `view.feeds.matches` applies the filter to texts, and `view.shows` also to labels.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use maud::{Markup, html};
 use syntax::human;
-use types::route::Tls;
+use types::route::{RouteStatus, Tls};
 use types::secret::{Content, ContentId};
-use types::{Labels, Timestamp};
+use types::{Labels, Node, Timestamp};
 
 use super::states;
 use crate::action::Verb;
-use crate::parts::{Tone, ago, badge, button, image, labels, link, node_link, shell, table};
-use crate::snapshot::ServiceView;
+use crate::parts::{
+    Tone, ago, badge, button, copy_exec_button, image, labels, link, node_link, table,
+};
+use crate::snapshot::{NodeView, ServiceView};
 use crate::view::View;
 
 fn selected_services<'a>(view: &View<'a>) -> impl Iterator<Item = &'a ServiceView> {
-    view.services().into_iter().filter(|service| {
-        let spec = &service.service.spec;
-        view.shows(
-            &[&spec.name, &service.service.id.to_string(), &spec.task.container.image.to_string()],
-            &spec.labels,
-        )
+    view.services().into_iter().filter(|ServiceView { service, .. }| {
+        let image = service.spec.task.container.image.to_string();
+        view.shows(&[&service.spec.name, &service.id.to_string(), &image], &service.spec.labels)
     })
 }
 
@@ -33,64 +33,56 @@ pub(super) fn stacks(view: &View<'_>) -> Option<Markup> {
     }
     table(&["Name", "Tasks", "Services", "Changed"], stacks, |(name, services)| {
         let non_jobs = || services.iter().filter(|service| service.job.is_none());
+        // Surplus tasks of one service must not hide those that another one lacks.
         let tasks = states::replicas(
             non_jobs().map(|service| service.running.min(service.desired)).sum(),
             non_jobs().map(|service| service.desired).sum(),
         );
+        let update = services.iter().find_map(|service| states::update(service));
+        let changed_at = services.iter().map(|service| service.service.meta.updated_at).max();
         html! { tr {
             td { (link("stacks", name)) }
-            td { (tasks) " " (services.iter().find_map(|service| states::update(service)).unwrap_or_default()) }
+            td { (tasks) " " (update.unwrap_or_default()) }
             td.wide.list { @for service in &services { (link("services", service.name())) } }
-            td { (ago(view.now, services.iter().map(|service| service.service.meta.updated_at).max().unwrap_or_default())) }
+            td { (ago(view.now, changed_at.unwrap_or_default())) }
         } }
     })
 }
 
-pub(super) fn endpoints(service_view: &ServiceView) -> String {
-    let ports =
-        service_view.service.endpoint.ports.iter().map(|port| {
-            format!("{} → {}/{}", port.published_port, port.target_port, port.protocol)
-        });
-    service_view
-        .service
-        .spec
-        .routes()
-        .iter()
-        .map(|route| route.name())
-        .chain(ports)
-        .collect::<Vec<_>>()
-        .join(", ")
+/// The routes and published ports at which clients reach the service, as one text.
+pub(super) fn endpoints(ServiceView { service, .. }: &ServiceView) -> String {
+    let mut texts: Vec<_> = service.spec.routes().iter().map(|route| route.name()).collect();
+    for port in &service.endpoint.ports {
+        texts.push(format!("{} → {}/{}", port.published_port, port.target_port, port.protocol));
+    }
+    texts.join(", ")
 }
 
 pub(super) fn services(view: &View<'_>) -> Option<Markup> {
-    table(
-        &["Name", "Tasks", "Image", "Reached at", "Changed"],
-        selected_services(view).filter(|service| service.job.is_none()),
-        |service| {
-            html! { tr #(service.service.id) {
-                td { (link("services", service.name())) }
-                td { (states::service(service)) " " (states::update(service).unwrap_or_default()) }
-                td { (image(&service.service.spec.task.container.image.to_string())) }
-                td.wide { (endpoints(service)) }
-                td { (ago(view.now, service.service.meta.updated_at)) }
-            } }
-        },
-    )
+    let services = selected_services(view).filter(|service| service.job.is_none());
+    table(&["Name", "Tasks", "Image", "Reached at", "Changed"], services, |entry| {
+        html! { tr #(entry.service.id) {
+            td { (link("services", entry.name())) }
+            td { (states::service(entry)) " " (states::update(entry).unwrap_or_default()) }
+            td { (image(&entry.service.spec.task.container.image.to_string())) }
+            td.wide { (endpoints(entry)) }
+            td { (ago(view.now, entry.service.meta.updated_at)) }
+        } }
+    })
 }
 
 pub(super) fn jobs(view: &View<'_>) -> Option<Markup> {
     let jobs = selected_services(view).filter_map(|service| Some((service, service.job.as_ref()?)));
-    table(&["Name", "Status", "Schedule", "Last run", "Next run", ""], jobs, |(service, job)| {
-        let last_run =
-            if service.service.awaits_first_run() { None } else { service.service.job_status };
+    table(&["Name", "Status", "Schedule", "Last run", "Next run", ""], jobs, |(entry, job)| {
+        let last_run = entry.service.job_status.filter(|_| !entry.service.awaits_first_run());
         let time_left = job.runs.next_run.map(|at| human::duration(Timestamp(at).since(view.now)));
-        html! { tr #(service.service.id) {
-            td { (link("services", service.name())) }
-            td { (states::service(service)) }
+        html! { tr #(entry.service.id) {
+            td { (link("services", entry.name())) }
+            td { (states::service(entry)) }
             td { code { (job.schedule) } }
             td { @if let Some(last_run) = last_run { (ago(view.now, last_run.last_execution)) } }
             td { @if let Some(time_left) = time_left { "in " (time_left.to_lowercase()) } }
-            td.end { (button(view.swarm, Verb::RunJob, service.name(), None)) }
+            td.end { (button(view.swarm, Verb::RunJob, entry.name())) }
         } }
     })
 }
@@ -100,87 +92,77 @@ pub(super) fn tasks(view: &View<'_>) -> Option<Markup> {
     let mut tasks = view.tasks();
     tasks.retain(|task| {
         let (_, state) = states::task(swarm, task);
-        view.feeds.matches([
-            &*task.container_name(),
-            &task.status.err,
-            &task.spec.container.image.to_string(),
-            &state,
-        ])
+        let image = task.spec.container.image.to_string();
+        view.feeds.matches([&*task.container_name(), &task.status.err, &image, &state])
     });
     table(&["Name", "State", "Node", "Image", "Since", ""], tasks, |task| {
         let (tone, state) = states::task(swarm, task);
         html! { tr #(task.id) {
             td {
-                a href={ "services/" (task.service_name) } title=(task.id) { (states::task_name(task)) }
+                @let name = states::task_name(task);
+                a href={ "services/" (task.service_name) } title=(task.id) { (name) }
                 @if states::is_candidate(swarm, task) { " " span.label { "candidate" } }
             }
             td.wide { (badge(tone, &state)) p.error { (task.status.err) } }
             td { (node_link(swarm.node_of(task))) }
             td { (image(&task.spec.container.image.to_string())) }
             td { (ago(view.now, task.status.timestamp)) }
-            td.end { @if swarm.runs(task) { (shell(swarm, &task.id.to_string())) } }
+            td.end {
+                @if swarm.is_running(task) { (copy_exec_button(swarm, &task.id.to_string())) }
+            }
         } }
     })
 }
 
 pub(super) fn nodes(view: &View<'_>) -> Option<Markup> {
     let mut tasks_per_node = HashMap::<_, usize>::new();
-    for task in view.swarm.tasks.iter().filter(|task| view.swarm.runs(task)) {
+    for task in view.swarm.tasks.iter().filter(|task| view.swarm.is_running(task)) {
         *tasks_per_node.entry(task.node_id).or_default() += 1;
     }
-    let nodes = view
-        .swarm
-        .nodes_by_name()
-        .into_iter()
-        .map(|node| (node, node.node.status.addr.map(|addr| addr.to_string()).unwrap_or_default()))
-        .filter(|(node, address)| {
-            view.shows(
-                &[&node.node.hostname(), &node.node.id.to_string(), address],
-                &node.node.spec.labels,
-            )
-        });
-    table(
-        &["Name", "State", "Role", "Tasks", "Address", "Version", "Labels"],
-        nodes,
-        |(node, address)| {
-            html! { tr #(node.node.id) {
-                td { (node_link(Some(node))) }
-                td { (states::node(node)) }
-                td { (states::role(node)) }
-                td { (tasks_per_node.get(&Some(node.node.id)).unwrap_or(&0)) }
-                td { (address) }
-                td { @if let Some(machine) = &node.node.description { (machine.engine_version) } }
-                td.wide { (labels(&node.node.spec.labels)) }
-            } }
-        },
-    )
+    let address_of = |node: &Node| node.status.addr.map(|ip| ip.to_string()).unwrap_or_default();
+    let nodes = view.swarm.nodes_by_name().into_iter().filter(|NodeView { node, .. }| {
+        view.shows(&[&node.hostname(), &node.id.to_string(), &address_of(node)], &node.spec.labels)
+    });
+    table(&["Name", "State", "Role", "Tasks", "Address", "Version", "Labels"], nodes, |entry| {
+        html! { tr #(entry.node.id) {
+            td { (node_link(Some(entry))) }
+            td { (states::node(entry)) }
+            td { (states::role(entry)) }
+            td { (tasks_per_node.get(&Some(entry.node.id)).unwrap_or(&0)) }
+            td { (address_of(&entry.node)) }
+            td { @if let Some(machine) = &entry.node.description { (machine.engine_version) } }
+            td.wide { (labels(&entry.node.spec.labels)) }
+        } }
+    })
+}
+
+fn certificate_tone(status: &RouteStatus, now: Timestamp) -> Tone {
+    if status.route.tls == Tls::Off {
+        return Tone::Quiet;
+    }
+    let has_problem = !status.certificate_problem.is_empty();
+    if status.not_after > now {
+        let is_renewal_overdue = status.late_at() <= now;
+        return if has_problem || is_renewal_overdue { Tone::Warning } else { Tone::Good };
+    }
+    let was_issued = status.not_after.is_set();
+    if has_problem || was_issued { Tone::Bad } else { Tone::Busy }
 }
 
 pub(super) fn routes(view: &View<'_>) -> Option<Markup> {
     let routes = view.swarm.routes.iter().filter(|route| {
         view.shows(&[&route.status.route.name(), &route.status.service], &Labels::new())
     });
-    let table = table(&["Route", "Service", "Tasks", "Certificate"], routes, |route| {
+    let route_table = table(&["Route", "Service", "Tasks", "Certificate"], routes, |route| {
         let status = &route.status;
-        let is_valid = status.not_after > view.now;
-        let has_no_problem = status.certificate_problem.is_empty();
-        let tone = match (is_valid, has_no_problem) {
-            _ if status.route.tls == Tls::Off => Tone::Quiet,
-            (true, true) if status.late_at() > view.now => Tone::Good,
-            // The certificate is still valid, but its renewal fails or is overdue.
-            (true, _) => Tone::Warning,
-            // The first certificate has not been issued yet.
-            (false, true) if !status.not_after.is_set() => Tone::Busy,
-            (false, _) => Tone::Bad,
-        };
         html! { tr {
             td { b { (status.route.name()) } }
             td { (link("services", &status.service)) ":" (status.route.port) }
             td { (states::replicas(status.running_tasks, status.desired_tasks)) }
-            td.wide { (badge(tone, &route.certificate)) }
+            td.wide { (badge(certificate_tone(status, view.now), &route.certificate)) }
         } }
     })?;
-    Some(html! { (table) p.note { "Addresses for DNS: " (view.swarm.proxies) } })
+    Some(html! { (route_table) p.note { "Addresses for DNS: " (view.swarm.proxies) } })
 }
 
 pub(super) fn networks(view: &View<'_>) -> Option<Markup> {
@@ -191,7 +173,7 @@ pub(super) fn networks(view: &View<'_>) -> Option<Markup> {
         let tasks = view.swarm.tasks.iter().filter(|task| {
             task.attachments.iter().any(|attachment| attachment.network == network.id)
         });
-        let users: std::collections::BTreeSet<_> = tasks.map(|task| &task.service_name).collect();
+        let users: BTreeSet<_> = tasks.map(|task| &task.service_name).collect();
         html! { tr {
             td { b { (network.spec.name) } }
             td.wide.list { @for name in users { (link("services", name)) } }
@@ -214,29 +196,29 @@ fn contents<Id: Copy + ToString + Into<ContentId>>(
     all: &[Content<Id>],
     verb: Verb,
 ) -> Option<Markup> {
-    let contents = all.iter().filter(|content| {
+    let shown = all.iter().filter(|content| {
         view.shows(&[&content.spec.name, &content.id.to_string()], &content.spec.labels)
     });
-    table(&["Name", "Version", "Used by", "Changed", ""], contents, |content| {
+    table(&["Name", "Version", "Used by", "Changed", ""], shown, |content| {
         let users = view.swarm.services.iter().filter(|service| {
             service.service.spec.task.container.contents().any(|used| used.id == content.id.into())
         });
-        // A route uses a secret if that has its TLS certificate.
+        // A route uses the secret that contains its certificate, and names it in lower case.
         let tls = Tls::Secret(content.spec.name.to_lowercase());
-        let routes = view
-            .swarm
-            .routes
-            .iter()
-            .filter(|route| verb == Verb::UpdateSecret && route.status.route.tls == tls);
+        let is_secret = verb == Verb::UpdateSecret;
+        let routes =
+            view.swarm.routes.iter().filter(|route| is_secret && route.status.route.tls == tls);
+        let driver = content.spec.driver.as_ref();
+        let newest_version = content.newest();
         html! { tr #(content.id.to_string()) {
             td { b { (content.spec.name) } }
-            td { @if let Some(driver) = &content.spec.driver { (driver.name) } @else { (content.newest()) } }
+            td { @if let Some(driver) = driver { (driver.name) } @else { (newest_version) } }
             td.wide.list {
                 @for user in users { (link("services", user.name())) }
                 @for route in routes { a href="routes" { (route.status.route.name()) } }
             }
             td { (ago(view.now, content.meta.updated_at)) }
-            td.end { @if content.spec.driver.is_none() { (button(view.swarm, verb, &content.spec.name, None)) } }
+            td.end { @if driver.is_none() { (button(view.swarm, verb, &content.spec.name)) } }
         } }
     })
 }

@@ -1,5 +1,6 @@
 //! The containers that belong to no service, and the volumes: tables, and the page of a container.
-//! In `view.feeds.machines`, the key `None` is the machine of the daemon.
+//! In `view.feeds.machines`, the key `None` is the machine of the daemon. A function returns
+//! `None` if its table has no rows, or if its container does not exist.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -9,7 +10,9 @@ use types::Timestamp;
 use types::volume::can_name;
 
 use super::{charts, states, streams};
-use crate::parts::{Tone, ago, badge, facts, image, labels, link, node_link, shell, table};
+use crate::parts::{
+    Tone, ago, badge, copy_exec_button, facts, image, labels, link, node_link, table,
+};
 use crate::view::View;
 
 fn state_badge(container: &Container) -> Markup {
@@ -28,6 +31,7 @@ fn state_badge(container: &Container) -> Markup {
     }
 }
 
+/// The published ports, each once. The `published_port` of a port that is only exposed is 0.
 fn ports(container: &Container) -> String {
     let published = container.ports.iter().filter(|port| port.published_port > 0);
     let ports: BTreeSet<_> =
@@ -37,35 +41,30 @@ fn ports(container: &Container) -> String {
 
 pub(super) fn containers(view: &View<'_>) -> Option<Markup> {
     let swarm = view.swarm;
-    // The containers of tasks are left out in a swarm, which has its own table for them.
-    let containers = view
-        .feeds
-        .machines
-        .iter()
-        .flat_map(|(node, machine)| machine.containers.iter().map(|container| (*node, container)))
-        .filter(|(_, container)| {
-            !(container.is_task && swarm.is_swarm())
-                && view
-                    .shows(&[&container.name, &container.id, &container.image], &container.labels)
+    let all =
+        view.feeds.machines.iter().flat_map(|(node, machine)| {
+            machine.containers.iter().map(|container| (*node, container))
         });
-    let columns = [
-        "Name",
-        "State",
-        if swarm.is_swarm() { "Node" } else { "" },
-        "Image",
-        "Ports",
-        "Created",
-        "",
-    ];
+    let containers = all.filter(|(_, container)| {
+        let is_in_task_table = container.is_task && swarm.is_swarm();
+        let texts = [container.name.as_str(), &container.id, &container.image];
+        !is_in_task_table && view.shows(&texts, &container.labels)
+    });
+    // Outside a swarm, the column for the node stays empty. The last column is for a button.
+    let node_title = if swarm.is_swarm() { "Node" } else { "" };
+    let columns = ["Name", "State", node_title, "Image", "Ports", "Created", ""];
     table(&columns, containers, |(node, container)| {
+        let name = &container.name;
+        let is_here = node.is_none();
+        let can_exec = is_here && container.state() == State::Running;
         html! { tr {
-            td { @if node.is_none() { (link("containers", &container.name)) } @else { b { (container.name) } } }
+            td { @if is_here { (link("containers", name)) } @else { b { (name) } } }
             td { (state_badge(container)) }
             td { (node_link(node.or(swarm.own_node).and_then(|id| swarm.nodes.get(&id)))) }
             td { (image(&container.image)) }
             td.wide { (ports(container)) }
             td { (ago(view.now, Timestamp(container.created))) }
-            td.end { @if node.is_none() && container.state() == State::Running { (shell(swarm, &container.name)) } }
+            td.end { @if can_exec { (copy_exec_button(swarm, name)) } }
         } }
     })
 }
@@ -85,62 +84,56 @@ pub(super) fn container(view: &View<'_>, name: &str) -> Option<Markup> {
         ("Labels", labels(&container.labels)),
     ]);
     Some(html! {
-        header { h1 { (name) (state_badge(container)) } (shell(view.swarm, name)) }
+        header { h1 { (name) (state_badge(container)) } (copy_exec_button(view.swarm, name)) }
         (details)
-        (charts::without_requests(view))
+        (charts::resources(view))
         h2 { "Logs" }
         (streams::logs(view))
     })
 }
 
 pub(super) fn volumes(view: &View<'_>) -> Option<Markup> {
-    if !view.swarm.is_swarm() {
-        let volumes = view
-            .feeds
-            .machines
-            .get(&None)?
-            .volumes
-            .iter()
-            .filter(|volume| view.shows(&[&volume.name], &volume.labels));
-        return table(&["Name", "Driver", "Used by", "Created"], volumes, |volume| {
-            html! { tr {
-                td { b { (volume.name) } }
-                td { (volume.driver) }
-                td.wide { (volume.tasks.join(", ")) }
-                td { (ago(view.now, Timestamp(volume.created_at))) }
-            } }
-        });
-    }
+    if view.swarm.is_swarm() { swarm_volumes(view) } else { machine_volumes(view) }
+}
+
+fn machine_volumes(view: &View<'_>) -> Option<Markup> {
+    let machine = view.feeds.machines.get(&None)?;
+    let shown = machine.volumes.iter().filter(|volume| view.shows(&[&volume.name], &volume.labels));
+    table(&["Name", "Driver", "Used by", "Created"], shown, |volume| {
+        html! { tr {
+            td { b { (volume.name) } }
+            td { (volume.driver) }
+            td.wide { (volume.tasks.join(", ")) }
+            td { (ago(view.now, Timestamp(volume.created_at))) }
+        } }
+    })
+}
+
+fn swarm_volumes(view: &View<'_>) -> Option<Markup> {
+    // Each mount is a pair of its source and the name of its service.
     let mut mounts_by_node = HashMap::<_, Vec<_>>::new();
     for task in view.swarm.tasks.iter().filter(|task| !task.status.state.is_terminal()) {
         mounts_by_node.entry(task.node_id).or_default().extend(
             task.spec.container.mounts.iter().map(|mount| (&mount.source, &task.service_name)),
         );
     }
-    let nodes = view.swarm.nodes_by_name().into_iter();
-    let volumes = nodes.flat_map(|node| {
-        node.node
-            .description
-            .iter()
-            .flat_map(|description| &description.volumes)
-            .map(move |volume| (node, volume))
+    let all = view.swarm.nodes_by_name().into_iter().flat_map(|owner| {
+        let volumes = owner.node.description.iter().flat_map(|description| &description.volumes);
+        volumes.map(move |volume| (owner, volume))
     });
-    table(
-        &["Name", "Node", "Data", "Services"],
-        volumes.filter(|(_, volume)| view.feeds.matches([&*volume.name])),
-        |(node, volume)| {
-            let mounts = mounts_by_node.get(&Some(node.node.id)).into_iter().flatten();
-            // The source of a mount can be a template, which `can_name` matches against the name.
-            let users: BTreeSet<_> = mounts
-                .filter(|(source, _)| can_name(source, &volume.name))
-                .map(|(_, service)| *service)
-                .collect();
-            html! { tr {
-                td { b { (volume.name) } }
-                td { (node_link(Some(node))) @if !node.is_ready() { " " (states::node(node)) } }
-                td { @if volume.is_shared { "shared" } @else { "only on this node" } }
-                td.wide.list { @for name in users { (link("services", name)) } }
-            } }
-        },
-    )
+    let shown = all.filter(|(_, volume)| view.feeds.matches([&*volume.name]));
+    table(&["Name", "Node", "Data", "Services"], shown, |(owner, volume)| {
+        let mounts = mounts_by_node.get(&Some(owner.node.id)).into_iter().flatten();
+        // The source of a mount can be a template, which `can_name` matches against the name.
+        let users: BTreeSet<_> = mounts
+            .filter(|(source, _)| can_name(source, &volume.name))
+            .map(|(_, service)| *service)
+            .collect();
+        html! { tr {
+            td { b { (volume.name) } }
+            td { (node_link(Some(owner))) @if !owner.is_ready() { " " (states::node(owner)) } }
+            td { @if volume.is_shared { "shared" } @else { "only on this node" } }
+            td.wide.list { @for name in users { (link("services", name)) } }
+        } }
+    })
 }

@@ -1,4 +1,4 @@
-//! The problems of the swarm, and its nodes with their tasks.
+//! The problems of the swarm, and its nodes with their tasks. Without a swarm: this machine.
 
 use std::collections::HashMap;
 
@@ -10,9 +10,10 @@ use types::host_check::Finding;
 use super::{charts, machine, states};
 use crate::parts::{Tone, badge, command, link, node_link, prose_with, section};
 use crate::snapshot::NodeView;
+use crate::source::Examination;
 use crate::view::View;
 
-/// Limits on what is shown: problems, cards (one for each node) and tiles (one for each task).
+// Limits on what is shown: problems, cards (one for each node) and tiles (one for each task).
 const FINDINGS_MAX: usize = 20;
 const CARDS_MAX: usize = 300;
 const TILES_MAX: usize = 100;
@@ -23,99 +24,116 @@ const SWARM_OBJECTS: [&str; 7] = ["service", "node", "stack", "job", "route", "s
 /// On a node with more tasks than this, the tiles have no names.
 const NAMED_TILES_MAX: usize = 24;
 
+const NANO_CPUS_PER_CPU: f64 = 1e9;
+
 pub(super) fn page(view: &View<'_>) -> Markup {
     let swarm = view.swarm;
     if !swarm.is_swarm() {
         return html! {
             header { h1 { "This machine" } }
-            (findings(view, |_| true))
-            (charts::without_requests(view))
+            (findings(view, |_any_name| true))
+            (charts::resources(view))
             (section("Containers", machine::containers(view)))
             .empty {
                 @if swarm.own_node.is_some() {
                     p { "This machine is a worker. Only a manager shows services and nodes." }
                 } @else {
-                    p { "Only a manager shows services and nodes. Connect to one, or create a swarm:" }
+                    p { "Only a manager shows services and nodes. Connect to one, or create a \
+                         swarm:" }
                     (command(swarm, "init"))
                 }
             }
         };
     }
-    let mut tasks = HashMap::<_, Vec<_>>::new();
+    let mut tasks_by_node = HashMap::<_, Vec<_>>::new();
     for task in swarm.tasks.iter().filter(|task| !task.status.state.is_terminal()) {
-        tasks.entry(task.node_id).or_default().push(task);
+        tasks_by_node.entry(task.node_id).or_default().push(task);
     }
     let mut nodes = swarm.nodes_by_name();
-    // A large swarm may not show all cards, so the nodes that are not ready come first.
-    if view.is_large() {
+    // A swarm with many nodes may not show all cards, so the nodes that are not ready come first.
+    if view.has_many_nodes() {
         nodes.sort_by_key(|node| node.is_ready());
     }
+    let ready_nodes = nodes.iter().filter(|node| node.is_ready()).count();
+    let running_tasks = swarm.tasks.iter().filter(|task| swarm.is_running(task)).count();
     html! {
         header {
             h1 { "Overview" }
             p.note #totals {
-                (nodes.iter().filter(|node| node.is_ready()).count()) " of " (count(nodes.len(), "node")) " ready · "
+                (ready_nodes) " of " (count(nodes.len(), "node")) " ready · "
                 (count(swarm.services.len(), "service")) " · "
-                (count(swarm.tasks.iter().filter(|task| swarm.runs(task)).count(), "task")) " running"
+                (count(running_tasks, "task")) " running"
             }
         }
-        (findings(view, |_| true))
+        (findings(view, |_any_name| true))
         (check_status(view))
         div {
             @for service in &swarm.services {
-                @if let Some(state) = states::update(service) { p.card.line { (link("services", service.name())) (state) } }
+                @if let Some(state) = states::update(service) {
+                    p.card.line { (link("services", service.name())) (state) }
+                }
             }
         }
-        (section("Waiting for a node", tasks.get(&None).map(|tasks| tiles(view, tasks))))
+        (section("Waiting for a node", tasks_by_node.get(&None).map(|tasks| tiles(view, tasks))))
         h2 { "Nodes" }
-        .nodes.large[view.is_large()] {
+        .nodes.large[view.has_many_nodes()] {
             @for node in nodes.iter().take(CARDS_MAX) {
-                (card(view, node, tasks.get(&Some(node.node.id)).map_or(&[], Vec::as_slice)))
+                @let tasks = tasks_by_node.get(&Some(node.node.id));
+                (card(view, node, tasks.map_or(&[], Vec::as_slice)))
             }
         }
-        @if nodes.len() > CARDS_MAX { p.note { (nodes.len() - CARDS_MAX) " more are not shown. The search finds them." } }
+        @if nodes.len() > CARDS_MAX {
+            p.note { (nodes.len() - CARDS_MAX) " more are not shown. The search finds them." }
+        }
     }
 }
 
-/// The problems that the snapshot shows, and those from the last run of the expensive checks.
+/// The problems in the snapshot and from the last check of all machines, with the objects' names.
 fn all_findings<'a>(view: &View<'a>) -> impl Iterator<Item = &'a (String, Finding)> {
-    let examined = view.examination.and_then(|(_, findings)| findings.as_ref().ok());
+    let examined = view.examination.and_then(|last| last.findings.as_ref().ok());
     view.swarm.findings.iter().chain(examined.into_iter().flatten())
 }
 
-/// The problems of the objects with the selected names, errors first.
-pub(super) fn findings(view: &View<'_>, selects: impl Fn(&str) -> bool) -> Markup {
-    let mut found: Vec<_> = all_findings(view).filter(|(name, _)| selects(name)).collect();
+/// The problems of the objects with the selected names, errors first. Equal ones share a card.
+pub(super) fn findings(view: &View<'_>, is_selected: impl Fn(&str) -> bool) -> Markup {
+    let mut found: Vec<_> = all_findings(view).filter(|(name, _)| is_selected(name)).collect();
     found.sort_by_key(|(_, finding)| (!finding.is_error, &finding.check, &finding.problem));
-    let groups: Vec<_> = found.chunk_by(|(_, a), (_, b)| a == b).collect();
+    let groups: Vec<_> = found.chunk_by(|(_, left), (_, right)| left == right).collect();
     html! {
         section aria-label="Problems" {
             @for group in groups.iter().take(FINDINGS_MAX) {
                 @let (_, finding) = group[0];
                 .card.finding {
-                    @if finding.is_error { (badge(Tone::Bad, "error")) } @else { (badge(Tone::Warning, "warning")) }
+                    @if finding.is_error { (badge(Tone::Bad, "error")) }
+                    @else { (badge(Tone::Warning, "warning")) }
                     div {
                         p {
-                            @for (index, (name, _)) in group.iter().enumerate() { @if index > 0 { ", " } (subject(view, name)) }
+                            @for (index, (name, _)) in group.iter().enumerate() {
+                                @if index > 0 { ", " } (subject(view, name))
+                            }
                             ": " (finding.problem)
                         }
                         p.note.sentence { (remedy(view, finding)) }
                     }
                 }
             }
-            @if groups.len() > FINDINGS_MAX { p.note { code { (view.swarm.program) " doctor" } " lists all " (found.len()) " problems." } }
+            @if groups.len() > FINDINGS_MAX { p.note {
+                code { (view.swarm.program) " doctor" } " lists all " (found.len()) " problems."
+            } }
         }
     }
 }
 
-/// Renders the remedy of a problem. Commands for objects of the swarm get the prefix that reaches
+/// Renders the remedy of a problem. Commands for objects of the swarm get the flag that selects
 /// this daemon. Other commands stay unchanged, because they can be meant for another machine.
 fn remedy(view: &View<'_>, finding: &Finding) -> Markup {
-    prose_with(&finding.remedy, |command| match command.splitn(3, ' ').collect::<Vec<_>>()[..] {
-        ["swarmctl", object, rest] if SWARM_OBJECTS.contains(&object) => {
-            format!("{} {object} {rest}", view.swarm.program)
+    prose_with(&finding.remedy, |line| {
+        match line.strip_prefix("swarmctl ").and_then(|arguments| arguments.split_once(' ')) {
+            Some((object, rest)) if SWARM_OBJECTS.contains(&object) => {
+                format!("{} {object} {rest}", view.swarm.program)
+            }
+            _ => line.to_owned(),
         }
-        _ => command.to_owned(),
     })
 }
 
@@ -124,7 +142,7 @@ fn subject(view: &View<'_>, name: &str) -> Markup {
     match view.swarm.nodes.values().find(|node| node.node.hostname() == name) {
         None if view.swarm.service(name).is_some() => link("services", name),
         None => html! { b { (name) } },
-        node => node_link(node),
+        Some(node) => node_link(Some(node)),
     }
 }
 
@@ -137,10 +155,12 @@ fn check_status(view: &View<'_>) -> Markup {
             span.note {
                 "Machines, ports and DNS: "
                 @match view.examination {
-                    None if view.swarm.is_reader || view.is_large() => "not checked",
+                    None if view.swarm.is_reader || view.has_many_nodes() => "not checked",
                     None => "checking…",
-                    Some((at, Ok(_))) => { "checked " (human::ago(view.now, *at).to_lowercase()) }
-                    Some((_, Err(error))) => (error),
+                    Some(Examination { at, findings: Ok(_) }) => {
+                        "checked " (human::ago(view.now, *at).to_lowercase())
+                    }
+                    Some(Examination { findings: Err(error), .. }) => (error),
                 }
             }
             @if !view.swarm.is_reader { button.small data-examine { "Check now" } }
@@ -149,36 +169,32 @@ fn check_status(view: &View<'_>) -> Markup {
 }
 
 fn card(view: &View<'_>, node: &NodeView, tasks: &[&Task]) -> Markup {
-    let total = node
-        .node
-        .description
-        .as_ref()
-        .map(|description| description.resources.clone())
-        .unwrap_or_default();
-    let reserved = || tasks.iter().map(|task| &task.spec.resources.reservations);
-    // A large swarm is not measured, so reservations are shown. `load` is [nano CPUs, bytes].
-    let (label_suffix, load) = if view.is_large() {
-        (
-            " reserved",
-            Some([
-                reserved().map(|reserved| reserved.nano_cpus as f64).sum(),
-                reserved().map(|reserved| reserved.memory_bytes as f64).sum(),
-            ]),
-        )
+    let description = node.node.description.as_ref();
+    let total = description.map(|machine| machine.resources.clone()).unwrap_or_default();
+    let reservations = || tasks.iter().map(|task| &task.spec.resources.reservations);
+    // A swarm with many nodes is not measured, so reservations are shown.
+    let label_suffix = if view.has_many_nodes() { " reserved" } else { "" };
+    let load = if !node.is_ready() {
+        None
+    } else if view.has_many_nodes() {
+        let nano_cpus: f64 = reservations().map(|reserved| reserved.nano_cpus as f64).sum();
+        let bytes: f64 = reservations().map(|reserved| reserved.memory_bytes as f64).sum();
+        // An empty sum of floats is -0.0, which would be printed with its sign.
+        Some((nano_cpus.abs(), bytes))
     } else {
-        ("", view.feeds.meter.of_node(node.node.id).map(|usage| [usage.cpus * 1e9, usage.bytes]))
+        let usage = view.feeds.meter.of_node(node.node.id);
+        usage.map(|usage| (usage.cpus * NANO_CPUS_PER_CPU, usage.memory_bytes))
     };
-    let load = if node.is_ready() { load } else { None };
-    let [nano_cpus, bytes] = load.unwrap_or_default();
-    // An empty sum of floats is -0.0, which would be printed with its sign.
-    let cpu = 100.0 * nano_cpus.abs() / total.nano_cpus.max(1) as f64;
-    let meters = [
-        ("CPU", cpu, format!("{cpu:.0} %")),
-        ("Memory", 100.0 * bytes / total.memory_bytes.max(1) as f64, human::memory(bytes as u64)),
-    ];
+    let (nano_cpus, bytes) = load.unwrap_or_default();
+    // The totals of a node without a description are 0.
+    let cpu = 100.0 * nano_cpus / total.nano_cpus.max(1) as f64;
+    let memory = 100.0 * bytes / total.memory_bytes.max(1) as f64;
+    let meters =
+        [("CPU", cpu, format!("{cpu:.0} %")), ("Memory", memory, human::memory(bytes as u64))];
     html! {
         article.card.down[!node.is_ready()] #(node.node.id) {
-            header { h3 { (node_link(Some(node))) } span.note { (states::role(node)) } (states::node(node)) }
+            @let role = states::role(node);
+            header { h3 { (node_link(Some(node))) } span.note { (role) } (states::node(node)) }
             @for (name, percent, text) in meters {
                 label.load {
                     span { (name) (label_suffix) }
@@ -194,13 +210,14 @@ fn card(view: &View<'_>, node: &NodeView, tasks: &[&Task]) -> Markup {
 /// One tile for each task. The tab key skips them, because the page of the node lists the same
 /// tasks.
 fn tiles(view: &View<'_>, tasks: &[&Task]) -> Markup {
-    let has_names = !view.is_large() && tasks.len() <= NAMED_TILES_MAX;
+    let has_names = !view.has_many_nodes() && tasks.len() <= NAMED_TILES_MAX;
     html! {
         .tiles {
             @for task in tasks.iter().take(TILES_MAX) {
                 @let (tone, state) = states::task(view.swarm, task);
                 @let name = states::task_name(task);
-                a.(tone) href={ "services/" (task.service_name) } title={ (name) ": " (state) } tabindex="-1" {
+                a.(tone) href={ "services/" (task.service_name) } title={ (name) ": " (state) }
+                    tabindex="-1" {
                     @if has_names { (name) @if tone != Tone::Good { " " (state) } }
                 }
             }

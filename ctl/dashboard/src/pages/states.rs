@@ -1,4 +1,4 @@
-//! The states of tasks, nodes and services as badges: a text, and a [`Tone`] for its color.
+//! Names, roles and states of tasks, nodes and services. Most states are rendered as badges.
 
 use maud::{Markup, html};
 use types::node::{Availability, NodeState};
@@ -9,12 +9,15 @@ use types::{Task, TaskState};
 use crate::parts::{Tone, badge};
 use crate::snapshot::{NodeView, ServiceView, Snapshot};
 
+/// The color and the text of a task's state, for a badge or a tile.
 pub(super) fn task(swarm: &Snapshot, task: &Task) -> (Tone, String) {
+    if swarm.is_lost(task) {
+        return (Tone::Bad, "lost".to_owned());
+    }
+    if task.status.state == TaskState::Running && task.desired_state >= TaskState::Shutdown {
+        return (Tone::Quiet, "stopping".to_owned());
+    }
     let tone = match task.status.state {
-        _ if swarm.is_lost(task) => return (Tone::Bad, "lost".to_owned()),
-        TaskState::Running if task.desired_state >= TaskState::Shutdown => {
-            return (Tone::Quiet, "stopping".to_owned());
-        }
         TaskState::Running => Tone::Good,
         TaskState::Failed | TaskState::Rejected => Tone::Bad,
         state if state.is_terminal() => Tone::Quiet,
@@ -32,8 +35,8 @@ pub(super) fn task_name(task: &Task) -> String {
 
 /// Whether the task runs the new version in a canary or blue-green update that is still open.
 pub(super) fn is_candidate(swarm: &Snapshot, task: &Task) -> bool {
-    swarm.service(&task.service_name).is_some_and(|service| {
-        service.service.open_trial().is_some() && service.service.side(task) == Side::Candidate
+    swarm.service(&task.service_name).is_some_and(|ServiceView { service, .. }| {
+        service.open_trial().is_some() && service.side(task) == Side::Candidate
     })
 }
 
@@ -47,7 +50,9 @@ pub(super) fn node(view: &NodeView) -> Markup {
     };
     html! {
         (badge(tone, &state.to_string()))
-        @if availability != Availability::Active { " " (badge(Tone::Quiet, &availability.to_string())) }
+        @if availability != Availability::Active {
+            " " (badge(Tone::Quiet, &availability.to_string()))
+        }
     }
 }
 
@@ -56,9 +61,9 @@ pub(super) fn role(view: &NodeView) -> String {
 }
 
 pub(super) fn replicas(running: u64, desired: u64) -> Markup {
-    let tone = match running {
-        _ if desired == 0 => Tone::Quiet,
-        0 => Tone::Bad,
+    let tone = match (running, desired) {
+        (_, 0) => Tone::Quiet,
+        (0, _) => Tone::Bad,
         _ if running < desired => Tone::Warning,
         _ => Tone::Good,
     };
@@ -75,7 +80,7 @@ pub(super) fn service(view: &ServiceView) -> Markup {
     }
 }
 
-/// The state of an unfinished update. `None` without one.
+/// The state of an unfinished update; `None` if there is no update, or if it has completed.
 pub(super) fn update(view: &ServiceView) -> Option<Markup> {
     Some(match view.service.update_status.as_ref()?.state {
         UpdateState::Completed | UpdateState::RollbackCompleted => return None,

@@ -17,24 +17,24 @@ use crate::LocalNodeStatus;
 use crate::authorize::rules;
 use crate::control_proxy::ControlProxy;
 
-/// Sends an RPC of the local user 7 through the gate to a service that responds with `status`, and
-/// returns the audit events.
+/// Sends an RPC of the local user 7 through [`AuthorizeAndAudit`] to a service that responds
+/// with `status`, and returns the audit events.
 async fn call(path: &str, message: &impl Message, status: Status) -> Vec<Event> {
     let journal = Journal::default();
     let control = ControlProxy::new(watch::channel(LocalNodeStatus::default()).1);
     let reject_certificates = Arc::new(|_: &_| CertificateStatus::Removed);
     let policy = Policy::new(rules(), Tls::new(None).unwrap(), reject_certificates);
-    let gate = Gate::new(policy.unwrap(), &Audit::new(&control, &journal));
+    let auditing = AuthorizeAndAudit::new(policy.unwrap(), &Audit::new(&control, &journal));
     let length = u32::try_from(message.encoded_len()).unwrap().to_be_bytes();
     // A gRPC frame: the compression flag, the length and the message.
-    let body = [&[0][..], &length, &message.encode_to_vec()].concat();
+    let frame = [&[0][..], &length, &message.encode_to_vec()].concat();
+    let body = Body::new(Full::new(bytes::Bytes::from(frame)));
     let user = UnixPeer { uid: 7, gid: 7, pid: 1, is_allowed: true };
-    let request = http::Request::post(path).extension(user);
-    let request = request.body(Body::new(Full::new(bytes::Bytes::from(body))));
+    let request = http::Request::post(path).extension(user).body(body).unwrap();
     let service = tower::service_fn(move |_| {
         std::future::ready(Ok::<_, Infallible>(status.clone().into_http::<Body>()))
     });
-    gate.layer(service).oneshot(request.unwrap()).await.unwrap();
+    auditing.layer(service).oneshot(request).await.unwrap();
     let events = journal.follow_all().take().unwrap_or_default().events;
     events.iter().map(|event| Event::clone(event)).collect()
 }
@@ -54,10 +54,10 @@ async fn every_rpc_that_changes_something_or_enters_a_container_is_audited() {
         if !callers.contains(&Caller::Local) || is_read || other_reads.contains(&name) {
             assert_eq!(events, [], "{path}");
         } else if matches!(recording, Recording::InRaftLog) {
-            // The control API records the caller together with the change, so the gate does not.
+            // The control API records the caller together with the change, so this layer does not.
             assert_eq!((service, events.len()), ("Control", 0), "{path}");
         } else if matches!(recording, Recording::Session) {
-            // The node of the container records a session if its method has events.
+            // The node of the container records only methods that have start and end events.
             let request =
                 ContainerRequest { method: method.to_owned(), ..ContainerRequest::default() };
             assert!(request.events().is_some(), "{path}");

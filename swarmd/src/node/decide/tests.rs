@@ -1,21 +1,22 @@
 //! The actions and the status in each transition of a node's lifecycle, and limits for repeats.
 
-use super::super::facts::{Certificate, PAUSE_MIN, RenewalError};
 use super::*;
+use crate::node::facts::{Certificate, PAUSE_MIN, RenewalError};
 use Action::*;
 use LocalNodeState::{Active, Error, Locked, Pending};
 
 const NOW: Timestamp = Timestamp(1_000_000_000_000_000_000);
-/// One second after [`NOW`], when the first pause after an attempt at [`NOW`] has passed.
+/// One second after [`NOW`], by which [`PAUSE_MIN`] after an attempt at [`NOW`] has passed.
 const CHECK_TIME: Timestamp = Timestamp(NOW.0 + 1_000_000_000);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
+/// A certificate that is valid for 90 days, and due for renewal after 50.
 fn certificate(role: NodeRole) -> Certificate {
     let renew_at = NOW.plus(DAY * 50);
     Certificate { role, not_before: NOW, not_after: NOW.plus(DAY * 90), renew_at }
 }
 
-/// A node that has run for some time.
+/// A worker that has run for some time.
 fn worker() -> Facts {
     Facts {
         certificate: Some(certificate(NodeRole::Worker)),
@@ -57,21 +58,32 @@ fn failed_renewal(cause: RenewalCause) -> RenewalError {
     RenewalError { reason: "no manager answers".to_owned(), cause }
 }
 
-/// Asserts the actions, other than waiting, and the status at [`CHECK_TIME`].
+fn after_failed_renewal(facts: Facts, cause: RenewalCause) -> Facts {
+    changed(facts, |facts| facts.record_failed_renewal(failed_renewal(cause), NOW))
+}
+
+fn after_renewal(facts: Facts, role: NodeRole) -> Facts {
+    changed(facts, |facts| facts.record_renewal(certificate(role), NOW))
+}
+
+/// The actions at [`CHECK_TIME`], other than waiting.
+fn due_actions(facts: &Facts) -> Vec<Action> {
+    decide(facts, CHECK_TIME).into_iter().filter(|action| !matches!(action, Wait(_))).collect()
+}
+
+/// Asserts the due actions and the state at [`CHECK_TIME`].
 #[track_caller]
-fn check(facts: Facts, actions: &[Action], state: LocalNodeState) {
-    let mut decided = decide(&facts, CHECK_TIME);
-    decided.retain(|action| !matches!(action, Action::Wait(_)));
-    assert_eq!(decided, actions, "{facts:#?}");
-    assert_eq!(status(&facts, CHECK_TIME).0, state, "{facts:#?}");
+fn check(facts: Facts, actions: &[Action], expected_state: LocalNodeState) {
+    assert_eq!(due_actions(&facts), actions, "{facts:#?}");
+    let (state, _) = status(&facts, CHECK_TIME);
+    assert_eq!(state, expected_state, "{facts:#?}");
 }
 
 #[test]
 fn new_address_is_used_before_anything_else() {
     for node in [worker(), manager(), changed(manager(), expire)] {
         let moved = changed(node, |facts| facts.has_new_address = true);
-        let state = status(&moved, NOW).0;
-        check(moved, &[ChangeAddress], state);
+        check(moved, &[ChangeAddress], Active);
     }
     let removed = changed(worker(), |facts| {
         facts.has_new_address = true;
@@ -86,19 +98,19 @@ fn unchanged_node_waits_for_its_renewal() {
         let wake_at = NOW.plus(WAIT_MAX);
         assert_eq!(decide(&facts, NOW), [Wait(wake_at)]);
         let due = facts.certificate.unwrap().renew_at;
-        let shortly_before = Timestamp(due.0 - 5);
+        let shortly_before = Timestamp(due.0 - 1);
         assert_eq!(decide(&facts, shortly_before), [Wait(due)]);
         assert_eq!(decide(&facts, due), [RenewCertificate]);
     }
 }
 
 #[test]
-fn join() {
+fn joining_node_is_pending_until_registered_and_member() {
     let new = Facts { has_agent: false, is_registered: false, ..worker() };
     check(new.clone(), &[StartAgent], Pending);
     check(changed(new, |facts| facts.has_agent = true), &[], Pending);
     check(worker(), &[], Active);
-    // A manager is started with the join, and opened when it has received the state.
+    // A manager already runs during its join. Its control API opens once it has the state.
     let joining = changed(manager(), |facts| {
         facts.membership = Membership::Unknown;
         facts.manager =
@@ -110,59 +122,54 @@ fn join() {
 }
 
 #[test]
-fn restart() {
-    let worker = changed(worker(), |facts| facts.has_agent = false);
-    check(worker, &[StartAgent], Active);
-    let manager = changed(manager(), |facts| {
+fn restart_starts_manager_and_agent_with_a_valid_certificate() {
+    check(changed(worker(), |facts| facts.has_agent = false), &[StartAgent], Active);
+    let restarted = changed(manager(), |facts| {
         facts.has_agent = false;
         facts.manager = ManagerState::Stopped;
         facts.membership = Membership::Unknown;
     });
-    check(manager.clone(), &[StartManager, StartAgent], Pending);
+    check(restarted.clone(), &[StartManager, StartAgent], Pending);
     // Other managers reject an expired certificate, so it is renewed before anything starts.
-    let expired = changed(manager, expire);
+    let expired = changed(restarted, expire);
     check(expired.clone(), &[RenewCertificate], Pending);
     let failed = changed(expired, |facts| {
         // The renewal fails at the time of the check, so its pause has not passed yet.
-        facts.renewal_failed(failed_renewal(RenewalCause::Managers), CHECK_TIME);
+        facts.record_failed_renewal(failed_renewal(RenewalCause::Managers), CHECK_TIME);
     });
     check(failed, &[StartManager, StartAgent], Error);
 }
 
 #[test]
 fn failed_agent_is_started_again() {
-    let failed = changed(worker(), |facts| facts.agent_failed(NOW));
+    let failed = changed(worker(), |facts| facts.record_agent_failure(NOW));
     assert_eq!(decide(&failed, NOW), [Wait(NOW.plus(PAUSE_MIN))]);
     check(failed, &[StartAgent], Active);
 }
 
 #[test]
-fn promote() {
+fn promotion_renews_the_certificate_and_starts_the_manager() {
     let renew_now = false;
-    let promoted = changed(worker(), |facts| facts.notice_received(NodeRole::Manager, renew_now));
+    let promoted = changed(worker(), |facts| facts.record_notice(NodeRole::Manager, renew_now));
     check(promoted.clone(), &[RenewCertificate], Active);
-    let renewed = changed(promoted, |facts| {
-        facts.renewed(certificate(NodeRole::Manager), NOW);
-    });
+    let renewed = after_renewal(promoted, NodeRole::Manager);
     check(renewed.clone(), &[StartManager], Pending);
     let failed = changed(renewed, |facts| {
-        facts.manager_started(Err("port in use".to_owned()), NOW);
+        facts.record_manager_start(Err("port in use".to_owned()), NOW);
     });
     check(failed, &[StartManager], Error);
 }
 
 #[test]
-fn demote() {
+fn demotion_stops_the_manager_and_deletes_its_log() {
     let renew_now = false;
-    let demoted = changed(manager(), |facts| facts.notice_received(NodeRole::Worker, renew_now));
+    let demoted = changed(manager(), |facts| facts.record_notice(NodeRole::Worker, renew_now));
     check(demoted.clone(), &[RenewCertificate], Active);
-    let renewed = changed(demoted, |facts| {
-        facts.renewed(certificate(NodeRole::Worker), NOW);
-    });
+    let renewed = after_renewal(demoted, NodeRole::Worker);
     check(renewed.clone(), &[StopManager], Pending);
     let stopped = changed(renewed, |facts| facts.manager = ManagerState::Stopped);
     check(stopped.clone(), &[DeleteRaftLog], Active);
-    let deleted = changed(stopped, |facts| facts.raft_log_deleted(Ok(()), NOW));
+    let deleted = changed(stopped, |facts| facts.record_log_deletion(Ok(()), NOW));
     check(deleted, &[], Active);
 }
 
@@ -175,14 +182,11 @@ fn evicted_from_the_raft_group() {
     check(evicted.clone(), &[StopManager], Pending);
     let stopped = changed(evicted, |facts| facts.manager = ManagerState::Stopped);
     check(stopped.clone(), &[DeleteRaftLog], Pending);
-    let deleted = changed(stopped, |facts| facts.raft_log_deleted(Ok(()), NOW));
+    let deleted = changed(stopped, |facts| facts.record_log_deletion(Ok(()), NOW));
     check(deleted.clone(), &[RenewCertificate], Pending);
     // Only a new certificate starts another manager.
     for (role, next) in [(NodeRole::Worker, vec![]), (NodeRole::Manager, vec![StartManager])] {
-        let renewed = changed(deleted.clone(), |facts| facts.renewed(certificate(role), NOW));
-        let mut decided = decide(&renewed, CHECK_TIME);
-        decided.retain(|action| !matches!(action, Wait(_)));
-        assert_eq!(decided, next, "{role}");
+        assert_eq!(due_actions(&after_renewal(deleted.clone(), role)), next, "{role}");
     }
 }
 
@@ -191,17 +195,12 @@ fn removed_from_the_cluster() {
     // A rejection by one manager only causes a renewal, in which a quorum confirms the removal.
     let rejected = changed(worker(), |facts| facts.rejection = Some(Rejection::Node));
     check(rejected.clone(), &[RenewCertificate], Active);
-    let unconfirmed = changed(rejected, |facts| {
-        facts.renewal_failed(failed_renewal(RenewalCause::Managers), NOW);
-    });
+    let unconfirmed = after_failed_renewal(rejected, RenewalCause::Managers);
     check(unconfirmed.clone(), &[RenewCertificate], Error);
     let removed = changed(unconfirmed, |facts| facts.is_removed = true);
     check(removed, &[ArchiveState], Error);
-    let unknown = changed(worker(), |facts| {
-        let error = failed_renewal(RenewalCause::NodeUnknown);
-        facts.renewal_failed(error, NOW);
-    });
-    check(unknown, &[], Error);
+    // That the managers do not know the node proves no removal, so it only shows an error.
+    check(after_failed_renewal(worker(), RenewalCause::NodeUnknown), &[], Error);
 }
 
 #[test]
@@ -209,8 +208,7 @@ fn certificate_due_or_expired() {
     let due = changed(worker(), |facts| facts.certificate.as_mut().unwrap().renew_at = NOW);
     check(due.clone(), &[RenewCertificate], Active);
     // A failed renewal is no error for users until the certificate expires.
-    let failed =
-        changed(due, |facts| facts.renewal_failed(failed_renewal(RenewalCause::Managers), NOW));
+    let failed = after_failed_renewal(due, RenewalCause::Managers);
     check(failed.clone(), &[RenewCertificate], Active);
     check(changed(failed, expire), &[RenewCertificate], Error);
 }
@@ -219,16 +217,14 @@ fn certificate_due_or_expired() {
 fn certificate_refused_by_the_managers() {
     let refused = changed(worker(), |facts| facts.rejection = Some(Rejection::Certificate));
     check(refused.clone(), &[RenewCertificate], Active);
-    let failed =
-        changed(refused, |facts| facts.renewal_failed(failed_renewal(RenewalCause::Managers), NOW));
+    let failed = after_failed_renewal(refused, RenewalCause::Managers);
     let (_, text) = status(&failed, NOW);
     assert!(text.starts_with("mutual TLS"), "{text}");
-    let renewed = changed(failed, |facts| facts.renewed(certificate(NodeRole::Worker), NOW));
-    check(renewed, &[], Active);
+    check(after_renewal(failed, NodeRole::Worker), &[], Active);
 }
 
 #[test]
-fn exposed_key() {
+fn exposed_key_is_renewed() {
     for facts in [worker(), manager()] {
         let exposed = changed(facts, |facts| facts.is_key_exposed = true);
         check(exposed, &[RenewCertificate], Active);
@@ -236,7 +232,7 @@ fn exposed_key() {
 }
 
 #[test]
-fn locked() {
+fn locked_node_waits_for_its_key_but_can_leave() {
     let locked = Facts { is_registered: true, has_raft_log: true, ..Facts::default() };
     check(locked.clone(), &[], Locked);
     let unlocked = changed(locked.clone(), |facts| {
@@ -248,24 +244,22 @@ fn locked() {
 }
 
 #[test]
-fn leader_lost() {
+fn manager_without_leader_issues_its_own_certificate() {
     let leaderless = changed(manager(), |facts| facts.manager = LEADERLESS);
     check(leaderless.clone(), &[], Active);
-    // Without a leader no other manager can renew the certificate.
+    // Without a leader no other manager renews the certificate, so this one issues it next.
     let expired = changed(leaderless, expire);
     check(expired.clone(), &[RenewCertificate], Active);
-    let failed =
-        changed(expired, |facts| facts.renewal_failed(failed_renewal(RenewalCause::Managers), NOW));
+    let failed = after_failed_renewal(expired, RenewalCause::Managers);
     check(failed.clone(), &[IssueOwnCertificate], Error);
     let with_leader = changed(failed.clone(), |facts| facts.manager = FOLLOWER);
     check(with_leader, &[RenewCertificate], Error);
-    let failed_again =
-        changed(failed, |facts| facts.renewal_failed(failed_renewal(RenewalCause::ThisNode), NOW));
-    check(failed_again, &[RenewCertificate], Error);
+    // After its own attempt has failed, it tries the other managers again.
+    check(after_failed_renewal(failed, RenewalCause::ThisNode), &[RenewCertificate], Error);
 }
 
 #[test]
-fn storage_failed() {
+fn manager_with_failed_storage_restarts_with_its_log() {
     let failed = changed(manager(), |facts| {
         facts.manager = ManagerState::Ended;
         facts.manager_error = Some("the disk is full".to_owned());
@@ -306,6 +300,7 @@ fn count_actions(mut facts: Facts, apply: impl Fn(&mut Facts, Action, Timestamp)
                 }
                 action => {
                     actions += 1;
+                    // This bound only ends an endless loop. The callers check a tighter one.
                     assert!(actions < 20_000, "{action:?} repeats: {facts:#?}");
                     apply(&mut facts, action, now);
                 }
@@ -315,11 +310,13 @@ fn count_actions(mut facts: Facts, apply: impl Fn(&mut Facts, Action, Timestamp)
     actions
 }
 
+/// At most two actions per longest pause of 30 s, and 50 more while the pauses are shorter.
+const DAILY_ACTIONS_MAX: usize = 2 * (DAY.as_secs() / 30) as usize + 50;
+/// The lower bound shows that the node keeps trying.
+const DAILY_ACTIONS: std::ops::Range<usize> = 100..DAILY_ACTIONS_MAX;
+
 #[test]
-fn no_action_repeats_without_pause() {
-    // At most two actions per longest pause of 30 s, and 50 more while the pauses are shorter.
-    // The lower bound of 100 shows that the node keeps trying.
-    let max = 2 * usize::try_from(DAY.as_secs() / 30).unwrap() + 50;
+fn no_renewal_repeats_without_pause() {
     let expiring = |role| Certificate { renew_at: NOW, not_after: NOW, ..certificate(role) };
     let reject = |facts: &mut Facts| facts.rejection = Some(Rejection::Certificate);
     for role in [NodeRole::Worker, NodeRole::Manager] {
@@ -331,48 +328,52 @@ fn no_action_repeats_without_pause() {
         let count = count_actions(changed(start.clone(), expire), |facts, action, now| {
             let is_renewal = matches!(action, RenewCertificate);
             let cause = if is_renewal { RenewalCause::Managers } else { RenewalCause::ThisNode };
-            facts.renewal_failed(failed_renewal(cause), now);
+            facts.record_failed_renewal(failed_renewal(cause), now);
         });
-        assert!((100..max).contains(&count), "{role}: {count}");
+        assert!(DAILY_ACTIONS.contains(&count), "{role}: {count}");
         // Renewals succeed, but the managers reject the new certificate too.
         let count = count_actions(changed(start.clone(), reject), |facts, _, now| {
-            facts.renewed(certificate(role), now);
+            facts.record_renewal(certificate(role), now);
             reject(facts);
         });
-        assert!((100..max).contains(&count), "{role}: {count}");
+        assert!(DAILY_ACTIONS.contains(&count), "{role}: {count}");
         // Clocks differ by more than the lifetime of a certificate.
         let count = count_actions(changed(start, expire), |facts, _, now| {
-            facts.renewed(expiring(role), now);
+            facts.record_renewal(expiring(role), now);
         });
-        assert!((100..max).contains(&count), "{role}: {count}");
+        assert!(DAILY_ACTIONS.contains(&count), "{role}: {count}");
     }
-    // A manager fails right after each start, cannot start, or is removed from each group.
+}
+
+#[test]
+fn no_start_of_a_manager_repeats_without_pause() {
+    // The manager fails right after each start, or cannot start.
     let stopped = changed(manager(), |facts| facts.manager = ManagerState::Stopped);
-    for error in [None, Some("no permission".to_owned())] {
+    for result in [Ok(()), Err("no permission".to_owned())] {
         let count = count_actions(stopped.clone(), |facts, action, now| match action {
             StartManager => {
-                let result = error.clone().map_or(Ok(()), Err);
-                facts.manager_started(result, now);
-                if error.is_none() {
+                facts.record_manager_start(result.clone(), now);
+                if result.is_ok() {
                     facts.manager = ManagerState::Ended;
                 }
             }
             _ => facts.manager = ManagerState::Stopped,
         });
-        assert!((100..max).contains(&count), "{error:?}: {count}");
+        assert!(DAILY_ACTIONS.contains(&count), "{result:?}: {count}");
     }
+    // The manager is removed from each group that it joins.
     let count = count_actions(stopped, |facts, action, now| match action {
         StartManager => {
-            facts.manager_started(Ok(()), now);
+            facts.record_manager_start(Ok(()), now);
             facts.manager = ManagerState::Ended;
             facts.membership = Membership::Removed;
         }
         StopManager => facts.manager = ManagerState::Stopped,
-        DeleteRaftLog => facts.raft_log_deleted(Ok(()), now),
-        _ => facts.renewed(certificate(NodeRole::Manager), now),
+        DeleteRaftLog => facts.record_log_deletion(Ok(()), now),
+        _ => facts.record_renewal(certificate(NodeRole::Manager), now),
     });
     // Each round has four actions instead of two.
-    assert!((100..2 * max).contains(&count), "{count}");
+    assert!((DAILY_ACTIONS.start..2 * DAILY_ACTIONS_MAX).contains(&count), "{count}");
 }
 
 #[test]
@@ -381,20 +382,20 @@ fn pauses_survive_a_clock_that_is_set_back() {
     attempts.record(NOW);
     assert!(!attempts.is_due(NOW));
     assert!(attempts.is_due(NOW.plus(PAUSE_MIN)));
-    assert!(attempts.is_due(Timestamp(NOW.0 / 2)));
+    let much_earlier = Timestamp(NOW.0 / 2);
+    assert!(attempts.is_due(much_earlier));
 }
 
 #[test]
-fn only_promotion_and_demotion_change_the_role() {
-    let renewed = |facts, role| changed(facts, |facts| facts.renewed(certificate(role), NOW));
+fn only_promotion_demotion_and_eviction_change_the_role() {
     let removed = changed(manager(), |facts| facts.membership = Membership::Removed);
     let failed = changed(manager(), |facts| facts.manager = ManagerState::Ended);
     for (facts, expected) in [
-        (renewed(worker(), NodeRole::Manager), true),
-        (renewed(manager(), NodeRole::Worker), true),
+        (after_renewal(worker(), NodeRole::Manager), true),
+        (after_renewal(manager(), NodeRole::Worker), true),
         (removed, true),
-        (renewed(worker(), NodeRole::Worker), false),
-        (renewed(manager(), NodeRole::Manager), false),
+        (after_renewal(worker(), NodeRole::Worker), false),
+        (after_renewal(manager(), NodeRole::Manager), false),
         (failed, false),
     ] {
         assert_eq!(facts.is_changing_role(), expected, "{facts:#?}");

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use worker_api::MachineApi;
+use worker_api::builds::Builder;
 
 use crate::Daemon;
 
@@ -17,6 +18,11 @@ pub struct Parts {
     pub containers: crate::sessions::Containers,
     /// Events of this machine.
     pub events: ::events::Journal,
-    /// Directory with the state of the daemon.
     pub state_dir: PathBuf,
+}
+
+impl Parts {
+    pub(crate) fn builder(&self) -> Result<&Builder, String> {
+        self.machine.builds.builder().map_err(|error| error.message)
+    }
 }

@@ -1,4 +1,4 @@
-//! The calls that the audit log records when they are authorized, and their objects.
+//! Selects the calls that the audit log records, and names the object of each.
 
 use serde_json::{Map, Value};
 use transport::authorize::Caller;
@@ -8,7 +8,7 @@ use crate::daemon::AuditObject;
 use crate::request::Request;
 use crate::route::Route;
 
-/// Calls that only read and return no keys or files, although the reader role may not make them.
+/// Not recorded: calls that are closed to the reader role, but only read harmless data.
 const READS: &[&str] = &[
     "GET /containers/json",
     "GET /distribution/{name..}/json",
@@ -20,8 +20,8 @@ const READS: &[&str] = &[
     "POST /containers/{id}/wait",
 ];
 
-/// Calls that only change the store, through [`Request::cluster`]. Their entry in the Raft log
-/// already names the user.
+/// Not recorded: calls that only change the store, through [`Request::cluster`]. Their entry in the
+/// Raft log already names the user.
 const IN_RAFT_LOG: &[&str] = &[
     "DELETE /configs/{id}",
     "DELETE /nodes/{id}",
@@ -37,7 +37,7 @@ const IN_RAFT_LOG: &[&str] = &[
     "POST /swarm/update",
 ];
 
-/// Calls of exec, attach and copy sessions, which the node of the container records itself.
+/// Not recorded: exec, attach and copy sessions, which the node of the container records itself.
 const SESSIONS: &[&str] = &[
     "GET /containers/{id}/archive",
     "POST /containers/{id}/attach",
@@ -58,7 +58,8 @@ pub(crate) fn is_recorded(route: &Route) -> bool {
 
 /// Describes the object of a request. Only names are read, because other values can be passwords.
 pub(crate) async fn object(route: &Route, request: &mut Request) -> AuditObject {
-    let kind = match route.path.split('/').nth(1).unwrap_or_default() {
+    let first_segment = route.pattern.split('/').nth(1).unwrap_or_default();
+    let kind = match first_segment {
         "containers" | "commit" => EventKind::Container,
         "images" | "auth" => EventKind::Image,
         "volumes" => EventKind::Volume,
@@ -66,15 +67,15 @@ pub(crate) async fn object(route: &Route, request: &mut Request) -> AuditObject 
         "build" | "grpc" | "session" => EventKind::Builder,
         _ => EventKind::Daemon,
     };
-    let parameters = |request: &Request, names: &[&str]| {
+    let query_text = |request: &Request, names: &[&str]| {
         let values = names.iter().flat_map(|name| request.query.all(name));
         values.collect::<Vec<_>>().join(" ")
     };
-    // The name or ID in the path. `subject` is a second name, such as a new container's image.
     let key = request.key().to_owned();
-    let (name, subject) = match route.path {
+    // `subject` is a second name, such as a new container's image, and empty if there is none.
+    let (name, subject) = match route.pattern {
         "/containers/create" => {
-            (parameters(request, &["name"]), body_field(request, "Image").await)
+            (query_text(request, &["name"]), body_field(request, "Image").await)
         }
         "/networks/create" | "/volumes/create" => {
             (body_field(request, "Name").await, String::new())
@@ -82,27 +83,27 @@ pub(crate) async fn object(route: &Route, request: &mut Request) -> AuditObject 
         "/networks/{id}/connect" | "/networks/{id}/disconnect" => {
             (key, body_field(request, "Container").await)
         }
-        "/commit" => (parameters(request, &["container"]), parameters(request, &["repo", "tag"])),
-        "/images/create" => (parameters(request, &["fromImage", "repo", "tag"]), String::new()),
-        "/images/get" => (parameters(request, &["names"]), String::new()),
-        "/plugins/pull" => (parameters(request, &["remote"]), parameters(request, &["name"])),
-        "/build" => (parameters(request, &["t"]), String::new()),
-        _ => (key, parameters(request, &["name", "repo", "tag"])),
+        "/commit" => (query_text(request, &["container"]), query_text(request, &["repo", "tag"])),
+        "/images/create" => (query_text(request, &["fromImage", "repo", "tag"]), String::new()),
+        "/images/get" => (query_text(request, &["names"]), String::new()),
+        "/plugins/pull" => (query_text(request, &["remote"]), query_text(request, &["name"])),
+        "/build" => (query_text(request, &["t"]), String::new()),
+        _ => (key, query_text(request, &["name", "repo", "tag"])),
     };
     AuditObject { kind, name, subject }
 }
 
-/// Reads a string field of the JSON body, and keeps the body for the handler. Like the handler,
-/// this ignores the case of the field's name.
+/// Reads a string field of the JSON body, and keeps the body or its error for the handler. Like the
+/// handler, this ignores the case of names, so several fields can match: their values are joined.
 async fn body_field(request: &mut Request, name: &str) -> String {
-    let object = request.object().await;
-    let fields = object.iter().flat_map(Map::iter);
+    let body = request.object().await;
+    let fields = body.iter().flat_map(Map::iter);
     let values: Vec<&str> = fields
         .filter(|(key, _)| key.eq_ignore_ascii_case(name))
         .filter_map(|(_, value)| Value::as_str(value))
         .collect();
     let text = values.join(" ");
-    request.read_ahead = Some(object);
+    request.read_ahead = Some(body);
     text
 }
 
@@ -117,12 +118,12 @@ mod tests {
     #[test]
     fn every_call_that_changes_something_or_enters_a_container_is_audited() {
         let ends_with_any =
-            |route: &Route, ends: &[&str]| ends.iter().any(|end| route.path.ends_with(end));
+            |route: &Route, ends: &[&str]| ends.iter().any(|end| route.pattern.ends_with(end));
         for route in ROUTES {
             let operation = route.operation;
-            let path = route.path;
+            let path = route.pattern;
+            let is_refused = matches!(route.action, Action::Refuse(_));
             let is_harmless = match route.method {
-                _ if matches!(route.action, Action::Refuse(_)) => true,
                 Method::GET => {
                     !ends_with_any(route, &["/export", "/get", "/archive", "/unlockkey"])
                 }
@@ -136,9 +137,9 @@ mod tests {
                 &["/archive", "/attach", "/exec", "/resize", "/exec/{id}/start"],
             );
             let is_audited = is_recorded(route)
-                || changes_store && IN_RAFT_LOG.contains(&operation)
-                || is_session && SESSIONS.contains(&operation);
-            assert_eq!(is_audited, !is_harmless, "{operation}");
+                || (changes_store && IN_RAFT_LOG.contains(&operation))
+                || (is_session && SESSIONS.contains(&operation));
+            assert_eq!(is_audited, !is_harmless && !is_refused, "{operation}");
         }
         for operation in [READS, IN_RAFT_LOG, SESSIONS].concat() {
             assert!(ROUTES.iter().any(|route| route.operation == operation), "{operation}");

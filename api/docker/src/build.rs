@@ -20,7 +20,7 @@ use worker_api::images::ImageId;
 
 use crate::api::Parts;
 use crate::buildkit::job::{EVENTS_MAX, Failure, Job};
-use crate::buildkit::messages::{Attributes, Typed};
+use crate::buildkit::messages::{Attributes, Backend};
 use crate::buildkit::options::{self, Options};
 use crate::buildkit::status::Steps;
 use crate::progress::{self, Progress};
@@ -58,12 +58,12 @@ pub(crate) async fn build(request: Request) -> Answer {
     let archive = request.body.into_data_stream();
     job.archive = Some(archive.map_err(|error| error.to_string()).boxed());
     let api = Arc::clone(&request.api);
-    let id = request.query.get("buildid").to_owned();
-    let response = progress::answer(|progress| async move {
+    let build_id = request.query.get("buildid").to_owned();
+    progress::answer(|progress| async move {
         let (sender, mut events) = mpsc::channel(EVENTS_MAX);
         let printing = async {
             while let Some(event) = events.recv().await {
-                printer.event(event, &progress).await;
+                printer.print_event(event, &progress).await;
             }
         };
         let building = async {
@@ -72,43 +72,45 @@ pub(crate) async fn build(request: Request) -> Answer {
         };
         let result = tokio::select! {
             result = building => result,
-            () = wait_for_cancel(&api, &id) => Err("build canceled".to_owned().into()),
+            () = cancellation(&api, &build_id) => Err(Failure::from("build canceled".to_owned())),
         };
-        printer.end(result, &progress).await
-    });
-    response.await
+        printer.print_result(result, &progress).await
+    })
+    .await
 }
 
 /// `POST /build/cancel`
 pub(crate) async fn cancel(request: Request) -> Answer {
-    match request.query.get("id") {
-        "" => return Err(Error::invalid("build ID not provided")),
-        // As in Docker, an unknown ID is no error.
-        id => drop(request.api.builds.canceled.send(id.to_owned())),
+    let build_id = request.query.get("id");
+    if build_id.is_empty() {
+        return Err(Error::invalid("build ID not provided"));
     }
+    // Sending only fails if no build is running. As in Docker, an unknown ID is no error.
+    drop(request.api.builds.cancellations.send(build_id.to_owned()));
     Ok(empty(StatusCode::OK))
 }
 
-async fn wait_for_cancel(api: &Parts, id: &str) {
-    let mut ids = api.builds.canceled.subscribe();
-    while !matches!(ids.recv().await.as_deref(), Ok(canceled) if canceled == id) {}
+async fn cancellation(api: &Parts, build_id: &str) {
+    let mut canceled_ids = api.builds.cancellations.subscribe();
+    // Errors are skipped: `api` keeps the channel open, and after a lag the next IDs still arrive.
+    while canceled_ids.recv().await.as_deref() != Ok(build_id) {}
 }
 
 fn prepare(request: &Request) -> Result<(Job, Printer), Error> {
-    parameters::check(request)?;
+    parameters::reject_refused(request)?;
     let query = &request.query;
     if !matches!(query.get("isolation"), "" | "default") {
         return Err(Error::field("isolation", "only \"default\" exists on Linux"));
     }
     let mut options = Options::parse(&attributes(query)?).map_err(Error::invalid)?;
     match query.get("remote") {
-        "" => options = options.with_archive(),
+        "" => options = options.with_archive_in_body(),
         SESSION_CONTEXT if query.get("session").is_empty() => {
             return Err(Error::field("session", "it is required for this context"));
         }
-        _ => {}
+        _ => {} // `attributes` has handled the other values.
     }
-    let names = options::names(query.all("t")).map_err(Error::invalid)?;
+    let names = options::parse_names(query.all("t")).map_err(Error::invalid)?;
     options.request.names.clone_from(&names);
     options.request.squashes = query.flag("squash");
     options.request.ulimits = json_parameter::<Vec<Ulimit>>(query, "ulimits")?;
@@ -117,17 +119,17 @@ fn prepare(request: &Request) -> Result<(Job, Printer), Error> {
     options.request.credentials = credentials::by_registry(&request.headers);
     let mut outputs = match query.get("outputs") {
         "" => vec![],
-        text => options::typed_list(text).map_err(|problem| Error::field("outputs", problem))?,
+        text => options::parse_backends(text).map_err(|error| Error::field("outputs", error))?,
     };
-    // The output `moby` is the node's image store, and `cacheonly` means no output.
+    // The default output is `moby`, the node's image store. `cacheonly` stands for no output.
     if outputs.is_empty() {
-        outputs.push(Typed { kind: "moby".to_owned(), ..Typed::default() });
+        outputs.push(Backend { kind: "moby".to_owned(), ..Backend::default() });
     }
     outputs.retain(|output| output.kind != "cacheonly");
     // Version 1 is Docker's classic builder, and version 2 is BuildKit.
     let format = match query.get("version") {
         "" | "1" | "2" if query.flag("q") => Format::Quiet,
-        "" | "1" => Format::Text(BTreeSet::new()),
+        "" | "1" => Format::Text(BTreeSet::new()), // No step was shown yet.
         "2" => Format::Trace(Steps::new(query.get("buildid"))),
         other => return Err(Error::invalid(format!("invalid version {other:?}"))),
     };
@@ -136,10 +138,10 @@ fn prepare(request: &Request) -> Result<(Job, Printer), Error> {
     Ok((job, Printer { format, image_names }))
 }
 
-/// The parameters as options of BuildKit.
+/// The parameters as options of BuildKit. Absent ones become empty options, which are ignored.
 fn attributes(query: &Query) -> Result<Attributes, Error> {
     let mut attributes = Attributes::new();
-    let mut set = |key: &str, value: &str| attributes.insert(key.to_owned(), value.to_owned());
+    let mut set = |key: &str, value: &str| drop(attributes.insert(key.into(), value.into()));
     for (parameter, option) in OPTIONS {
         // Clients send zero for no limit. Only in a set of CPUs or memory nodes, zero is a value.
         if query.get(parameter) != "0" || parameter.starts_with("cpuset") {
@@ -157,21 +159,23 @@ fn attributes(query: &Query) -> Result<Attributes, Error> {
     }
     set("cache-from", &json_parameter::<Vec<String>>(query, "cachefrom")?.join(","));
     if query.flag("nocache") {
-        set("no-cache", "");
+        set("no-cache", ""); // For this option only, an empty value means all stages.
     }
     if query.flag("pull") {
         set("image-resolve-mode", "pull");
     }
     match query.get("remote") {
         SESSION_CONTEXT => {}
+        // Docker's name for a context that arrives in a second request.
         "upload-request" => {
             return Err(Error::field("remote", "not supported: send the archive as the body"));
         }
-        url => drop(set("context", url)),
+        url => set("context", url),
     }
     Ok(attributes)
 }
 
+/// Parses a parameter as Docker reads JSON: keys in any case, and `null` for every empty value.
 fn json_parameter<T: Default + DeserializeOwned>(query: &Query, name: &str) -> Result<T, Error> {
     if query.get(name).is_empty() {
         return Ok(T::default());
@@ -180,7 +184,6 @@ fn json_parameter<T: Default + DeserializeOwned>(query: &Query, name: &str) -> R
     crate::json::convert(value).map_err(|error| Error::field(name, error))
 }
 
-/// Writes the progress and the result.
 struct Printer {
     format: Format,
     image_names: Vec<String>,
@@ -188,22 +191,22 @@ struct Printer {
 
 enum Format {
     Quiet,
-    /// The lines of Docker's classic builder. Contains the steps whose titles were written.
+    /// The lines of Docker's classic builder, with the steps whose titles were already written.
     Text(BTreeSet<u32>),
     /// BuildKit's messages.
     Trace(Steps),
 }
 
 impl Printer {
-    async fn event(&mut self, event: Event, progress: &Progress) {
+    async fn print_event(&mut self, event: Event, progress: &Progress) {
         let message = match &mut self.format {
             Format::Quiet => None,
-            Format::Text(shown) => {
-                let text = classic_lines(event, shown);
-                if text.is_empty() { None } else { Some(stream_message(text)) }
+            Format::Text(shown_steps) => {
+                let text = classic_lines(event, shown_steps);
+                if text.is_empty() { None } else { Some(stream_message(&text)) }
             }
             Format::Trace(steps) => {
-                let status = steps.status(event, Timestamp::now()).encode_to_vec();
+                let status = steps.convert(event, Timestamp::now()).encode_to_vec();
                 Some(json!({"id": "moby.buildkit.trace", "aux": STANDARD.encode(status)}))
             }
         };
@@ -212,27 +215,26 @@ impl Printer {
         }
     }
 
-    async fn end(
+    async fn print_result(
         self,
         result: Result<Option<ImageId>, Failure>,
         progress: &Progress,
     ) -> Result<(), Error> {
         let messages = match (result, self.format) {
-            (Ok(None), _) => vec![],
-            (Ok(Some(id)), Format::Quiet) => vec![stream_message(format!("{id}\n"))],
+            (Ok(None), _) => vec![], // The node keeps no image of this build.
+            (Ok(Some(id)), Format::Quiet) => vec![stream_message(&format!("{id}\n"))],
             (Ok(Some(id)), Format::Trace(_)) => {
                 vec![json!({"id": "moby.image.id", "aux": {"ID": id}})]
             }
-            (Ok(Some(id)), Format::Text(_)) => {
-                let built = stream_message(format!("Successfully built {}\n", id.0.short()));
-                let tagged = self
-                    .image_names
-                    .iter()
-                    .map(|name| stream_message(format!("Successfully tagged {name}\n")));
+            (Ok(Some(id @ ImageId(digest))), Format::Text(_)) => {
+                let built = stream_message(&format!("Successfully built {}\n", digest.short()));
+                let tag_message = |name| stream_message(&format!("Successfully tagged {name}\n"));
+                let tagged = self.image_names.iter().map(tag_message);
                 [json!({"aux": {"ID": id}}), built].into_iter().chain(tagged).collect()
             }
+            // `Error` cannot carry the exit code of a step, so such a failure is sent as a message.
             (Err(failure), _) => match failure.exit_code.and_then(|code| u8::try_from(code).ok()) {
-                Some(code) => vec![progress::failure(&failure.message, Some(code))],
+                Some(code) => vec![progress::failure_message(&failure.message, Some(code))],
                 None => return Err(Error::invalid(failure.message)),
             },
         };
@@ -243,21 +245,21 @@ impl Printer {
     }
 }
 
-fn stream_message(text: String) -> Value {
-    Value::Object([("stream".to_owned(), text.into())].into_iter().collect())
+fn stream_message(text: &str) -> Value {
+    json!({"stream": text})
 }
 
-/// The lines of Docker's classic builder for an event.
+/// The lines of Docker's classic builder for an event; empty if it prints none.
 fn classic_lines(event: Event, shown: &mut BTreeSet<u32>) -> String {
     match event {
         Event::Step { number, title, state } => {
             // Internal steps are not shown.
             let Some(position) = title.position else { return String::new() };
-            let title = shown
+            let title_line = shown
                 .insert(number)
                 .then(|| format!("Step {}/{} : {}\n", position.number, position.total, title.text));
             let cached = if state == StepState::Cached { " ---> Using cache\n" } else { "" };
-            title.unwrap_or_default() + cached
+            title_line.unwrap_or_default() + cached
         }
         Event::Output { step, bytes, .. } if shown.contains(&step) => {
             String::from_utf8_lossy(&bytes).into_owned()
@@ -267,7 +269,7 @@ fn classic_lines(event: Event, shown: &mut BTreeSet<u32>) -> String {
             let lines = warnings.iter().map(|warning| {
                 format!("[Warning] {} (line {})\n", warning.message, warning.lines.first)
             });
-            lines.collect::<Vec<_>>().concat()
+            lines.collect()
         }
     }
 }

@@ -39,14 +39,11 @@ pub(crate) async fn grpc(request: Request) -> Answer {
 
 /// `POST /session`
 pub(crate) async fn session(request: Request) -> Answer {
-    const ID: &str = "X-Docker-Expose-Session-Uuid";
-    let id = request
-        .headers
-        .get(ID)
-        .and_then(|id| id.to_str().ok())
-        .ok_or_else(|| Error::field(ID, "the header is required"))?;
+    const SESSION_ID_HEADER: &str = "X-Docker-Expose-Session-Uuid";
+    let header = request.headers.get(SESSION_ID_HEADER).and_then(|value| value.to_str().ok());
+    let missing = || Error::field(SESSION_ID_HEADER, "the header is required");
+    let id = header.ok_or_else(missing)?.to_owned();
     let api = Arc::clone(&request.api);
-    let id = id.to_owned();
     upgrade(request, |connection| async move { api.builds.sessions.serve(id, connection).await })
 }
 
@@ -57,13 +54,14 @@ where
 {
     const PROTOCOL: HeaderValue = HeaderValue::from_static("h2c");
     let requests_h2c = request.headers.get(header::UPGRADE) == Some(&PROTOCOL);
-    let upgrade = match request.upgrade {
-        Some(upgrade) if requests_h2c => upgrade,
+    let pending_upgrade = match request.upgrade {
+        Some(pending) if requests_h2c => pending,
         _ => return Err(Error::invalid("no upgrade proto in request: h2c is required")),
     };
     // The connection counts against the same limit as exec and attach sessions.
-    request.api.containers.reserve()?.spawn(async move {
-        if let Err(error) = async { serve(upgrade.await?).await }.await {
+    request.api.containers.reserve_session()?.spawn(async move {
+        let serving = async { serve(pending_upgrade.await?).await };
+        if let Err(error) = serving.await {
             tracing::debug!(%error, "connection of a BuildKit client ended");
         }
     });

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use crate::refused::{SERVICE, SWARM};
+use crate::refused;
 use crate::route::{Action, Route};
 use crate::routes::ROUTES;
 use crate::version::Version;
@@ -11,52 +11,52 @@ use crate::version::Version;
 /// The generated parts of pages in `docs/reference`, with the names of their files.
 #[must_use]
 pub fn rendered() -> [(&'static str, String); 2] {
-    [("docker-api.md", supported_calls()), ("compatibility.md", exceptions())]
+    [("docker-api.md", supported_calls()), ("compatibility.md", refusal_tables())]
 }
 
 /// The tables of the calls, fields and parameters that are refused or different.
-fn exceptions() -> String {
+fn refusal_tables() -> String {
     let mut text = String::new();
-    let mut line = |line: String| writeln!(text, "{line}").expect("a string takes everything");
-    line("\n| call | refused, because |\n|---|---|".to_owned());
+    let mut push_line = |line: String| text += &(line + "\n");
+    push_line("\n| call | refused, because |\n|---|---|".to_owned());
     for route in ROUTES {
         if let Action::Refuse(reason) = route.action {
-            line(format!("| `{}` | {reason} |", route.operation));
+            push_line(format!("| `{}` | {reason} |", route.operation));
         }
     }
-    line("\n| field | refused, because |\n|---|---|".to_owned());
-    for (call, fields) in [
-        ("swarm", SWARM),
-        ("service", SERVICE),
-        ("container", crate::refused::CONTAINER),
-        ("container update", crate::refused::CONTAINER_UPDATE),
-        ("commit", crate::refused::COMMIT),
+    push_line("\n| field | refused, because |\n|---|---|".to_owned());
+    for (request_kind, fields) in [
+        ("swarm", refused::SWARM_INIT),
+        ("service", refused::SERVICE),
+        ("container", refused::CONTAINER),
+        ("container update", refused::CONTAINER_UPDATE),
+        ("commit", refused::COMMIT),
         ("volume", crate::volumes::REFUSED),
     ] {
         for (path, reason) in fields {
-            line(format!("| {call} `{path}` | {reason} |"));
+            push_line(format!("| {request_kind} `{path}` | {reason} |"));
         }
     }
-    text + &crate::parameters::rendered()
+    text + &crate::parameters::compatibility_tables()
 }
 
 /// A list with one line for each kind of object.
 fn supported_calls() -> String {
-    let mut objects: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    let mut calls_by_kind: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for route in ROUTES {
         if matches!(route.action, Action::Handle(_)) {
-            let calls = objects.entry(object_kind(route)).or_default();
+            let calls = calls_by_kind.entry(object_kind(route)).or_default();
             calls.push(list_entry(route));
         }
     }
     let mut text = String::new();
-    for (object, calls) in objects {
-        writeln!(text, "- **{object}**: {}", calls.join(", ")).expect("a string takes everything");
+    for (kind, calls) in calls_by_kind {
+        writeln!(text, "- **{kind}**: {}", calls.join(", ")).expect("a `String` cannot fail");
     }
     text
 }
 
-/// The kind of object under which the page lists a call.
+/// The kind of object under which the page lists a call: `containers` for `GET /containers/json`.
 fn object_kind(route: &Route) -> &'static str {
     match route.operation.split('/').nth(1).unwrap_or_default() {
         "_ping" | "version" | "info" | "events" | "auth" => "system",
@@ -69,7 +69,7 @@ fn object_kind(route: &Route) -> &'static str {
 /// A call with the parameters that work as in Docker, and its first API version unless that is the
 /// oldest supported one.
 fn list_entry(route: &Route) -> String {
-    let mut notes = crate::parameters::supported(route.operation);
+    let mut notes = crate::parameters::same_as_docker(route.operation);
     if route.since != Version::MIN {
         notes.push(format!("since {}", route.since));
     }
@@ -95,6 +95,7 @@ mod tests {
             let (before, rest) = text.split_once(BEGIN).expect("the beginning of the tables");
             let (shown, after) = rest.split_once(END).expect("the end of the tables");
             if std::env::var_os("SWARM_WRITE_DOCS").is_none() {
+                // `assert_eq!` would print both long texts. `BEGIN` names the command for updating.
                 assert!(shown == tables, "{page} is outdated: {BEGIN}");
             } else if shown != tables {
                 std::fs::write(path, format!("{before}{BEGIN}{tables}{END}{after}")).unwrap();

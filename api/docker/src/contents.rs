@@ -21,17 +21,14 @@ pub(crate) trait ContentKind: Copy + ToString {
     /// The kind of object in error messages.
     const NAME: &'static str;
 
-    /// The data that clients receive.
     fn visible_data(content: &Content<Self>) -> &[u8];
 
     /// Whether an update with this data leaves the content as it is.
     async fn is_unchanged(
-        _: &ControlApi,
+        api: &ControlApi,
         content: &Content<Self>,
         data: Vec<u8>,
-    ) -> Result<bool, Error> {
-        Ok(data == Self::visible_data(content))
-    }
+    ) -> Result<bool, Error>;
 
     fn list(api: &ControlApi, filters: &[Filter]) -> Result<Vec<Arc<Content<Self>>>, Error>;
 
@@ -45,13 +42,13 @@ pub(crate) trait ContentKind: Copy + ToString {
 
     async fn update(api: &ControlApi, update: UpdateContent<Self>) -> Result<(), Error>;
 
-    async fn remove(api: &ControlApi, key: &str) -> Result<String, Error>;
+    async fn remove(api: &ControlApi, key: &str) -> Result<(), Error>;
 }
 
 pub(crate) async fn list<Id: ContentKind>(request: Request) -> Answer {
     let api = request.cluster().await?;
     let mut filters = request.query.filters()?;
-    let names = filters.take("names");
+    let names = filters.take("names"); // Docker's filter for exact names, which is applied here.
     let objects: Vec<Object> = Id::list(&api, filters.as_slice())?
         .iter()
         .filter(|content| is_selected(&names, |name| content.spec.name == name))
@@ -74,17 +71,18 @@ pub(crate) async fn create<Id: ContentKind>(mut request: Request) -> Answer {
 
 pub(crate) async fn update<Id: ContentKind>(mut request: Request) -> Answer {
     let api = request.cluster().await?;
-    let version = request.query.version(Id::NAME)?;
+    let version = request.query.object_version(Id::NAME)?;
     let (spec, data) = request.json::<Spec>().await?.into_parts()?;
     let stored = Id::get(&api, request.key())?;
     // The data cannot change, but clients resend it with each update, so equal data is accepted.
     if let Some(data) = data
         && !Box::pin(Id::is_unchanged(&api, &stored, data)).await?
     {
-        return Err(Error::invalid(
-            "rpc error: code = InvalidArgument desc = only updates to Labels are allowed",
-        ));
+        let docker_text =
+            "rpc error: code = InvalidArgument desc = only updates to Labels are allowed";
+        return Err(Error::invalid(docker_text));
     }
+    // Without a list of `services`, the update concerns all that use the content.
     let update = UpdateContent { id: stored.id, version, spec, data: None, services: None };
     Box::pin(Id::update(&api, update)).await?;
     Ok(empty(StatusCode::OK))
@@ -104,6 +102,7 @@ impl ContentKind for SecretId {
     }
 
     async fn is_unchanged(api: &ControlApi, secret: &Secret, data: Vec<u8>) -> Result<bool, Error> {
+        // Clients never receive the data of a secret, so they send it back empty.
         Ok(data.is_empty() || api.secret_has_content(secret.id, &Plain::new(data)).await?)
     }
 
@@ -120,12 +119,11 @@ impl ContentKind for SecretId {
         spec: ContentSpec,
         data: Option<Vec<u8>>,
     ) -> Result<Self, Error> {
-        let sealed = data
-            // Missing data counts as empty, unless a driver provides it.
-            .or_else(|| spec.driver.is_none().then(Vec::new))
-            .map(|data| api.seal_key().seal(spec.name.as_bytes(), Plain::new(data)))
-            .transpose()
-            .map_err(|error| Error::internal(error.to_string()))?;
+        // Missing data counts as empty, unless a driver provides it.
+        let plain = data.or_else(|| spec.driver.is_none().then(Vec::new)).map(Plain::new);
+        // The control API only accepts sealed data.
+        let sealing = plain.map(|plain| api.seal_key().seal(spec.name.as_bytes(), plain));
+        let sealed = sealing.transpose().map_err(|error| Error::internal(error.to_string()))?;
         Ok(api.create_secret(spec, sealed).await?.id)
     }
 
@@ -134,8 +132,8 @@ impl ContentKind for SecretId {
         Ok(())
     }
 
-    async fn remove(api: &ControlApi, key: &str) -> Result<String, Error> {
-        Ok(api.remove_secret(key).await?)
+    async fn remove(api: &ControlApi, key: &str) -> Result<(), Error> {
+        Ok(api.remove_secret(key).await.map(drop)?)
     }
 }
 
@@ -147,10 +145,14 @@ impl ContentKind for ConfigId {
         config.versions.last().map_or(&[], |version| version.data.bytes())
     }
 
+    async fn is_unchanged(_: &ControlApi, config: &Config, data: Vec<u8>) -> Result<bool, Error> {
+        Ok(data == Self::visible_data(config))
+    }
+
     fn list(api: &ControlApi, filters: &[Filter]) -> Result<Vec<Arc<Config>>, Error> {
-        // The list omits the data, so each config is read again. One removed meanwhile is skipped.
-        let with_content = |config: &Arc<Config>| api.get_config(config.id.as_str()).ok();
-        Ok(api.list_configs(filters)?.iter().filter_map(with_content).collect())
+        // The list omits the data, so each config is read again, which fails if it was removed.
+        let with_data = |config: &Arc<Config>| api.get_config(config.id.as_str()).ok();
+        Ok(api.list_configs(filters)?.iter().filter_map(with_data).collect())
     }
 
     fn get(api: &ControlApi, key: &str) -> Result<Arc<Config>, Error> {
@@ -170,7 +172,7 @@ impl ContentKind for ConfigId {
         Ok(())
     }
 
-    async fn remove(api: &ControlApi, key: &str) -> Result<String, Error> {
-        Ok(api.remove_config(key).await?)
+    async fn remove(api: &ControlApi, key: &str) -> Result<(), Error> {
+        Ok(api.remove_config(key).await.map(drop)?)
     }
 }

@@ -10,11 +10,10 @@ use registry::Credentials;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-/// Accepts base64 with and without padding.
-const PADDING: GeneralPurposeConfig =
+const OPTIONAL_PADDING: GeneralPurposeConfig =
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent);
 
-/// The credentials that a client has for a registry.
+/// Docker's JSON with the credentials for a registry. Absent fields are empty.
 #[derive(Clone, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct AuthConfig {
@@ -29,18 +28,17 @@ pub(crate) struct AuthConfig {
 }
 
 impl AuthConfig {
+    /// A registry token takes precedence over an identity token, and that over a password.
     pub(crate) fn into_credentials(self) -> Option<Credentials> {
-        match self {
-            Self { registry_token: token, .. } if !token.is_empty() => {
-                Some(Credentials::RegistryToken(token))
-            }
-            Self { identity_token: token, username, .. } if !token.is_empty() => {
-                Some(Credentials::IdentityToken { username, token })
-            }
-            Self { username, password, .. } if !username.is_empty() && !password.is_empty() => {
-                Some(Credentials::Password { username, password })
-            }
-            Self { .. } => None,
+        let Self { username, password, identity_token, registry_token, .. } = self;
+        if !registry_token.is_empty() {
+            Some(Credentials::RegistryToken(registry_token))
+        } else if !identity_token.is_empty() {
+            Some(Credentials::IdentityToken { username, token: identity_token })
+        } else if !username.is_empty() && !password.is_empty() {
+            Some(Credentials::Password { username, password })
+        } else {
+            None
         }
     }
 }
@@ -52,20 +50,22 @@ pub(crate) fn of(headers: &HeaderMap) -> Option<Credentials> {
 
 /// The credentials of a build, by the host of each registry that its client has logged in to.
 pub(crate) fn by_registry(headers: &HeaderMap) -> BTreeMap<String, Credentials> {
-    let all = decode::<BTreeMap<String, AuthConfig>>(headers, "x-registry-config");
-    let usable = all.into_iter().flatten().filter_map(|(address, config)| {
+    let configs = decode::<BTreeMap<String, AuthConfig>>(headers, "x-registry-config");
+    let usable = configs.unwrap_or_default().into_iter().filter_map(|(address, config)| {
+        // An address is a host, or a URL such as `https://index.docker.io/v1/`.
         let host = address.rsplit("://").next()?.split('/').next()?;
         let is_hub = ["index.docker.io", "registry-1.docker.io"].contains(&host);
-        let host = if is_hub { "docker.io" } else { host };
-        Some((host.to_owned(), config.into_credentials()?))
+        let domain = if is_hub { "docker.io" } else { host };
+        Some((domain.to_owned(), config.into_credentials()?))
     });
     usable.collect()
 }
 
+/// Decodes JSON in base64, for which clients use either alphabet. Its keys can have any case.
 fn decode<T: DeserializeOwned>(headers: &HeaderMap, name: &str) -> Option<T> {
     let header = headers.get(name)?.as_bytes();
-    let decode = |alphabet| GeneralPurpose::new(alphabet, PADDING).decode(header).ok();
-    let json = decode(&URL_SAFE).or_else(|| decode(&STANDARD))?;
+    let decode_as = |alphabet| GeneralPurpose::new(alphabet, OPTIONAL_PADDING).decode(header).ok();
+    let json = decode_as(&URL_SAFE).or_else(|| decode_as(&STANDARD))?;
     crate::json::convert(serde_json::from_slice(&json).ok()?).ok()
 }
 
@@ -80,7 +80,8 @@ mod tests {
             headers.insert("x-registry-auth", http::HeaderValue::from_static(value));
             of(&headers)
         };
-        let password =
+        // The `?` is encoded as a character in which the two alphabets differ.
+        let expected =
             Credentials::Password { username: "u?".to_owned(), password: "p".to_owned() };
         // {"username":"u?","password":"p"} in URL-safe base64, then unpadded, then standard.
         for text in [
@@ -88,7 +89,7 @@ mod tests {
             "eyJ1c2VybmFtZSI6InU_IiwicGFzc3dvcmQiOiJwIn0",
             "eyJ1c2VybmFtZSI6InU/IiwicGFzc3dvcmQiOiJwIn0=",
         ] {
-            assert_eq!(from_header(text), Some(password.clone()), "{text}");
+            assert_eq!(from_header(text), Some(expected.clone()), "{text}");
         }
         // An empty object, an empty header, invalid base64 and truncated JSON.
         for text in ["e30=", "", "!", "eyJ1c2VybmFtZSI6"] {

@@ -30,7 +30,6 @@ impl LocalState {
     }
 }
 
-/// This machine's node in a swarm.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LocalNode {
     pub state: LocalState,
@@ -40,7 +39,7 @@ pub struct LocalNode {
     /// Its advertise address, `ip:port`; empty without a swarm.
     pub addr: String,
     pub is_manager: bool,
-    /// Whether it is being promoted or demoted. As in Docker, it is active meanwhile.
+    /// Whether it is being promoted or demoted. As in Docker, `state` stays `Active` meanwhile.
     pub is_changing_role: bool,
     /// Addresses of the managers.
     pub managers: Vec<String>,
@@ -69,13 +68,12 @@ pub struct Join {
     pub availability: Availability,
 }
 
-/// The object of a request, for the audit log.
 #[derive(Clone, Debug)]
 pub struct AuditObject {
     pub kind: EventKind,
     /// As the user has named it; empty if the request names none.
     pub name: String,
-    /// A second name, such as the image of a new container.
+    /// A second name, such as the image of a new container; empty if the request has none.
     pub subject: String,
 }
 
@@ -87,14 +85,14 @@ pub type AuditResult = Box<dyn FnOnce(Option<&str>) + Send>;
 pub trait Daemon: Send + Sync + 'static {
     fn node(&self) -> LocalNode;
 
-    /// Records an authorized request.
+    /// Records an authorized request, and returns the callback that records its end.
     fn audit(&self, origin: &Origin, operation: &str, object: AuditObject) -> AuditResult;
 
     /// The control API, if this machine is a manager at the moment. Its state can be stale and it
     /// is bound to no caller, so handlers use `Request::cluster` instead.
     fn cluster(&self) -> Option<ControlApi>;
 
-    /// Like [`Self::cluster`], but waits for a manager that is starting.
+    /// Like [`Self::cluster`], but waits for the control API of a manager that is starting.
     async fn started_cluster(&self) -> Option<ControlApi>;
 
     async fn init(&self, request: NewSwarm) -> Result<NodeId, Error>;

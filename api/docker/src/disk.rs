@@ -4,8 +4,7 @@ use serde_json::json;
 use types::Timestamp;
 use worker_api::builds::KeptCache;
 
-use crate::api::Parts;
-use crate::buildkit::options::number;
+use crate::buildkit::options::parse_number;
 use crate::containers::list::summaries;
 use crate::request::Request;
 use crate::response::{Answer, ok};
@@ -13,10 +12,11 @@ use crate::wire::image::Summary;
 use crate::wire::volume::with_usage;
 use crate::{Error, parameters};
 
-/// Clients see the cache of builds as one record.
+// Clients see the cache of builds as one record, with this ID and description.
 pub(crate) const CACHE_ID: &str = "cache";
 pub(crate) const CACHE_DESCRIPTION: &str = "steps, cache mounts and contexts";
 
+/// The values of the parameter `type`, which selects parts of the answer.
 const TYPES: [&str; 4] = ["container", "image", "volume", "build-cache"];
 
 /// `GET /system/df`
@@ -28,29 +28,29 @@ pub(crate) async fn usage(request: Request) -> Answer {
     }
     let is_wanted = |kind| requested_types.is_empty() || requested_types.contains(&kind);
     let machine = &request.api.machine;
-    let with_sizes = true;
     let mut usage = json!({
         "LayersSize": 0, "Images": null, "Containers": null, "Volumes": null, "BuildCache": null,
     });
     if is_wanted("image") {
-        let images = machine.images.list().await?.images.into_iter();
+        let images = machine.images.list().await?.images;
         let sizes = machine.images.layer_sizes();
-        let images = images.map(|listed| {
+        let image_summaries = images.into_iter().map(|listed| {
             let shared = sizes.shared(listed.image.id);
             json!(Summary::new(listed, Some(shared), request.version))
         });
-        usage["Images"] = images.collect();
+        usage["Images"] = image_summaries.collect();
         usage["LayersSize"] = sizes.total().into();
     }
+    let with_sizes = true;
     if is_wanted("container") {
         let with_stopped = true;
-        let all = selection::container::Selection::new(&[], with_stopped, None)?;
-        usage["Containers"] = json!(summaries(&request.api, &all, with_sizes).await?);
+        let unfiltered = selection::container::Selection::new(&[], with_stopped, None)?;
+        usage["Containers"] = json!(summaries(&request.api, &unfiltered, with_sizes).await?);
     }
     if is_wanted("volume") {
-        let volumes = machine.volumes.list(with_sizes).await.into_iter();
-        usage["Volumes"] =
-            volumes.map(|(summary, size)| json!(with_usage(summary, size))).collect();
+        let volumes = machine.volumes.list(with_sizes).await;
+        let described = volumes.into_iter().map(|(summary, size)| json!(with_usage(summary, size)));
+        usage["Volumes"] = described.collect();
     }
     if is_wanted("build-cache") {
         let cache = machine.builds.usage().await;
@@ -67,32 +67,29 @@ pub(crate) async fn usage(request: Request) -> Answer {
 
 /// `POST /build/prune`
 pub(crate) async fn prune_builds(request: Request) -> Answer {
-    parameters::check(&request)?;
+    parameters::reject_refused(&request)?;
     let mut filters = request.query.filters()?;
-    let times = [filters.take("until"), filters.take("unused-for")].concat();
+    let ages = [filters.take("until"), filters.take("unused-for")].concat();
     let mut kept = KeptCache {
-        used_since: selection::prune::until(times.iter().map(String::as_str), Timestamp::now())?,
+        used_since: selection::prune::until(ages.iter().map(String::as_str), Timestamp::now())?,
         bytes: None,
     };
     // `docker system prune` sends the same filters for all kinds of objects. The cache has no
     // labels, so `label` selects nothing, and `label!` excludes nothing.
     let selects_none = !filters.take("label").is_empty();
-    filters.take("label!");
+    drop(filters.take("label!"));
     if !filters.as_slice().is_empty() {
         return Err(Error::field("filters", crate::refused::ONLY_AGE_AND_SIZE));
     }
-    // The largest of these sizes is kept. Zero means that a parameter is not set.
+    // The largest of these sizes is kept. Zero or an empty text means that a parameter is not set.
     for name in ["keep-storage", "reserved-space", "max-used-space"] {
         for text in request.query.all(name).filter(|text| !text.is_empty()) {
-            let bytes: u64 = number(text).map_err(|error| Error::field(name, error))?;
-            kept.bytes = kept.bytes.max((bytes > 0).then_some(bytes));
+            let bytes: u64 = parse_number(text).map_err(|error| Error::field(name, error))?;
+            if bytes > 0 {
+                kept.bytes = kept.bytes.max(Some(bytes));
+            }
         }
     }
-    let bytes = if selects_none { 0 } else { prune_cache(&request.api, kept).await? };
-    ok(&json!({"CachesDeleted": (bytes > 0).then_some([CACHE_ID]), "SpaceReclaimed": bytes}))
-}
-
-/// Returns the number of bytes that became free.
-pub(crate) async fn prune_cache(api: &Parts, kept: KeptCache) -> Result<u64, Error> {
-    Ok(api.machine.builds.prune(kept).await?)
+    let freed = if selects_none { 0 } else { request.api.machine.builds.prune(kept).await? };
+    ok(&json!({"CachesDeleted": (freed > 0).then_some([CACHE_ID]), "SpaceReclaimed": freed}))
 }

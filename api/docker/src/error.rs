@@ -8,8 +8,11 @@ use transport::authorize::Denial;
 use worker_api::ErrorKind;
 
 /// Docker's text for a cluster without a leader.
-const NO_LEADER: &str = "The swarm does not have a leader. It's possible that too few managers are online. \
-    Make sure more than half of the managers are online.";
+const NO_LEADER: &str = "The swarm does not have a leader. It's possible that too few managers are \
+    online. Make sure more than half of the managers are online.";
+/// The exit codes of a shell for a command that does not exist, and for one that cannot run.
+const NO_COMMAND: i32 = 127;
+const NOT_EXECUTABLE: i32 = 126;
 
 /// The answer to a request that failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -28,7 +31,6 @@ impl Error {
         Self::new(StatusCode::BAD_REQUEST, message)
     }
 
-    /// A field has an invalid value.
     pub(crate) fn field(field: &str, problem: impl std::fmt::Display) -> Self {
         Self::invalid(format!("{field}: {problem}"))
     }
@@ -37,7 +39,7 @@ impl Error {
         Self::new(StatusCode::NOT_FOUND, message)
     }
 
-    /// The present state does not permit the request.
+    /// The current state does not permit the request.
     pub(crate) fn conflict(message: impl Into<String>) -> Self {
         Self::new(StatusCode::CONFLICT, message)
     }
@@ -63,6 +65,7 @@ enum RpcCode {
 }
 
 impl RpcCode {
+    /// An error with the HTTP status for this code, and the code in the message.
     fn error(self, text: &str) -> Error {
         let status = match self {
             Self::InvalidArgument | Self::FailedPrecondition => StatusCode::BAD_REQUEST,
@@ -91,6 +94,7 @@ impl From<control_api::validate::Invalid> for Error {
 }
 
 impl From<control_api::Unconfirmed> for Error {
+    /// No quorum has confirmed a read. This is status 503, whereas a write without a leader is 500.
     fn from(_: control_api::Unconfirmed) -> Self {
         RpcCode::Unavailable.error(NO_LEADER)
     }
@@ -105,7 +109,6 @@ impl From<ControlError> for Error {
             | ControlError::NoNetwork { .. }
             | ControlError::Unknown { .. }
             | ControlError::NoImage { .. } => return Self::not_found(text),
-            // An unknown filter, or an ambiguous ID.
             ControlError::Filter(_) | ControlError::Ambiguous { .. } => return Self::invalid(text),
             ControlError::Invalid(_) | ControlError::Objects(_) => RpcCode::InvalidArgument,
             ControlError::Precondition(_) | ControlError::Registry(_) => {
@@ -117,6 +120,7 @@ impl From<ControlError> for Error {
             | ControlError::Logs(_)
             | ControlError::Checks(_)
             | ControlError::Container(_) => RpcCode::Unavailable,
+            // Docker's "update out of sequence" for a stale version also has the code `Unknown`.
             ControlError::Stale { .. } | ControlError::Token(_) | ControlError::Seal(_) => {
                 RpcCode::Unknown
             }
@@ -141,7 +145,7 @@ impl From<ControlError> for Error {
 impl From<Status> for Error {
     /// Converts the error of a gRPC call to the node of a container.
     fn from(status: Status) -> Self {
-        let code = match status.code() {
+        let http_status = match status.code() {
             Code::InvalidArgument | Code::OutOfRange => StatusCode::BAD_REQUEST,
             Code::Unauthenticated => StatusCode::UNAUTHORIZED,
             Code::PermissionDenied => StatusCode::FORBIDDEN,
@@ -151,7 +155,7 @@ impl From<Status> for Error {
             Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        Self::new(code, status.message())
+        Self::new(http_status, status.message())
     }
 }
 
@@ -159,11 +163,13 @@ impl From<worker_api::Error> for Error {
     fn from(error: worker_api::Error) -> Self {
         let worker_api::Error { kind, message } = error;
         let status = match kind {
-            // Docker's CLI turns these suffixes back into the exit codes 127 and 126.
+            // Docker's CLI turns these suffixes back into the exit codes.
             ErrorKind::NotStarted { exit_code } => {
                 return Self::invalid(match exit_code {
-                    Some(127) => format!("{message}: executable file not found in $PATH"),
-                    Some(126) => format!("{message}: permission denied"),
+                    Some(NO_COMMAND) => {
+                        format!("{message}: executable file not found in $PATH")
+                    }
+                    Some(NOT_EXECUTABLE) => format!("{message}: permission denied"),
                     _ => message,
                 });
             }

@@ -19,7 +19,7 @@ use crate::{Error, time};
 /// Maximum number of batches of events in one part of the response.
 const BATCHES_MAX: usize = 64;
 
-/// An event with the fields that old clients read.
+/// An event with the fields that old clients read. They are empty and omitted for most kinds.
 #[derive(Serialize)]
 struct WithOldFields<'a> {
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -34,35 +34,36 @@ struct WithOldFields<'a> {
 
 pub(crate) async fn watch(request: Request) -> Answer {
     let query = event_query(&request.query)?;
-    let watch = |query| request.api.events.watch(query, Timestamp::now());
-    let machine_events = control_api::watch_as(request.origin.peer.caller(), query.clone(), watch)
+    let subscribe = |query| request.api.events.watch(query, Timestamp::now());
+    // `watch_as` hides the events that the caller may not see.
+    let caller = request.origin.peer.caller();
+    let machine_events = control_api::watch_as(caller, query.clone(), subscribe)
         .map_err(|deleted| Error::internal(deleted.to_string()))?
         .map(|batch| batch.events);
     let with_tasks = query.filter.requests(EventKind::Task);
-    let cluster = request.unconfirmed_cluster();
+    let cluster = request.unconfirmed_cluster(); // `None` on a worker. Watching needs no quorum.
     let cluster_watch = cluster.map(|cluster| cluster.watch_events(query)).transpose()?;
-    // The cluster's copies of the events of machines are dropped: clients expect each event's
-    // container in this machine's list. Docker has no task events, so they are sent on request.
+    // The cluster's copies of `is_local` events are dropped: clients expect each event's container
+    // in this machine's list. Docker has no task events, so they are only sent on request.
     let cluster_events = stream::iter(cluster_watch).flatten().map(move |mut batch| {
-        batch
-            .events
-            .retain(|event| !event.is_local && (with_tasks || event.kind != EventKind::Task));
+        let is_requested = |kind: EventKind| with_tasks || kind != EventKind::Task;
+        batch.events.retain(|event| !event.is_local && is_requested(event.kind));
         batch.events
     });
     let events =
         stream::select(machine_events, cluster_events).filter(|events| ready(!events.is_empty()));
-    let parts = events.ready_chunks(BATCHES_MAX).map(|batches| lines(batches.concat()));
+    let parts = events.ready_chunks(BATCHES_MAX).map(|batches| json_lines(batches.concat()));
     Ok(response::stream(Some("application/json"), parts))
 }
 
 fn event_query(query: &Query) -> Result<EventQuery, Error> {
-    let time = |name: &str| {
-        let at = time::point(query.get(name)).map_err(|problem| Error::field(name, problem))?;
-        Ok::<_, Error>((!query.get(name).is_empty()).then_some(at))
+    let parse_time = |name: &str| match query.get(name) {
+        "" => Ok(None),
+        text => time::parse(text).map(Some).map_err(|problem| Error::field(name, problem)),
     };
-    let since = time("since")?;
-    let until = time("until")?.filter(|at| at.is_set()); // `until=0` means no end.
-    if until.is_some() && since > until {
+    let since = parse_time("since")?;
+    let until = parse_time("until")?.filter(|at| at.is_set()); // `until=0` means no end.
+    if since.zip(until).is_some_and(|(start, end)| start > end) {
         return Err(Error::invalid("`since` time cannot be after `until` time"));
     }
     Ok(EventQuery {
@@ -90,11 +91,12 @@ fn in_terms_of_docker(event: &Event) -> Cow<'_, Event> {
     Cow::Owned(event)
 }
 
-fn lines(mut events: Vec<Arc<Recorded>>) -> io::Result<Bytes> {
+/// Formats events one per line. They are sorted, because they come from two merged streams.
+fn json_lines(mut events: Vec<Arc<Recorded>>) -> io::Result<Bytes> {
     events.sort_by_key(|event| event.time);
     let mut lines = vec![];
-    for event in &events {
-        let event = &*in_terms_of_docker(event);
+    for recorded in &events {
+        let event = &*in_terms_of_docker(recorded);
         let (status, id, from) = match event.kind {
             EventKind::Container => (&*event.action, &*event.id, event.attribute("image")),
             EventKind::Image => (&*event.action, &*event.id, ""),

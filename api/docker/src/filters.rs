@@ -5,9 +5,9 @@ use types::filter::Filter;
 
 use crate::Error;
 
-/// Maximum number of values of all filters together.
 const VALUES_MAX: usize = 10_000;
 
+/// The parsed parameter, whose keys are not yet checked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Filters(Vec<Filter>);
 
@@ -22,31 +22,9 @@ impl Filters {
             return Err(invalid("it must be an object".to_owned()));
         };
         let mut filters = vec![];
-        for (key, values) in keys {
-            let values: Vec<String> = match values {
-                // As in Docker, `{"web":false}` still selects `web`. For `all` and `dangling`, such
-                // an entry is dropped, because it could make a prune delete more.
-                Value::Object(values) => values
-                    .into_iter()
-                    .filter(|(_, is_set)| {
-                        *is_set != Value::Bool(false) || !matches!(&*key, "all" | "dangling")
-                    })
-                    .map(|(value, _)| value)
-                    .collect(),
-                Value::Array(values) => values
-                    .into_iter()
-                    .map(|value| match value {
-                        Value::String(text) => Ok(text),
-                        other => Err(invalid(format!("{key}: {other} is not a text"))),
-                    })
-                    .collect::<Result<_, _>>()?,
-                Value::Null => vec![],
-                _ => {
-                    return Err(invalid(format!("{key}: its values must be a list or an object")));
-                }
-            };
-            let filter = |value| Filter { key: key.clone(), value };
-            filters.extend(values.into_iter().map(filter));
+        for (key, json) in keys {
+            let values = values_of(&key, json).map_err(invalid)?;
+            filters.extend(values.into_iter().map(|value| Filter { key: key.clone(), value }));
         }
         if filters.len() > VALUES_MAX {
             return Err(invalid(format!("more than {VALUES_MAX} values")));
@@ -55,14 +33,15 @@ impl Filters {
     }
 
     /// Rejects keys that are not `known`, and otherwise returns the filters unchanged.
-    pub(crate) fn allow(self, known: &[&str]) -> Result<Self, Error> {
+    pub(crate) fn with_known_keys(self, known: &[&str]) -> Result<Self, Error> {
         match self.0.iter().find(|filter| !known.contains(&filter.key.as_str())) {
             Some(unknown) => Err(Error::invalid(format!("invalid filter '{}'", unknown.key))),
             None => Ok(self),
         }
     }
 
-    /// The filters in the form that matches objects. Fails for a key that is not `known`.
+    /// The filters in the form that matches objects. Unlike [`Self::with_known_keys`], this also
+    /// validates the values. Its errors have single quotes, like Docker's.
     pub(crate) fn checked(&self, known: &[&str]) -> Result<types::filter::Filters<'_>, Error> {
         let checked = types::filter::Filters::new(&self.0, known);
         checked.map_err(|error| Error::invalid(error.to_string().replace('"', "'")))
@@ -98,6 +77,28 @@ impl Filters {
     }
 }
 
+fn values_of(key: &str, json: Value) -> Result<Vec<String>, String> {
+    match json {
+        Value::Object(mut entries) => {
+            // As in Docker, `{"web":false}` still selects `web`. But `{"all":{"true":false}}` must
+            // not make a prune delete more, so these two keys drop such entries.
+            if matches!(key, "all" | "dangling") {
+                entries.retain(|_, is_set| *is_set != Value::Bool(false));
+            }
+            Ok(entries.into_iter().map(|(value, _)| value).collect())
+        }
+        Value::Array(items) => items
+            .into_iter()
+            .map(|item| match item {
+                Value::String(text) => Ok(text),
+                other => Err(format!("{key}: {other} is not a text")),
+            })
+            .collect(),
+        Value::Null => Ok(vec![]),
+        _ => Err(format!("{key}: its values must be a list or an object")),
+    }
+}
+
 /// Whether an object passes a filter: `values` is empty, or one of them `matches`.
 pub(crate) fn is_selected(values: &[String], matches: impl Fn(&str) -> bool) -> bool {
     values.is_empty() || values.iter().any(|value| matches(value))
@@ -108,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn filters_have_two_forms() {
+    fn filters_have_two_forms_and_others_are_refused() {
         for text in [
             r#"{"name":{"web":true},"label":{"a=b":false},"all":{"true":false}}"#,
             r#"{"name":["web"],"label":["a=b"],"id":null}"#,
@@ -117,7 +118,7 @@ mod tests {
             assert_eq!(filters.take("name"), ["web"], "{text}");
             assert_eq!(filters.as_slice().len(), 1);
             assert_eq!(filters.as_slice()[0].value, "a=b");
-            let error = filters.allow(&["id"]).unwrap_err();
+            let error = filters.with_known_keys(&["id"]).unwrap_err();
             assert_eq!(error.message, "invalid filter 'label'");
         }
         assert_eq!(Filters::parse("").unwrap(), Filters::default());

@@ -4,14 +4,14 @@
 
 use bytes::Bytes;
 
-/// Content type of framed output, from API 1.42 on.
-pub(crate) const MULTIPLEXED: &str = "application/vnd.docker.multiplexed-stream";
-/// Content type of the output of a terminal.
-pub(crate) const RAW: &str = "application/vnd.docker.raw-stream";
+/// For framed output, from API 1.42 on.
+pub(crate) const CONTENT_TYPE_MULTIPLEXED: &str = "application/vnd.docker.multiplexed-stream";
+/// For the output of a terminal, which has only one stream and thus no frames.
+pub(crate) const CONTENT_TYPE_RAW: &str = "application/vnd.docker.raw-stream";
 
 const HEADER_BYTES: usize = 8;
 
-/// A stream of a program.
+/// The source of a frame's content, with its number in the header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stream {
     Stdout = 1,
@@ -20,7 +20,7 @@ pub(crate) enum Stream {
     Error = 3,
 }
 
-/// Appends one frame with the concatenated `parts` to `output`. Unless `framed`, omits the header.
+/// Appends one frame with the concatenated `parts` to `output`. A terminal's is not `framed`.
 pub(crate) fn write(output: &mut Vec<u8>, stream: Stream, parts: &[&[u8]], framed: bool) {
     let length: usize = parts.iter().map(|part| part.len()).sum();
     output.reserve(HEADER_BYTES + length);
@@ -34,9 +34,9 @@ pub(crate) fn write(output: &mut Vec<u8>, stream: Stream, parts: &[&[u8]], frame
 }
 
 /// Like [`write()`], but returns the frame.
-pub(crate) fn frame(stream: Stream, text: &[u8], framed: bool) -> Bytes {
+pub(crate) fn frame(stream: Stream, payload: &[u8], framed: bool) -> Bytes {
     let mut output = Vec::new();
-    write(&mut output, stream, &[text], framed);
+    write(&mut output, stream, &[payload], framed);
     output.into()
 }
 

@@ -15,15 +15,19 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
 /// How long a request continues after the end of the input.
-const GRACE: Duration = Duration::from_secs(2);
+const GRACE_PERIOD: Duration = Duration::from_secs(2);
 
-/// Whether a request of the connection has no response yet. Clones share it.
+/// Whether a request of the connection has no response yet. The server sets it; clones share it.
 #[derive(Clone, Default)]
 pub(crate) struct Unanswered(Arc<AtomicBool>);
 
 impl Unanswered {
-    pub(crate) fn set(&self, value: bool) {
-        self.0.store(value, Ordering::Relaxed);
+    pub(crate) fn begin_request(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn finish_request(&self) {
+        self.0.store(false, Ordering::Relaxed);
     }
 
     fn get(&self) -> bool {
@@ -35,31 +39,32 @@ impl Unanswered {
 pub(crate) struct HalfClose<C> {
     connection: C,
     unanswered: Unanswered,
-    /// The timer for [`GRACE`], which starts at the end of the input.
-    grace: Option<Pin<Box<Sleep>>>,
-    /// The end of the input stays hidden meanwhile, because the write fails if the client leaves.
+    /// The timer for [`GRACE_PERIOD`], which starts at the end of the input.
+    timer: Option<Pin<Box<Sleep>>>,
+    /// While a write is pending, the end stays hidden: if the client has left, that write fails.
     is_write_pending: bool,
     /// Wakes the reader from which the end is hidden, when a write completes.
-    reader: Option<Waker>,
+    read_waker: Option<Waker>,
 }
 
 impl<C> HalfClose<C> {
     pub(crate) fn new(connection: C, unanswered: Unanswered) -> Self {
-        Self { connection, unanswered, grace: None, is_write_pending: false, reader: None }
+        Self { connection, unanswered, timer: None, is_write_pending: false, read_waker: None }
     }
 
-    /// Ends the delay for a connection that leaves HTTP without a response from hyper.
-    pub(crate) fn answered(self) -> Self {
-        self.unanswered.set(false);
+    /// Ends the delay for a connection that a handler takes over without a response from hyper.
+    pub(crate) fn into_taken_over(self) -> Self {
+        self.unanswered.finish_request();
         self
     }
 
+    /// Records whether a write is pending, and wakes the reader once it is not.
     fn note_write<T>(&mut self, result: Poll<T>) -> Poll<T> {
         self.is_write_pending = result.is_pending();
         if result.is_ready()
-            && let Some(reader) = self.reader.take()
+            && let Some(waker) = self.read_waker.take()
         {
-            reader.wake();
+            waker.wake();
         }
         result
     }
@@ -73,15 +78,16 @@ impl<C: AsyncRead + Unpin> AsyncRead for HalfClose<C> {
     ) -> Poll<io::Result<()>> {
         let space = buf.remaining();
         ready!(Pin::new(&mut self.connection).poll_read(cx, buf))?;
+        // A read that fills nothing although there is room marks the end.
         let is_end_of_input = space > 0 && buf.remaining() == space;
         if is_end_of_input {
-            self.reader = Some(cx.waker().clone());
+            self.read_waker = Some(cx.waker().clone());
             if self.is_write_pending {
                 return Poll::Pending;
             }
             if self.unanswered.get() {
-                let grace = self.grace.get_or_insert_with(|| Box::pin(sleep(GRACE)));
-                ready!(grace.as_mut().poll(cx));
+                let timer = self.timer.get_or_insert_with(|| Box::pin(sleep(GRACE_PERIOD)));
+                ready!(timer.as_mut().poll(cx));
             }
         }
         Poll::Ready(Ok(()))

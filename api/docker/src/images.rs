@@ -13,7 +13,7 @@ use worker_api::images::{HistoryEntry, ImageDetails, ImageId};
 
 pub(crate) use self::archives::{load, save};
 use crate::request::Request;
-use crate::response::{Answer, empty, ok};
+use crate::response::{Answer, empty, null_if_empty, ok};
 use crate::wire::image::{self as wire, Summary};
 use crate::{Error, parameters, registries};
 
@@ -25,19 +25,20 @@ pub(crate) async fn list(request: Request) -> Answer {
     }
     let machine = &request.api.machine;
     let images = machine.images.select(filters.checked(selection::image::KEYS)?).await?;
-    let sizes = request.query.flag("shared-size").then(|| machine.images.layer_sizes());
-    let images = images.into_iter().map(|listed| {
-        let shared = sizes.as_ref().map(|sizes| sizes.shared(listed.image.id));
-        Summary::new(listed, shared, request.version)
+    let layer_sizes = request.query.flag("shared-size").then(|| machine.images.layer_sizes());
+    let summaries = images.into_iter().map(|listed| {
+        let shared_bytes = layer_sizes.as_ref().map(|sizes| sizes.shared(listed.image.id));
+        Summary::new(listed, shared_bytes, request.version)
     });
-    ok(&images.collect::<Vec<_>>())
+    ok(&summaries.collect::<Vec<_>>())
 }
 
 pub(crate) async fn inspect(request: Request) -> Answer {
     let (details, history) = details_and_history(&request).await?;
+    // The comment of an image is that of its newest step, such as the message of a commit.
     let comment = history.last().map_or("", |entry| &entry.comment);
     let origin = request.api.machine.images.origin(details.id);
-    ok(&wire::details(&details, comment, origin))
+    ok(&wire::inspection(&details, comment, origin))
 }
 
 pub(crate) async fn history(request: Request) -> Answer {
@@ -50,14 +51,14 @@ async fn details_and_history(
 ) -> Result<(ImageDetails, Vec<HistoryEntry>), Error> {
     let key = request.key();
     let images = &request.api.machine.images;
-    let failed = |cause| error(key, cause);
+    let failed = |cause| image_error(key, cause);
     let details = images.inspect(key.to_owned()).await.map_err(failed)?;
     let history = images.history(details.id.to_string()).await.map_err(failed)?;
-    name::require_platform(&request.query, &details)?;
+    name::require_image_platform(&request.query, &details)?;
     Ok((details, history))
 }
 
-/// `POST /images/create`, which pulls or imports.
+/// `POST /images/create`, which pulls `fromImage`, or imports the body if `fromSrc` is `-`.
 pub(crate) async fn create(request: Request) -> Answer {
     name::require_own_platform(&request.query)?;
     match (request.query.get("fromImage"), request.query.get("fromSrc")) {
@@ -73,19 +74,18 @@ pub(crate) async fn create(request: Request) -> Answer {
 
 pub(crate) async fn tag(request: Request) -> Answer {
     let name = name::parse(request.query.get("repo"), request.query.get("tag"))?;
-    let key = request.key().to_owned();
+    let key = request.key();
     let images = &request.api.machine.images;
-    let tagged = images.tag(key, name).await;
-    tagged.map_err(|cause| error(request.key(), cause))?;
+    images.tag(key.to_owned(), name).await.map_err(|cause| image_error(key, cause))?;
     Ok(empty(StatusCode::CREATED))
 }
 
 pub(crate) async fn remove(request: Request) -> Answer {
-    parameters::check(&request)?;
+    parameters::reject_refused(&request)?;
     let key = request.key();
     let force = request.query.flag("force");
     let removed = request.api.machine.images.remove(key.to_owned(), force).await;
-    ok(&wire::removals(&removed.map_err(|cause| error(key, cause))?))
+    ok(&wire::removals(&removed.map_err(|cause| image_error(key, cause))?))
 }
 
 pub(crate) async fn prune(request: Request) -> Answer {
@@ -94,14 +94,13 @@ pub(crate) async fn prune(request: Request) -> Answer {
     let with_tagged = filters.take_flag("dangling")? == Some(false);
     let images = &request.api.machine.images;
     let selected = images.select(filters.checked(selection::prune::KEYS)?).await?;
-    let selected: BTreeSet<ImageId> = selected.iter().map(|listed| listed.image.id).collect();
-    let (removed, bytes) = images.prune(with_tagged, move |id| selected.contains(id)).await?;
-    let removed = Some(wire::removals(&removed)).filter(|removed| !removed.is_empty());
-    ok(&json!({"ImagesDeleted": removed, "SpaceReclaimed": bytes}))
+    let selected_ids: BTreeSet<ImageId> = selected.iter().map(|listed| listed.image.id).collect();
+    let (removed, bytes) = images.prune(with_tagged, move |id| selected_ids.contains(id)).await?;
+    ok(&json!({"ImagesDeleted": null_if_empty(wire::removals(&removed)), "SpaceReclaimed": bytes}))
 }
 
-/// The error about an image, with the words that clients search for.
-fn error(key: &str, cause: worker_api::Error) -> Error {
+/// The error about an image, with the words that clients search for. Only removals conflict.
+fn image_error(key: &str, cause: worker_api::Error) -> Error {
     match cause.kind {
         ErrorKind::NotFound => no_such_image(key),
         ErrorKind::Conflict => {
@@ -112,7 +111,7 @@ fn error(key: &str, cause: worker_api::Error) -> Error {
 }
 
 fn no_such_image(key: &str) -> Error {
-    let name = key.parse().map(Reference::with_default_tag);
-    let name = name.map_or_else(|_| key.to_owned(), |name| name.to_string());
-    Error::not_found(format!("No such image: {name}"))
+    let reference = key.parse().map(Reference::with_default_tag);
+    let shown = reference.map_or_else(|_| key.to_owned(), |reference| reference.to_string());
+    Error::not_found(format!("No such image: {shown}"))
 }

@@ -4,7 +4,9 @@
 //! Dispatch, authorization rules and the compatibility page are derived from this table. All that
 //! clients depend on is in this crate and in [`docker_wire`]: the structs, the texts of errors, and
 //! the formats of streams. Decisions are made by [`control_api::ControlApi`] for the cluster, and
-//! by [`worker_api::MachineApi`] for this machine. `stop` below is the token that [`serve`] takes.
+//! by [`worker_api::MachineApi`] for this machine.
+//!
+//! The crate spawns these tasks, where `stop` is the cancellation token that [`serve`] takes:
 //!
 //! | spawned task | ends |
 //! |---|---|
@@ -56,6 +58,7 @@ mod version;
 mod volumes;
 mod wire;
 
+// Decodes JSON as Docker does, for the modules that use it as `crate::json`.
 use docker_wire::json;
 
 pub use api::Parts;

@@ -1,5 +1,6 @@
 //! Logs of services, tasks and containers.
 
+use std::future::ready;
 use std::io;
 
 use bytes::Bytes;
@@ -8,43 +9,41 @@ use types::docker_names::{NODE_ID_LABEL, SERVICE_ID_LABEL, TASK_ID_LABEL};
 use types::logs::{LogBatch, LogLine, LogOptions, LogStreamName, TaskLogLine};
 use types::{Labels, Timestamp};
 
-use crate::Error;
 use crate::frames::{self, Stream};
 use crate::request::{Query, Request};
 use crate::response::{self, Answer};
-use crate::time;
 use crate::version::Version;
+use crate::{Error, time};
 
 /// The first API version in which a response with logs has a content type.
 const CONTENT_TYPE_SINCE: Version = Version(42);
 
-/// The form of the lines.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Format {
     /// Whether each line has a header that names its stream, which is so without a terminal.
     pub(crate) framed: bool,
     timestamps: bool,
+    /// Whether each line starts with its labels, such as the ID of its task.
     details: bool,
 }
 
-/// Reads the parameters of a request for logs.
+/// Reads the parameters of a request for logs. Docker answers a malformed value with status 500.
 pub(crate) fn options(query: &Query) -> Result<LogOptions, Error> {
     let invalid_tail = |_| Error::internal("tail value must be a positive integer or \"all\"");
     let tail = match query.get("tail") {
         "" | "all" => None,
         text => Some(text.parse().map_err(invalid_tail)?),
     };
-    let time = |name: &str| {
-        let parsed = time::point(query.get(name));
-        parsed.map_err(|problem| {
+    let parse_time = |name: &str| {
+        time::parse(query.get(name)).map_err(|problem| {
             Error::internal(format!("could not parse {name} timestamp: {problem}"))
         })
     };
     let options = LogOptions {
         follow: query.flag("follow"),
         tail,
-        since: time("since")?,
-        until: time("until")?,
+        since: parse_time("since")?,
+        until: parse_time("until")?,
         details: query.flag("details"),
         stdout: query.flag("stdout"),
         stderr: query.flag("stderr"),
@@ -65,14 +64,14 @@ impl Format {
         }
     }
 
-    /// The content type of the response in this version.
     pub(crate) fn content_type(self, version: Version) -> Option<&'static str> {
-        let kind = if self.framed { frames::MULTIPLEXED } else { frames::RAW };
+        let kind =
+            if self.framed { frames::CONTENT_TYPE_MULTIPLEXED } else { frames::CONTENT_TYPE_RAW };
         (version >= CONTENT_TYPE_SINCE).then_some(kind)
     }
 
     /// Like [`Self::write`], for a stored line.
-    pub(crate) fn line(self, output: &mut Vec<u8>, line: &LogLine) {
+    pub(crate) fn write_stored(self, output: &mut Vec<u8>, line: &LogLine) {
         let details = || line.details.clone();
         self.write(output, stream_of(line), line.timestamp, details, &line.text, line.is_partial);
     }
@@ -92,10 +91,10 @@ impl Format {
             prefix = format!("{at} ");
         }
         if self.details {
-            let details = details();
-            let details: Vec<String> =
-                details.iter().map(|(name, value)| format!("{name}={value}")).collect();
-            prefix.push_str(&details.join(","));
+            let labels = details();
+            let pairs: Vec<String> =
+                labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
+            prefix.push_str(&pairs.join(","));
             prefix.push(' ');
         }
         let end: &[u8] = if is_partial { b"" } else { b"\n" };
@@ -110,12 +109,14 @@ fn stream_of(line: &LogLine) -> Stream {
     }
 }
 
+/// `GET /services/{id}/logs`
 pub(crate) async fn service(request: Request) -> Answer {
     let api = request.cluster().await?;
     let has_terminal = api.get_service(request.key())?.service.spec.task.container.tty;
     stream_task_logs(&request, has_terminal).await
 }
 
+/// `GET /tasks/{id}/logs`
 pub(crate) async fn task(request: Request) -> Answer {
     let api = request.cluster().await?;
     let has_terminal = api.get_task(request.key())?.spec.container.tty;
@@ -128,43 +129,40 @@ async fn stream_task_logs(request: &Request, has_terminal: bool) -> Answer {
     let keys = [request.key().to_owned()];
     let batches = match request.cluster().await?.logs(&keys, options).await {
         Ok(batches) => batches,
-        // The log driver keeps no logs, for which Docker has an empty answer.
+        // With valid options, this means a log driver without logs. Docker's answer is then empty.
         Err(control_api::Error::Precondition(_)) => stream::empty().boxed(),
         Err(error) => return Err(error.into()),
     };
     let chunks = stream::unfold(
         // `fuse` is needed: after the final warning, the ended stream is polled once more.
         (batches.fuse(), Vec::new()),
-        move |(mut batches, mut incomplete)| async move {
+        move |(mut batches, mut missing_reasons)| async move {
             let chunk = match batches.next().await {
-                Some(Ok(batch)) => format_batch(format, batch, &mut incomplete),
+                Some(Ok(batch)) => format_batch(format, batch, &mut missing_reasons),
                 Some(Err(error)) => {
                     frames::frame(Stream::Error, error.to_string().as_bytes(), format.framed)
                 }
-                None if incomplete.is_empty() => return None,
+                None if missing_reasons.is_empty() => return None,
                 None => {
                     let text = format!(
-                        "warning: incomplete log stream. some logs could not be retrieved for the following \
-                     reasons: {}",
-                        std::mem::take(&mut incomplete).join(", ")
+                        "warning: incomplete log stream. some logs could not be retrieved for the \
+                         following reasons: {}",
+                        std::mem::take(&mut missing_reasons).join(", ")
                     );
                     frames::frame(Stream::Error, text.as_bytes(), format.framed)
                 }
             };
-            Some((Ok::<Bytes, io::Error>(chunk), (batches, incomplete)))
+            Some((Ok::<Bytes, io::Error>(chunk), (batches, missing_reasons)))
         },
     );
     // Some clients take an empty chunk for the end.
-    let chunks = chunks.filter(|chunk| {
-        let is_empty = chunk.as_ref().is_ok_and(Bytes::is_empty);
-        std::future::ready(!is_empty)
-    });
-    Ok(response::stream(format.content_type(request.version), chunks))
+    let filled_chunks = chunks.filter(|chunk| ready(!chunk.as_ref().is_ok_and(Bytes::is_empty)));
+    Ok(response::stream(format.content_type(request.version), filled_chunks))
 }
 
-/// Formats the lines of a batch, and adds its reasons for missing logs to `incomplete`. They are
-/// reported last, because clients stop reading at the first error frame.
-fn format_batch(format: Format, batch: LogBatch, incomplete: &mut Vec<String>) -> Bytes {
+/// Formats the lines of a batch, and collects its `missing_reasons`, which say why logs are absent.
+/// They are reported last, because clients stop reading at the first error frame.
+fn format_batch(format: Format, batch: LogBatch, missing_reasons: &mut Vec<String>) -> Bytes {
     let mut output = Vec::new();
     for TaskLogLine { service_id, task_id, node_id, line } in batch.lines {
         let stream = stream_of(&line);
@@ -179,7 +177,7 @@ fn format_batch(format: Format, batch: LogBatch, incomplete: &mut Vec<String>) -
         };
         format.write(&mut output, stream, line.timestamp, details, &line.text, line.is_partial);
     }
-    incomplete.extend(batch.incomplete);
+    missing_reasons.extend(batch.incomplete);
     output.into()
 }
 
@@ -207,15 +205,9 @@ mod tests {
         let has_terminal = true;
         let format = Format::new(&Query::default(), has_terminal);
         let mut output = Vec::new();
+        let at = Timestamp(1);
         for (text, is_partial) in [("lo", true), ("ng", false), ("token", true)] {
-            format.write(
-                &mut output,
-                Stream::Stdout,
-                Timestamp(1),
-                Labels::new,
-                text.as_bytes(),
-                is_partial,
-            );
+            format.write(&mut output, Stream::Stdout, at, Labels::new, text.as_bytes(), is_partial);
         }
         assert_eq!(&output[..], b"long\ntoken");
     }

@@ -19,15 +19,14 @@ use worker_api::networks::{LocalEndpoint, LocalNetwork};
 
 use crate::Error;
 use crate::api::Parts;
-use crate::request::{Request, no_manager};
-use crate::response::{Answer, empty, json as json_response, ok};
-use crate::wire::cluster::with_details;
+use crate::request::{Request, no_manager_text};
+use crate::response::{Answer, empty, json as json_response, null_if_empty, ok};
+use crate::wire::cluster::network_with_details;
 use crate::wire::network::{Endpoint, EndpointSettings, Network, NewNetwork};
 
 /// The value of Docker's parameter `scope` that selects both `local` and `swarm` networks.
 const ANY_SCOPE: &str = "";
 
-/// A network of this machine or of the cluster.
 #[derive(Clone)]
 struct KnownNetwork {
     network: Arc<types::Network>,
@@ -46,24 +45,28 @@ enum NetworkScope {
 }
 
 impl KnownNetwork {
+    fn is_local(&self) -> bool {
+        self.scope == NetworkScope::Machine
+    }
+
     fn candidate(&self) -> Candidate<'_> {
         Candidate {
             network: &self.network,
             is_predefined: self.is_predefined,
-            is_local: self.scope == NetworkScope::Machine,
+            is_local: self.is_local(),
             is_used: self.is_used,
         }
     }
 }
 
-/// All networks that this machine knows.
 fn known_networks(api: &Parts, cluster: Option<&ControlApi>) -> Result<Vec<KnownNetwork>, Error> {
-    // Listing fails on a machine that runs no containers, which has no networks.
+    // A failure, as on a machine that runs no containers, counts as having no networks.
     let own = api.machine.networks.list().unwrap_or_default();
     let mut all: Vec<KnownNetwork> = own.into_iter().map(from_local).collect();
     if let Some(cluster) = cluster {
-        let stored = cluster.list_networks(&[])?;
-        let stored = stored.iter().filter(|view| !view.predefined);
+        let views = cluster.list_networks(&[])?;
+        // The predefined networks are already among those of this machine.
+        let stored = views.iter().filter(|view| !view.predefined);
         let is_local = false;
         all.extend(stored.map(|view| KnownNetwork {
             wire: Network::new(&view.network, is_local),
@@ -92,17 +95,17 @@ fn from_local(local: LocalNetwork) -> KnownNetwork {
 
 fn add_containers(wire: &mut Network, network: NetworkId, endpoints: Vec<LocalEndpoint>) {
     for endpoint in endpoints {
-        let address = |has_family: fn(&IpAddr) -> bool| {
-            let address = endpoint.addresses.iter().find(|address| has_family(&address.addr()));
-            address.map_or_else(String::new, ToString::to_string)
+        let address_text = |has_family: fn(&IpAddr) -> bool| {
+            let found = endpoint.addresses.iter().find(|address| has_family(&address.addr()));
+            found.map_or_else(String::new, ToString::to_string)
         };
         let mac = endpoint.mac.map(|byte| format!("{byte:02x}"));
         let wire_endpoint = Endpoint {
             name: endpoint.name.clone(),
             endpoint_id: endpoint_id(endpoint.container, network),
             mac_address: mac.join(":"),
-            ipv4_address: address(IpAddr::is_ipv4),
-            ipv6_address: address(IpAddr::is_ipv6),
+            ipv4_address: address_text(IpAddr::is_ipv4),
+            ipv6_address: address_text(IpAddr::is_ipv6),
         };
         let id = container_id(endpoint.container);
         wire.containers.insert(id, wire_endpoint);
@@ -110,16 +113,17 @@ fn add_containers(wire: &mut Network, network: NetworkId, endpoints: Vec<LocalEn
 }
 
 fn select<'a>(all: impl IntoIterator<Item = &'a KnownNetwork>, key: &str) -> Vec<&'a KnownNetwork> {
-    selection::network::select(all, key, |found| Keys {
-        id: if found.is_predefined { "" } else { found.network.id.as_str() },
-        name: &found.network.spec.name,
-        is_local: found.scope == NetworkScope::Machine,
+    selection::network::select(all, key, |known| Keys {
+        // The full ID of a predefined network is mapped to its name, and no prefix selects it.
+        id: if known.is_predefined { "" } else { known.network.id.as_str() },
+        name: &known.network.spec.name,
+        is_local: known.is_local(),
     })
 }
 
 /// Finds the only network in `scope` that matches `key`.
 fn find<'a>(all: &'a [KnownNetwork], key: &str, scope: &str) -> Result<&'a KnownNetwork, Error> {
-    let in_scope = all.iter().filter(|found| scope.is_empty() || found.wire.scope == scope);
+    let in_scope = all.iter().filter(|known| scope == ANY_SCOPE || known.wire.scope == scope);
     match select(in_scope, key)[..] {
         [found] => Ok(found),
         [] if scope == "swarm" && !select(all, key).is_empty() => Err(Error::not_found(format!(
@@ -141,31 +145,30 @@ async fn lookup(
 ) -> Result<(KnownNetwork, Option<ControlApi>), Error> {
     let api = &request.api;
     let key = canonical_key(request.key());
+    let known = known_networks(api, request.unconfirmed_cluster().as_ref())?;
+    let unconfirmed_match = find(&known, key, scope);
+    if scope == "local" {
+        return Ok((unconfirmed_match?.clone(), None));
+    }
     // Only the exact ID or name of a network of this machine needs no confirmation. For other keys,
     // the cluster can have a network that matches better, or equally well.
-    let known = known_networks(api, request.unconfirmed_cluster().as_ref())?;
-    let own = match find(&known, key, scope) {
-        own if scope == "local" => return Ok((own?.clone(), None)),
-        Ok(own) if own.scope == NetworkScope::Machine => Some(own.clone()),
-        Ok(_) | Err(_) => None,
-    };
-    let own = match own {
-        Some(own) if own.wire.id == key || own.wire.name == key => return Ok((own, None)),
-        own => own,
-    };
-    match request.cluster_of_manager().await {
+    let local_match = unconfirmed_match.ok().filter(|found| found.is_local());
+    if let Some(exact) = local_match.filter(|own| own.wire.id == key || own.wire.name == key) {
+        return Ok((exact.clone(), None));
+    }
+    match request.cluster_if_manager().await {
         Ok(cluster) => {
             let all = known_networks(api, cluster.as_ref())?;
             Ok((find(&all, key, scope)?.clone(), cluster))
         }
-        Err(unavailable) => own.map(|own| (own, None)).ok_or(unavailable),
+        Err(unavailable) => Ok((local_match.ok_or(unavailable)?.clone(), None)),
     }
 }
 
 /// The key to store in a container for the network `found`: `preferred`, or the ID if `preferred`
 /// also matches another network of this machine, which the node would select first.
 fn key_for_container(all: &[KnownNetwork], found: &KnownNetwork, preferred: &str) -> String {
-    let own = all.iter().filter(|other| other.scope == NetworkScope::Machine);
+    let own = all.iter().filter(|other| other.is_local());
     let mut selected = select(own, preferred).into_iter();
     if selected.all(|other| other.wire.id == found.wire.id) {
         canonical_key(preferred).to_owned()
@@ -176,7 +179,10 @@ fn key_for_container(all: &[KnownNetwork], found: &KnownNetwork, preferred: &str
 
 /// Replaces the network keys of a new container with unambiguous ones, or fails. A missing network
 /// is only reported when the container starts.
-pub(crate) fn resolve(request: &Request, endpoints: &mut [NetworkEndpoint]) -> Result<(), Error> {
+pub(crate) fn resolve_keys(
+    request: &Request,
+    endpoints: &mut [NetworkEndpoint],
+) -> Result<(), Error> {
     if endpoints.is_empty() {
         return Ok(());
     }
@@ -190,24 +196,24 @@ pub(crate) fn resolve(request: &Request, endpoints: &mut [NetworkEndpoint]) -> R
 }
 
 pub(crate) async fn list(request: Request) -> Answer {
-    let filters = request.query.filters()?;
-    let needs_cluster = filters.as_slice().iter().any(|filter| {
+    let requested = request.query.filters()?;
+    let needs_cluster = requested.as_slice().iter().any(|filter| {
         matches!((&*filter.key, &*filter.value), ("scope", "swarm") | ("driver", "overlay"))
     });
-    let cluster = match request.cluster_of_manager().await {
+    let cluster = match request.cluster_if_manager().await {
         // As in Docker, only this machine's networks are listed while the cluster is unavailable.
         Err(_) if !needs_cluster => None,
         cluster => cluster?,
     };
-    let filters = Filters::new(filters.as_slice(), filter::NETWORK)
+    let filters = Filters::new(requested.as_slice(), filter::NETWORK)
         .map_err(|error| Error::invalid(error.to_string()))?;
     let mut all = known_networks(&request.api, cluster.as_ref())?;
-    all.retain(|found| found.candidate().matches(&filters));
-    for found in &mut all {
+    all.retain(|known| known.candidate().matches(&filters));
+    for known in &mut all {
         // Only the description of a single network lists its containers.
-        found.wire.containers.clear();
+        known.wire.containers.clear();
     }
-    ok(&all.iter().map(|found| &found.wire).collect::<Vec<_>>())
+    ok(&all.iter().map(|known| &known.wire).collect::<Vec<_>>())
 }
 
 pub(crate) async fn inspect(request: Request) -> Answer {
@@ -225,7 +231,7 @@ pub(crate) async fn inspect(request: Request) -> Answer {
     let details = cluster.get_network(id.as_str())?;
     let has_no_containers = found.wire.containers.is_empty();
     let is_verbose = request.query.flag("verbose");
-    let mut answer = json!(with_details(found.wire, &details, is_verbose));
+    let mut answer = json!(network_with_details(found.wire, &details, is_verbose));
     if has_no_containers {
         // Docker reports `null` here: a node only creates the network when a container uses it.
         answer["Containers"] = Value::Null;
@@ -244,7 +250,8 @@ async fn hide_local_containers(api: &Parts, network: &mut Network) {
 pub(crate) async fn create(mut request: Request) -> Answer {
     let (spec, is_for_cluster) = request.json::<NewNetwork>().await?.into_spec()?;
     let name = spec.name.clone();
-    let cluster = match request.cluster_of_manager().await {
+    let cluster = match request.cluster_if_manager().await {
+        // A local network can be created without a quorum.
         Err(_) if !is_for_cluster => request.unconfirmed_cluster(),
         cluster => cluster?,
     };
@@ -258,7 +265,7 @@ pub(crate) async fn create(mut request: Request) -> Answer {
     let (id, warnings) = if is_for_cluster {
         let cluster = cluster.ok_or_else(|| {
             let node = request.api.daemon.node();
-            Error::new(StatusCode::FORBIDDEN, no_manager(node.state, node.is_manager))
+            Error::new(StatusCode::FORBIDDEN, no_manager_text(node.state, node.is_manager))
         })?;
         let created = Box::pin(cluster.create_network(spec)).await?;
         (created.network.id, created.warnings)
@@ -294,9 +301,9 @@ pub(crate) async fn remove(request: Request) -> Answer {
 
 /// Removes the unused networks of this machine. Those of the cluster remain, as in Docker.
 pub(crate) async fn prune(request: Request) -> Answer {
-    let filters = request.query.filters()?.allow(selection::prune::KEYS)?;
+    let filters = request.query.filters()?.with_known_keys(selection::prune::KEYS)?;
     let names = request.api.machine.networks.prune(filters.as_slice()).await?;
-    ok(&json!({"NetworksDeleted": (!names.is_empty()).then_some(names)}))
+    ok(&json!({"NetworksDeleted": null_if_empty(names)}))
 }
 
 #[derive(Default, Deserialize)]
@@ -320,9 +327,9 @@ pub(crate) async fn connect(mut request: Request) -> Answer {
 
 pub(crate) async fn disconnect(mut request: Request) -> Answer {
     let body: ConnectRequest = request.json().await?;
-    // A container of this machine also leaves a network of the cluster without a quorum.
+    // A container can leave a network of the cluster even if there is no quorum.
     let cluster =
-        request.cluster_of_manager().await.unwrap_or_else(|_| request.unconfirmed_cluster());
+        request.cluster_if_manager().await.unwrap_or_else(|_| request.unconfirmed_cluster());
     let all = known_networks(&request.api, cluster.as_ref())?;
     let networks = &request.api.machine.networks;
     let container = &body.container;
@@ -331,7 +338,8 @@ pub(crate) async fn disconnect(mut request: Request) -> Answer {
             let network = key_for_container(&all, found, &found.wire.name);
             networks.disconnect(container, &network, body.force).await?;
         }
-        // A stopped container can still have a network that was removed.
+        // A stopped container can still have a network that was removed. If this one has not, the
+        // error is the missing network. `force` would hide it for a missing container.
         Err(missing) => {
             let force = false;
             let disconnected = networks.disconnect(container, request.key(), force).await;

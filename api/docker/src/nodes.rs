@@ -5,7 +5,7 @@ use http::StatusCode;
 use crate::filters::is_selected;
 use crate::request::Request;
 use crate::response::{Answer, empty, ok};
-use crate::wire::cluster::node;
+use crate::wire::cluster::node as to_wire_node;
 use crate::wire::node::NodeSpec;
 
 pub(crate) async fn list(request: Request) -> Answer {
@@ -16,17 +16,16 @@ pub(crate) async fn list(request: Request) -> Answer {
         membership.iter().find(|value| !["accepted", "pending"].contains(&value.as_str()))
     {
         let text = format!("Invalid membership filter: '{other}'");
-        return Err(crate::Error::internal(text));
+        return Err(crate::Error::internal(text)); // Docker answers with status 500.
     }
-    let cluster = api.cluster()?;
+    let cluster = api.cluster()?; // The cluster object has the root CAs that nodes are shown with.
     // No node is ever pending here, so a filter without `accepted` matches nothing.
-    let nodes = if is_selected(&membership, |value| value == "accepted") {
+    let views = if is_selected(&membership, |value| value == "accepted") {
         api.list_nodes(filters.as_slice())?.nodes
     } else {
         vec![]
     };
-    let nodes = nodes.iter().map(|view| node(view, &cluster));
-    ok(&nodes.collect::<Vec<_>>())
+    ok(&views.iter().map(|view| to_wire_node(view, &cluster)).collect::<Vec<_>>())
 }
 
 pub(crate) async fn inspect(request: Request) -> Answer {
@@ -35,12 +34,13 @@ pub(crate) async fn inspect(request: Request) -> Answer {
         // Clients replace `self` with the ID from `GET /info`, so Docker does not know this name.
         return Err(crate::Error::not_found("node self not found"));
     }
-    ok(&node(&api.get_node(request.key())?, &api.cluster()?))
+    let view = api.get_node(request.key())?;
+    ok(&to_wire_node(&view, &api.cluster()?))
 }
 
 pub(crate) async fn update(mut request: Request) -> Answer {
     let api = request.cluster().await?;
-    let version = request.query.version("node")?;
+    let version = request.query.object_version("node")?;
     let spec: NodeSpec = request.json().await?;
     let id = api.get_node(request.key())?.node.id;
     api.update_node(id, version, spec.try_into()?).await?;

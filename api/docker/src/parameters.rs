@@ -8,7 +8,6 @@ use Treatment::{Different, Refused, Same};
 
 #[derive(Clone, Copy, Debug)]
 enum Treatment {
-    /// The parameter works as in Docker.
     Same,
     /// The parameter differs from Docker in this way.
     Different(&'static str),
@@ -16,14 +15,14 @@ enum Treatment {
     Refused(&'static str),
 }
 
-/// A call, names of its parameters with spaces between them, and their treatment.
+/// A call as its `operation`, the space-separated names of parameters, and their treatment.
 type Parameters = (&'static str, &'static str, Treatment);
 
-const OWN_PLATFORM: Treatment = Different("only that of the node");
+const OWN_PLATFORM: Treatment = Different("only that of the node"); // For `platform`.
 const NO_MANIFESTS: Treatment =
     Different("no effect, as in Docker without containerd's image store");
 
-#[rustfmt::skip]
+#[rustfmt::skip] // Each row stays on one line.
 const PARAMETERS: &[Parameters] = &[
     ("POST /swarm/leave", "force", Same),
     ("POST /swarm/update", "version rotateWorkerToken rotateManagerToken rotateManagerUnlockKey", Same),
@@ -116,8 +115,8 @@ const PARAMETERS: &[Parameters] = &[
     ("POST /build/prune", "min-free-space", Refused(crate::refused::ONLY_AGE_AND_SIZE)),
 ];
 
-/// Rejects a request that sets a refused parameter.
-pub(crate) fn check(request: &Request) -> Result<(), Error> {
+/// Rejects a request that sets a refused parameter. Each handler that has one must call this.
+pub(crate) fn reject_refused(request: &Request) -> Result<(), Error> {
     for (operation, names, treatment) in PARAMETERS {
         let is_set = |name: &&str| request.query.all(name).any(|value| !means_unset(value));
         if let Refused(reason) = treatment
@@ -135,8 +134,8 @@ fn means_unset(value: &str) -> bool {
     ["", "0", "false", "False", "null", "[]", "{}"].contains(&value)
 }
 
-/// The names of the parameters of a call that work as in Docker.
-pub(crate) fn supported(call: &str) -> Vec<String> {
+/// The names of the parameters of a call that work as in Docker, for the list of supported calls.
+pub(crate) fn same_as_docker(call: &str) -> Vec<String> {
     PARAMETERS
         .iter()
         .filter(|(operation, _, treatment)| *operation == call && matches!(treatment, Same))
@@ -145,7 +144,7 @@ pub(crate) fn supported(call: &str) -> Vec<String> {
 }
 
 /// The tables of differing and refused parameters and BuildKit options, for the compatibility page.
-pub(crate) fn rendered() -> String {
+pub(crate) fn compatibility_tables() -> String {
     let mut text = String::from("\n| call | parameters | answer |\n|---|---|---|\n");
     for (operation, names, treatment) in PARAMETERS {
         let answer = match treatment {
@@ -154,12 +153,11 @@ pub(crate) fn rendered() -> String {
             Refused(reason) => format!("refused: {reason}"),
         };
         let names = names.replace(' ', "`, `");
-        writeln!(text, "| `{operation}` | `{names}` | {answer} |")
-            .expect("a string takes everything");
+        writeln!(text, "| `{operation}` | `{names}` | {answer} |").expect("a `String` cannot fail");
     }
     text += "\n| option of BuildKit | refused, because |\n|---|---|\n";
     for (name, reason) in crate::buildkit::options::REFUSED {
-        writeln!(text, "| `{name}` | {reason} |").expect("a string takes everything");
+        writeln!(text, "| `{name}` | {reason} |").expect("a `String` cannot fail");
     }
     text
 }

@@ -12,7 +12,7 @@ use crate::{Error, credentials};
 
 pub(crate) async fn list(request: Request) -> Answer {
     let requested_filters = request.query.filters()?;
-    let filters = requested_filters.checked(FILTER_KEYS)?;
+    let filters = requested_filters.checked(FILTER_KEYS)?; // Refuses unknown keys.
     let mut plugins = request.api.machine.plugins.list();
     plugins.retain(|plugin| plugin.matches(&filters));
     plugins.iter_mut().for_each(|plugin| redact(plugin, &request));
@@ -25,7 +25,7 @@ pub(crate) async fn inspect(request: Request) -> Answer {
     ok(&plugin)
 }
 
-/// Hides a plugin's settings and error from the read-only role: both can contain passwords.
+/// For the read-only role, removes the settings and replaces any error: both can contain passwords.
 fn redact(plugin: &mut Plugin, request: &Request) {
     if request.origin.peer.caller() == Caller::Reader {
         plugin.settings.env.clear();
@@ -36,6 +36,7 @@ fn redact(plugin: &mut Plugin, request: &Request) {
     }
 }
 
+/// Lists the rights that a plugin in a registry requests.
 pub(crate) async fn privileges(request: Request) -> Answer {
     let plugins = &request.api.machine.plugins;
     let remote = request.query.get("remote");
@@ -43,17 +44,17 @@ pub(crate) async fn privileges(request: Request) -> Answer {
     ok(&plugins.privileges(remote, credentials.as_ref()).await?)
 }
 
-/// Installs a plugin before it responds, without progress. After a status of 200, clients configure
-/// and enable the plugin with this name, even if the stream ends with an error.
+/// Installs the whole plugin before responding, without progress messages, because clients treat
+/// status 200 as success even if the stream later has an error.
 pub(crate) async fn pull(mut request: Request) -> Answer {
-    let new = NewPlugin {
-        granted: request.list().await?,
+    let new_plugin = NewPlugin {
+        granted: request.json_array().await?,
         remote: request.query.get("remote").to_owned(),
         alias: request.query.get("name").to_owned(),
         credentials: credentials::of(&request.headers),
         settings: vec![],
     };
-    let installed = request.api.machine.plugins.install(new).await?;
+    let installed = request.api.machine.plugins.install(new_plugin).await?;
     let name = HeaderValue::try_from(installed.name).expect("names are visible ASCII");
     let mut response = ok(&json!({"status": format!("Digest: {}", installed.digest)}))?;
     response.headers_mut().insert("docker-plugin-name", name);
@@ -61,13 +62,13 @@ pub(crate) async fn pull(mut request: Request) -> Answer {
 }
 
 pub(crate) async fn enable(request: Request) -> Answer {
-    let seconds = match request.query.get("timeout") {
-        "" => 0,
+    let timeout_seconds = match request.query.get("timeout") {
+        "" => 0, // Zero selects the default.
         text => text
             .parse()
             .map_err(|_| Error::field("timeout", format!("{text:?} is not a number of seconds")))?,
     };
-    request.api.machine.plugins.enable(request.key(), seconds).await?;
+    request.api.machine.plugins.enable(request.key(), timeout_seconds).await?;
     Ok(empty(StatusCode::OK))
 }
 
@@ -77,7 +78,7 @@ pub(crate) async fn disable(request: Request) -> Answer {
 }
 
 pub(crate) async fn set(mut request: Request) -> Answer {
-    let settings = request.list().await?;
+    let settings = request.json_array().await?;
     request.api.machine.plugins.set(request.key(), settings).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }

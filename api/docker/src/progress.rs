@@ -13,7 +13,6 @@ use crate::response::{self, Answer};
 /// Maximum number of messages that wait for the client.
 const MESSAGES_MAX: usize = 64;
 
-/// Sends messages to the client.
 #[derive(Clone)]
 pub(crate) struct Progress(mpsc::Sender<Result<Value, Error>>);
 
@@ -30,21 +29,21 @@ impl Progress {
     }
 }
 
-/// Answers with the messages of `work`, which ends if the client leaves. As in Docker, an error
-/// before the first message has its status code, and a later one is the last message.
+/// Streams the messages of `work`, and aborts it if the client leaves. As in Docker, an error
+/// before the first message becomes the HTTP status, and a later one is the last message.
 pub(crate) async fn answer<F>(work: impl FnOnce(Progress) -> F) -> Answer
 where
     F: Future<Output = Result<(), Error>> + Send + 'static,
 {
     let (sender, mut messages) = mpsc::channel(MESSAGES_MAX);
-    let working = caught(work(Progress(sender.clone())));
-    // The work has its own task. If the response polled it, a client that does not read would stall
-    // a download that other requests share.
+    let working = caught(work(Progress(sender.clone()))); // It yields `None` after a panic.
+    // The work has its own task, which the `JoinSet` aborts when dropped. If the response polled
+    // the work, a client that does not read would stall a download that other requests share.
     let mut task = JoinSet::new();
     task.spawn(async move {
         let panicked = || Err(Error::internal("the request panicked: see the daemon's log"));
         if let Err(error) = working.await.unwrap_or_else(panicked) {
-            drop(sender.send(Err(error)).await);
+            drop(sender.send(Err(error)).await); // The client may have left.
         }
     });
     let first = messages.recv().await.transpose()?;
@@ -53,15 +52,16 @@ where
         let _owned = &task;
         messages.poll_recv(context)
     });
-    let lines = stream::iter(first.map(Ok)).chain(later_messages).map(|message| {
-        let message = message.unwrap_or_else(|error| failure(&error.message, None));
+    let results = stream::iter(first.map(Ok)).chain(later_messages);
+    let lines = results.map(|result| {
+        let message = result.unwrap_or_else(|error| failure_message(&error.message, None));
         Ok(Bytes::from(format!("{message}\r\n")))
     });
     Ok(response::stream(Some("application/json"), lines))
 }
 
-/// The last message of work that has failed. Clients exit with `code`.
-pub(crate) fn failure(text: &str, code: Option<u8>) -> Value {
+/// The last message of work that has failed. Clients exit with `code`, or else with their default.
+pub(crate) fn failure_message(text: &str, code: Option<u8>) -> Value {
     let mut message = json!({"errorDetail": {"message": text}, "error": text});
     if let Some(code) = code {
         message["errorDetail"]["code"] = code.into();

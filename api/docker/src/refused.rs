@@ -1,5 +1,5 @@
-//! Fields of Docker's API that swarmd does not support, with the reason. A request that sets one of
-//! them is rejected, because ignoring it would change the result without notice.
+//! Fields of Docker's API that swarmd does not support, with the reason. A request that sets one is
+//! rejected, because ignoring it would change the result. Only [`DISCARDED`] fields just warn.
 
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -11,9 +11,18 @@ pub(crate) type Refused = (&'static str, &'static str);
 
 const NO_LOG_DEFAULT: &str = "set the log driver with swarmd --log-driver, or for each service";
 const NO_OWN_CA: &str = "create the swarm, then run `docker swarm ca --rotate` with your CA";
+const NO_CREDENTIAL_SPECS: &str = "credential specs only exist on Windows";
+const NO_REAL_TIME: &str =
+    "cgroup version 2 has no limits for real-time processes: use the ulimit rtprio";
+const ONLY_WINDOWS: &str = "it only exists on Windows";
+const IMMUTABLE: &str = "it cannot change: create a new container";
+// Other modules also use these reasons, for refused calls and query parameters.
+pub(crate) const NO_CHECKPOINTS: &str = "there are no checkpoints of containers";
+pub(crate) const ONLY_AGE_AND_SIZE: &str = "the cache is only pruned by age and size";
+pub(crate) const NO_CLUSTER_VOLUMES: &str = "there are no cluster volumes: use a volume driver";
 
-/// For `POST /swarm/init`. [`SWARM_SPEC`] is for `POST /swarm/update`.
-pub(crate) const SWARM: &[Refused] = &[
+// Each table is named after the request whose body it concerns.
+pub(crate) const SWARM_INIT: &[Refused] = &[
     (
         "ForceNewCluster",
         "recover the swarm with `swarmctl init --force-new-cluster`, which checks the other managers",
@@ -23,7 +32,7 @@ pub(crate) const SWARM: &[Refused] = &[
     ("Spec.CAConfig.SigningCAKey", NO_OWN_CA),
 ];
 
-pub(crate) const SWARM_SPEC: &[Refused] = &[("TaskDefaults.LogDriver", NO_LOG_DEFAULT)];
+pub(crate) const SWARM_UPDATE: &[Refused] = &[("TaskDefaults.LogDriver", NO_LOG_DEFAULT)];
 
 pub(crate) const SERVICE: &[Refused] = &[
     (
@@ -38,23 +47,10 @@ pub(crate) const SERVICE: &[Refused] = &[
         "TaskTemplate.Resources.Reservations.GenericResources[].NamedResourceSpec",
         "reserve an amount: the scheduler selects the resources",
     ),
-    (
-        "TaskTemplate.ContainerSpec.Privileges.CredentialSpec",
-        "credential specs only exist on Windows",
-    ),
-    ("TaskTemplate.ContainerSpec.Configs[].Runtime", "credential specs only exist on Windows"),
-    (
-        "TaskTemplate.ContainerSpec.Mounts[].ClusterOptions",
-        "there are no cluster volumes: use a volume driver",
-    ),
+    ("TaskTemplate.ContainerSpec.Privileges.CredentialSpec", NO_CREDENTIAL_SPECS),
+    ("TaskTemplate.ContainerSpec.Configs[].Runtime", NO_CREDENTIAL_SPECS),
+    ("TaskTemplate.ContainerSpec.Mounts[].ClusterOptions", NO_CLUSTER_VOLUMES),
 ];
-
-pub(crate) const NO_CHECKPOINTS: &str = "there are no checkpoints of containers";
-pub(crate) const ONLY_AGE_AND_SIZE: &str = "the cache is only pruned by age and size";
-const NO_REAL_TIME: &str =
-    "cgroup version 2 has no limits for real-time processes: use the ulimit rtprio";
-const ONLY_WINDOWS: &str = "it only exists on Windows";
-const IMMUTABLE: &str = "it cannot change: create a new container";
 
 pub(crate) const CONTAINER: &[Refused] = &[
     ("HostConfig.Cgroup", "each container has its own cgroup: use CgroupParent"),
@@ -65,7 +61,7 @@ pub(crate) const CONTAINER: &[Refused] = &[
     ("HostConfig.IOMaximumIOps", ONLY_WINDOWS),
     ("HostConfig.IOMaximumBandwidth", ONLY_WINDOWS),
     ("HostConfig.DeviceRequests[].Options", "the CDI specification of a device has its options"),
-    ("HostConfig.Mounts[].ClusterOptions", "there are no cluster volumes: use a volume driver"),
+    ("HostConfig.Mounts[].ClusterOptions", NO_CLUSTER_VOLUMES),
 ];
 
 pub(crate) const CONTAINER_UPDATE: &[Refused] = &[
@@ -89,14 +85,14 @@ const DISCARDED: &[Refused] = &[
     ("OomKillDisable", "cgroup version 2 cannot disable the OOM killer: set OomScoreAdj to -1000"),
 ];
 
-/// A warning for each field of [`DISCARDED`] that `object` sets below the path `prefix`.
-pub(crate) fn warnings(object: &Map<String, Value>, prefix: &str) -> Vec<String> {
-    let set = DISCARDED.iter().filter(|(name, _)| is_set(object, &format!("{prefix}{name}")));
-    set.map(|(name, reason)| format!("{name} is discarded: {reason}")).collect()
+/// A warning for each [`DISCARDED`] field in `object` below `prefix`: empty, or a path with a dot.
+pub(crate) fn discard_warnings(object: &Map<String, Value>, prefix: &str) -> Vec<String> {
+    let used = DISCARDED.iter().filter(|(name, _)| is_set(object, &format!("{prefix}{name}")));
+    used.map(|(name, reason)| format!("{name} is discarded: {reason}")).collect()
 }
 
 /// Converts the object of a request, unless it sets one of these fields.
-pub(crate) fn decode<T: DeserializeOwned>(
+pub(crate) fn reject_or_decode<T: DeserializeOwned>(
     object: Map<String, Value>,
     refused: &[Refused],
 ) -> Result<T, Error> {
@@ -110,31 +106,30 @@ pub(crate) fn decode<T: DeserializeOwned>(
 
 /// Whether `object` has a value at `path` other than null, false, zero or an empty one.
 fn is_set(object: &Map<String, Value>, path: &str) -> bool {
-    let (name, rest) = path.split_once('.').unwrap_or((path, ""));
-    let list_name = name.strip_suffix("[]");
-    let name = list_name.unwrap_or(name);
-    let has_value = |value: &Value| match (value, rest) {
-        (value, "") => !is_empty(value),
-        (Value::Object(inner), rest) => is_set(inner, rest),
+    let (segment, rest) = path.split_once('.').unwrap_or((path, ""));
+    let is_list = segment.ends_with("[]");
+    let name = segment.trim_end_matches("[]");
+    let has_value = |value: &Value| match value {
+        _ if rest.is_empty() => !is_zero_value(value),
+        Value::Object(inner) => is_set(inner, rest),
         _ => false,
     };
     // Names are compared without case, so a request can contain the same field several times.
     let mut fields = object.iter().filter(|(key, _)| key.eq_ignore_ascii_case(name));
-    fields.any(|(_, value)| match (value, list_name) {
-        (Value::Array(values), Some(_)) => values.iter().any(has_value),
-        (_, Some(_)) => false,
-        (value, None) => has_value(value),
+    fields.any(|(_, value)| match value {
+        Value::Array(items) if is_list => items.iter().any(has_value),
+        _ => !is_list && has_value(value),
     })
 }
 
-fn is_empty(value: &Value) -> bool {
+fn is_zero_value(value: &Value) -> bool {
     match value {
         Value::Null => true,
-        Value::Bool(is_set) => !is_set,
+        Value::Bool(flag) => !flag,
         Value::Number(number) => number.as_f64() == Some(0.0),
         Value::String(text) => text.is_empty(),
         Value::Array(values) => values.is_empty(),
-        Value::Object(fields) => fields.values().all(is_empty),
+        Value::Object(fields) => fields.values().all(is_zero_value),
     }
 }
 
@@ -149,7 +144,7 @@ mod tests {
         let refused: &[Refused] = &[("A.B", "x"), ("List[].C", "y")];
         let decode = |value: Value| {
             let object = value.as_object().unwrap().clone();
-            decode::<Value>(object, refused).map_err(|error| error.message)
+            reject_or_decode::<Value>(object, refused).map_err(|error| error.message)
         };
         for allowed in [
             json!({}),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use http::StatusCode;
 use oci::manifest::{Descriptor, Document, PlatformFields};
 use parking_lot::Mutex;
-use registry::{self, Client, Credentials};
+use registry::{Client, Credentials};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use types::image::Reference;
@@ -26,23 +26,24 @@ const DESCRIPTION_TIMEOUT: Duration = Duration::from_secs(10);
 const RESULTS_DEFAULT: usize = 25;
 const RESULTS_MAX: usize = 100;
 
+/// `POST /images/create?fromImage=…`. A name without a tag pulls all tags.
 pub(crate) async fn pull(request: Request) -> Answer {
     let name = name::parse(request.query.get("fromImage"), request.query.get("tag"))?;
     let images = request.api.machine.images.clone();
     let credentials = credentials::of(&request.headers);
-    let mut names = vec![name.clone()];
-    if name::is_repository(&name) {
+    let names = if name::is_repository(&name) {
         let listed = images.registry().tags(&name, credentials.as_ref()).await;
         let tags = listed.map_err(|cause| registry_error(&cause))?;
         // Some registries also list digests, which are not valid tags and are skipped.
-        let tagged = tags.iter().filter_map(|tag| name.clone().with_tag(tag).ok());
-        names = tagged.collect();
-    }
-    let pulling = progress::answer(|progress| async move {
+        tags.iter().filter_map(|tag| name.clone().with_tag(tag).ok()).collect()
+    } else {
+        vec![name.clone()]
+    };
+    progress::answer(|progress| async move {
         let mut is_newer = false;
-        for name in &names {
-            let previous_id = images.find(name);
-            let id = pull_one(&images, name, credentials.as_ref(), &progress).await?;
+        for tagged in &names {
+            let previous_id = images.find(tagged);
+            let id = pull_one(&images, tagged, credentials.as_ref(), &progress).await?;
             is_newer |= Some(id) != previous_id;
         }
         let status = if is_newer {
@@ -52,8 +53,8 @@ pub(crate) async fn pull(request: Request) -> Answer {
         };
         progress.send(json!({"status": status})).await;
         Ok(())
-    });
-    pulling.await
+    })
+    .await
 }
 
 async fn pull_one(
@@ -68,29 +69,31 @@ async fn pull_one(
         "id": name.digest().or(name.tag()),
     });
     let started_layers = Arc::new(Mutex::new(BTreeSet::new()));
-    let layers = Arc::clone(&started_layers);
-    let reporter = progress.clone();
-    let first_message = title.clone();
-    let on_progress = Arc::new(move |step| {
-        let PullProgress::Unpacking { layer, bytes } = step else { return };
-        let mut layers = layers.lock();
-        if layers.is_empty() {
-            reporter.offer(first_message.clone());
-        }
-        reporter.offer(if layers.insert(layer) {
-            layer_message(layer, "Pulling fs layer", &json!({}))
-        } else {
-            layer_message(layer, "Extracting", &json!({"current": bytes}))
-        });
-    });
+    let on_progress = {
+        let started_layers = Arc::clone(&started_layers);
+        let progress = progress.clone();
+        let title = title.clone();
+        // The callback cannot wait, so it uses `offer`, which drops messages for a slow client.
+        Arc::new(move |step| {
+            let PullProgress::Unpacking { layer, bytes } = step else { return };
+            let mut layers = started_layers.lock();
+            if layers.is_empty() {
+                progress.offer(title.clone());
+            }
+            progress.offer(if layers.insert(layer) {
+                layer_message(layer, "Pulling fs layer", &json!({}))
+            } else {
+                layer_message(layer, "Extracting", &json!({"current": bytes}))
+            });
+        })
+    };
     let pulled = images.pull(name, credentials, on_progress).await?;
     let layers = std::mem::take(&mut *started_layers.lock());
     if layers.is_empty() {
         progress.send(title).await;
     }
     for layer in layers {
-        let message = layer_message(layer, "Pull complete", &json!({}));
-        progress.send(message).await;
+        progress.send(layer_message(layer, "Pull complete", &json!({}))).await;
     }
     let status = format!("Digest: {}", name.digest().unwrap_or(&pulled.digest));
     progress.send(json!({"status": status})).await;
@@ -101,37 +104,40 @@ fn layer_message(layer: Digest, status: &str, detail: &Value) -> Value {
     json!({"status": status, "progressDetail": detail, "id": layer.short()})
 }
 
+/// `POST /images/{name}/push`. A name without a tag pushes all tags.
 pub(crate) async fn push(request: Request) -> Answer {
     let name = name::parse(request.key(), request.query.get("tag"))?;
     let images = request.api.machine.images.clone();
     let credentials = credentials::of(&request.headers);
     let mut names = images.names_in(&name);
-    names.retain(|known| name::is_repository(&name) || *known == name);
-    for name in &names {
-        let details = images.inspect(name.canonical()).await?;
-        name::require_platform(&request.query, &details)?;
+    if !name::is_repository(&name) {
+        names.retain(|known| *known == name);
+    }
+    for tagged in &names {
+        let details = images.inspect(tagged.canonical()).await?;
+        name::require_image_platform(&request.query, &details)?;
     }
     let api = Arc::clone(&request.api);
-    let pushing = progress::answer(|progress| async move {
+    progress::answer(|progress| async move {
         let status = format!("The push refers to repository [{}/{}]", name.domain(), name.path());
         progress.send(json!({"status": status})).await;
         if names.is_empty() {
             let problem = format!("An image does not exist locally with the tag: {name}");
             return Err(Error::not_found(problem));
         }
-        for name in &names {
+        for tagged in &names {
             // An image that was built for several platforms is pushed with all of them.
-            if let Some(all) = api.builds.platforms(&images, name) {
-                let digest = images.push_index(name, &all, credentials.as_ref()).await?;
-                let tag = name.tag().unwrap_or_default();
+            if let Some(ids) = api.builds.platform_images(&images, tagged) {
+                let digest = images.push_index(tagged, &ids, credentials.as_ref()).await?;
+                let tag = tagged.tag().unwrap_or_default();
                 progress.send(json!({"status": format!("{tag}: digest: {digest}")})).await;
                 continue;
             }
-            push_one(&images, name, credentials.as_ref(), &progress).await?;
+            push_one(&images, tagged, credentials.as_ref(), &progress).await?;
         }
         Ok(())
-    });
-    pushing.await
+    })
+    .await
 }
 
 async fn push_one(
@@ -140,15 +146,14 @@ async fn push_one(
     credentials: Option<&Credentials>,
     progress: &Progress,
 ) -> Result<(), Error> {
-    let config_digest = images.find(name).map(|id| id.0);
+    let config_digest = images.find(name).map(|id| id.0); // An image's ID is its config's digest.
     let (sender, mut layers) = mpsc::channel::<PushedLayer>(1);
     let reporting = async {
         while let Some(layer) = layers.recv().await {
             // Docker prints "Layer already exists", and does not report the image's config blob.
             let status = layer.status.replace("Already", "Layer already");
             if Some(layer.digest) != config_digest {
-                let message = layer_message(layer.digest, &status, &json!({}));
-                progress.send(message).await;
+                progress.send(layer_message(layer.digest, &status, &json!({}))).await;
             }
         }
     };
@@ -173,7 +178,8 @@ pub(crate) async fn login(mut request: Request) -> Answer {
         Error::new(StatusCode::UNAUTHORIZED, problem)
     })?;
     let checked = request.api.machine.images.registry().login(&server, &credentials).await;
-    let token = match &checked.map_err(|cause| registry_error(&cause))? {
+    let accepted = checked.map_err(|cause| registry_error(&cause))?;
+    let token = match &accepted {
         Credentials::IdentityToken { token, .. } => token.clone(),
         Credentials::Password { .. } | Credentials::RegistryToken(_) => String::new(),
     };
@@ -187,24 +193,21 @@ pub(crate) async fn describe(request: Request) -> Answer {
     let client = request.api.machine.images.registry().clone().with_single_attempt();
     let credentials = credentials::of(&request.headers);
     let describing = description(&client, &name, credentials.as_ref());
-    let described = tokio::time::timeout(DESCRIPTION_TIMEOUT, describing).await.map_err(|_| {
-        let registry = name.domain();
-        Error::internal(format!(
-            "registry {registry} did not answer within {DESCRIPTION_TIMEOUT:?}"
-        ))
-    });
-    let failure = match described.and_then(|result| result.map_err(|cause| registry_error(&cause)))
-    {
-        Ok((descriptor, platforms)) => {
+    let registry_failure = match tokio::time::timeout(DESCRIPTION_TIMEOUT, describing).await {
+        Ok(Ok((descriptor, platforms))) => {
             return ok(&json!({"Descriptor": descriptor, "Platforms": platforms}));
         }
-        Err(failure) => failure,
+        Ok(Err(cause)) => registry_error(&cause),
+        Err(_) => Error::internal(format!(
+            "registry {} did not answer within {DESCRIPTION_TIMEOUT:?}",
+            name.domain()
+        )),
     };
-    let digest = match request.cluster_of_manager().await? {
+    let digest = match request.cluster_if_manager().await? {
         Some(cluster) => cluster.digest_on_nodes(name).await,
         None => None,
     };
-    let descriptor = json!({"mediaType": "", "digest": digest.ok_or(failure)?, "size": 0});
+    let descriptor = json!({"mediaType": "", "digest": digest.ok_or(registry_failure)?, "size": 0});
     ok(&json!({"Descriptor": descriptor, "Platforms": []}))
 }
 
@@ -221,6 +224,7 @@ async fn description(
         }
         Document::Manifest(manifest) => {
             let config = client.document(name, &manifest.config, credentials).await?;
+            // The platform is optional, so a config that states no valid one yields an empty list.
             let platform = serde_json::from_slice::<PlatformFields>(&config).ok();
             platform.filter(|platform| !platform.os.is_empty()).into_iter().collect()
         }
@@ -228,17 +232,18 @@ async fn description(
     Ok((descriptor, platforms))
 }
 
+/// `GET /images/search`
 pub(crate) async fn search(request: Request) -> Answer {
     let mut filters = request.query.filters()?;
     let is_official = filters.take_flag("is-official")?;
-    // Registries no longer mark automated builds, so this filter matches nothing.
+    // Registries no longer mark automated builds, so `is-automated=true` matches nothing.
     let is_automated = filters.take_flag("is-automated")? == Some(true);
     let mut stars_min = 0;
     for text in filters.take("stars") {
         let invalid = |_| Error::invalid(format!("invalid filter 'stars={text}'"));
         stars_min = text.parse::<u64>().map_err(invalid)?.max(stars_min);
     }
-    filters.allow(&[])?; // Any remaining filter is unknown.
+    filters.with_known_keys(&[])?; // Any remaining filter is unknown.
     let limit = match request.query.get("limit") {
         "" | "0" => RESULTS_DEFAULT,
         text => text.parse().ok().filter(|limit| *limit <= RESULTS_MAX).ok_or_else(|| {
@@ -246,30 +251,28 @@ pub(crate) async fn search(request: Request) -> Answer {
         })?,
     };
     let term = request.query.get("term");
-    let (registry, text) = match term.split_once('/') {
-        Some((host, text)) if host.contains(['.', ':']) || host == "localhost" => (host, text),
+    // As in the names of images, a first part with a dot or a port, or `localhost`, is a registry.
+    let (registry, words) = match term.split_once('/') {
+        Some((host, rest)) if host.contains(['.', ':']) || host == "localhost" => (host, rest),
         _ if term.is_empty() => return Err(Error::field("term", "it must not be empty")),
         _ => ("docker.io", term),
     };
     let client = request.api.machine.images.registry();
     let credentials = credentials::of(&request.headers);
-    let found = client
-        .search(registry, text, limit, credentials.as_ref())
-        .await
-        .map_err(|cause| registry_error(&cause))?
-        .into_iter()
-        .filter(|hit| {
-            !is_automated
-                && hit.star_count >= stars_min
-                && is_official.is_none_or(|wanted| wanted == hit.is_official)
+    let searched = client.search(registry, words, limit, credentials.as_ref()).await;
+    let mut hits = searched.map_err(|cause| registry_error(&cause))?;
+    hits.retain(|hit| {
+        !is_automated
+            && hit.star_count >= stars_min
+            && is_official.is_none_or(|wanted| wanted == hit.is_official)
+    });
+    let entries = hits.into_iter().map(|hit| {
+        json!({
+            "name": hit.name, "description": hit.description, "star_count": hit.star_count,
+            "is_official": hit.is_official, "is_automated": false,
         })
-        .map(|hit| {
-            json!({
-                "name": hit.name, "description": hit.description, "star_count": hit.star_count,
-                "is_official": hit.is_official, "is_automated": false,
-            })
-        });
-    ok(&found.collect::<Vec<_>>())
+    });
+    ok(&entries.collect::<Vec<_>>())
 }
 
 fn registry_error(error: &registry::Error) -> Error {

@@ -21,12 +21,11 @@ use crate::{Error, json};
 
 /// Maximum size of a JSON document in bytes. The largest is that of `docker config create`.
 const JSON_BYTES_MAX: usize = 4 << 20;
-/// Time limit for receiving a JSON document.
 const JSON_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// An authorized request.
 pub(crate) struct Request {
     pub(crate) api: Arc<Parts>,
+    /// The version of Docker's API that the client uses.
     pub(crate) version: Version,
     /// Method and path pattern, which name the call in authorization rules and the audit log.
     pub(crate) operation: &'static str,
@@ -61,18 +60,20 @@ impl Request {
     }
 
     /// Like [`Self::cluster`], but `None` on a machine that is not a manager.
-    pub(crate) async fn cluster_of_manager(&self) -> Result<Option<ControlApi>, Error> {
+    pub(crate) async fn cluster_if_manager(&self) -> Result<Option<ControlApi>, Error> {
         let daemon = &self.api.daemon;
         let node = daemon.node();
         let is_up = matches!(node.state, LocalState::Pending | LocalState::Active);
-        if node.is_manager && is_up || daemon.cluster().is_some() {
+        let is_running_manager = node.is_manager && is_up;
+        // A machine whose control API is available also counts, whatever its reported state is.
+        if is_running_manager || daemon.cluster().is_some() {
             self.cluster().await.map(Some)
         } else {
             Ok(None)
         }
     }
 
-    /// Like [`Self::cluster_of_manager`], but does not wait, and the state can be old.
+    /// Like [`Self::cluster_if_manager`], but does not wait, and the state can be old.
     pub(crate) fn unconfirmed_cluster(&self) -> Option<ControlApi> {
         let cluster = self.api.daemon.cluster()?;
         Some(cluster.on_behalf_of(&self.origin, self.operation))
@@ -80,11 +81,11 @@ impl Request {
 
     fn no_manager(&self) -> Error {
         let node = self.api.daemon.node();
-        let text = no_manager(node.state, node.is_manager);
+        let text = no_manager_text(node.state, node.is_manager);
         Error::new(StatusCode::SERVICE_UNAVAILABLE, text)
     }
 
-    /// Reads the body as a JSON object; an empty one is an empty object.
+    /// Reads the body as a JSON object; an empty body is an empty object.
     pub(crate) async fn object(&mut self) -> Result<Map<String, Value>, Error> {
         if let Some(object) = self.read_ahead.take() {
             return object;
@@ -92,35 +93,32 @@ impl Request {
         parse_object(&self.document().await?)
     }
 
-    /// Reads the body as a JSON array; an empty one is an empty array.
-    pub(crate) async fn list<T: DeserializeOwned>(&mut self) -> Result<Vec<T>, Error> {
-        let invalid =
-            |error: &dyn std::fmt::Display| Error::invalid(format!("invalid JSON: {error}"));
-        let value = serde_json::from_slice(&self.document().await?);
-        json::convert(value.map_err(|error| invalid(&error))?).map_err(|error| invalid(&error))
+    /// Reads the body as a JSON array; an empty body is an empty array.
+    pub(crate) async fn json_array<T: DeserializeOwned>(&mut self) -> Result<Vec<T>, Error> {
+        let value = serde_json::from_slice(&self.document().await?).map_err(invalid_json)?;
+        json::convert(value).map_err(invalid_json)
     }
 
-    /// Reads a body that is declared as JSON; an empty one is `null`.
+    /// Reads a body that is declared as JSON; an empty body is `null`.
     async fn document(&mut self) -> Result<Bytes, Error> {
-        let body = Limited::new(&mut self.body, JSON_BYTES_MAX).collect();
-        let body = tokio::time::timeout(JSON_TIMEOUT, body).await.map_err(|_| {
+        let reading = Limited::new(&mut self.body, JSON_BYTES_MAX).collect();
+        let received = tokio::time::timeout(JSON_TIMEOUT, reading).await.map_err(|_| {
             Error::new(StatusCode::REQUEST_TIMEOUT, "the request body did not arrive in time")
         })?;
-        let body: Bytes = match body {
-            Ok(body) => body.to_bytes(),
+        let body: Bytes = match received {
+            Ok(collected) => collected.to_bytes(),
             Err(error) if error.is::<LengthLimitError>() => {
-                return Err(Error::new(
-                    StatusCode::PAYLOAD_TOO_LARGE,
-                    format!("the request body exceeds {JSON_BYTES_MAX} bytes"),
-                ));
+                let text = format!("the request body exceeds {JSON_BYTES_MAX} bytes");
+                return Err(Error::new(StatusCode::PAYLOAD_TOO_LARGE, text));
             }
             Err(error) => return Err(Error::invalid(format!("failed to read the body: {error}"))),
         };
         if body.is_empty() {
             return Ok(Bytes::from_static(b"null"));
         }
-        let value = self.headers.get(header::CONTENT_TYPE);
-        let content_type = value.map_or("", |value| value.to_str().unwrap_or("?"));
+        // The error shows a missing header as empty, and one that is not ASCII as `?`.
+        let declared = self.headers.get(header::CONTENT_TYPE);
+        let content_type = declared.map_or("", |value| value.to_str().unwrap_or("?"));
         let media_type = content_type.split(';').next().unwrap_or_default().trim();
         if !media_type.eq_ignore_ascii_case("application/json") {
             return Err(Error::invalid(format!(
@@ -136,6 +134,7 @@ impl Request {
     }
 }
 
+/// Parses a JSON object or `null`. Skips a byte order mark, which tools on Windows write.
 pub(crate) fn parse_object(body: &[u8]) -> Result<Map<String, Value>, Error> {
     let byte_order_mark = "\u{feff}".as_bytes();
     let body = body.strip_prefix(byte_order_mark).unwrap_or(body);
@@ -143,17 +142,21 @@ pub(crate) fn parse_object(body: &[u8]) -> Result<Map<String, Value>, Error> {
         Ok(Value::Object(object)) => Ok(object),
         Ok(Value::Null) => Ok(Map::new()),
         Ok(_) => Err(Error::invalid("invalid JSON: an object is required")),
-        Err(error) => Err(Error::invalid(format!("invalid JSON: {error}"))),
+        Err(error) => Err(invalid_json(error)),
     }
 }
 
+/// Converts an object as Docker does: keys in any case, and `null` for every empty value.
 pub(crate) fn decode<T: DeserializeOwned>(object: Map<String, Value>) -> Result<T, Error> {
-    let decoded = json::convert(Value::Object(object));
-    decoded.map_err(|error| Error::invalid(format!("invalid JSON: {error}")))
+    json::convert(Value::Object(object)).map_err(invalid_json)
+}
+
+fn invalid_json(error: impl std::fmt::Display) -> Error {
+    Error::invalid(format!("invalid JSON: {error}"))
 }
 
 /// Docker's explanations why a machine cannot act as a manager.
-pub(crate) fn no_manager(state: LocalState, is_manager: bool) -> &'static str {
+pub(crate) fn no_manager_text(state: LocalState, is_manager: bool) -> &'static str {
     match state {
         LocalState::Inactive => {
             "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to \
@@ -183,7 +186,7 @@ impl Query {
         Self(form_urlencoded::parse(text.as_bytes()).into_owned().collect())
     }
 
-    /// The value of a parameter; empty without one.
+    /// The value of a parameter; empty without one, because Docker treats both alike.
     pub(crate) fn get(&self, name: &str) -> &str {
         self.all(name).next().unwrap_or_default()
     }
@@ -216,8 +219,8 @@ impl Query {
         Filters::parse(self.get("filters"))
     }
 
-    /// The version of the object on which an update is based. `kind` names it in the error.
-    pub(crate) fn version(&self, kind: &str) -> Result<ObjectVersion, Error> {
+    /// The version on which an update is based. The error is Docker's text for this `kind`.
+    pub(crate) fn object_version(&self, kind: &str) -> Result<ObjectVersion, Error> {
         let text = self.get("version");
         let index = text.parse().map_err(|_| {
             Error::invalid(format!(

@@ -41,7 +41,6 @@ pub(crate) fn json(status: StatusCode, value: &impl Serialize) -> Response {
     response
 }
 
-/// A successful response with a JSON document.
 pub(crate) fn ok(value: &impl Serialize) -> Answer {
     Ok(json(StatusCode::OK, value))
 }
@@ -56,6 +55,11 @@ pub(crate) fn ok_list(elements: impl Iterator<Item: Serialize> + Clone) -> Answe
         }
     }
     ok(&List(elements))
+}
+
+/// A list for a JSON answer, in which Docker has `null` instead of an empty one.
+pub(crate) fn null_if_empty<T>(list: Vec<T>) -> Option<Vec<T>> {
+    (!list.is_empty()).then_some(list)
 }
 
 pub(crate) fn error(error: &Error) -> Response {

@@ -1,4 +1,4 @@
-//! A call of the API: its path, its first version, its callers and its handler.
+//! A call of Docker's API: its path, its first version, its callers and its handler.
 
 use futures::future::BoxFuture;
 use http::Method;
@@ -11,13 +11,14 @@ use crate::version::Version;
 
 pub(crate) type Handler = fn(Request) -> BoxFuture<'static, Answer>;
 
-/// A call of the API.
+/// A row in the table of calls. It is unrelated to the routes that lead visitors to a service.
 pub(crate) struct Route {
     pub(crate) method: Method,
-    /// Method and path, for authorization and documentation.
+    /// Method and pattern, such as `GET /nodes/{id}`, for authorization and documentation.
     pub(crate) operation: &'static str,
-    /// `{x}` is a parameter, and `{x..}` one that can contain slashes, such as an image's name.
-    pub(crate) path: &'static str,
+    /// The path, where `{x}` is a parameter. One `{x..}` can take all extra segments, as an image's
+    /// name with slashes does.
+    pub(crate) pattern: &'static str,
     /// The first API version with this call.
     pub(crate) since: Version,
     pub(crate) callers: &'static [Caller],
@@ -31,10 +32,10 @@ pub(crate) enum Action {
 }
 
 impl Route {
-    /// The decoded parameters in `path`, or `None` if it does not match this route's pattern.
-    pub(crate) fn params(&self, path: &str) -> Option<Vec<String>> {
-        let pattern: Vec<&str> = self.path.split('/').collect();
-        let segments: Vec<&str> = path.split('/').collect();
+    /// The decoded parameters in `request_path`, or `None` if it does not match the pattern.
+    pub(crate) fn params(&self, request_path: &str) -> Option<Vec<String>> {
+        let pattern: Vec<&str> = self.pattern.split('/').collect();
+        let segments: Vec<&str> = request_path.split('/').collect();
         let extra_segments = segments.len().checked_sub(pattern.len())?;
         let mut params = vec![];
         let mut position = 0;
@@ -64,12 +65,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_image_names_contain_slashes() {
-        let params = |path: &'static str, request_path| {
+    fn paths_match_patterns_and_yield_parameters() {
+        let params = |pattern: &'static str, request_path| {
             let route = Route {
                 method: Method::GET,
                 operation: "",
-                path,
+                pattern,
                 since: Version::MIN,
                 callers: &[],
                 action: Action::Refuse(""),
@@ -77,7 +78,7 @@ mod tests {
             route.params(request_path).map(|params| params.join(" "))
         };
         let image = "/images/{name..}/json";
-        for (path, request_path, expected) in [
+        for (pattern, request_path, expected) in [
             ("/info", "/info", Some("")),
             ("/info", "/info/", None),
             ("/info", "/", None),
@@ -90,7 +91,8 @@ mod tests {
             (image, "/images/json", None),
             (image, "/images/web/history", None),
         ] {
-            assert_eq!(params(path, request_path).as_deref(), expected, "{path} {request_path}");
+            let found = params(pattern, request_path);
+            assert_eq!(found.as_deref(), expected, "{pattern} {request_path}");
         }
     }
 }

@@ -5,7 +5,7 @@ use transport::authorize::Caller;
 use types::{ConfigId, SecretId};
 
 use crate::containers::{attach, change, create, exec, files, list, observe};
-use crate::refused::NO_CHECKPOINTS;
+use crate::refused::{NO_CHECKPOINTS, NO_CLUSTER_VOLUMES};
 use crate::route::{Action, Route};
 use crate::version::Version;
 use crate::{
@@ -16,13 +16,15 @@ use crate::{
 const ONLY_INSTALLED: &str = "plugins are only installed here: create and push them with Docker";
 const NO_UPGRADE: &str =
     "remove the plugin with force, which keeps its volumes, and install it again";
+const NO_WEBSOCKET: &str = "there are no WebSockets: use POST /containers/{id}/attach";
 
 /// Read access. `Local` is a user of the Unix socket; operators and readers are remote clients with
 /// a certificate. Answers contain no secrets, and readers do not receive join tokens.
 const READ: &[Caller] = &[Caller::Local, Caller::Operator, Caller::Reader];
+/// Closed to readers: above all calls that change something, enter a container or return keys.
 const CHANGE: &[Caller] = &[Caller::Local, Caller::Operator];
-/// Calls about this machine. Operators may make them too: they can run any container on it anyway,
-/// and Docker's clients expect these calls to work.
+/// The same callers, for calls that concern only this machine. Operators may make them too: they
+/// can run any container on it anyway, and Docker's clients expect these calls to work.
 const MACHINE: &[Caller] = CHANGE;
 /// Calls that change this machine's membership are limited to the local socket, because a client
 /// certificate is only valid while the machine is a manager of the client's swarm.
@@ -33,7 +35,7 @@ macro_rules! call {
         Route {
             method: Method::$method,
             operation: concat!(stringify!($method), " ", $path),
-            path: $path,
+            pattern: $path,
             since: Version($since),
             callers: $callers,
             action: Action::Handle(|request| Box::pin($handler(request))),
@@ -46,18 +48,17 @@ macro_rules! refuse {
         Route {
             method: Method::$method,
             operation: concat!(stringify!($method), " ", $path),
-            path: $path,
+            pattern: $path,
             since: Version($since),
-            callers: READ,
+            callers: READ, // Every caller may learn the reason.
             action: Action::Refuse($reason),
         }
     };
 }
 
-const NO_WEBSOCKET: &str = "there are no WebSockets: use POST /containers/{id}/attach";
-
 /// Each row has the method, the path, the first version (24 for API 1.24), and the callers with the
-/// handler, or the reason for a refusal. More specific paths precede those with parameters.
+/// handler, or the reason for a refusal. `{x..}` can contain slashes, like the name of an image or
+/// the link `/web/db`. More specific paths precede the patterns that would also match them.
 pub(crate) static ROUTES: &[Route] = &[
     call!(GET, "/_ping", 24, READ, system::ping),
     call!(GET, "/version", 24, READ, system::version),
@@ -163,7 +164,7 @@ pub(crate) static ROUTES: &[Route] = &[
     call!(POST, "/volumes/prune", 25, MACHINE, volumes::prune),
     call!(GET, "/volumes/{name}", 24, READ, volumes::inspect),
     call!(DELETE, "/volumes/{name}", 24, MACHINE, volumes::remove),
-    refuse!(PUT, "/volumes/{name}", 42, volumes::NO_CLUSTER_VOLUMES),
+    refuse!(PUT, "/volumes/{name}", 42, NO_CLUSTER_VOLUMES),
     call!(GET, "/system/df", 25, MACHINE, disk::usage),
     call!(POST, "/build/prune", 31, MACHINE, disk::prune_builds),
     call!(POST, "/build", 24, MACHINE, build::build),
@@ -179,9 +180,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn calls_exist_once_and_readers_only_look() {
+    fn calls_exist_once() {
         let operations: BTreeSet<&str> = ROUTES.iter().map(|route| route.operation).collect();
         assert_eq!(operations.len(), ROUTES.len());
+    }
+
+    #[test]
+    fn readers_only_read() {
         for route in ROUTES {
             let is_refused = matches!(route.action, Action::Refuse(_));
             let allows_readers = route.callers.contains(&Caller::Reader);
@@ -193,12 +198,11 @@ mod tests {
     #[test]
     fn no_call_hides_a_later_one() {
         for (index, route) in ROUTES.iter().enumerate() {
-            let mut earlier = ROUTES[..index].iter();
             // The pattern itself serves as an example of a request's path.
-            let path = route.path.replace("..}", "}");
-            let hidden = earlier
-                .find(|earlier| earlier.method == route.method && earlier.params(&path).is_some());
-            assert!(hidden.is_none(), "{}", route.operation);
+            let path = route.pattern.replace("..}", "}");
+            let hides =
+                |other: &Route| other.method == route.method && other.params(&path).is_some();
+            assert!(!ROUTES[..index].iter().any(hides), "{}", route.operation);
         }
     }
 }

@@ -101,7 +101,7 @@ impl Server {
             let unanswered = unanswered.clone();
             let takeover_sender = takeover_sender.clone();
             request.extensions_mut().insert(peer.clone());
-            unanswered.set(true);
+            unanswered.begin_request();
             async move {
                 let mut response = server.respond(request).await;
                 if let Some(takeover) = response.extensions_mut().remove::<Takeover>() {
@@ -109,7 +109,7 @@ impl Server {
                     drop(takeover_sender.try_send((takeover, response.headers().clone())));
                     std::future::pending::<()>().await;
                 }
-                unanswered.set(false);
+                unanswered.finish_request();
                 Ok::<_, Infallible>(response)
             }
         });
@@ -124,7 +124,8 @@ impl Server {
             ended = &mut served => ended.map_err(io::Error::other),
             Some((takeover, headers)) = takeovers.recv() => {
                 let Some(http1::Parts { io, read_buf, .. }) = served.into_parts() else { return };
-                Takeover::hand_over(takeover, &headers, read_buf, io.into_inner().answered()).await
+                let socket = io.into_inner().into_taken_over();
+                Takeover::hand_over(takeover, &headers, read_buf, socket).await
             }
         };
         if let Err(error) = ended {
@@ -140,7 +141,7 @@ impl Server {
             Err(error) => response::error(&error),
         };
         let headers = response.headers_mut();
-        headers.insert("api-version", HeaderValue::from_static(Version::MAX_TEXT));
+        headers.insert("api-version", HeaderValue::from_static(Version::OFFERED_TEXT));
         headers.insert("docker-experimental", HeaderValue::from_static("false"));
         headers.insert("ostype", HeaderValue::from_static("linux"));
         // Announce half of the idle limit, or some clients reuse a connection that is closed.

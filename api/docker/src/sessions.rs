@@ -17,7 +17,6 @@ use tower::util::BoxCloneSyncService;
 
 use crate::Error;
 
-/// Maximum number of sessions at the same time.
 const SESSIONS_MAX: usize = 2000;
 
 /// The gRPC service that forwards each request to the node of its container. A request must have
@@ -29,6 +28,7 @@ pub struct Containers {
     pub(crate) router: Router,
     pub(crate) execs: execs::Execs,
     pub(crate) terminals: terminals::Terminals,
+    /// Only spawns the sessions. Nothing waits for them, because `stop` ends them.
     sessions: TaskTracker,
     permits: Arc<Semaphore>,
     stop: CancellationToken,
@@ -55,7 +55,7 @@ impl Containers {
         }
     }
 
-    pub(crate) fn reserve(&self) -> Result<SessionPermit, Error> {
+    pub(crate) fn reserve_session(&self) -> Result<SessionPermit, Error> {
         let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| {
             let text =
                 format!("{SESSIONS_MAX} clients are connected to containers: end one of them");
@@ -66,9 +66,10 @@ impl Containers {
 }
 
 impl SessionPermit {
+    /// Runs a session, which holds the reservation until it ends or the daemon stops.
     pub(crate) fn spawn(self, session: impl Future<Output = ()> + Send + 'static) {
         let Self { sessions, permit, stop } = self;
-        let session = Box::pin(session);
+        let session = Box::pin(session); // Boxing keeps the wrapping futures below small.
         sessions.spawn(async move {
             // A panic only ends this session, and the panic hook has logged it.
             stop.run_until_cancelled(caught(session)).await;

@@ -15,15 +15,15 @@ use crate::wire::swarm::{Init, Join as JoinBody, SwarmSpec};
 use crate::{Error, refused};
 
 pub(crate) async fn init(mut request: Request) -> Answer {
-    let init: Init = refused::decode(request.object().await?, refused::SWARM)?;
-    let new = NewSwarm {
+    let init: Init = refused::reject_or_decode(request.object().await?, refused::SWARM_INIT)?;
+    let new_swarm = NewSwarm {
         spec: init.spec()?,
         availability: availability_or_default(&init.availability)?,
         listen_addr: init.listen_addr,
         advertise_addr: init.advertise_addr,
         data_path_addr: init.data_path_addr,
     };
-    ok(&request.api.daemon.init(new).await?)
+    ok(&request.api.daemon.init(new_swarm).await?)
 }
 
 /// Parses an availability. Clients send an empty text for the default.
@@ -35,17 +35,18 @@ fn availability_or_default(text: &str) -> Result<Availability, Error> {
 }
 
 pub(crate) async fn join(mut request: Request) -> Answer {
-    let join: JoinBody = request.json().await?;
-    let availability = availability_or_default(&join.availability)?;
+    let body: JoinBody = request.json().await?;
+    let availability = availability_or_default(&body.availability)?;
     let daemon = &request.api.daemon;
+    // This error remains if the list has no address.
     let mut result = Err(Error::invalid("at least 1 RemoteAddr is required to join"));
-    for remote_addr in join.remote_addrs.into_iter().filter(|addr| !addr.is_empty()) {
+    for remote_addr in body.remote_addrs.into_iter().filter(|addr| !addr.is_empty()) {
         let attempt = Join {
             remote_addr,
-            token: join.join_token.clone(),
-            listen_addr: join.listen_addr.clone(),
-            advertise_addr: join.advertise_addr.clone(),
-            data_path_addr: join.data_path_addr.clone(),
+            token: body.join_token.clone(),
+            listen_addr: body.listen_addr.clone(),
+            advertise_addr: body.advertise_addr.clone(),
+            data_path_addr: body.data_path_addr.clone(),
             availability,
         };
         result = daemon.join(attempt).await;
@@ -66,13 +67,13 @@ pub(crate) async fn leave(request: Request) -> Answer {
 pub(crate) async fn unlock(mut request: Request) -> Answer {
     let object = request.object().await?;
     let key = crate::json::get(&object, "UnlockKey").and_then(|key| key.as_str());
-    request.api.daemon.unlock(key.unwrap_or_default()).await?;
+    request.api.daemon.unlock(key.unwrap_or_default()).await?; // A missing key is a wrong one.
     Ok(empty(StatusCode::OK))
 }
 
 pub(crate) async fn inspect(request: Request) -> Answer {
-    let cluster = request.cluster().await?.cluster()?;
-    ok(&swarm_with_tokens(&cluster))
+    let api = request.cluster().await?;
+    ok(&swarm_with_tokens(&api.cluster()?))
 }
 
 pub(crate) async fn unlock_key(request: Request) -> Answer {
@@ -82,33 +83,35 @@ pub(crate) async fn unlock_key(request: Request) -> Answer {
 
 pub(crate) async fn update(mut request: Request) -> Answer {
     let api = request.cluster().await?;
-    let version = request.query.version("swarm")?;
-    let wire: SwarmSpec = refused::decode(request.object().await?, refused::SWARM_SPEC)?;
+    let version = request.query.object_version("swarm")?;
+    let body: SwarmSpec =
+        refused::reject_or_decode(request.object().await?, refused::SWARM_UPDATE)?;
     let flag = |name| request.query.strict_flag(name);
     let token_rotations = [
         (flag("rotateWorkerToken")?, NodeRole::Worker),
         (flag("rotateManagerToken")?, NodeRole::Manager),
     ];
     let mut spec = api.cluster()?.spec;
-    let mut ca = wire.ca.clone();
-    let external_cas = std::mem::take(&mut ca.external_cas);
-    wire.apply(&mut spec)?;
+    let ca = body.ca.clone(); // `apply` consumes the body.
+    body.apply(&mut spec)?;
     let update = ClusterUpdate {
         spec: Some((spec, version)),
         rotate_unlock_key: flag("rotateManagerUnlockKey")?,
         rotate_data_keys: false,
     };
     Box::pin(api.update_cluster(update)).await?;
-    for (is_rotated, role) in token_rotations {
-        if is_rotated {
+    for (is_requested, role) in token_rotations {
+        if is_requested {
             api.rotate_join_token(role).await?;
         }
     }
-    if ca.force_rotate > 0 || !ca.signing_ca_cert.is_empty() {
+    // Clients increment `force_rotate` to request a rotation, and answers always have zero in it.
+    let rotates_root = ca.force_rotate > 0 || !ca.signing_ca_cert.is_empty();
+    if rotates_root {
         let rotation = RotateRoot {
             cert_pem: ca.signing_ca_cert,
             key_pem: ca.signing_ca_key,
-            external_cas,
+            external_cas: ca.external_cas,
             node_cert_expiry: None,
             skip_unreachable: false,
         };

@@ -15,7 +15,7 @@ use crate::daemon::LocalState;
 use crate::request::Request;
 use crate::response::{Answer, ok, with_body};
 use crate::version::Version;
-use crate::wire::cluster::swarm;
+use crate::wire;
 use crate::wire::system::{Info, Plugins, RemoteManager, SwarmInfo};
 
 /// The version of swarmd, from which `engine_version` makes the one that Docker's clients see.
@@ -27,7 +27,7 @@ const INDEX_SERVER: &str = "https://index.docker.io/v1/";
 /// `GET /_ping`, which clients send first: its headers state the version.
 pub(crate) async fn ping(request: Request) -> Answer {
     let node = request.api.daemon.node();
-    let swarm = match (node.state, node.is_manager) {
+    let swarm_header = match (node.state, node.is_manager) {
         (LocalState::Active, true) => "active/manager",
         (LocalState::Active, false) => "active/worker",
         (state, _) => state.as_str(),
@@ -40,13 +40,14 @@ pub(crate) async fn ping(request: Request) -> Answer {
         (header::PRAGMA.as_str(), "no-cache"),
         // Version 2 makes clients use BuildKit.
         ("builder-version", "2"),
-        ("swarm", swarm),
+        ("swarm", swarm_header),
     ] {
         headers.insert(name, HeaderValue::from_static(value));
     }
     Ok(response)
 }
 
+/// `GET /version`
 pub(crate) async fn version(_: Request) -> Answer {
     let kernel = uname().release().to_string_lossy().into_owned();
     let arch = types::Platform::current().architecture;
@@ -56,7 +57,7 @@ pub(crate) async fn version(_: Request) -> Answer {
             "Name": "Engine",
             "Version": engine_version(RELEASE),
             "Details": {
-                "ApiVersion": Version::MAX_TEXT,
+                "ApiVersion": Version::OFFERED_TEXT,
                 "MinAPIVersion": Version::MIN.to_string(),
                 "Arch": arch,
                 "Os": "linux",
@@ -68,7 +69,7 @@ pub(crate) async fn version(_: Request) -> Answer {
             "Version": RELEASE,
         }],
         "Version": engine_version(RELEASE),
-        "ApiVersion": Version::MAX_TEXT,
+        "ApiVersion": Version::OFFERED_TEXT,
         "MinAPIVersion": Version::MIN.to_string(),
         "GitCommit": "",
         "GoVersion": "",
@@ -80,11 +81,11 @@ pub(crate) async fn version(_: Request) -> Answer {
 
 /// `GET /info`, which answers in every state of the swarm.
 pub(crate) async fn info(request: Request) -> Answer {
-    let machine = sysinfo();
+    let memory = sysinfo();
     let system_names = uname();
-    let text = |text: &std::ffi::CStr| text.to_string_lossy().into_owned();
+    let text = |c_text: &std::ffi::CStr| c_text.to_string_lossy().into_owned();
     let swarm = swarm_info(&request).await;
-    let is_cgroup_v2 = std::fs::exists("/sys/fs/cgroup/cgroup.controllers").unwrap_or_default();
+    let is_cgroup_v2 = Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
     let device = |name: &String| json!({"Source": "cdi", "ID": name});
     let info = Info {
         id: engine_id(&text(system_names.nodename()), &request.api.state_dir),
@@ -115,11 +116,11 @@ pub(crate) async fn info(request: Request) -> Answer {
         index_server_address: INDEX_SERVER,
         registry_config: registry_config(request.api.machine.images.registry().options()),
         cpus: std::thread::available_parallelism().map_or(1, usize::from),
-        mem_total: machine.totalram * u64::from(machine.mem_unit),
+        mem_total: memory.totalram * u64::from(memory.mem_unit),
         docker_root_dir: request.api.state_dir.display().to_string(),
         name: text(system_names.nodename()),
         server_version: engine_version(RELEASE),
-        runtimes: json!({"runc": {"path": "swarm-shim"}}),
+        runtimes: json!({"runc": {"path": "swarm-shim"}}), // Clients expect the name `runc`.
         default_runtime: "runc",
         swarm,
         live_restore_enabled: true,
@@ -173,16 +174,15 @@ async fn counts(request: &Request) -> Info {
 }
 
 /// An ID in the form of a UUID that does not depend on swarm membership. It includes the hostname
-/// and the state directory, because clones share a machine ID and a machine can have several
-/// daemons.
+/// and the state directory, because a machine ID can be missing or shared by clones, and a machine
+/// can have several daemons.
 fn engine_id(hostname: &str, state_dir: &Path) -> String {
-    let machine = std::fs::read_to_string("/etc/machine-id").unwrap_or_default();
-    let seed = format!("{machine} {hostname} {}", state_dir.display());
+    let machine_id = std::fs::read_to_string("/etc/machine-id").unwrap_or_default();
+    let seed = format!("{machine_id} {hostname} {}", state_dir.display());
     let hex = oci::Digest::of(seed.as_bytes()).hex();
     [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &hex[part]).join("-")
 }
 
-/// The value of a key in `/etc/os-release`.
 fn os_release(key: &str) -> Option<String> {
     let release = std::fs::read_to_string("/etc/os-release").ok()?;
     let mut lines = release.lines();
@@ -190,6 +190,8 @@ fn os_release(key: &str) -> Option<String> {
     Some(value.trim_matches('"').to_owned())
 }
 
+/// The swarm as far as it is known: every node knows its own state and the managers' addresses. A
+/// manager adds node IDs and the cluster, if a quorum confirms its state and it can be read.
 async fn swarm_info(request: &Request) -> SwarmInfo {
     let daemon = &request.api.daemon;
     let node = daemon.node();
@@ -211,22 +213,22 @@ async fn swarm_info(request: &Request) -> SwarmInfo {
         return info;
     };
     info.control_available = true;
-    if let Err(unconfirmed) = api.catch_up().await {
-        info.error = crate::Error::from(unconfirmed).message;
+    if let Err(no_quorum) = api.catch_up().await {
+        info.error = crate::Error::from(no_quorum).message;
         return info;
     }
     if let (Ok(cluster), Ok(list)) = (api.cluster(), api.list_nodes(&[])) {
         let managers = list.nodes.iter().filter(|view| view.node.spec.role == NodeRole::Manager);
-        let addresses = managers.filter_map(|view| {
+        let remote_managers = managers.filter_map(|view| {
             Some(RemoteManager {
                 node_id: view.node.id.to_string(),
                 addr: view.node.manager_status.as_ref()?.addr.clone(),
             })
         });
-        info.remote_managers = addresses.collect();
+        info.remote_managers = remote_managers.collect();
         info.nodes = Some(list.nodes.len());
         info.managers = Some(info.remote_managers.len());
-        info.cluster = Some(swarm(&cluster));
+        info.cluster = Some(wire::cluster::swarm(&cluster));
         if info.managers == Some(2) {
             info.warnings.push(
                 "WARNING: Running Swarm in a two-manager configuration. This configuration provides\n \

@@ -1,20 +1,25 @@
-//! Times in parameters.
+//! Times in queries of Docker's API, such as `since` and `until`.
+
+use std::time::Duration;
 
 use types::Timestamp;
 
-/// Parses Unix seconds with up to nine decimals, or an RFC 3339 time. An empty text is time zero.
-pub(crate) fn point(text: &str) -> Result<Timestamp, String> {
-    let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
+const NANOSECOND_DIGITS: usize = 9;
+
+/// Parses Unix seconds with decimals, or an RFC 3339 time. An empty text is zero, for no limit.
+pub(crate) fn parse(text: &str) -> Result<Timestamp, String> {
     if text.is_empty() {
         return Ok(Timestamp::default());
     }
-    if !seconds.is_empty() && is_number(seconds) && is_number(fraction) && fraction.len() <= 9 {
-        let seconds: u64 = seconds.parse().map_err(|_| format!("{text:?} is too large"))?;
-        let nanos: u64 = format!("{fraction:0<9}").parse().unwrap_or_default();
-        return Ok(Timestamp(Timestamp::from_secs(seconds).0.saturating_add(nanos)));
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let has_only_digits = whole.bytes().chain(fraction.bytes()).all(|byte| byte.is_ascii_digit());
+    if whole.is_empty() || !has_only_digits || fraction.len() > NANOSECOND_DIGITS {
+        return text.parse();
     }
-    text.parse()
+    let seconds: u64 = whole.parse().map_err(|_| format!("{text:?} is too large"))?;
+    // Padded with zeros on the right, the fraction is a number of nanoseconds.
+    let nanos = format!("{fraction:0<NANOSECOND_DIGITS$}").parse().expect("it has nine digits");
+    Ok(Timestamp::from_secs(seconds).plus(Duration::from_nanos(nanos)))
 }
 
 #[cfg(test)]
@@ -35,7 +40,7 @@ mod tests {
             (".5", None),
             ("10m", None),
         ] {
-            assert_eq!(point(text).ok().map(|at| at.0), nanos, "{text}");
+            assert_eq!(parse(text).ok().map(|at| at.0), nanos, "{text}");
         }
     }
 }

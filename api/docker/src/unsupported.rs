@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
 
-/// Maximum number of reported calls, and the length of each in characters.
 const CALLS_MAX: usize = 100;
-const CALL_LEN_MAX: usize = 100;
+/// A longer call is cut to this length.
+const CALL_CHARS_MAX: usize = 100;
 
 /// The calls that were already reported.
 #[derive(Default)]
 pub(crate) struct UnsupportedCalls(Mutex<BTreeSet<String>>);
 
 impl UnsupportedCalls {
-    /// Logs a call the first time. `call` must not contain the query, which can have credentials.
+    /// Logs a call, such as `GET /foo`, once. Omit its query, which can have credentials.
     pub(crate) fn report(&self, call: &str) {
-        let call: String = call.chars().take(CALL_LEN_MAX).collect();
+        let call: String = call.chars().take(CALL_CHARS_MAX).collect();
         let mut reported = self.0.lock();
         if reported.len() < CALLS_MAX && reported.insert(call.clone()) {
             tracing::info!(call, "unsupported call of a Docker client");

@@ -22,7 +22,6 @@ const REST_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Upload {
     /// An empty chunk is the end.
     chunks: mpsc::Receiver<io::Result<Bytes>>,
-    /// The unread part of the latest chunk.
     chunk: Bytes,
     is_complete: bool,
 }
@@ -46,12 +45,13 @@ pub(crate) async fn receive<F: Future, E: Display>(
     read: impl FnOnce(Upload) -> F,
 ) -> F::Output {
     let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
-    let mut chunks = pin!(chunks.fuse());
+    let mut chunks = pin!(chunks.fuse()); // `discard` polls it again after its end.
     let feeding = async {
         loop {
             let chunk = next_chunk(&mut chunks).await;
             let has_more = chunk.as_ref().is_ok_and(|chunk| !chunk.is_empty());
             if sender.send(chunk.map_err(io::Error::other)).await.is_err() || !has_more {
+                // The result comes from the reader, so only that may end the `select!` below.
                 return std::future::pending().await;
             }
         }
@@ -79,7 +79,7 @@ pub(crate) async fn next_chunk<E: Display>(
     }
 }
 
-/// Receives the rest of an archive that is not needed.
+/// Receives the rest of an archive that is not needed, and gives up after [`REST_TIMEOUT`].
 pub(crate) async fn discard<E>(chunks: impl Stream<Item = Result<Bytes, E>>) {
     let mut chunks = pin!(chunks);
     let rest = async { while let Some(Ok(_)) = chunks.next().await {} };
@@ -100,18 +100,22 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_complete_uploads_end() {
-        let chunks = [Ok("a"), Ok(""), Ok("b"), Err("reset")].map(|chunk| chunk.map(Bytes::from));
-        for (count, expected) in [(3, Ok("ab".to_owned())), (4, Err("reset".to_owned()))] {
-            let chunks = stream::iter(chunks.clone()).take(count);
-            let read = receive(chunks, |upload| on_thread(|| read_all(upload)));
-            assert_eq!(read.await, expected);
+    async fn upload_fails_only_if_the_stream_fails() {
+        for (end, expected) in [(None, Ok("ab")), (Some(Err("reset")), Err("reset"))] {
+            let texts = stream::iter([Ok("a"), Ok(""), Ok("b")].into_iter().chain(end));
+            let chunks = texts.map(|text| text.map(Bytes::from));
+            let result = receive(chunks, |upload| on_thread(|| read_all(upload))).await;
+            assert_eq!(result, expected.map(str::to_owned).map_err(str::to_owned));
         }
+    }
+
+    #[tokio::test]
+    async fn upload_fails_if_the_request_is_dropped() {
         // Dropping the future, as the server does when a client leaves, must fail the reader.
         let (done, result) = tokio::sync::oneshot::channel();
         let silent = stream::pending::<Result<Bytes, &str>>();
-        let read = receive(silent, |upload| on_thread(|| done.send(read_all(upload))));
-        assert!(futures::poll!(Box::pin(read)).is_pending());
+        let receiving = receive(silent, |upload| on_thread(|| done.send(read_all(upload))));
+        assert!(futures::poll!(Box::pin(receiving)).is_pending());
         assert!(result.await.unwrap().unwrap_err().contains("disconnected"));
     }
 }

@@ -5,13 +5,13 @@ use serde_json::json;
 use worker_api::ErrorKind;
 
 use crate::Error;
-use crate::refused::{self, Refused};
+use crate::refused::{self, NO_CLUSTER_VOLUMES, Refused};
 use crate::request::Request;
 use crate::response::{Answer, empty, json as json_response, ok};
 use crate::version::Version;
-use crate::wire::volume::{Create, Volume, from_wire, to_wire};
+use crate::wire::volume::{Create, Volume, new_volume, to_wire};
 
-pub(crate) const NO_CLUSTER_VOLUMES: &str = "there are no cluster volumes: use a volume driver";
+/// The fields that a request to create a volume must not set, with the reason.
 pub(crate) const REFUSED: &[Refused] = &[("ClusterVolumeSpec", NO_CLUSTER_VOLUMES)];
 
 pub(crate) async fn list(request: Request) -> Answer {
@@ -25,20 +25,21 @@ pub(crate) async fn list(request: Request) -> Answer {
 pub(crate) async fn inspect(request: Request) -> Answer {
     let name = request.key();
     let found = request.api.machine.volumes.get(name.to_owned()).await;
-    ok(&to_wire(found.map_err(|cause| error(name, cause))?))
+    ok(&to_wire(found.map_err(|cause| docker_error(name, cause))?))
 }
 
 pub(crate) async fn create(mut request: Request) -> Answer {
-    let new: Create = refused::decode(request.object().await?, REFUSED)?;
-    let created = request.api.machine.volumes.create(from_wire(new)).await?;
+    let requested: Create = refused::reject_or_decode(request.object().await?, REFUSED)?;
+    let created = request.api.machine.volumes.create(new_volume(requested)).await?;
     Ok(json_response(StatusCode::CREATED, &to_wire(created)))
 }
 
 pub(crate) async fn remove(request: Request) -> Answer {
     let name = request.key();
     match request.api.machine.volumes.remove(name).await {
+        // With `force`, a missing volume is no error.
         Err(cause) if cause.kind == ErrorKind::NotFound && request.query.flag("force") => {}
-        removed => removed.map_err(|cause| error(name, cause))?,
+        removed => removed.map_err(|cause| docker_error(name, cause))?,
     }
     Ok(empty(StatusCode::NO_CONTENT))
 }
@@ -49,16 +50,17 @@ pub(crate) async fn prune(request: Request) -> Answer {
     let with_named = filters.take_flag("all")?.unwrap_or(request.version < Version(42));
     let filters = filters.checked(selection::volume::PRUNE_KEYS)?;
     let volumes = &request.api.machine.volumes;
-    let (removed, bytes) = volumes.prune(volumes.unused(with_named, &filters).await).await?;
+    let unused = volumes.unused(with_named, &filters).await;
+    let (removed, bytes) = volumes.prune(unused).await?;
     ok(&json!({"VolumesDeleted": removed, "SpaceReclaimed": bytes}))
 }
 
 /// The error about a volume, with Docker's text where clients know it.
-fn error(name: &str, cause: worker_api::Error) -> Error {
+fn docker_error(name: &str, cause: worker_api::Error) -> Error {
     match &cause.kind {
         ErrorKind::NotFound => Error::not_found(format!("get {name}: no such volume")),
-        ErrorKind::VolumeInUse { user } => {
-            Error::conflict(format!("remove {name}: volume is in use - [{user}]"))
+        ErrorKind::VolumeInUse { user: container } => {
+            Error::conflict(format!("remove {name}: volume is in use - [{container}]"))
         }
         _ => cause.into(),
     }

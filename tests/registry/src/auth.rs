@@ -16,7 +16,6 @@ use crate::response::Response;
 use crate::tokens::Actions;
 use crate::{Endpoint, Settings};
 
-/// The service name in challenges.
 const SERVICE: &str = "test-registry";
 
 /// The authentication that a registry requires.
@@ -67,26 +66,26 @@ fn split_actions(text: &str) -> Actions {
 
 impl Settings {
     /// The user in the credentials of an `Authorization: Basic` header, if the password is right.
-    fn user(&self, credentials: &str) -> Option<String> {
+    fn authenticate_basic(&self, credentials: &str) -> Option<String> {
         let decoded = BASE64_STANDARD.decode(credentials).ok()?;
         let (name, password) = std::str::from_utf8(&decoded).ok()?.split_once(':')?;
-        self.is_password(name, password).then(|| name.to_owned())
+        self.is_correct_password(name, password).then(|| name.to_owned())
     }
 
-    fn is_password(&self, name: &str, password: &str) -> bool {
+    fn is_correct_password(&self, name: &str, password: &str) -> bool {
         self.users.iter().any(|(user, correct)| user == name && correct == password)
     }
 
-    /// The actions of the first matching right. Without a match, only anonymous clients have none.
-    fn actions(&self, user: Option<&str>, repository: &str) -> Actions {
+    /// The actions of the first matching right. Without a match, users may pull and push, and
+    /// anonymous clients may do nothing.
+    fn allowed_actions(&self, user: Option<&str>, repository: &str) -> Actions {
         let name = user.unwrap_or("anonymous");
-        let mut rights = self.rights.iter();
-        let right = rights.find(|right| {
+        let right = self.rights.iter().find(|right| {
             matches_pattern(&right.user, name) && matches_pattern(&right.repository, repository)
         });
         match (right, user) {
             (Some(right), _) => right.actions.clone(),
-            (None, Some(_user)) => split_actions("pull,push"),
+            (None, Some(_)) => split_actions("pull,push"),
             (None, None) => Actions::new(),
         }
     }
@@ -104,21 +103,22 @@ impl Exchange<'_> {
     pub(crate) fn authorize(&self) -> Result<(), Response> {
         let repository = &self.request.repository;
         let is_read = [Method::GET, Method::HEAD].contains(&self.request.method);
+        // The actions are a text, because the challenge for a token repeats them in this form.
         let required_actions = match self.request.endpoint {
             Endpoint::Ping => "",
             Endpoint::Upload => "pull,push",
-            _object if is_read => "pull",
-            _object => "pull,push",
+            _ if is_read => "pull",
+            _ => "pull,push",
         };
         let (scheme, value) = self.credentials();
         match self.settings.auth {
             Auth::None => Ok(()),
             Auth::Basic => {
-                let user = if scheme == "basic" { self.settings.user(value) } else { None };
+                let user = self.settings.authenticate_basic(value).filter(|_| scheme == "basic");
                 let Some(user) = user else {
                     return Err(unauthorized("Basic realm=\"test registry\""));
                 };
-                let actions = self.settings.actions(Some(&user), repository);
+                let actions = self.settings.allowed_actions(Some(&user), repository);
                 if split_actions(required_actions).is_subset(&actions) {
                     return Ok(());
                 }
@@ -150,9 +150,8 @@ impl Exchange<'_> {
         }
     }
 
-    /// The token endpoint: GET with a password or anonymously, POST with a refresh token or a
-    /// password.
-    pub(crate) fn token(&mut self) -> Response {
+    /// Answers GET with a password or anonymously, and POST with a refresh token or a password.
+    pub(crate) fn issue_token(&mut self) -> Response {
         let parameters = if self.request.method == Method::POST {
             form_urlencoded::parse(&self.body).into_owned().collect()
         } else {
@@ -162,7 +161,7 @@ impl Exchange<'_> {
             Ok(user) => user,
             Err(response) => return response,
         };
-        let actions = self.granted(user.as_deref(), &parameters);
+        let actions = self.granted_actions(user.as_deref(), &parameters);
         let tokens = &mut self.data.tokens;
         let access_token = tokens.add_access_token(actions, self.settings.token_lifetime);
         let mut fields = json!({
@@ -187,15 +186,17 @@ impl Exchange<'_> {
             }
             "password" => {
                 let name = parameter(parameters, "username");
-                let is_correct = self.settings.is_password(name, parameter(parameters, "password"));
+                let is_correct =
+                    self.settings.is_correct_password(name, parameter(parameters, "password"));
                 is_correct.then(|| name.to_owned())
             }
+            // Without a `grant_type`, the client is anonymous, or has a password in its header.
             _ if self.request.method == Method::GET && !self.request.has_credentials() => {
                 return Ok(None);
             }
             _ => {
                 let (_scheme, credentials) = self.credentials();
-                self.settings.user(credentials)
+                self.settings.authenticate_basic(credentials)
             }
         };
         let message = "incorrect username, password or refresh token";
@@ -203,20 +204,20 @@ impl Exchange<'_> {
             .ok_or_else(|| Response::error(StatusCode::UNAUTHORIZED, "UNAUTHORIZED", message))
     }
 
-    /// The requested actions that the user may perform, by repository.
-    fn granted(
+    /// The permitted actions among those in scopes such as `repository:web:pull,push`.
+    fn granted_actions(
         &self,
         user: Option<&str>,
         parameters: &[(String, String)],
     ) -> HashMap<String, Actions> {
         let mut granted = HashMap::<String, Actions>::new();
-        let scopes = parameters.iter().filter(|(name, _)| name == "scope");
-        for scope in scopes.flat_map(|(_, scopes)| scopes.split(' ')) {
-            let scope = scope.strip_prefix("repository:");
-            if let Some((name, actions)) = scope.and_then(|scope| scope.rsplit_once(':')) {
-                let allowed = self.settings.actions(user, name);
-                let requested = split_actions(actions);
-                let actions = granted.entry(name.to_owned()).or_default();
+        let scope_lists = parameters.iter().filter(|(name, _)| name == "scope");
+        for scope in scope_lists.flat_map(|(_, list)| list.split(' ')) {
+            let parts = scope.strip_prefix("repository:").and_then(|rest| rest.rsplit_once(':'));
+            if let Some((repository, action_list)) = parts {
+                let allowed = self.settings.allowed_actions(user, repository);
+                let requested = split_actions(action_list);
+                let actions = granted.entry(repository.to_owned()).or_default();
                 actions.extend(allowed.intersection(&requested).cloned());
             }
         }
@@ -227,5 +228,5 @@ impl Exchange<'_> {
 fn unauthorized(challenge: &str) -> Response {
     let message = "authentication required";
     Response::error(StatusCode::UNAUTHORIZED, "UNAUTHORIZED", message)
-        .with(WWW_AUTHENTICATE, challenge)
+        .with_header(WWW_AUTHENTICATE, challenge)
 }

@@ -20,12 +20,11 @@ pub(crate) struct Repository {
 }
 
 impl Content {
-    /// The repository with this name, which is created if it is missing.
-    pub(crate) fn repository(&mut self, name: &str) -> &mut Repository {
+    pub(crate) fn repository_or_new(&mut self, name: &str) -> &mut Repository {
         self.repositories.entry(name.to_owned()).or_default()
     }
 
-    pub(crate) fn existing(&self, name: &str) -> Option<&Repository> {
+    pub(crate) fn repository(&self, name: &str) -> Option<&Repository> {
         self.repositories.get(name)
     }
 
@@ -42,8 +41,8 @@ impl Content {
         media_type: &str,
         document: Bytes,
     ) -> Digest {
-        let repository = self.repository(repository);
-        let digest = repository.add_untagged(media_type, document);
+        let repository = self.repository_or_new(repository);
+        let digest = repository.add_untagged_manifest(media_type, document);
         // Only a digest contains a colon.
         if !reference.contains(':') {
             repository.tags.insert(reference.to_owned(), digest);
@@ -59,7 +58,7 @@ impl Repository {
         digest
     }
 
-    pub(crate) fn add_untagged(&mut self, media_type: &str, document: Bytes) -> Digest {
+    pub(crate) fn add_untagged_manifest(&mut self, media_type: &str, document: Bytes) -> Digest {
         let digest = Digest::of(&document);
         self.manifests.insert(digest, (media_type.to_owned(), document));
         digest

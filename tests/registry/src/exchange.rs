@@ -7,17 +7,20 @@ use oci::Digest;
 use oci::manifest::OCI_INDEX;
 use serde_json::{Value, json};
 
+use crate::content::Repository;
 use crate::data::Data;
+use crate::layout::items;
 use crate::response::{CONTENT_DIGEST, Response};
 use crate::{Effect, Endpoint, Request, Settings};
 
-/// One request, with the settings, data and faults that determine its response.
+/// One request, with all that determines its response.
 pub(crate) struct Exchange<'a> {
     pub(crate) settings: &'a Settings,
     /// URL of the storage, the second host to which blobs are redirected.
-    pub(crate) storage: &'a str,
+    pub(crate) storage_url: &'a str,
     pub(crate) data: &'a mut Data,
     pub(crate) request: &'a Request,
+    /// The effects of the injected faults that match the request.
     pub(crate) effects: &'a [Effect],
     pub(crate) body: Bytes,
 }
@@ -31,14 +34,14 @@ impl Exchange<'_> {
 
     pub(crate) fn respond(&mut self) -> Response {
         match self.request.endpoint {
-            Endpoint::Token => return self.token(),
+            Endpoint::Token => return self.issue_token(),
             // Like S3, the storage rejects credentials in addition to the signature in its URL.
             Endpoint::Storage if self.request.has_credentials() => {
                 let message = "Only one auth mechanism allowed";
                 return Response::new(StatusCode::BAD_REQUEST, message);
             }
             Endpoint::Storage => {}
-            _registry => {
+            _ => {
                 if let Err(response) = self.authorize() {
                     return response;
                 }
@@ -47,12 +50,15 @@ impl Exchange<'_> {
         for effect in self.effects {
             match effect {
                 Effect::Missing => return self.not_found(),
-                Effect::Redirect(url) => {
-                    let stored = format!("{}/{}?signature=1", self.storage, self.request.reference);
-                    let url = url.as_ref().unwrap_or(&stored);
-                    return Response::new(StatusCode::TEMPORARY_REDIRECT, "").with(LOCATION, url);
+                Effect::Redirect(target) => {
+                    // Without a target, the redirect leads to the blob in the storage.
+                    let blob_url =
+                        format!("{}/{}?signature=1", self.storage_url, self.request.reference);
+                    let location = target.as_ref().unwrap_or(&blob_url);
+                    return Response::new(StatusCode::TEMPORARY_REDIRECT, "")
+                        .with_header(LOCATION, location);
                 }
-                _other => {}
+                _ => {}
             }
         }
         let is_read = [Method::GET, Method::HEAD].contains(&self.request.method);
@@ -65,26 +71,25 @@ impl Exchange<'_> {
             Endpoint::Tags if is_read => self.tags(),
             Endpoint::Referrers if is_read => self.referrers(),
             Endpoint::Other => self.not_found(),
-            _other_method => {
+            _ => {
                 let message = "the operation is unsupported";
                 Response::error(StatusCode::METHOD_NOT_ALLOWED, "UNSUPPORTED", message)
             }
         }
     }
 
-    /// The error for an object that does not exist.
     pub(crate) fn not_found(&self) -> Response {
         let (code, message) = match self.request.endpoint {
             Endpoint::Manifest => ("MANIFEST_UNKNOWN", "manifest unknown"),
             Endpoint::Blob | Endpoint::Storage => ("BLOB_UNKNOWN", "blob unknown to registry"),
             Endpoint::Upload => ("BLOB_UPLOAD_UNKNOWN", "blob upload unknown to registry"),
-            _other => ("NAME_UNKNOWN", "repository name not known to registry"),
+            _ => ("NAME_UNKNOWN", "repository name not known to registry"),
         };
         Response::error(StatusCode::NOT_FOUND, code, message)
     }
 
     fn manifest(&self) -> Response {
-        let repository = self.data.content.existing(&self.request.repository);
+        let repository = self.data.content.repository(&self.request.repository);
         let manifest = repository.and_then(|stored| stored.manifest(&self.request.reference));
         let Some((digest, media_type, document)) = manifest else { return self.not_found() };
         let is_accepted = self.request.headers.get_all(ACCEPT).iter().any(|value| {
@@ -96,15 +101,15 @@ impl Exchange<'_> {
             return Response::error(StatusCode::NOT_FOUND, "MANIFEST_UNKNOWN", &message);
         }
         Response::new(StatusCode::OK, document)
-            .with(CONTENT_TYPE, &media_type)
-            .with(CONTENT_DIGEST, &digest.to_string())
+            .with_header(CONTENT_TYPE, &media_type)
+            .with_header(CONTENT_DIGEST, &digest.to_string())
     }
 
     /// An index of the manifests whose `subject` is the requested digest.
     fn referrers(&self) -> Response {
-        let repository = self.data.content.existing(&self.request.repository);
-        let manifests = repository.into_iter().flat_map(|repository| &repository.manifests);
-        let referrers = manifests.filter_map(|(digest, (media_type, bytes))| {
+        let repository = self.data.content.repository(&self.request.repository);
+        let stored = repository.into_iter().flat_map(|repository| &repository.manifests);
+        let referrers = stored.filter_map(|(digest, (media_type, bytes))| {
             let document: Value = serde_json::from_slice(bytes).ok()?;
             let entry = json!({
                 "mediaType": media_type,
@@ -116,7 +121,7 @@ impl Exchange<'_> {
         });
         let manifests: Vec<Value> = referrers.collect();
         let index = json!({"schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": manifests});
-        Response::new(StatusCode::OK, index.to_string()).with(CONTENT_TYPE, OCI_INDEX)
+        Response::new(StatusCode::OK, index.to_string()).with_header(CONTENT_TYPE, OCI_INDEX)
     }
 
     fn put_manifest(&mut self) -> Response {
@@ -131,19 +136,8 @@ impl Exchange<'_> {
             return invalid("MANIFEST_INVALID", message);
         }
         let name = &self.request.repository;
-        let repository = self.data.content.repository(name);
-        let list = |field: &str| document[field].as_array().cloned().unwrap_or_default();
-        let digest =
-            |descriptor: &Value| descriptor["digest"].as_str().unwrap_or_default().to_owned();
-        let mut blobs = list("layers");
-        blobs.extend(document.get("config").cloned());
-        let is_blob = |digest: &String| {
-            digest.parse::<Digest>().is_ok_and(|digest| repository.blobs.contains_key(&digest))
-        };
-        let missing_blob = blobs.iter().map(digest).find(|digest| !is_blob(digest));
-        let mut images = list("manifests").into_iter().map(|entry| digest(&entry));
-        let missing_image = images.find(|digest| repository.manifest(digest).is_none());
-        if let Some(digest) = missing_blob.or(missing_image) {
+        let repository = self.data.content.repository_or_new(name);
+        if let Some(digest) = missing_reference(repository, &document) {
             let message = format!("unknown to registry: {digest}");
             return invalid("MANIFEST_BLOB_UNKNOWN", &message);
         }
@@ -156,8 +150,8 @@ impl Exchange<'_> {
         let content = &mut self.data.content;
         content.add_manifest(name, reference, media_type, self.body.clone());
         Response::new(StatusCode::CREATED, "")
-            .with(LOCATION, &format!("/v2/{name}/manifests/{digest}"))
-            .with(CONTENT_DIGEST, &digest)
+            .with_header(LOCATION, &format!("/v2/{name}/manifests/{digest}"))
+            .with_header(CONTENT_DIGEST, &digest)
     }
 
     /// A blob, or a part of it.
@@ -167,7 +161,7 @@ impl Exchange<'_> {
             if self.request.endpoint == Endpoint::Storage {
                 return content.blob(&digest);
             }
-            content.existing(&self.request.repository)?.blobs.get(&digest)
+            content.repository(&self.request.repository)?.blobs.get(&digest)
         });
         let Some(blob) = blob else { return self.not_found() };
         let size = blob.len();
@@ -175,24 +169,23 @@ impl Exchange<'_> {
             None => Response::new(StatusCode::OK, blob.clone()),
             Some((start, _)) if start >= size => {
                 return Response::new(StatusCode::RANGE_NOT_SATISFIABLE, "")
-                    .with(CONTENT_RANGE, &format!("bytes */{size}"));
+                    .with_header(CONTENT_RANGE, &format!("bytes */{size}"));
             }
             Some((start, end)) => {
-                let part = blob.slice(start..end.max(start));
+                let part = blob.slice(start..end.max(start)); // A reversed range is empty.
                 let range = format!("bytes {start}-{}/{size}", end - 1);
-                Response::new(StatusCode::PARTIAL_CONTENT, part).with(CONTENT_RANGE, &range)
+                Response::new(StatusCode::PARTIAL_CONTENT, part).with_header(CONTENT_RANGE, &range)
             }
         };
         response
-            .with(CONTENT_TYPE, "application/octet-stream")
-            .with(ACCEPT_RANGES, "bytes")
-            .with(CONTENT_DIGEST, &self.request.reference)
+            .with_header(CONTENT_TYPE, "application/octet-stream")
+            .with_header(ACCEPT_RANGES, "bytes")
+            .with_header(CONTENT_DIGEST, &self.request.reference)
     }
 
-    /// Start and exclusive end of the requested range. Supports only `bytes=A-` and `bytes=A-B`.
+    /// Start and exclusive end of the range `bytes=A-B`. Without a valid B, it reaches to the end.
     fn range(&self, size: usize) -> Option<(usize, usize)> {
-        let disables_ranges = |effect: &Effect| matches!(effect, Effect::NoRange);
-        if self.effects.iter().any(disables_ranges) {
+        if self.effects.iter().any(|effect| matches!(effect, Effect::NoRange)) {
             return None;
         }
         let (start, last) = self.request.header("range").strip_prefix("bytes=")?.split_once('-')?;
@@ -201,22 +194,33 @@ impl Exchange<'_> {
         Some((start.parse().ok()?, end))
     }
 
-    /// One page of tags.
     fn tags(&self) -> Response {
         let name = &self.request.repository;
-        let Some(repository) = self.data.content.existing(name) else { return self.not_found() };
-        let last = self.request.query("last").unwrap_or_default();
-        let requested = self.request.query("n").and_then(|n| n.parse().ok());
+        let Some(repository) = self.data.content.repository(name) else { return self.not_found() };
+        let after = self.request.query("last").unwrap_or_default(); // Empty precedes every tag.
+        let requested = self.request.query("n").and_then(|text| text.parse().ok());
         let count = requested.unwrap_or(usize::MAX).min(self.settings.page_size);
-        let mut tags = repository.tags.keys().filter(|tag| **tag > last);
+        let mut tags = repository.tags.keys().filter(|tag| **tag > after);
         let page: Vec<&String> = tags.by_ref().take(count).collect();
         let response = Response::json(&json!({ "name": name, "tags": page }));
         match (page.last(), tags.next()) {
             (Some(last), Some(_next)) => {
                 let next = format!("</v2/{name}/tags/list?last={last}&n={count}>; rel=\"next\"");
-                response.with(LINK, &next)
+                response.with_header(LINK, &next)
             }
-            _last_page => response,
+            _ => response,
         }
     }
+}
+
+/// The digest of a blob or manifest to which `document` refers, but which the repository lacks.
+fn missing_reference<'a>(repository: &Repository, document: &'a Value) -> Option<&'a str> {
+    let digest_of = |descriptor: &'a Value| descriptor["digest"].as_str().unwrap_or_default();
+    let has_blob = |text: &str| {
+        text.parse::<Digest>().is_ok_and(|digest| repository.blobs.contains_key(&digest))
+    };
+    let blobs = items(&document["layers"]).chain(document.get("config"));
+    let mut manifests = items(&document["manifests"]).map(digest_of);
+    let missing_blob = blobs.map(digest_of).find(|digest| !has_blob(digest));
+    missing_blob.or_else(|| manifests.find(|digest| repository.manifest(digest).is_none()))
 }

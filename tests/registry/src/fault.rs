@@ -15,18 +15,19 @@ use hyper::body::Frame;
 use crate::response::Response;
 use crate::{Endpoint, Request};
 
+/// The body of a response, which a fault can delay or end with an error.
 pub(crate) type Body = UnsyncBoxBody<Bytes, io::Error>;
 
 /// Largest part of a body that is written at once.
 const PART_BYTES: usize = 64 << 10;
 /// Difference between the size of the content and the body with the effects `short` and `long`.
-const SIZE_ERROR: usize = 7;
+const SIZE_DIFFERENCE_BYTES: usize = 7;
 
 /// One or several effects on the requests that meet all conditions.
 ///
 /// The text form is a list of words: effects (see [`Effect`]) and conditions. Conditions are
-/// `on=ENDPOINT`, `method=METHOD`, `repo=PATTERN`, `ref=PATTERN` (with `*`), `skip=N` (not the first N
-/// requests) and `times=N` (only N requests). Example:
+/// `on=ENDPOINT` (an [`Endpoint`] in lower case), `method=METHOD`, `repo=PATTERN`, `ref=PATTERN`
+/// (with `*`), `skip=N` (not the first N requests) and `times=N` (only N requests). Example:
 /// `status=429 header=retry-after:3 on=manifest times=2`.
 #[derive(Clone, Debug)]
 pub struct Fault {
@@ -50,7 +51,7 @@ pub enum Effect {
     Html(StatusCode),
     /// `missing`: 404 after authorization.
     Missing,
-    /// `redirect` or `redirect=URL`: 307 to the registry's second host for blobs, or to the URL.
+    /// `redirect` or `redirect=URL`: 307 to the storage, the second host for blobs, or to the URL.
     Redirect(Option<String>),
     /// `delay=SECONDS`: a late response.
     Delay(Duration),
@@ -148,6 +149,7 @@ impl FromStr for Fault {
 }
 
 impl Fault {
+    /// Adds a condition or an effect, `NAME` or `NAME=VALUE`. Returns `None` if it is invalid.
     fn apply_word(&mut self, word: &str) -> Option<()> {
         let (name, value) = word.split_once('=').unwrap_or((word, ""));
         match name {
@@ -195,12 +197,14 @@ impl Fault {
 /// Whether `text` matches a pattern in which `*` means any text.
 pub(crate) fn matches_pattern(pattern: &str, text: &str) -> bool {
     let Some((start, rest)) = pattern.split_once('*') else { return pattern == text };
-    text.strip_prefix(start).is_some_and(|text| {
-        (0..=text.len()).any(|at| text.get(at..).is_some_and(|text| matches_pattern(rest, text)))
-    })
+    let Some(after_start) = text.strip_prefix(start) else { return false };
+    // The `*` can take any number of bytes, and the rest of the pattern must match the tail.
+    let mut tails = (0..=after_start.len()).filter_map(|skipped| after_start.get(skipped..));
+    tails.any(|tail| matches_pattern(rest, tail))
 }
 
-/// Applies the effects to a correct response.
+/// Applies the effects to a correct response: first those on the content, which `Content-Length`
+/// reflects, then those on the transfer. The other effects have acted before the response existed.
 pub(crate) fn apply(
     response: Response,
     effects: &[Effect],
@@ -211,9 +215,9 @@ pub(crate) fn apply(
         match effect {
             Effect::NoField(name) => bytes = without_field(bytes, name),
             Effect::Flip => bytes = flipped(bytes),
-            Effect::Short => bytes.truncate(bytes.len().saturating_sub(SIZE_ERROR)),
-            Effect::Long => bytes = [&*bytes, &[0; SIZE_ERROR]].concat().into(),
-            _other => {}
+            Effect::Short => bytes.truncate(bytes.len().saturating_sub(SIZE_DIFFERENCE_BYTES)),
+            Effect::Long => bytes = [&*bytes, &[0; SIZE_DIFFERENCE_BYTES]].concat().into(),
+            _ => {}
         }
     }
     if status != StatusCode::NO_CONTENT {
@@ -223,8 +227,14 @@ pub(crate) fn apply(
     let mut bytes_per_second = None;
     for effect in effects {
         match effect {
-            Effect::Cut(length) => (end, bytes) = (End::Cut, truncated(bytes, *length)),
-            Effect::Stall(length) => (end, bytes) = (End::Stall, truncated(bytes, *length)),
+            Effect::Cut(length) => {
+                bytes.truncate(*length);
+                end = End::Cut;
+            }
+            Effect::Stall(length) => {
+                bytes.truncate(*length);
+                end = End::Stall;
+            }
             Effect::Endless => {
                 headers.remove(CONTENT_LENGTH);
                 end = End::Endless;
@@ -236,7 +246,7 @@ pub(crate) fn apply(
             Effect::NoHeader(name) => {
                 headers.remove(name);
             }
-            _other => {}
+            _ => {}
         }
     }
     let is_empty = bytes.is_empty() && end == End::Complete;
@@ -252,17 +262,12 @@ pub(crate) fn apply(
     response
 }
 
-fn truncated(mut bytes: Bytes, length: usize) -> Bytes {
-    bytes.truncate(length);
-    bytes
-}
-
 /// Changes the last byte. The line feed at the end of a manifest becomes a space, so that the
 /// manifest remains valid JSON and only its digest is wrong.
 fn flipped(bytes: Bytes) -> Bytes {
     let mut bytes = Vec::from(bytes);
     if let Some(last) = bytes.last_mut() {
-        *last ^= b'\n' ^ b' ';
+        *last ^= b'\n' ^ b' '; // Swaps line feed and space, and changes any other byte too.
     }
     bytes.into()
 }
@@ -275,7 +280,7 @@ fn without_field(bytes: Bytes, name: &str) -> Bytes {
     serde_json::Value::Object(fields).to_string().into()
 }
 
-/// How a response ends.
+/// How a response ends: normally, or as with the [`Effect`] of the same name.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum End {
     Complete,
@@ -303,8 +308,8 @@ fn streamed_body(bytes: Bytes, end: End, bytes_per_second: Option<usize>) -> Bod
         }
         let next = bytes.split_to(part_bytes.min(bytes.len()));
         if let Some(rate) = bytes_per_second {
-            let time = next.len() as f64 / rate.max(1) as f64;
-            tokio::time::sleep(Duration::from_secs_f64(time)).await;
+            let seconds = next.len() as f64 / rate.max(1) as f64;
+            tokio::time::sleep(Duration::from_secs_f64(seconds)).await;
         }
         Some((Ok(Frame::data(next)), bytes))
     });

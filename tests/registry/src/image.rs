@@ -8,7 +8,7 @@ use types::Platform;
 use crate::content::Repository;
 
 /// Added to sizes in the manifest by [`TestImage::wrong_sizes`].
-const SIZE_ERROR: usize = 7;
+const EXCESS_BYTES: usize = 7;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
@@ -113,17 +113,15 @@ impl TestImage {
 
     /// Stores the blobs and returns the manifest with its media type.
     pub(crate) fn store(&self, repository: &mut Repository) -> (Bytes, &'static str) {
-        let diff_id = |layer: &Vec<u8>| Digest::of(layer);
+        // A diff ID is the digest of an uncompressed layer.
+        let diff_ids: Vec<Digest> = self.layers.iter().map(|layer| Digest::of(layer)).collect();
         let config = document(&json!({
             "os": self.platform.os,
             "architecture": self.platform.architecture,
             "variant": self.platform.variant,
             "created": "2026-01-01T00:00:00Z",
             "config": self.config,
-            "rootfs": {
-                "type": "layers",
-                "diff_ids": self.layers.iter().map(diff_id).collect::<Vec<_>>(),
-            },
+            "rootfs": { "type": "layers", "diff_ids": diff_ids },
         }));
         let (media_type, config_type, layer_type) = if self.is_docker {
             (
@@ -141,38 +139,38 @@ impl TestImage {
         };
         let mut layers = Vec::new();
         for layer in &self.layers {
-            let layer = self.compression.compress(layer);
-            let mut entry = descriptor(layer_type, &layer);
+            let blob = self.compression.compress(layer);
+            let mut entry = descriptor(layer_type, &blob);
             if self.has_wrong_sizes {
-                entry["size"] = (layer.len() + SIZE_ERROR).into();
+                entry["size"] = (blob.len() + EXCESS_BYTES).into();
             }
-            repository.add_blob(layer);
+            repository.add_blob(blob);
             layers.push(entry);
         }
-        let manifest = json!({
+        let fields = json!({
             "schemaVersion": 2,
             "mediaType": media_type,
             "config": descriptor(config_type, &config),
             "layers": layers,
         });
         repository.add_blob(config);
-        (document(&manifest), media_type)
+        (document(&fields), media_type)
     }
 }
 
 impl Compression {
     fn compress(self, bytes: &[u8]) -> Bytes {
-        match self {
+        const ZSTD_FAST_LEVEL: i32 = 1;
+        Bytes::from(match self {
             Self::Gzip => {
                 let mut encoder = flate2::read::GzEncoder::new(bytes, flate2::Compression::fast());
                 let mut compressed = Vec::new();
                 std::io::copy(&mut encoder, &mut compressed).expect("a Vec takes all bytes");
                 compressed
             }
-            Self::Zstd => zstd::encode_all(bytes, 1).expect("memory takes any bytes"),
+            Self::Zstd => zstd::encode_all(bytes, ZSTD_FAST_LEVEL).expect("a Vec takes all bytes"),
             Self::None => bytes.to_owned(),
-        }
-        .into()
+        })
     }
 }
 
@@ -185,8 +183,8 @@ pub(crate) fn store_index(
     let is_docker = images.first().is_some_and(|image| image.is_docker);
     let mut entries = Vec::new();
     for image in images {
-        let (manifest, media_type) = image.store(repository);
-        let mut entry = descriptor(media_type, &manifest);
+        let (bytes, media_type) = image.store(repository);
+        let mut entry = descriptor(media_type, &bytes);
         entry["platform"] = json!({
             "os": image.platform.os,
             "architecture": image.platform.architecture,
@@ -194,18 +192,14 @@ pub(crate) fn store_index(
         if !image.platform.variant.is_empty() {
             entry["platform"]["variant"] = image.platform.variant.clone().into();
         }
-        repository.add_untagged(media_type, manifest);
+        repository.add_untagged_manifest(media_type, bytes);
         entries.push(entry);
     }
-    let media_type = if is_docker {
-        manifest::DOCKER_LIST
-    } else {
-        if let Some(image) = entries.first() {
-            let attestation = store_attestation(&image["digest"], repository);
-            entries.insert(0, attestation);
-        }
-        manifest::OCI_INDEX
-    };
+    if !is_docker && let Some(first_entry) = entries.first() {
+        let attestation = store_attestation(&first_entry["digest"], repository);
+        entries.insert(0, attestation);
+    }
+    let media_type = if is_docker { manifest::DOCKER_LIST } else { manifest::OCI_INDEX };
     let index = json!({ "schemaVersion": 2, "mediaType": media_type, "manifests": entries });
     (document(&index), media_type)
 }
@@ -228,12 +222,12 @@ fn store_attestation(image_digest: &Value, repository: &mut Repository) -> Value
     });
     repository.add_blob(statement);
     repository.add_blob(config);
-    repository.add_untagged(manifest::OCI_MANIFEST, manifest);
+    repository.add_untagged_manifest(manifest::OCI_MANIFEST, manifest);
     entry
 }
 
-/// The text of a document. It ends with a line feed, so that a fault can change the last byte,
-/// and with it the digest, without making the JSON invalid.
+/// The text of a document. It ends with a line feed, so that a test can make the registry change
+/// the last byte (the fault `flip`), and with it the digest, without making the JSON invalid.
 fn document(value: &Value) -> Bytes {
     format!("{value}\n").into()
 }

@@ -21,57 +21,59 @@ pub(crate) fn load(content: &mut Content, name: &str, path: &Path) -> Result<Dig
         files.get("index.json").with_context(|| format!("{} has no index.json", path.display()))?;
     let index: Value = serde_json::from_slice(index)?;
     let mut first_digest = None;
-    for entry in index["manifests"].as_array().into_iter().flatten() {
-        if let Some(digest) = add_manifest(content, repository, entry, &files)? {
+    for descriptor in items(&index["manifests"]) {
+        if let Some(digest) = add_manifest(content, repository, descriptor, &files)? {
             first_digest = first_digest.or(Some(digest));
         }
     }
     let digest = first_digest.with_context(|| format!("{} contains no image", path.display()))?;
-    content.repository(repository).tags.insert(tag.to_owned(), digest);
+    content.repository_or_new(repository).tags.insert(tag.to_owned(), digest);
     Ok(digest)
 }
 
-/// Stores the manifest that `entry` describes, and the manifests and blobs to which it refers.
+/// Stores the manifest that `descriptor` describes, and the manifests and blobs to which it refers.
 /// Skips those that the layout lacks, and returns `None` if the manifest itself is missing.
 fn add_manifest(
     content: &mut Content,
     repository: &str,
-    entry: &Value,
+    descriptor: &Value,
     files: &HashMap<String, Bytes>,
 ) -> Result<Option<Digest>> {
-    let blob_of = |entry: &Value| {
-        let digest = entry["digest"].as_str()?;
+    let blob_of = |described: &Value| {
+        let digest = described["digest"].as_str()?;
         files.get(&format!("blobs/{}", digest.replace(':', "/")))
     };
-    let Some(manifest) = blob_of(entry) else { return Ok(None) };
+    let Some(manifest) = blob_of(descriptor) else { return Ok(None) };
     let fields: Value = serde_json::from_slice(manifest)?;
-    for image in fields["manifests"].as_array().into_iter().flatten() {
+    for image in items(&fields["manifests"]) {
         add_manifest(content, repository, image, files)?;
     }
-    let layers = fields["layers"].as_array().into_iter().flatten();
-    for blob in layers.chain([&fields["config"]]).filter_map(blob_of) {
-        content.repository(repository).add_blob(blob.clone());
+    for blob in items(&fields["layers"]).chain([&fields["config"]]).filter_map(blob_of) {
+        content.repository_or_new(repository).add_blob(blob.clone());
     }
-    let media_type = entry["mediaType"].as_str().unwrap_or_default();
-    let digest = content.repository(repository).add_untagged(media_type, manifest.clone());
+    let media_type = descriptor["mediaType"].as_str().unwrap_or_default();
+    let digest =
+        content.repository_or_new(repository).add_untagged_manifest(media_type, manifest.clone());
     Ok(Some(digest))
 }
 
-/// Path and content of the files in an archive.
+/// The items of a JSON array; none for another value.
+pub(crate) fn items(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
+}
+
 fn read_archive(path: &Path) -> Result<HashMap<String, Bytes>> {
     let mut files = HashMap::new();
     for entry in tar::Archive::new(std::fs::File::open(path)?).entries()? {
         let mut entry = entry?;
-        let path = entry.path()?.display().to_string();
-        let path = path.trim_start_matches("./").to_owned();
-        let mut content = Vec::new();
-        entry.read_to_end(&mut content)?;
-        files.insert(path, content.into());
+        let name = entry.path()?.display().to_string().trim_start_matches("./").to_owned();
+        let mut bytes = Vec::new();
+        entry.read_to_end(&mut bytes)?;
+        files.insert(name, bytes.into());
     }
     Ok(files)
 }
 
-/// Path and content of the files of a layout in a directory.
 fn read_directory(path: &Path) -> Result<HashMap<String, Bytes>> {
     let index = std::fs::read(path.join("index.json"))?;
     let mut files = HashMap::from([("index.json".to_owned(), index.into())]);

@@ -1,5 +1,5 @@
 //! A container registry for tests and the demo: it speaks the distribution protocol of OCI, records
-//! all requests, and misbehaves on request.
+//! all requests, and misbehaves when a test adds a fault.
 //!
 //! A [`Registry`] has two listeners: the registry itself and the storage, a second host that serves
 //! redirected blobs. Each has a task that accepts connections and owns their tasks.
@@ -41,7 +41,7 @@ use server::State;
 pub struct Settings {
     pub listen: SocketAddr,
     /// Address of the storage; by default a free port on the same IP address. Some clients ignore
-    /// ports when they compare hosts, so tests of redirects should use 127.0.0.2.
+    /// ports when they compare hosts, so tests of redirects should put the storage on 127.0.0.2.
     pub storage: Option<SocketAddr>,
     /// Uses HTTPS for both hosts.
     pub tls: Option<Tls>,
@@ -52,8 +52,7 @@ pub struct Settings {
     /// anonymous clients nothing.
     pub rights: Vec<Right>,
     pub token_lifetime: Duration,
-    /// URL of the token endpoint in challenges; by default `/token` on the host that the client
-    /// used.
+    /// URL of the token endpoint in `WWW-Authenticate`; by default `/token` on the requested host.
     pub realm: Option<String>,
     /// Maximum number of tags in a response.
     pub page_size: usize,
@@ -102,13 +101,13 @@ impl Registry {
 
     /// The IP address and port of the storage, where `redirect` faults lead.
     pub fn storage(&self) -> SocketAddr {
-        self.state.storage
+        self.state.storage_addr
     }
 
     /// Stores an image and returns the digest of its manifest.
     pub fn push(&self, repository: &str, tag: &str, image: &TestImage) -> Digest {
         let mut data = self.state.lock();
-        let (manifest, media_type) = image.store(data.content.repository(repository));
+        let (manifest, media_type) = image.store(data.content.repository_or_new(repository));
         data.content.add_manifest(repository, tag, media_type, manifest)
     }
 
@@ -116,7 +115,8 @@ impl Registry {
     /// attestation, as written by `docker buildx`.
     pub fn push_index(&self, repository: &str, tag: &str, images: &[TestImage]) -> Digest {
         let mut data = self.state.lock();
-        let (index, media_type) = image::store_index(images, data.content.repository(repository));
+        let (index, media_type) =
+            image::store_index(images, data.content.repository_or_new(repository));
         data.content.add_manifest(repository, tag, media_type, index)
     }
 
@@ -132,14 +132,13 @@ impl Registry {
         data.content.add_manifest(repository, tag, media_type, document.into())
     }
 
-    /// Stores a blob and returns its digest.
     pub fn push_blob(&self, repository: &str, blob: impl Into<Bytes>) -> Digest {
         let mut data = self.state.lock();
-        data.content.repository(repository).add_blob(blob.into())
+        data.content.repository_or_new(repository).add_blob(blob.into())
     }
 
     /// Stores the images of an OCI layout: a directory, or an archive from `docker save`. `name` is
-    /// `REPOSITORY[:TAG]`. The tag names the first image.
+    /// `REPOSITORY[:TAG]`. The tag names the first image, whose digest is returned.
     pub fn add_layout(&self, name: &str, path: &Path) -> anyhow::Result<Digest> {
         layout::load(&mut self.state.lock().content, name, path)
     }
@@ -147,14 +146,14 @@ impl Registry {
     /// The media type and content of a manifest, by tag or digest.
     pub fn manifest(&self, repository: &str, reference: &str) -> Option<(String, Bytes)> {
         let mut data = self.state.lock();
-        let repository = data.content.repository(repository);
-        let (_digest, media_type, document) = repository.manifest(reference)?;
+        let stored = data.content.repository_or_new(repository);
+        let (_digest, media_type, document) = stored.manifest(reference)?;
         Some((media_type, document))
     }
 
     pub fn blob(&self, repository: &str, digest: &Digest) -> Option<Bytes> {
         let mut data = self.state.lock();
-        data.content.repository(repository).blobs.get(digest).cloned()
+        data.content.repository_or_new(repository).blobs.get(digest).cloned()
     }
 
     /// All requests since the start, in order of arrival.
@@ -170,8 +169,8 @@ impl Registry {
     ///
     /// # Panics
     /// If the text is invalid.
-    pub fn add_fault(&self, fault: &str) {
-        let fault = fault.parse().expect("a test uses valid faults");
+    pub fn add_fault(&self, text: &str) {
+        let fault = text.parse().expect("a test uses valid faults");
         self.state.lock().faults.push(fault);
     }
 
@@ -184,7 +183,7 @@ impl Registry {
         self.state.lock().tokens.expire_access_tokens();
     }
 
-    /// A refresh token of this user, as created by a login.
+    /// Creates a refresh token for this user, as a login does.
     pub fn refresh_token(&self, user: &str) -> String {
         self.state.lock().tokens.add_refresh_token(user)
     }

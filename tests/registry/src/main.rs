@@ -79,7 +79,7 @@ fn settings(options: Options) -> Result<Settings> {
             identity: Identity { certificate: read(certificate)?, key: read(key)? },
             client_ca: options.client_ca.as_ref().map(read).transpose()?,
         }),
-        _http => None,
+        _ => None, // Without a certificate, the registry serves plain HTTP.
     };
     let mut users = Vec::new();
     for user in &options.users {

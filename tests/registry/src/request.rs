@@ -42,7 +42,6 @@ pub struct Request {
     pub headers: HeaderMap,
     /// Address of the client, which identifies the connection.
     pub client: SocketAddr,
-    /// Status of the response, if there was one.
     pub status: Option<StatusCode>,
 }
 
@@ -72,7 +71,6 @@ impl Request {
         (!value.is_empty()).then_some(value)
     }
 
-    /// The decoded names and values of the query.
     pub fn parameters(&self) -> Vec<(String, String)> {
         let query = self.path.split_once('?').map_or("", |(_, query)| query);
         form_urlencoded::parse(query.as_bytes()).into_owned().collect()
@@ -91,18 +89,18 @@ impl Request {
 
 /// The value of the first parameter with this name, or an empty text.
 pub(crate) fn parameter<'a>(parameters: &'a [(String, String)], name: &str) -> &'a str {
-    let mut parameters = parameters.iter();
-    let value = parameters.find_map(|(key, value)| (key == name).then_some(value.as_str()));
-    value.unwrap_or_default()
+    let found = parameters.iter().find(|(key, _)| key == name);
+    found.map_or("", |(_, value)| value.as_str())
 }
 
-/// Splits a path into endpoint, repository and reference.
+/// Splits a path into endpoint, repository and reference. Parts that it lacks are empty.
 fn parse_path(path: &str) -> (Endpoint, &str, &str) {
-    let path = match path {
+    match path {
         "/token" => return (Endpoint::Token, "", ""),
         "/v2" | "/v2/" => return (Endpoint::Ping, "", ""),
-        _object => path.strip_prefix("/v2/").unwrap_or_default(),
-    };
+        _ => {}
+    }
+    let Some(rest) = path.strip_prefix("/v2/") else { return (Endpoint::Other, "", "") };
     let separators = [
         ("/blobs/uploads/", Endpoint::Upload),
         ("/blobs/", Endpoint::Blob),
@@ -113,7 +111,7 @@ fn parse_path(path: &str) -> (Endpoint, &str, &str) {
     separators
         .into_iter()
         .find_map(|(separator, endpoint)| {
-            let (repository, reference) = path.rsplit_once(separator)?;
+            let (repository, reference) = rest.rsplit_once(separator)?;
             Some((endpoint, repository, reference))
         })
         .unwrap_or((Endpoint::Other, "", ""))

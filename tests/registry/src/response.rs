@@ -1,4 +1,4 @@
-//! A response before the effects of faults.
+//! An HTTP response of the test registry, before injected faults change it.
 
 use bytes::Bytes;
 use http::StatusCode;
@@ -19,7 +19,7 @@ impl Response {
     }
 
     pub(crate) fn json(body: &Value) -> Self {
-        Self::new(StatusCode::OK, body.to_string()).with(CONTENT_TYPE, "application/json")
+        Self::new(StatusCode::OK, body.to_string()).with_header(CONTENT_TYPE, "application/json")
     }
 
     pub(crate) fn error(status: StatusCode, code: &str, message: &str) -> Self {
@@ -27,8 +27,8 @@ impl Response {
         Self { status, ..Self::json(&errors) }
     }
 
-    /// Adds a header, unless the value contains characters that headers cannot contain.
-    pub(crate) fn with(mut self, name: HeaderName, value: &str) -> Self {
+    /// Adds a header, unless the value is invalid in one: it can come from a client or a fault.
+    pub(crate) fn with_header(mut self, name: HeaderName, value: &str) -> Self {
         if let Ok(value) = HeaderValue::from_str(value) {
             self.headers.insert(name, value);
         }

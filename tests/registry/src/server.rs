@@ -1,4 +1,7 @@
 //! The listeners of the registry and of the storage, a second host that serves redirected blobs.
+//!
+//! The effects of faults act in three stages, each of which ignores the others' effects: before the
+//! response (`handle`), in its place (`response_for`, [`Exchange`]), and on it ([`fault::apply`]).
 
 use std::io;
 use std::net::SocketAddr;
@@ -31,7 +34,7 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 pub(crate) struct State {
     settings: Settings,
-    pub(crate) storage: SocketAddr,
+    pub(crate) storage_addr: SocketAddr,
     data: Mutex<Data>,
 }
 
@@ -40,20 +43,20 @@ pub(crate) async fn start(
     mut settings: Settings,
 ) -> io::Result<(Arc<State>, SocketAddr, JoinSet<()>)> {
     let tls = settings.tls.as_ref().map(|tls| tls.acceptor()).transpose()?;
-    let registry = TcpListener::bind(settings.listen).await?;
-    let storage_addr = settings.storage.unwrap_or_else(|| (settings.listen.ip(), 0).into());
-    let storage = TcpListener::bind(storage_addr).await?;
-    let addr = registry.local_addr()?;
+    let registry_listener = TcpListener::bind(settings.listen).await?;
+    let any_free_port = SocketAddr::new(settings.listen.ip(), 0);
+    let storage_listener = TcpListener::bind(settings.storage.unwrap_or(any_free_port)).await?;
+    let registry_addr = registry_listener.local_addr()?;
+    let storage_addr = storage_listener.local_addr()?;
     let data = Data { faults: std::mem::take(&mut settings.faults), ..Data::default() };
-    let state =
-        Arc::new(State { settings, storage: storage.local_addr()?, data: Mutex::new(data) });
+    let state = Arc::new(State { settings, storage_addr, data: Mutex::new(data) });
     let mut listeners = JoinSet::new();
-    for (listener, host) in [(registry, Host::Registry), (storage, Host::Storage)] {
-        listeners.spawn(accept(state.clone(), listener, tls.clone(), host));
-    }
-    Ok((state, addr, listeners))
+    listeners.spawn(accept(state.clone(), registry_listener, tls.clone(), Host::Registry));
+    listeners.spawn(accept(state.clone(), storage_listener, tls, Host::Storage));
+    Ok((state, registry_addr, listeners))
 }
 
+/// Errors of connections are ignored: tests cause them on purpose, and their clients report them.
 async fn accept(state: Arc<State>, listener: TcpListener, tls: Option<TlsAcceptor>, host: Host) {
     let mut connections = JoinSet::new();
     loop {
@@ -91,12 +94,12 @@ impl Connection {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let service = service_fn(|request| self.respond(request, &socket));
+        let service = service_fn(|request| self.handle(request, &socket));
         let connection = http1::Builder::new().serve_connection(TokioIo::new(stream), service);
         Ok(connection.await?)
     }
 
-    async fn respond(
+    async fn handle(
         &self,
         request: hyper::Request<Incoming>,
         socket: &OwnedFd,
@@ -113,11 +116,12 @@ impl Connection {
                     SockRef::from(socket).set_linger(Some(Duration::ZERO))?;
                     return Err("connection reset by a fault".into());
                 }
-                _other => {}
+                _ => {}
             }
         }
         let body = body.collect().await?.to_bytes();
-        let response = self.state.respond(&request, &effects, body);
+        let response = self.state.response_for(&request, &effects, body);
+        // The entry is missing if the test has cleared the requests meanwhile.
         if let Some(recorded) = self.state.lock().requests.get_mut(index) {
             recorded.status = Some(response.status);
         }
@@ -130,7 +134,7 @@ impl State {
         self.data.lock()
     }
 
-    /// Records a request; returns its index and the effects of faults on it.
+    /// Records a request and counts it in the matching faults. Returns its index and their effects.
     fn record(&self, request: &Request) -> (usize, Vec<Effect>) {
         let mut data = self.lock();
         let effects =
@@ -139,7 +143,7 @@ impl State {
         (data.requests.len() - 1, effects)
     }
 
-    fn respond(&self, request: &Request, effects: &[Effect], body: bytes::Bytes) -> Response {
+    fn response_for(&self, request: &Request, effects: &[Effect], body: bytes::Bytes) -> Response {
         for effect in effects {
             match effect {
                 Effect::Status(status) => {
@@ -148,21 +152,21 @@ impl State {
                         StatusCode::FORBIDDEN => "DENIED",
                         StatusCode::NOT_FOUND => "NAME_UNKNOWN",
                         StatusCode::TOO_MANY_REQUESTS => "TOOMANYREQUESTS",
-                        _other => "UNKNOWN",
+                        _ => "UNKNOWN",
                     };
                     return Response::error(*status, code, "requested by a fault");
                 }
                 Effect::Html(status) => {
                     return Response::new(*status, "<html><body>Please sign in</body></html>")
-                        .with(CONTENT_TYPE, "text/html");
+                        .with_header(CONTENT_TYPE, "text/html");
                 }
-                _other => {}
+                _ => {}
             }
         }
         let scheme = if self.settings.tls.is_some() { "https" } else { "http" };
         Exchange {
             settings: &self.settings,
-            storage: &format!("{scheme}://{}", self.storage),
+            storage_url: &format!("{scheme}://{}", self.storage_addr),
             data: &mut self.lock(),
             request,
             effects,

@@ -11,11 +11,11 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use tokio_rustls::TlsAcceptor;
 
+/// The HTTPS settings of a registry.
 #[derive(Clone, Debug)]
 pub struct Tls {
-    /// Certificate and key of the registry.
     pub identity: Identity,
-    /// If set, clients must present a certificate from this CA, which is in PEM format.
+    /// A CA certificate in PEM format. If it is set, clients must present a certificate from it.
     pub client_ca: Option<String>,
 }
 
@@ -43,7 +43,6 @@ impl Identity {
     }
 }
 
-/// A CA that issues certificates for tests.
 pub struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 impl Authority {
@@ -60,7 +59,6 @@ impl Authority {
         Self(CertifiedIssuer::self_signed(params, key).expect("the parameters are valid"))
     }
 
-    /// The certificate of the CA in PEM format.
     pub fn pem(&self) -> String {
         self.0.pem()
     }
@@ -73,11 +71,8 @@ impl Authority {
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
         let params = CertificateParams::new(names).expect("a test uses valid names");
         let key = KeyPair::generate().expect("the system has random numbers");
-        let certificate = params.signed_by(&key, &self.0);
-        Identity {
-            certificate: certificate.expect("the parameters are valid").pem(),
-            key: key.serialize_pem(),
-        }
+        let certificate = params.signed_by(&key, &self.0).expect("the parameters are valid");
+        Identity { certificate: certificate.pem(), key: key.serialize_pem() }
     }
 }
 
@@ -94,29 +89,28 @@ impl Tls {
 
     /// The rustls configuration for a server with these certificates.
     pub fn config(&self) -> io::Result<Arc<ServerConfig>> {
-        let invalid = |error: &dyn std::fmt::Display| {
-            io::Error::new(io::ErrorKind::InvalidInput, error.to_string())
-        };
-        let certificates = |pem: &str| {
-            CertificateDer::pem_slice_iter(pem.as_bytes())
-                .collect::<Result<Vec<_>, _>>()
-                .map_err(|error| invalid(&error))
-        };
         let provider = Arc::new(default_provider());
-        let config = ServerConfig::builder_with_provider(provider.clone())
+        let builder = ServerConfig::builder_with_provider(provider.clone())
             .with_safe_default_protocol_versions()
-            .map_err(|error| invalid(&error))?;
-        let config = if let Some(ca) = &self.client_ca {
+            .map_err(invalid)?;
+        let with_client_auth = if let Some(ca) = &self.client_ca {
             let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(certificates(ca)?);
+            roots.add_parsable_certificates(parse_certificates(ca)?);
             let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider);
-            config.with_client_cert_verifier(verifier.build().map_err(|error| invalid(&error))?)
+            builder.with_client_cert_verifier(verifier.build().map_err(invalid)?)
         } else {
-            config.with_no_client_auth()
+            builder.with_no_client_auth()
         };
-        let key = PrivateKeyDer::from_pem_slice(self.identity.key.as_bytes())
-            .map_err(|error| invalid(&error))?;
-        let config = config.with_single_cert(certificates(&self.identity.certificate)?, key);
-        Ok(Arc::new(config.map_err(|error| invalid(&error))?))
+        let key = PrivateKeyDer::from_pem_slice(self.identity.key.as_bytes()).map_err(invalid)?;
+        let chain = parse_certificates(&self.identity.certificate)?;
+        Ok(Arc::new(with_client_auth.with_single_cert(chain, key).map_err(invalid)?))
     }
+}
+
+fn parse_certificates(pem: &str) -> io::Result<Vec<CertificateDer<'static>>> {
+    CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>().map_err(invalid)
+}
+
+fn invalid(error: impl std::fmt::Display) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidInput, error.to_string())
 }

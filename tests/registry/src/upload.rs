@@ -24,22 +24,21 @@ impl Exchange<'_> {
             let message = "the location of the upload is outdated";
             return Response::error(StatusCode::NOT_FOUND, "BLOB_UPLOAD_INVALID", message);
         }
-        let start_of = |range: &HeaderValue| range.to_str().ok()?.split_once('-')?.0.parse().ok();
         let range = self.request.headers.get(CONTENT_RANGE);
-        if range.and_then(start_of).is_some_and(|start: usize| start != received.len()) {
-            return self.progress(StatusCode::RANGE_NOT_SATISFIABLE);
+        if range.and_then(range_start).is_some_and(|start| start != received.len()) {
+            return self.current_status(StatusCode::RANGE_NOT_SATISFIABLE);
         }
         match self.request.method {
             Method::PATCH => {
                 received.extend_from_slice(&self.body);
-                self.progress(StatusCode::ACCEPTED)
+                self.current_status(StatusCode::ACCEPTED)
             }
             Method::PUT => {
                 received.extend_from_slice(&self.body);
-                let blob = self.data.uploads.remove(id).unwrap_or_default();
+                let blob = self.data.uploads.remove(id).expect("the upload was found above");
                 self.finish(blob.into())
             }
-            _ => self.progress(StatusCode::NO_CONTENT),
+            _ => self.current_status(StatusCode::NO_CONTENT), // GET requests the status.
         }
     }
 
@@ -57,20 +56,21 @@ impl Exchange<'_> {
         self.upload_status(StatusCode::ACCEPTED, &id, 0)
     }
 
-    /// Adds a blob of another repository to this one. With `None`, the client must upload it.
+    /// Adds a blob of another repository to this one. Returns `None` if it cannot be mounted.
     fn mount(&mut self) -> Option<Digest> {
-        let is_disabled = |effect: &Effect| matches!(effect, Effect::NoMount);
-        if self.effects.iter().any(is_disabled) {
+        if self.effects.iter().any(|effect| matches!(effect, Effect::NoMount)) {
             return None;
         }
         let digest = self.request.query("mount")?.parse().ok()?;
         let from = self.request.query("from")?;
         let (scheme, token) = self.credentials();
+        // A token is limited to its scopes. With a password, the source's rights are not checked.
         if scheme == "bearer" && !self.data.tokens.permits(token, &from, "pull") {
             return None;
         }
-        let blob = self.data.content.existing(&from)?.blobs.get(&digest)?.clone();
-        let repository = self.data.content.repository(&self.request.repository);
+        let source = self.data.content.repository(&from)?;
+        let blob = source.blobs.get(&digest)?.clone();
+        let repository = self.data.content.repository_or_new(&self.request.repository);
         Some(repository.add_blob(blob))
     }
 
@@ -80,30 +80,36 @@ impl Exchange<'_> {
             let message = "provided digest did not match uploaded content";
             return Response::error(StatusCode::BAD_REQUEST, "DIGEST_INVALID", message);
         }
-        self.data.content.repository(&self.request.repository).add_blob(blob);
+        self.data.content.repository_or_new(&self.request.repository).add_blob(blob);
         self.created(&digest)
     }
 
     fn created(&self, digest: &Digest) -> Response {
         let location = format!("/v2/{}/blobs/{digest}", self.request.repository);
         Response::new(StatusCode::CREATED, "")
-            .with(LOCATION, &location)
-            .with(CONTENT_DIGEST, &digest.to_string())
+            .with_header(LOCATION, &location)
+            .with_header(CONTENT_DIGEST, &digest.to_string())
     }
 
     /// Reports how much of the upload was received.
-    fn progress(&self, status: StatusCode) -> Response {
+    fn current_status(&self, status: StatusCode) -> Response {
         let id = &self.request.reference;
-        let received = self.data.uploads.get(id).map_or(0, Vec::len);
-        self.upload_status(status, id, received)
+        let length = self.data.uploads.get(id).map_or(0, Vec::len);
+        self.upload_status(status, id, length)
     }
 
-    fn upload_status(&self, status: StatusCode, id: &str, received: usize) -> Response {
+    fn upload_status(&self, status: StatusCode, id: &str, length: usize) -> Response {
         let origin = self.origin();
         let repository = &self.request.repository;
-        let location = format!("{origin}/v2/{repository}/blobs/uploads/{id}?state={received}");
+        let location = format!("{origin}/v2/{repository}/blobs/uploads/{id}?state={length}");
         Response::new(status, "")
-            .with(LOCATION, &location)
-            .with(RANGE, &format!("0-{}", received.saturating_sub(1)))
+            .with_header(LOCATION, &location)
+            .with_header(RANGE, &format!("0-{}", length.saturating_sub(1)))
     }
+}
+
+/// The first byte of a range: 4 for `4-9`.
+fn range_start(range: &HeaderValue) -> Option<usize> {
+    let (start, _end) = range.to_str().ok()?.split_once('-')?;
+    start.parse().ok()
 }

@@ -9,8 +9,7 @@ use harness::image::WEB_PORT;
 use harness::machine::Machine;
 use harness::machine::system::System;
 
-/// Timeout of a change in the cluster.
-pub(crate) const CHANGE_MAX: Duration = Duration::from_secs(180);
+pub(crate) const CHANGE_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The machines. After [`Self::join`], the service `web` has one task on each of them.
 pub(crate) struct Cluster {
@@ -22,9 +21,9 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Boots `count` machines from the disk of `system`, with their files in `dir`.
     pub(crate) fn boot(system: &System, dir: &Path, count: u8) -> Result<Self> {
-        let machines: Result<_> =
-            (1..=count).map(|number| Machine::new(number, system, dir)).collect();
-        let mut cluster = Self { machines: machines?, node_count: 0 };
+        let create = |number| Machine::new(number, system, dir);
+        let machines = (1..=count).map(create).collect::<Result<_>>()?;
+        let mut cluster = Self { machines, node_count: 0 };
         cluster.measure("boot", |cluster| {
             for machine in &mut cluster.machines {
                 machine.power_on()?;
@@ -37,12 +36,12 @@ impl Cluster {
     /// Creates a swarm of the first machine.
     pub(crate) fn init(&mut self) -> Result<()> {
         let first = &self.machines[0];
-        first.wait_until("swarmctl info", CHANGE_MAX)?;
+        first.wait_until("swarmctl info", CHANGE_TIMEOUT)?;
         // Emulated machines are too slow to send a heartbeat every second.
         first.run("swarmctl init --dispatcher-heartbeat 5s")?;
         first.run("swarmctl image load /root/busybox.tar")?;
         self.node_count = 1;
-        self.restore()
+        self.restore_and_wait()
     }
 
     /// Adds the other machines to the swarm, and creates the service.
@@ -52,18 +51,18 @@ impl Cluster {
         };
         let token = first.run("swarmctl join-token --quiet manager")?;
         // The client stops waiting after 20 s, but the node continues to join.
-        let is_joining =
+        let joining_test =
             "test \"$(swarmctl info --format '{{.Swarm.LocalNodeState}}')\" != inactive";
-        let join =
-            format!("swarmctl join --token {} {} || {is_joining}", token.trim(), first.address());
+        let join_command =
+            format!("swarmctl join --token {} {} || {joining_test}", token.trim(), first.address());
         for machine in others {
-            machine.wait_until("swarmctl info", CHANGE_MAX)?;
+            machine.wait_until("swarmctl info", CHANGE_TIMEOUT)?;
             let start = Instant::now();
-            machine.run(&join)?;
-            report("join", start);
+            machine.run(&join_command)?;
+            print_duration("join", start);
         }
         self.node_count = self.machines.len();
-        self.restore()?;
+        self.restore_and_wait()?;
         let load = "swarmctl image load /root/web.tar && swarmctl image load /root/busybox.tar";
         for machine in &self.machines {
             machine.run(load)?;
@@ -85,12 +84,12 @@ impl Cluster {
     ) -> Result<T> {
         let start = Instant::now();
         let result = step(self).with_context(|| name.to_owned())?;
-        report(name, start);
+        print_duration(name, start);
         Ok(result)
     }
 
-    /// Restores power and cables, waits for ready nodes, and removes all services except `web`.
-    pub(crate) fn restore(&mut self) -> Result<()> {
+    /// Restores power and network, waits for ready nodes, and removes all services except `web`.
+    pub(crate) fn restore_and_wait(&mut self) -> Result<()> {
         for machine in &mut self.machines {
             if !machine.is_on() {
                 machine.power_on()?;
@@ -101,17 +100,13 @@ impl Cluster {
             return Ok(());
         }
         // Every machine must list all nodes as ready: one leader, and the others as reachable.
-        let follower_states = " Ready Reachable".repeat(self.node_count - 1);
-        let ready = format!(
-            "test \"$(swarmctl node ls --format '{{{{.Status}}}} {{{{.ManagerStatus}}}}' | sort | xargs)\" \
-             = 'Ready Leader{follower_states}'"
-        );
+        let expected = format!("Ready Leader{}", " Ready Reachable".repeat(self.node_count - 1));
+        let list = "swarmctl node ls --format '{{.Status}} {{.ManagerStatus}}' | sort | xargs";
         for machine in &self.machines[..self.node_count] {
-            machine.wait_until(&ready, CHANGE_MAX)?;
+            machine.wait_until(&format!("test \"$({list})\" = '{expected}'"), CHANGE_TIMEOUT)?;
         }
-        self.machines[0]
-            .run("swarmctl service ls --format '{{.Name}}' | grep -vx web | xargs -r swarmctl service rm")
-            .map(drop)
+        let other_services = "swarmctl service ls --format '{{.Name}}' | grep -vx web";
+        self.machines[0].run(&format!("{other_services} | xargs -r swarmctl service rm")).map(drop)
     }
 
     /// The index of the leader's machine.
@@ -119,21 +114,21 @@ impl Cluster {
         let machine =
             self.machines.iter().find(|machine| machine.is_on()).context("all machines are off")?;
         let list = "swarmctl node ls --format '{{.Hostname}} {{.ManagerStatus}}' | grep Leader";
-        let leader = machine.run(list)?;
-        let name = leader.split_whitespace().next().unwrap_or_default();
-        let index = self.machines.iter().position(|machine| machine.name() == name);
-        index.with_context(|| format!("unknown leader {leader:?}"))
+        let line = machine.run(list)?;
+        let name = line.split_whitespace().next();
+        let index = self.machines.iter().position(|machine| Some(machine.name()) == name);
+        index.with_context(|| format!("unknown leader {line:?}"))
     }
 
     /// The state of the cluster and the end of each log, after a failed test.
     pub(crate) fn diagnosis(&self) -> String {
+        let script = "swarmctl node ls; swarmctl service ps web; \
+                      journalctl --unit swarmd --lines 30 -o cat; \
+                      journalctl --dmesg --lines 5 -o cat";
         let mut text = String::new();
         for machine in self.machines.iter().filter(|machine| machine.is_on()) {
-            let state = machine.run(
-                "swarmctl node ls; swarmctl service ps web; journalctl --unit swarmd --lines 30 -o cat; \
-                 journalctl --dmesg --lines 5 -o cat",
-            ).unwrap_or_else(|error| format!("{error:#}"));
-            let _ = writeln!(text, "--- {} ---\n{state}", machine.name());
+            let state = machine.run(script).unwrap_or_else(|error| format!("{error:#}"));
+            writeln!(text, "--- {} ---\n{state}", machine.name()).expect("a `String` cannot fail");
         }
         text
     }
@@ -154,7 +149,7 @@ pub(crate) fn wait_for_user<'a>(machines: impl IntoIterator<Item = &'a Machine>)
     }
 }
 
-/// Prints the duration of a step.
-pub(crate) fn report(name: &str, start: Instant) {
+/// Prints the duration of a step that began at `start`.
+pub(crate) fn print_duration(name: &str, start: Instant) {
     println!("{:6.1} s  {name}", start.elapsed().as_secs_f64());
 }

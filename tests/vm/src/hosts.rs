@@ -1,7 +1,7 @@
 //! The cluster of the README on the kinds of servers that people have.
 //!
 //! Emulation is slow, so two hosts of [`table`] form one cluster, and [`pair`] runs each check on
-//! both. Their disks contain nothing of swarm, and are created only once: the machines download the
+//! both. The disks contain nothing of swarm, so they can be reused: the machines download the
 //! release archive from the hub, the test's own servers in place of the internet.
 
 mod node;
@@ -25,10 +25,9 @@ use table::{HOSTS, Host};
 /// The environment variable with the path of the release archive for Arm, set by `cargo xtask`.
 const ARM_ARCHIVE_VAR: &str = "SWARM_ARM_ARCHIVE";
 
-/// The number, and thus the address, of the first host. Other tests use the lower numbers.
+/// The first host's machine number, which determines its IP address. Other tests use lower ones.
 const FIRST_NUMBER: u8 = 5;
 
-/// A host with its disk.
 struct PreparedHost {
     host: &'static Host,
     number: u8,
@@ -36,12 +35,13 @@ struct PreparedHost {
 }
 
 /// Runs `swarm-vm hosts DIRECTORY RELEASE-SITE [--keep] [NAME...]`.
-pub(crate) fn run(mut words: impl Iterator<Item = String>) -> Result<()> {
+pub(crate) fn run(mut args: impl Iterator<Item = String>) -> Result<()> {
     let mut next_path =
-        || words.next().map(PathBuf::from).context("usage: swarm-vm hosts DIRECTORY RELEASE-SITE");
+        || args.next().map(PathBuf::from).context("usage: swarm-vm hosts DIRECTORY RELEASE-SITE");
     let dir = next_path()?;
     let site = next_path()?;
-    let (keep_flags, selected): (Vec<_>, Vec<_>) = words.partition(|word| word == "--keep");
+    let (keep_flags, selected): (Vec<_>, Vec<_>) = args.partition(|word| word == "--keep");
+    let keeps_machines = !keep_flags.is_empty();
     let hosts = select(&selected)?
         .into_iter()
         .map(|(host, number)| {
@@ -54,20 +54,20 @@ pub(crate) fn run(mut words: impl Iterator<Item = String>) -> Result<()> {
     exit_on_signal()?;
     let hub = Hub::start(&machines_dir)?;
     publish(&hub, &find_archive(&site)?, "x86_64")?;
-    let mut busyboxes = vec![("amd64", PathBuf::from(busybox::PROGRAM))];
+    let mut busybox_by_architecture = vec![("amd64", PathBuf::from(busybox::PROGRAM))];
     if let Some(arm) = hosts.iter().find(|prepared| matches!(prepared.host.server, Server::Arm)) {
         let archive = std::env::var_os(ARM_ARCHIVE_VAR).context(ARM_ARCHIVE_VAR)?;
         publish(&hub, Path::new(&archive), "aarch64")?;
-        busyboxes.push(("arm64", arm.system.dir().join("busybox")));
+        busybox_by_architecture.push(("arm64", arm.system.dir().join("busybox")));
     }
     let mut results = Results::default();
-    let (host_pairs, _none_left) = hosts.as_chunks();
+    let (host_pairs, _) = hosts.as_chunks(); // `select` returns an even number of hosts.
     for [manager, worker] in host_pairs {
         let nodes = [Node::start(manager, &machines_dir)?, Node::start(worker, &machines_dir)?];
-        let pair = Pair { nodes, hub: &hub, programs: &busyboxes };
+        let pair = Pair { nodes, hub: &hub, busybox_by_architecture: &busybox_by_architecture };
         let name = format!("{} with {}", manager.host.name, worker.host.name);
         results.record(&name, || pair.test());
-        if !keep_flags.is_empty() {
+        if keeps_machines {
             results.print_failures();
             pair.wait_for_user()?;
         }
@@ -75,25 +75,25 @@ pub(crate) fn run(mut words: impl Iterator<Item = String>) -> Result<()> {
     results.finish()
 }
 
-/// The names of all hosts, for messages.
 pub(crate) fn names() -> String {
     HOSTS.each_ref().map(|host| host.name).join(", ")
 }
 
-/// The hosts whose names contain one of `words`, or all without words, each with the number of its
-/// machine. One more host is added if that is necessary to form pairs.
-fn select(words: &[String]) -> Result<Vec<(&'static Host, u8)>> {
-    for word in words {
+/// The hosts whose names contain one of `name_parts`, or all if there are none, each with the
+/// number of its machine. One more host is added if that is necessary to form pairs.
+fn select(name_parts: &[String]) -> Result<Vec<(&'static Host, u8)>> {
+    for word in name_parts {
         let is_known = HOSTS.iter().any(|host| host.name.contains(word));
         ensure!(is_known, "unknown host {word:?}: valid are {}", names());
     }
-    let is_named =
-        |host: &Host| words.is_empty() || words.iter().any(|word| host.name.contains(word));
+    let is_named = |host: &Host| {
+        name_parts.is_empty() || name_parts.iter().any(|part| host.name.contains(part))
+    };
     let (mut hosts, unselected): (Vec<_>, Vec<_>) =
         HOSTS.iter().zip(FIRST_NUMBER..).partition(|(host, _)| is_named(host));
     if hosts.len() % 2 == 1 {
-        // The host without a peer gets an unselected one, but not the Arm machine, which needs a
-        // build of its own. If no other is left, the first host runs twice.
+        // The last host lacks a peer, and gets an unselected one as its manager, but not the Arm
+        // machine, which needs a build of its own. If no other is left, the first host runs twice.
         let peer = unselected.into_iter().find(|(host, _)| !matches!(host.server, Server::Arm));
         hosts.insert(hosts.len() - 1, peer.unwrap_or(hosts[0]));
     }

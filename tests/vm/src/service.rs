@@ -1,14 +1,14 @@
-//! The systemd unit of the daemon. Containers are descendants of this unit, so each of its
-//! settings could restrict them.
+//! The systemd unit of the daemon, and how the install script reads its options. Containers are
+//! descendants of this unit, so each of its settings could restrict them.
 
 use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 
-use crate::cluster::{CHANGE_MAX, Cluster};
+use crate::cluster::{CHANGE_TIMEOUT, Cluster};
 
-/// A program for 32-bit processors in hexadecimal, which exits with 42: the ELF header, the program
-/// header and four instructions.
+/// A program for 32-bit processors in hexadecimal, which exits with 42: two lines of ELF header,
+/// one with the program header, and one with the instructions.
 const PROGRAM_32_BIT: &str = "\
     7f454c4601010100000000000000000002000300010000005480\
     0408340000000000000000000000340020000100000000000000\
@@ -32,16 +32,17 @@ pub(crate) fn service_unit_does_not_restrict_containers(cluster: &mut Cluster) -
             echo done; exec busybox sleep 1000'"
     ))?;
     let logs = "swarmctl service logs --raw inside";
-    machine.wait_until(&format!("{logs} | grep -x done"), CHANGE_MAX)?;
-    let inside = machine.run(logs)?;
-    let all_capabilities = machine.run("grep CapBnd /proc/1/status")?;
+    machine.wait_until(&format!("{logs} | grep -x done"), CHANGE_TIMEOUT)?;
+    let printed = machine.run(logs)?;
+    let all_capabilities = machine.run("grep CapBnd /proc/1/status")?; // PID 1 has all of them.
     // `Seccomp_filters` is 1: the container has its own seccomp profile, and none from the unit.
     let expected = format!(
         "{all_capabilities}NoNewPrivs:\t0\nSeccomp_filters:\t1\noom 0 umask 0022\nclock\nexit code 42\ndone\n"
     );
-    ensure!(inside == expected, "{inside}");
+    ensure!(printed == expected, "{printed}");
 
-    // Mounts of the container appear on the host, and processes in the unit can open devices.
+    // The daemon shares the mount namespace of the host, where `umount` removes the container's
+    // mount. Then the shell moves into the unit's cgroup, to check that it can open devices there.
     machine.run(
         "umount /mnt/inside
          set -e
@@ -51,6 +52,7 @@ pub(crate) fn service_unit_does_not_restrict_containers(cluster: &mut Cluster) -
          head -c 1 /dev/vda > /dev/null
          : <> /dev/net/tun",
     )?;
+    // The unit must not open the state and the socket to other users either.
     let modes = machine.run("stat -c %a /var/lib/swarmd /run/swarm/swarmd.sock")?;
     ensure!(modes == "700\n600\n", "{modes}");
     Ok(())
@@ -60,22 +62,23 @@ pub(crate) fn service_unit_does_not_restrict_containers(cluster: &mut Cluster) -
 /// daemon fails until the host has the address at which it must listen.
 pub(crate) fn daemon_starts_when_its_problem_is_solved(cluster: &mut Cluster) -> Result<()> {
     let machine = &cluster.machines[0];
+    // `sed` adds an option before the closing quote of the others, after which the restart fails.
     machine.run(
         "cp /etc/default/swarmd /root/options
          sed -i 's/\"$/ --metrics-addr 192.0.2.1:9323\"/' /etc/default/swarmd
          ! systemctl restart swarmd",
     )?;
-    let attempts = "test $(systemctl show --value --property NRestarts swarmd) -gt 6";
-    machine.wait_until(attempts, CHANGE_MAX)?;
+    let exceeds_start_limit = "test $(systemctl show --value --property NRestarts swarmd) -gt 6";
+    machine.wait_until(exceeds_start_limit, CHANGE_TIMEOUT)?;
     machine.run("ip address add 192.0.2.1/32 dev lo")?;
-    machine.wait_until("systemctl is-active swarmd", CHANGE_MAX)?;
-    machine
-        .run(
-            "mv /root/options /etc/default/swarmd
-             ip address delete 192.0.2.1/32 dev lo
-             systemctl restart swarmd",
-        )
-        .map(drop)
+    machine.wait_until("systemctl is-active swarmd", CHANGE_TIMEOUT)?;
+    // Later tests need the original options.
+    machine.run(
+        "mv /root/options /etc/default/swarmd
+        ip address delete 192.0.2.1/32 dev lo
+        systemctl restart swarmd",
+    )?;
+    Ok(())
 }
 
 /// The script that installs swarm on other distributions.
@@ -86,7 +89,8 @@ pub(crate) fn install_script() -> PathBuf {
 pub(crate) fn install_script_reads_drop_ins(cluster: &mut Cluster) -> Result<()> {
     let machine = &cluster.machines[0];
     let options = "--state-dir /data/swarm --socket=/data/s.sock";
-    // Three ways in which a drop-in file of systemd can set the options of the daemon.
+    // Three ways in which a drop-in file of systemd can set the options of the daemon. An empty
+    // assignment removes the value that the unit itself has.
     for drop_in in [
         format!("Environment=\"SWARMD_OPTIONS={options}\"\nEnvironmentFile="),
         "EnvironmentFile=/root/options".to_owned(),

@@ -3,7 +3,8 @@
 //! `GET /` returns a greeting, `/whoami` the client address, `/bytes/N` N bytes, and `/slow/MS` a
 //! response after MS milliseconds; `/busy/MS` uses a CPU for that time. `/health` returns the
 //! health of the service, and `/exit/N` responds and exits with code N. `PUT` returns the number of
-//! received bytes. All other requests return 404. A WebSocket at any path echoes its messages.
+//! received bytes. All other requests return 404. A WebSocket at any path echoes its messages. A
+//! [`Fault`] of the service replaces every HTTP response.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -16,10 +17,9 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time after which idle clients are disconnected during shutdown.
 const SHUTDOWN_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 const HEAD_BYTES_MAX: u64 = 8 * 1024;
-/// Maximum size of a request or response body, in bytes.
 const BODY_BYTES_MAX: u64 = 1 << 30;
-/// Maximum delay of any response, in milliseconds.
-const SLOW_MS_MAX: u64 = 60_000;
+/// Maximum delay of any response, which is also the duration of [`Fault::Hang`].
+const DELAY_MAX: Duration = Duration::from_mins(1);
 
 #[derive(Default)]
 struct Request {
@@ -54,9 +54,9 @@ pub(crate) fn serve(client: TcpStream, service: &Service) -> std::io::Result<Opt
         if let Some(key) = &request.websocket_key {
             return crate::websocket::echo(reader, key).map(|()| None);
         }
-        let received =
+        let received_bytes =
             std::io::copy(&mut Read::take(&mut reader, request.body_bytes), &mut std::io::sink())?;
-        let response = response(&request, received, peer, service);
+        let response = response_to(&request, received_bytes, peer, service);
         let keep_alive =
             request.keep_alive && !service.is_stopping() && response.exit_code.is_none();
         send(&client, &response, keep_alive)?;
@@ -100,6 +100,7 @@ fn read_request(reader: &mut BufReader<TcpStream>) -> std::io::Result<Option<Req
     request.line.truncate(request.line.trim_end().len());
     request.keep_alive = request.line.ends_with("HTTP/1.1");
     let mut line = String::new();
+    // An empty line ends the headers.
     while head.read_line(&mut line)? > "\r\n".len() {
         let (name, value) = line.split_once(':').unwrap_or((&line, ""));
         let value = value.trim();
@@ -116,72 +117,80 @@ fn read_request(reader: &mut BufReader<TcpStream>) -> std::io::Result<Option<Req
     Ok(Some(request))
 }
 
-fn response(request: &Request, received: u64, peer: SocketAddr, service: &Service) -> Response {
+fn response_to(
+    request: &Request,
+    body_bytes: u64,
+    peer: SocketAddr,
+    service: &Service,
+) -> Response {
     let mut words = request.line.split(' ');
     let method = words.next().unwrap_or("");
     let path = words.next().unwrap_or("");
-    let number_after = |prefix: &str| path.strip_prefix(prefix).and_then(|n| n.parse::<u64>().ok());
+    let delay_after = |prefix| number_after(path, prefix).map(Duration::from_millis);
     let mut response =
         Response { status: "200 OK", body: String::new(), padding_bytes: 0, exit_code: None };
     let greeting = || {
-        let Service { host, version, .. } = service;
-        format!("hello from {host}, version {version}\n")
+        let Service { name, version, .. } = service;
+        format!("hello from {name}, version {version}\n")
     };
     if service.fault == Some(Fault::Error) {
         response.status = "500 Internal Server Error";
     } else if service.fault == Some(Fault::Hang) {
-        std::thread::sleep(Duration::from_millis(SLOW_MS_MAX));
+        std::thread::sleep(DELAY_MAX);
     } else if method == "PUT" {
-        response.body = format!("received {received} bytes\n");
+        response.body = format!("received {body_bytes} bytes\n");
     } else if path == "/" {
         response.body = greeting();
     } else if path == "/whoami" {
         response.body = service.whoami(peer);
-    } else if let Some(bytes) = number_after("/bytes/") {
+    } else if let Some(bytes) = number_after::<u64>(path, "/bytes/") {
         response.padding_bytes = bytes.min(BODY_BYTES_MAX);
-    } else if let Some(time_ms) = number_after("/slow/") {
-        std::thread::sleep(Duration::from_millis(time_ms.min(SLOW_MS_MAX)));
+    } else if let Some(delay) = delay_after("/slow/") {
+        std::thread::sleep(delay.min(DELAY_MAX));
         response.body = greeting();
-    } else if let Some(time_ms) = number_after("/busy/") {
+    } else if let Some(delay) = delay_after("/busy/") {
         let start = std::time::Instant::now();
-        let time = Duration::from_millis(time_ms.min(SLOW_MS_MAX));
-        while start.elapsed() < time {
+        while start.elapsed() < delay.min(DELAY_MAX) {
             std::hint::spin_loop();
         }
     } else if path == "/health" {
         if !service.is_ready() {
             response.status = "503 Service Unavailable";
         }
-    } else if let Some(code) = path.strip_prefix("/exit/").and_then(|n| n.parse().ok()) {
+    } else if let Some(code) = number_after::<i32>(path, "/exit/") {
         response.body = format!("exiting with {code}\n");
         response.exit_code = Some(code);
     } else {
         response.status = "404 Not Found";
-        "not here\n".clone_into(&mut response.body);
+        response.body = "not here\n".into();
     }
     response
+}
+
+fn number_after<T: std::str::FromStr>(path: &str, prefix: &str) -> Option<T> {
+    path.strip_prefix(prefix)?.parse().ok()
 }
 
 fn send(mut client: &TcpStream, response: &Response, keep_alive: bool) -> std::io::Result<()> {
     let Response { status, body, .. } = response;
     let length = body.len() as u64 + response.padding_bytes;
-    let keep_alive = if keep_alive { "keep-alive" } else { "close" };
-    let head = format!(
+    let connection = if keep_alive { "keep-alive" } else { "close" };
+    let message = format!(
         "HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {length}\r\n\
-         Connection: {keep_alive}\r\n\r\n{body}"
+         Connection: {connection}\r\n\r\n{body}"
     );
-    client.write_all(head.as_bytes())?;
+    client.write_all(message.as_bytes())?;
     std::io::copy(&mut Read::take(std::io::repeat(b'.'), response.padding_bytes), &mut client)?;
     client.flush()
 }
 
 /// Checks the health of the service in this container.
-pub(crate) fn check(port: u16) -> std::io::Result<()> {
-    let mut service = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
-    service.set_read_timeout(Some(CLIENT_TIMEOUT))?;
-    service.write_all(b"GET /health HTTP/1.1\r\nConnection: close\r\n\r\n")?;
+pub(crate) fn check_health(port: u16) -> std::io::Result<()> {
+    let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
+    stream.set_read_timeout(Some(CLIENT_TIMEOUT))?;
+    stream.write_all(b"GET /health HTTP/1.1\r\nConnection: close\r\n\r\n")?;
     let mut status = String::new();
-    BufReader::new(service).read_line(&mut status)?;
+    BufReader::new(stream).read_line(&mut status)?;
     if status.starts_with("HTTP/1.1 200 ") {
         return Ok(());
     }

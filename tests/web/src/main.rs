@@ -6,7 +6,7 @@
 //! responses. If `READY_FILE` is set, the service is healthy only while this file exists.
 //! `START_SECONDS` (default 0) is the time before it listens, as for programs that start slowly.
 //! `FAULT` makes it a bad version: with `error`, HTTP responses have the status 500; with `hang`,
-//! they take a minute.
+//! they take a minute. Invalid values of these last two variables are ignored.
 //!
 //! `web check` is the health check: it queries the service in the same container.
 
@@ -24,7 +24,6 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 
 /// Maximum number of concurrent connections. Further ones wait.
 const CLIENTS_MAX: usize = 512;
-/// Maximum time for open connections during shutdown.
 const STOP_MAX: Duration = Duration::from_secs(5);
 /// Time between two checks of the number of open connections.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -36,9 +35,8 @@ enum Fault {
     Hang,
 }
 
-/// Settings and state of the service.
 struct Service {
-    host: String,
+    name: String,
     version: String,
     ready_file: Option<String>,
     fault: Option<Fault>,
@@ -58,23 +56,23 @@ impl Service {
 
     /// The response that names this service and the address of the client.
     fn whoami(&self, client: SocketAddr) -> String {
-        let Self { host, version, .. } = self;
-        format!("host={host} version={version} client={}\n", client.ip().to_canonical())
+        let Self { name, version, .. } = self;
+        format!("host={name} version={version} client={}\n", client.ip().to_canonical())
     }
 }
 
 fn main() -> std::io::Result<()> {
     let env = |name: &str, default: &str| std::env::var(name).unwrap_or_else(|_| default.into());
-    let port = env("PORT", "8080");
-    let port: u16 = port.parse().map_err(|_| {
-        std::io::Error::other(format!("PORT={port} is not a valid port: use 1 to 65535"))
+    let port_text = env("PORT", "8080");
+    let port: u16 = port_text.parse().map_err(|_| {
+        std::io::Error::other(format!("PORT={port_text} is not a valid port: use 1 to 65535"))
     })?;
     if std::env::args().nth(1).as_deref() == Some("check") {
-        return http::check(port);
+        return http::check_health(port);
     }
     let uname = rustix::system::uname();
     let service = Arc::new(Service {
-        host: env("NAME", &uname.nodename().to_string_lossy()),
+        name: env("NAME", &uname.nodename().to_string_lossy()),
         version: env("VERSION", "1"),
         ready_file: std::env::var("READY_FILE").ok(),
         fault: match env("FAULT", "").as_str() {
@@ -89,8 +87,8 @@ fn main() -> std::io::Result<()> {
     let start_seconds: f64 = env("START_SECONDS", "0").parse().unwrap_or_default();
     std::thread::sleep(Duration::try_from_secs_f64(start_seconds).unwrap_or_default());
     let listener = listen(port)?;
-    log(&format!("{} version {} listens on {port}", service.host, service.version));
-    message::serve(&service, port);
+    log(&format!("{} version {} listens on {port}", service.name, service.version));
+    message::serve(&service, port); // Starts the UDP and SCTP servers in the background.
     for client in listener.incoming() {
         match client {
             Ok(client) => accept(&service, client),
@@ -112,12 +110,12 @@ fn accept(service: &Arc<Service>, client: TcpStream) {
         std::thread::sleep(POLL_INTERVAL);
     }
     service.clients.fetch_add(1, Ordering::Relaxed);
-    let shared = Arc::clone(service);
+    let thread_service = Arc::clone(service);
     let spawned = std::thread::Builder::new().spawn(move || {
-        let served = http::serve(client, &shared);
-        shared.clients.fetch_sub(1, Ordering::Relaxed);
+        let served = http::serve(client, &thread_service);
+        thread_service.clients.fetch_sub(1, Ordering::Relaxed);
         match served {
-            Ok(Some(exit_code)) => std::process::exit(exit_code),
+            Ok(Some(exit_code)) => std::process::exit(exit_code), // Requested with `/exit/N`.
             Ok(None) => {}
             Err(error) => log(&format!("client: {error}")),
         }
@@ -129,7 +127,7 @@ fn accept(service: &Arc<Service>, client: TcpStream) {
 }
 
 /// Shuts down after SIGTERM or SIGINT. The service runs as PID 1 of the container, which receives
-/// only signals that it handles. Open requests are completed, and then the connections are closed.
+/// only signals that it handles. Open requests get up to [`STOP_MAX`] to complete.
 fn handle_signals(service: Arc<Service>) -> std::io::Result<()> {
     let mut signals = signal_hook::iterator::Signals::new([SIGTERM, SIGINT])?;
     std::thread::spawn(move || {

@@ -1,5 +1,5 @@
-//! UDP and SCTP servers that respond to each message with the address of the client. SCTP requires
-//! kernel support.
+//! UDP and SCTP servers that respond to each message with the service's name and version, and the
+//! address of the client. Send errors are ignored, because they only concern that client.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
@@ -11,12 +11,12 @@ use rustix::net::{AddressFamily, SocketType, accept, bind, ipproto, listen, sock
 use crate::{Service, log};
 
 const MESSAGE_BYTES_MAX: usize = 2048;
-/// Maximum number of SCTP connections that wait to be accepted.
 const BACKLOG: i32 = 16;
 
 /// Starts the servers in their own threads.
 pub(crate) fn serve(service: &Arc<Service>, port: u16) {
     let any_addr = (Ipv6Addr::UNSPECIFIED, port);
+    // The fallback to IPv4 is for kernels without IPv6.
     match UdpSocket::bind(any_addr).or_else(|_| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))) {
         Ok(socket) => {
             let service = Arc::clone(service);
@@ -24,9 +24,10 @@ pub(crate) fn serve(service: &Arc<Service>, port: u16) {
         }
         Err(error) => log(&format!("udp: {error}")),
     }
-    if let Ok(socket) = sctp_socket(any_addr.into()) {
+    // Many kernels lack SCTP, so its error is not logged.
+    if let Ok(listener) = sctp_listener(any_addr.into()) {
         let service = Arc::clone(service);
-        std::thread::spawn(move || serve_sctp(&socket, &service));
+        std::thread::spawn(move || serve_sctp(&listener, &service));
     }
 }
 
@@ -40,19 +41,17 @@ fn serve_udp(socket: &UdpSocket, service: &Service) {
     }
 }
 
-fn sctp_socket(addr: SocketAddr) -> rustix::io::Result<OwnedFd> {
-    let kind = SocketType::STREAM;
-    let listener = socket(AddressFamily::INET6, kind, Some(ipproto::SCTP))?;
+fn sctp_listener(addr: SocketAddr) -> rustix::io::Result<OwnedFd> {
+    let listener = socket(AddressFamily::INET6, SocketType::STREAM, Some(ipproto::SCTP))?;
     bind(&listener, &addr)?;
     listen(&listener, BACKLOG)?;
     Ok(listener)
 }
 
 /// Handles one message per client. `TcpStream` only wraps the descriptor, so it also serves SCTP.
-fn serve_sctp(socket: &OwnedFd, service: &Service) {
+fn serve_sctp(listener: &OwnedFd, service: &Service) {
     loop {
-        let Ok(client) = accept(socket) else { continue };
-        let mut client = TcpStream::from(client);
+        let Ok(mut client) = accept(listener).map(TcpStream::from) else { continue };
         let Ok(from) = client.peer_addr() else { continue };
         let mut message = [0; MESSAGE_BYTES_MAX];
         if client.read(&mut message).is_ok_and(|length| length > 0) {

@@ -1,4 +1,5 @@
-//! Implements the builder's trait [`Client`] with a BuildKit session or an uploaded archive.
+//! Implements the builder's trait [`Client`] with an uploaded archive or with a BuildKit *session*,
+//! the gRPC connection on which a client offers its files and secrets.
 
 use std::collections::BTreeMap;
 
@@ -14,13 +15,14 @@ use tokio::task::JoinSet;
 use worker_api::builds::{Client, Event, FileChunk, Listing};
 use zeroize::Zeroizing;
 
-use super::directory::{Directory, reason};
+use super::directory::{Directory, text_of};
+use super::options::MAIN_CONTEXT;
 use super::session::Session;
 use crate::upload::next_chunk;
 
 /// Maximum number of received chunks that wait for the builder.
 const CHUNKS_MAX: usize = 256;
-pub(super) const IGNORE: &str = ".dockerignore";
+pub(super) const IGNORE_FILE: &str = ".dockerignore";
 
 /// The chunks of a tar archive with the files of a build context.
 pub(crate) type Archive = BoxStream<'static, Result<Bytes, String>>;
@@ -29,20 +31,21 @@ pub(crate) type Archive = BoxStream<'static, Result<Bytes, String>>;
 pub(super) struct Caller {
     /// `None` for a client that only sends an archive.
     pub(super) session: Option<Session>,
-    /// The client's directory for each context name. The main context has an empty name.
+    /// For each context, the name under which the session offers its directory.
     pub(super) directories: BTreeMap<String, String>,
-    /// The `.dockerignore` file of the main context.
-    pub(super) ignore: String,
+    /// The text of the main context's `.dockerignore` file.
+    pub(super) main_ignore_text: String,
     pub(super) events: mpsc::Sender<Event>,
     pub(super) state: Mutex<State>,
 }
 
 #[derive(Default)]
 pub(super) struct State {
+    /// The uploaded context, until the builder reads it.
     pub(super) archive: Option<Archive>,
     /// The text of the Dockerfile, from which clients print excerpts with an error.
     pub(super) dockerfile: Vec<u8>,
-    /// The open transfers of contexts that were listed but not yet read, by context name.
+    /// The directories that were listed but not yet read, by context name.
     listed: BTreeMap<String, Directory>,
     transfers: JoinSet<()>,
 }
@@ -54,17 +57,19 @@ impl Client for Caller {
     }
 
     async fn list_paths(&self, context: &str, paths: &[String]) -> Result<Listing, String> {
-        let found = self.session.as_ref().zip(self.directories.get(context));
-        let (session, name) = found.ok_or_else(|| format!("it has no context {context:?}"))?;
+        let missing = || format!("it has no context {context:?}");
+        let session = self.session.as_ref().ok_or_else(missing)?;
+        let directory_name = self.directories.get(context).ok_or_else(missing)?;
         let ignore = match context {
-            "" => self.ignore.clone(),
-            _ => text_or_empty(Directory::text(session, name, IGNORE).await?),
+            MAIN_CONTEXT => self.main_ignore_text.clone(),
+            _ => text_or_empty(Directory::read_file(session, directory_name, IGNORE_FILE).await?),
         };
         let patterns = Ignore::client_patterns(&ignore);
+        // BuildKit's file transfer takes its filters from these gRPC metadata keys.
         let excluded = patterns.iter().map(|pattern| ("exclude-patterns", pattern.as_str()));
         let followed = paths.iter().map(|path| ("followpaths", path.as_str()));
         let headers: Vec<_> = excluded.chain(followed).collect();
-        let (directory, files) = Directory::list(session, name, &headers).await?;
+        let (directory, files) = Directory::list(session, directory_name, &headers).await?;
         self.state.lock().listed.insert(context.to_owned(), directory);
         Ok(Listing { files, ..Listing::default() })
     }
@@ -74,33 +79,31 @@ impl Client for Caller {
         context: &str,
         files: Vec<u32>,
     ) -> Result<mpsc::Receiver<Result<FileChunk, String>>, String> {
-        let (chunks, received) = mpsc::channel(CHUNKS_MAX);
+        let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
         let mut state = self.state.lock();
         if let Some(directory) = state.listed.remove(context) {
             state.transfers.spawn(async move {
-                if let Err(reason) = directory.read(files, &chunks).await {
-                    drop(chunks.send(Err(reason)).await);
+                if let Err(error) = directory.read(files, &sender).await {
+                    drop(sender.send(Err(error)).await); // The build may have ended.
                 }
             });
         } else {
             // A context that was never listed is the uploaded archive.
             let archive = state.archive.take().ok_or("it has no archive")?;
-            state.transfers.spawn(send_archive(archive, chunks));
+            state.transfers.spawn(send_archive(archive, sender));
         }
-        Ok(received)
+        Ok(receiver)
     }
 
     async fn secret(&self, id: &str) -> Result<Option<Zeroizing<Vec<u8>>>, String> {
         let Some(session) = &self.session else { return Ok(None) };
-        let secret = session.secret(id).await.map_err(|status| reason(&status))?;
+        let secret = session.secret(id).await.map_err(|status| text_of(&status))?;
         Ok(secret.map(Zeroizing::new))
     }
 
     async fn credentials(&self, registry: &str) -> Result<Option<Credentials>, String> {
-        match &self.session {
-            Some(session) => session.credentials(registry).await.map_err(|status| reason(&status)),
-            None => Ok(None),
-        }
+        let Some(session) = &self.session else { return Ok(None) };
+        session.credentials(registry).await.map_err(|status| text_of(&status))
     }
 
     async fn report(&self, event: Event) {
@@ -113,28 +116,23 @@ impl Client for Caller {
     }
 
     async fn has_agent(&self, id: &str) -> bool {
-        match &self.session {
-            Some(session) => session.has_agent(id).await,
-            None => false,
-        }
+        let Some(session) = &self.session else { return false };
+        session.has_agent(id).await
     }
 
-    async fn forward_agent(&self, id: &str, program: UnixStream) {
-        if let Some(session) = &self.session {
-            // An error closes the socket of the SSH client in the step, which then reports it.
-            drop(session.forward_agent(id, program).await);
-        }
+    async fn forward_agent(&self, id: &str, step_socket: UnixStream) {
+        let Some(session) = &self.session else { return };
+        // An error closes the socket of the SSH client in the step, which then reports it.
+        drop(session.forward_agent(id, step_socket).await);
     }
 }
 
+/// Passes an archive to the builder as the only file, with index 0. An empty chunk marks its end.
 async fn send_archive(archive: Archive, chunks: mpsc::Sender<Result<FileChunk, String>>) {
     let mut archive = archive.fuse();
     loop {
-        let chunk = next_chunk(&mut archive).await.map(|data| FileChunk {
-            file: 0,
-            is_last: data.is_empty(),
-            data,
-        });
+        let received = next_chunk(&mut archive).await;
+        let chunk = received.map(|data| FileChunk { file: 0, is_last: data.is_empty(), data });
         let has_more = chunk.as_ref().is_ok_and(|chunk| !chunk.is_last);
         if chunks.send(chunk).await.is_err() || !has_more {
             return;

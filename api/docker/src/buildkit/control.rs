@@ -38,17 +38,18 @@ use worker_api::builds::{Event, KeptCache, PinnedImage};
 
 use super::delivery::Delivered;
 use super::job::{EVENTS_MAX, Job};
-use super::messages::{self as wire, Attributes, Name, Typed};
+use super::messages::{self as wire, Attributes, Backend, Name};
 use super::options::Options;
 use super::status::Steps;
 use super::{SILENCE_TIMEOUT, check, targets};
 use crate::api::Parts;
 use crate::disk;
 
-/// Maximum numbers of concurrent calls and of unfinished builds on one connection.
+/// Maximum number of concurrent calls on one connection.
 const CALLS_MAX: u32 = 1000;
+/// Maximum number of unfinished builds on one connection.
 const BUILDS_MAX: usize = 400;
-const FRONTEND: &str = "dockerfile.v0";
+const DOCKERFILE_FRONTEND: &str = "dockerfile.v0";
 /// Clients only allow multi-platform builds, image archives and registry caches if the worker has
 /// this label.
 const SNAPSHOTTER: &str = "org.mobyproject.buildkit.worker.snapshotter";
@@ -56,10 +57,11 @@ const SNAPSHOTTER: &str = "org.mobyproject.buildkit.worker.snapshotter";
 const HOST_GATEWAY: &str = "org.mobyproject.buildkit.worker.moby.host-gateway-ip";
 
 type Answers<T> = BoxStream<'static, Result<T, Status>>;
-/// The images that a build has produced, for other builds that use it as a context.
+/// The images that a build has produced, for other builds that use it as a context. This happens
+/// between the *targets* of `docker buildx bake`, which runs several builds together.
 type Images = Result<Vec<PinnedImage>, Status>;
+type PendingImages = Shared<oneshot::Receiver<Images>>;
 
-/// Answers the calls on a connection.
 pub(super) async fn serve(api: Arc<Parts>, connection: Upgraded) -> hyper::Result<()> {
     let control =
         Arc::new(Control { api, builds: Mutex::default(), is_used: AtomicBool::new(false) });
@@ -76,6 +78,7 @@ pub(super) async fn serve(api: Arc<Parts>, connection: Upgraded) -> hyper::Resul
     };
     tokio::select! {
         served = serving => served,
+        // If the client has made a call, the pattern fails, and only `serving` remains.
         false = is_used_in_time => Ok(()),
     }
 }
@@ -97,24 +100,22 @@ struct Build {
     options: Option<Attributes>,
     /// Set by `LLBBridge/Return`: the permission to start, or the client's error.
     returned: Option<Result<(), Status>>,
-    /// `Control/Solve` takes both senders, and `Control/Status` takes `events`.
+    /// The progress: `Control/Solve` takes the sender, and `Control/Status` the receiver.
     event_sender: Option<mpsc::Sender<Event>>,
     events: Option<mpsc::Receiver<Event>>,
+    /// The images: `Control/Solve` takes the sender, and dependent builds clone the receiver.
     result_sender: Option<oneshot::Sender<Images>>,
-    result: Option<Shared<oneshot::Receiver<Images>>>,
+    result: Option<PendingImages>,
     /// The results of the other builds that this one uses as contexts, by the client's names.
-    inputs: BTreeMap<String, Shared<oneshot::Receiver<Images>>>,
+    inputs: BTreeMap<String, PendingImages>,
 }
 
 impl Control {
     async fn answer(self: Arc<Self>, request: http::Request<Incoming>) -> http::Response<Body> {
         self.is_used.store(true, Ordering::Relaxed);
-        let id = request
-            .headers()
-            .get("buildkit-controlapi-buildid")
-            .and_then(|id| id.to_str().ok())
-            .unwrap_or_default()
-            .to_owned();
+        // Calls of `LLBBridge` name their build in a header, and those of `Control` in the message.
+        let header = request.headers().get("buildkit-controlapi-buildid");
+        let build_id = header.and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned();
         let path = request.uri().path().to_owned();
         match path.strip_prefix("/moby.buildkit.v1.").unwrap_or_default() {
             "Control/ListWorkers" => {
@@ -124,7 +125,7 @@ impl Control {
                 unary(request, |message| async move { self.solve(message).await }).await
             }
             "Control/Status" => {
-                streaming(request, |message| async move { self.status(&message) }).await
+                streaming(request, |id: Name| async move { self.status(&id.name) }).await
             }
             "Control/DiskUsage" => unary(request, |()| async move { self.usage().await }).await,
             "Control/Prune" => {
@@ -132,13 +133,13 @@ impl Control {
             }
             "frontend.LLBBridge/Ping" => unary(request, |()| async { Ok(capabilities()) }).await,
             "frontend.LLBBridge/Solve" => {
-                unary(request, |message| async move { self.describe(&id, message).await }).await
+                unary(request, |body| async move { self.describe(&build_id, body).await }).await
             }
             // Nothing is evaluated here: a build starts after `Return`, and the builds that need
             // its result wait for it.
             "frontend.LLBBridge/Evaluate" => unary(request, |()| async { Ok(()) }).await,
             "frontend.LLBBridge/Return" => {
-                unary(request, |message| async move { self.start(&id, message) }).await
+                unary(request, |message| async move { self.start(&build_id, message) }).await
             }
             _ => Status::unimplemented(format!("{path} is not supported")).into_http(),
         }
@@ -150,18 +151,17 @@ impl Control {
             // Forget the builds that have started and that no call uses any longer.
             builds.retain(|_, build| build.borrow().returned.is_none() || build.sender_count() > 1);
             if builds.len() >= BUILDS_MAX {
-                return Err(Status::resource_exhausted(format!(
-                    "{BUILDS_MAX} builds are in progress"
-                )));
+                let problem = format!("{BUILDS_MAX} builds are in progress");
+                return Err(Status::resource_exhausted(problem));
             }
         }
         let build = builds.entry(id.to_owned()).or_insert_with(|| {
-            let (sender, events) = mpsc::channel(EVENTS_MAX);
+            let (event_sender, events) = mpsc::channel(EVENTS_MAX);
             let (result_sender, result) = oneshot::channel();
             watch::Sender::new(Build {
                 result_sender: Some(result_sender),
                 result: Some(result.shared()),
-                event_sender: Some(sender),
+                event_sender: Some(event_sender),
                 events: Some(events),
                 ..Build::default()
             })
@@ -172,15 +172,15 @@ impl Control {
     async fn solve(&self, request: wire::SolveRequest) -> Result<wire::SolveResponse, Status> {
         let build = self.find_or_add_build(&request.id)?;
         let mut senders = None;
-        build.send_modify(|build| {
-            senders = build.event_sender.take().zip(build.result_sender.take());
-            build.session.get_or_insert_with(|| request.session.clone());
+        build.send_modify(|state| {
+            senders = state.event_sender.take().zip(state.result_sender.take());
+            state.session.get_or_insert_with(|| request.session.clone());
         });
-        let (events, result) =
+        let (event_sender, result_sender) =
             senders.ok_or_else(|| Status::already_exists("another build has this ID"))?;
-        let delivered = Box::pin(self.run(&build, request, events)).await;
+        let delivered = Box::pin(self.run(&build, request, event_sender)).await;
         // The result has no receiver unless this build is a context of another one.
-        drop(result.send(delivered.clone().map(|delivered| delivered.pinned)));
+        drop(result_sender.send(delivered.clone().map(|delivered| delivered.pinned)));
         let exported = delivered?.attributes();
         Ok(wire::SolveResponse { exported })
     }
@@ -194,7 +194,8 @@ impl Control {
     ) -> Result<Delivered, Status> {
         let attributes = if request.frontend.is_empty() {
             let returned = wait_for(build, |state| {
-                Some(state.returned.clone()?.map(|()| state.options.clone()))
+                let permission = state.returned.clone()?;
+                Some(permission.map(|()| state.options.clone()))
             });
             returned.await?
         } else {
@@ -203,29 +204,29 @@ impl Control {
         };
         // A client that only lints or reads the capabilities describes no build, so nothing runs.
         let Some(attributes) = attributes else { return Ok(Delivered::default()) };
-        let mut job = job(request, &attributes).map_err(Status::unknown)?;
+        let mut job = parse_job(request, &attributes).map_err(Status::unknown)?;
         for (name, input) in std::mem::take(&mut job.options.inputs) {
             let missing =
                 || Status::unknown(format!("the target for the context {name} was not built"));
-            let result = build.borrow().inputs.get(&input).cloned();
-            let images = result.ok_or_else(missing)?.await.map_err(|_| missing())??;
-            job.options.use_target(name, images);
+            let pending = build.borrow().inputs.get(&input).cloned().ok_or_else(missing)?;
+            let images = pending.await.map_err(|_| missing())?;
+            job.options.use_build_as_context(name, images?);
         }
         let outcome = job.run(&self.api, events).await;
         match &outcome.result {
             Ok(delivered) => Ok(delivered.clone()),
-            Err(failure) => Err(check::status(&outcome, failure)),
+            Err(failure) => Err(check::failure_status(&outcome, failure)),
         }
     }
 
-    fn status(&self, Name { name: id }: &Name) -> Result<Answers<wire::StatusResponse>, Status> {
-        let mut events = None;
-        self.find_or_add_build(id)?.send_modify(|build| events = build.events.take());
-        let mut events =
-            events.ok_or_else(|| Status::already_exists("the progress has a reader"))?;
-        let events = stream::poll_fn(move |context| events.poll_recv(context));
+    fn status(&self, id: &str) -> Result<Answers<wire::StatusResponse>, Status> {
+        let mut taken = None;
+        self.find_or_add_build(id)?.send_modify(|state| taken = state.events.take());
+        let mut receiver =
+            taken.ok_or_else(|| Status::already_exists("the progress has a reader"))?;
+        let events = stream::poll_fn(move |context| receiver.poll_recv(context));
         let mut steps = Steps::new(id);
-        Ok(events.map(move |event| Ok(steps.status(event, Timestamp::now()))).boxed())
+        Ok(events.map(move |event| Ok(steps.convert(event, Timestamp::now()))).boxed())
     }
 
     /// `LLBBridge/Solve`: stores the options for `Control/Solve`, or lints the Dockerfile at once.
@@ -237,12 +238,13 @@ impl Control {
         check_frontend(&request.frontend, &request.options)?;
         let build = self.find_or_add_build(id)?;
         let mut result = wire::FrontendResult::default();
+        // The option `requestid` selects a subrequest, such as linting, in place of the build.
         match request.options.get("requestid").map(String::as_str) {
             None => {
                 let inputs = self.inputs(id, &request.inputs)?;
-                build.send_modify(|build| {
-                    build.options = Some(request.options);
-                    build.inputs = inputs;
+                build.send_modify(|state| {
+                    state.options = Some(request.options);
+                    state.inputs = inputs;
                 });
                 result.reference = Some(wire::ResultReference {
                     id: id.to_owned(),
@@ -250,13 +252,12 @@ impl Control {
                 });
             }
             Some("frontend.lint") => {
-                let session = wait_for(&build, |build| build.session.clone()).await;
+                let session = wait_for(&build, |state| state.session.clone()).await;
                 result.metadata = self.lint(session, &request.options).await?;
             }
             Some(other) => {
-                return Err(Status::unknown(format!(
-                    "{other} is not supported: --call has build and check"
-                )));
+                let problem = format!("{other} is not supported: --call has build and check");
+                return Err(Status::unknown(problem));
             }
         }
         Ok(wire::FrontendResponse { result: Some(result) })
@@ -267,7 +268,7 @@ impl Control {
         &self,
         id: &str,
         inputs: &BTreeMap<String, wire::Definition>,
-    ) -> Result<BTreeMap<String, Shared<oneshot::Receiver<Images>>>, Status> {
+    ) -> Result<BTreeMap<String, PendingImages>, Status> {
         let builds = self.builds.lock();
         let mut results = BTreeMap::new();
         for (name, definition) in inputs {
@@ -281,7 +282,7 @@ impl Control {
 
     async fn lint(&self, session: String, attributes: &Attributes) -> Result<Attributes, Status> {
         let request = wire::SolveRequest { session, ..wire::SolveRequest::default() };
-        let mut job = job(request, attributes).map_err(Status::unknown)?;
+        let mut job = parse_job(request, attributes).map_err(Status::unknown)?;
         job.options.request.only_checks = true;
         let (sender, mut events) = mpsc::channel(EVENTS_MAX);
         let mut warnings = vec![];
@@ -293,9 +294,10 @@ impl Control {
             }
         };
         let (outcome, ()) = tokio::join!(job.run(&self.api, sender), collecting);
-        Ok(check::result(&outcome, &warnings))
+        Ok(check::lint_result(&outcome, &warnings))
     }
 
+    /// `LLBBridge/Return`: lets `Control/Solve` start the build, or passes it the client's error.
     fn start(&self, id: &str, request: wire::ReturnRequest) -> Result<(), Status> {
         let returned = request.error.map_or(Ok(()), |error| Err(error.into()));
         self.find_or_add_build(id)?.send_modify(|build| build.returned = Some(returned));
@@ -316,15 +318,15 @@ impl Control {
         if request.filters.iter().any(|filter| !filter.is_empty()) || request.free_bytes_min > 0 {
             return Err(Status::invalid_argument(crate::refused::ONLY_AGE_AND_SIZE));
         }
+        // Zero means that a limit is not set. Of the two sizes, the larger one is kept.
+        let kept_bytes = request.reserved_bytes.max(request.used_bytes_max);
+        let used_since = Timestamp(Timestamp::now().0.saturating_sub(request.keep_ns));
         let kept = KeptCache {
-            used_since: (request.keep_ns > 0)
-                .then(|| Timestamp(Timestamp::now().0.saturating_sub(request.keep_ns))),
-            bytes: Some(request.reserved_bytes.max(request.used_bytes_max))
-                .filter(|bytes| *bytes > 0),
+            used_since: (request.keep_ns > 0).then_some(used_since),
+            bytes: (kept_bytes > 0).then_some(kept_bytes),
         };
-        let bytes = disk::prune_cache(&self.api, kept)
-            .await
-            .map_err(|error| Status::unknown(error.message))?;
+        let pruned = self.api.machine.builds.prune(kept).await;
+        let bytes = pruned.map_err(|error| Status::unknown(crate::Error::from(error).message))?;
         Ok(stream::iter((bytes > 0).then(|| Ok(cache_record(bytes)))).boxed())
     }
 }
@@ -344,7 +346,7 @@ async fn wait_for<T>(build: &watch::Sender<Build>, find: impl Fn(&Build) -> Opti
 fn check_frontend(frontend: &str, options: &Attributes) -> Result<(), Status> {
     let image = if frontend == "gateway.v0" { options.get("source") } else { None };
     match image.map_or(frontend, String::as_str) {
-        FRONTEND => Ok(()),
+        DOCKERFILE_FRONTEND => Ok(()),
         image if image.trim_start_matches("docker.io/").starts_with("docker/dockerfile") => Ok(()),
         other => Err(Status::unknown(format!(
             "frontend {other:?} is not supported: only Dockerfiles are built"
@@ -352,7 +354,7 @@ fn check_frontend(frontend: &str, options: &Attributes) -> Result<(), Status> {
     }
 }
 
-fn job(request: wire::SolveRequest, attributes: &Attributes) -> Result<Job, String> {
+fn parse_job(request: wire::SolveRequest, attributes: &Attributes) -> Result<Job, String> {
     let mut options = Options::parse(attributes)?;
     if !request.source_policy.is_empty() {
         return Err("source policies are not supported".to_owned());
@@ -369,8 +371,9 @@ fn job(request: wire::SolveRequest, attributes: &Attributes) -> Result<Job, Stri
         exported.map_err(|problem| format!("cache export {:?}: {problem}", cache.kind))?;
     }
     let mut outputs = request.exporters;
+    // Clients before BuildKit 0.13 send their only output in `exporter`.
     if outputs.is_empty() && !request.exporter.is_empty() {
-        outputs.push(Typed { kind: request.exporter, attributes: request.exporter_attributes });
+        outputs.push(Backend { kind: request.exporter, attributes: request.exporter_attributes });
     }
     Ok(Job { options, session: request.session, archive: None, outputs })
 }
@@ -388,6 +391,7 @@ fn workers(api: &Parts) -> wire::ListWorkersResponse {
     wire::ListWorkersResponse { workers: vec![worker] }
 }
 
+/// The features of `LLBBridge` that this daemon offers. Clients only use those that it announces.
 fn capabilities() -> wire::PongResponse {
     let ids = [
         "return",

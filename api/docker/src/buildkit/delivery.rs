@@ -1,5 +1,6 @@
 //! Delivers the images of a build to its outputs (`--output`): `moby` and `image` are the node's
-//! store and optionally a registry; `local`, `tar`, `oci` and `docker` are files for the client.
+//! store and optionally a registry; `local`, `tar`, `oci` and `docker` are files, which the client
+//! receives over its BuildKit *session*, the gRPC connection on which the daemon calls it.
 
 use std::collections::BTreeSet;
 
@@ -11,11 +12,10 @@ use worker_api::images::{Digest, ImageId};
 use super::client::Caller;
 use super::export;
 use super::job::{CACHE_STEP, EXPORT_STEP, step};
-use super::messages::{Attributes, Typed};
+use super::messages::{Attributes, Backend};
 use super::options::{self, Options};
 use crate::api::Parts;
 
-/// The result of a successful build.
 #[derive(Clone, Default)]
 pub(crate) struct Delivered {
     /// The image, if the node keeps it.
@@ -43,8 +43,8 @@ impl Delivered {
 }
 
 /// Rejects unsupported outputs, and adds the image names of all outputs to `request`.
-pub(super) fn check(
-    outputs: &[Typed],
+pub(super) fn check_and_add_names(
+    outputs: &[Backend],
     request: &mut BuildRequest,
     has_session: bool,
 ) -> Result<(), String> {
@@ -73,28 +73,29 @@ pub(super) fn check(
             "local" | "tar" | "oci" | "docker" => {}
             _ => return refused("not supported: use image, local, tar, oci or docker"),
         }
-        request.names.extend(names(output)?);
+        request.names.extend(output_names(output)?);
     }
     Ok(())
 }
 
-fn attribute<'a>(output: &'a Typed, key: &str) -> &'a str {
+/// An option of an output. Absent and empty options are equivalent.
+fn attribute<'a>(output: &'a Backend, key: &str) -> &'a str {
     output.attributes.get(key).map_or("", String::as_str)
 }
 
-fn is_image(output: &Typed) -> bool {
+fn is_image(output: &Backend) -> bool {
     matches!(output.kind.as_str(), "moby" | "image")
 }
 
-fn pushes(output: &Typed) -> bool {
+fn pushes(output: &Backend) -> bool {
     is_image(output) && options::is_true(attribute(output, "push"))
 }
 
 /// The names that an output gives to the image. `local` and `tar` export files, and have none.
-fn names(output: &Typed) -> Result<Vec<Reference>, String> {
+fn output_names(output: &Backend) -> Result<Vec<Reference>, String> {
     match output.kind.as_str() {
         "local" | "tar" => Ok(Vec::new()),
-        _ => options::names(attribute(output, "name").split(',')),
+        _ => options::parse_names(attribute(output, "name").split(',')),
     }
 }
 
@@ -103,22 +104,23 @@ pub(super) struct Delivery<'a> {
     pub(super) api: &'a Parts,
     pub(super) caller: &'a Caller,
     pub(super) options: &'a Options,
-    pub(super) outputs: &'a [Typed],
+    pub(super) outputs: &'a [Backend],
     pub(super) built: Built,
 }
 
 impl Delivery<'_> {
-    /// Exports the outputs and the cache. An image without a name or an image output is removed
-    /// afterwards, unless it is among the `earlier_images` that existed before the build.
+    /// Exports the outputs and the cache. An image with neither a name nor an image output is
+    /// removed afterwards, unless it is among the `earlier_images` that existed before the build.
     pub(super) async fn run(self, earlier_images: BTreeSet<ImageId>) -> Result<Delivered, String> {
         let Some(image) = self.built.image else { return Ok(Delivered::default()) };
         let store = &self.api.machine.images;
         let names = &self.options.request.names;
         let is_kept = !names.is_empty() || self.outputs.iter().any(is_image);
         let builder = self.api.builder()?.clone();
-        let mut built_images = self.built.images();
+        let built_images = self.built.images();
         self.api.builds.record(store, names, &built_images);
         let ids = built_images.clone();
+        // The errors of pinning and exporting are only returned after the removal below.
         let pinned =
             blocking(move || ids.iter().map(|id| builder.pin(*id)).collect::<Result<Vec<_>, _>>())
                 .await
@@ -132,11 +134,10 @@ impl Delivery<'_> {
         }
         let cache_exported = Box::pin(self.export_cache(exported.is_ok())).await;
         if !is_kept {
-            built_images.retain(|id| !earlier_images.contains(id));
+            let is_new =
+                move |id: &ImageId| built_images.contains(id) && !earlier_images.contains(id);
             let includes_named_images = false;
-            let pruned = store
-                .remove_unused(includes_named_images, move |id| built_images.contains(id))
-                .await;
+            let pruned = store.remove_unused(includes_named_images, is_new).await;
             pruned.map_err(|error| error.message)?;
         }
         exported.and(cache_exported)?;
@@ -152,7 +153,8 @@ impl Delivery<'_> {
     async fn export(&self, image: ImageId, pushed: &mut Option<Digest>) -> Result<(), String> {
         let built_images = self.built.images();
         for (number, output) in self.outputs.iter().enumerate() {
-            let mut names = names(output)?;
+            let mut names = output_names(output)?;
+            // `check_and_add_names` has ensured that an output of files has a session.
             if let Some(session) = &self.caller.session
                 && !is_image(output)
             {
@@ -175,7 +177,7 @@ impl Delivery<'_> {
         Ok(())
     }
 
-    /// Pushes the cache image if `has_exported_outputs`, then removes it from this node.
+    /// Pushes the image of `--cache-to` if `has_exported_outputs`, then removes it from this node.
     async fn export_cache(&self, has_exported_outputs: bool) -> Result<(), String> {
         let (Some(cache), Some(CacheTarget::Image(Some(name)))) =
             (self.built.cache, &self.options.request.cache_to)

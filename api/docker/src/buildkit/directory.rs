@@ -1,7 +1,7 @@
 //! Receives the files of a directory of the client.
 //!
-//! In error messages, "it" is the client. A call of BuildKit's `DiffCopy` transfers one directory,
-//! and the ID of a file is its position in the client's list:
+//! A call of BuildKit's `DiffCopy` transfers one directory. The *ID* of a file is its index in the
+//! client's list, and its *position* is its index in the builder's list, which omits special files.
 //!
 //! ```text
 //! client                       daemon
@@ -12,6 +12,8 @@
 //! DATA 3 without data     ->                the file is complete
 //!                         <-   FINISH
 //! ```
+//!
+//! In error messages, "it" is the client, which the builder names before them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
@@ -33,8 +35,8 @@ const OVERHEAD_BYTES: usize = 100;
 /// buffered. These limits bound the number and size of the files that are requested ahead.
 const AHEAD_FILES_MAX: usize = 256;
 const AHEAD_BYTES_MAX: u64 = 8 << 20;
-/// Maximum size of the buffered chunks. Files that grow after the listing exceed the limit above.
-const WAITING_BYTES_MAX: usize = 64 << 20;
+/// Maximum size of the buffered chunks. Files that grow meanwhile can exceed [`AHEAD_BYTES_MAX`].
+const BUFFERED_BYTES_MAX: usize = 64 << 20;
 /// Maximum size of a Dockerfile or `.dockerignore` file in bytes.
 const TEXT_BYTES_MAX: usize = 8 << 20;
 
@@ -42,7 +44,7 @@ const TEXT_BYTES_MAX: usize = 8 << 20;
 pub(crate) struct Directory {
     requests: UnboundedSender<Packet>,
     packets: Streaming<Packet>,
-    /// The ID and size of each file that [`Self::list`] has returned, which skips special files.
+    /// The ID and size of each file, by position.
     files: Vec<(u32, u64)>,
 }
 
@@ -54,19 +56,16 @@ impl Directory {
         headers: &[(&'static str, &str)],
     ) -> Result<(Self, Vec<ContextFile>), String> {
         let headers = [headers, &[("dir-name", name)]].concat();
-        let (requests, sent) = unbounded();
-        let packets = session.call("/moby.filesync.v1.FileSync/DiffCopy", &headers, sent);
-        let mut directory = Self {
-            requests,
-            packets: packets.await.map_err(|status| reason(&status))?,
-            files: vec![],
-        };
+        let (requests, outgoing) = unbounded();
+        let call = session.call("/moby.filesync.v1.FileSync/DiffCopy", &headers, outgoing);
+        let packets = call.await.map_err(|status| text_of(&status))?;
+        let mut directory = Self { requests, packets, files: vec![] };
         let mut listed = vec![];
-        let mut bytes = 0;
+        let mut list_bytes = 0;
         for id in 0.. {
             let Some(stat) = directory.receive(Packet::STAT).await?.stat else { break };
-            bytes += OVERHEAD_BYTES + stat.path.len() + stat.link.len();
-            if bytes > LIST_BYTES_MAX {
+            list_bytes += OVERHEAD_BYTES + stat.path.len() + stat.link.len();
+            if list_bytes > LIST_BYTES_MAX {
                 return Err("the context has too many files: add a .dockerignore file".to_owned());
             }
             let size = stat.size_bytes;
@@ -78,14 +77,14 @@ impl Directory {
         Ok((directory, listed))
     }
 
-    /// Reads a small file; `None` if it does not exist.
-    pub(crate) async fn text(
+    /// Reads a small file in the directory with this `name`; `None` if it does not exist.
+    pub(crate) async fn read_file(
         session: &Session,
         name: &str,
         path: &str,
     ) -> Result<Option<Vec<u8>>, String> {
+        // The filter `followpaths` lists only `path` and, if it is a symbolic link, its target.
         let (mut directory, listed) = Self::list(session, name, &[("followpaths", path)]).await?;
-        // If `path` is a symbolic link, the list also has its target, which is the file to read.
         let is_file = |file: &ContextFile| matches!(file.kind, FileKind::File { .. });
         let is_directory =
             |file: &ContextFile| file.path == path && file.kind == FileKind::Directory;
@@ -108,49 +107,50 @@ impl Directory {
         }
     }
 
-    /// Sends the content of files to `chunks`, in the order of `positions`, which are indexes into
-    /// the result of [`Self::list`].
+    /// Sends the content of the files at these `positions` to `chunks`, in this order.
     pub(crate) async fn read(
         mut self,
         positions: Vec<u32>,
         chunks: &mpsc::Sender<Result<FileChunk, String>>,
     ) -> Result<(), String> {
-        let files = positions.iter().map(|position| self.files.get(*position as usize).copied());
-        let files: Vec<_> = files.collect::<Option<Vec<_>>>().ok_or("the file is not listed")?;
+        let file_at = |position: &u32| self.files.get(*position as usize).copied();
+        let listed: Option<Vec<_>> = positions.iter().map(file_at).collect();
+        let files = listed.ok_or("the file is not listed")?;
         // The received chunks of each file that is requested but not yet passed on, by its ID.
-        let mut waiting: BTreeMap<u32, VecDeque<Bytes>> = BTreeMap::new();
+        let mut buffered: BTreeMap<u32, VecDeque<Bytes>> = BTreeMap::new();
         let mut unrequested = files.iter().peekable();
         let mut ahead_bytes = 0_u64;
-        let mut waiting_bytes = 0;
-        for (&file, (id, size)) in positions.iter().zip(&files) {
-            while let Some((id, size)) = unrequested.next_if(|(_, size)| {
-                let fits = ahead_bytes.saturating_add(*size) <= AHEAD_BYTES_MAX;
-                waiting.is_empty() || fits && waiting.len() < AHEAD_FILES_MAX
+        let mut buffered_bytes = 0;
+        for (&position, (id, size)) in positions.iter().zip(&files) {
+            // Requests the current file if necessary, and as many later ones as the limits allow.
+            while let Some((next_id, next_size)) = unrequested.next_if(|(_, next_size)| {
+                let fits = ahead_bytes.saturating_add(*next_size) <= AHEAD_BYTES_MAX;
+                buffered.is_empty() || (fits && buffered.len() < AHEAD_FILES_MAX)
             }) {
-                ahead_bytes += size;
-                waiting.insert(*id, VecDeque::new());
-                self.send(Packet::REQUEST, *id);
+                ahead_bytes += next_size;
+                buffered.insert(*next_id, VecDeque::new());
+                self.send(Packet::REQUEST, *next_id);
             }
             loop {
-                if let Some(data) = waiting.get_mut(id).and_then(VecDeque::pop_front) {
-                    waiting_bytes -= OVERHEAD_BYTES + data.len();
+                if let Some(data) = buffered.get_mut(id).and_then(VecDeque::pop_front) {
+                    buffered_bytes -= OVERHEAD_BYTES + data.len();
                     let is_last = data.is_empty();
-                    let sent = chunks.send(Ok(FileChunk { file, data, is_last })).await;
-                    sent.map_err(|_| "the build has ended")?;
+                    let chunk = FileChunk { file: position, data, is_last };
+                    chunks.send(Ok(chunk)).await.map_err(|_| "the build has ended")?;
                     if is_last {
                         break;
                     }
                     continue;
                 }
                 let packet = self.receive(Packet::DATA).await?;
-                waiting_bytes += OVERHEAD_BYTES + packet.data.len();
-                if waiting_bytes > WAITING_BYTES_MAX {
+                buffered_bytes += OVERHEAD_BYTES + packet.data.len();
+                if buffered_bytes > BUFFERED_BYTES_MAX {
                     return Err("files of the context grow during the build".to_owned());
                 }
-                let queue = waiting.get_mut(&packet.id);
+                let queue = buffered.get_mut(&packet.id);
                 queue.ok_or("it sent a file that was not requested")?.push_back(packet.data);
             }
-            let rest = waiting.remove(id).unwrap_or_default();
+            let rest = buffered.remove(id).unwrap_or_default();
             if !rest.is_empty() {
                 return Err("it sent data after the end of a file".to_owned());
             }
@@ -165,7 +165,7 @@ impl Directory {
     }
 
     async fn receive(&mut self, kind: i32) -> Result<Packet, String> {
-        match self.packets.message().await.map_err(|status| reason(&status))? {
+        match self.packets.message().await.map_err(|status| text_of(&status))? {
             Some(packet) if packet.kind == kind => Ok(packet),
             Some(packet) if packet.kind == Packet::ERROR => {
                 Err(String::from_utf8_lossy(&packet.data).into_owned())
@@ -177,11 +177,11 @@ impl Directory {
 
 impl Drop for Directory {
     fn drop(&mut self) {
-        self.send(Packet::FINISH, 0);
+        self.send(Packet::FINISH, 0); // This packet concerns no file, so its ID is unused.
     }
 }
 
-pub(super) fn reason(status: &Status) -> String {
+pub(super) fn text_of(status: &Status) -> String {
     status.message().to_owned()
 }
 
@@ -191,17 +191,18 @@ fn context_file(stat: Stat) -> Option<ContextFile> {
     let first_name = if stat.link.is_empty() { &stat.path } else { &stat.link };
     let inode = BuildHasherDefault::<DefaultHasher>::default().hash_one(first_name);
     let kind = match stat.mode & Stat::TYPE {
-        0 => FileKind::File { size: stat.size_bytes },
+        Stat::REGULAR => FileKind::File { size: stat.size_bytes },
         Stat::DIRECTORY => FileKind::Directory,
         Stat::SYMLINK => FileKind::Symlink { target: stat.link },
         _ => return None,
     };
-    let special = Stat::SPECIAL.iter().filter(|(go, _)| stat.mode & go != 0);
+    // Go has other bits for setuid, setgid and sticky than Linux.
+    let special_bits = Stat::SPECIAL.iter().filter(|(go_bit, _)| stat.mode & go_bit != 0);
     Some(ContextFile {
         path: stat.path,
         kind,
-        mode: special.fold(stat.mode & 0o777, |mode, (_, linux)| mode | linux),
-        modified_ns: u64::try_from(stat.modified_ns).unwrap_or_default(),
+        mode: special_bits.fold(stat.mode & 0o777, |mode, (_, linux_bit)| mode | linux_bit),
+        modified_ns: u64::try_from(stat.modified_ns).unwrap_or(0), // Not before 1970.
         // The protocol has no ctime to detect changes, so each build transfers all files.
         changed_ns: 0,
         inode,

@@ -14,7 +14,7 @@ use tonic::Status;
 use types::image::Reference;
 use worker_api::images::ImageId;
 
-use super::directory::reason;
+use super::directory::text_of;
 use super::messages::{Data, Packet, Stat};
 use super::session::Session;
 use crate::api::Parts;
@@ -62,7 +62,7 @@ pub(super) async fn send(
     } else {
         send_archive(session, &number, archive).await
     };
-    sent.map_err(|status| reason(&status))
+    sent.map_err(|status| text_of(&status))
 }
 
 async fn send_archive(session: &Session, number: &str, archive: Arc<File>) -> Result<(), Status> {
@@ -153,10 +153,10 @@ fn index_archive(mut archive: &File) -> io::Result<Vec<(Stat, u64)>> {
         let path = components(&entry.path_bytes());
         let link = entry.link_name_bytes().unwrap_or_default();
         let mode = header.mode()?;
-        let special = Stat::SPECIAL.iter().filter(|(_, linux)| mode & linux != 0);
+        let special_bits = Stat::SPECIAL.iter().filter(|(_, linux_bit)| mode & linux_bit != 0);
         let mut stat = Stat {
             path: path.join("/"),
-            mode: special.fold(mode & 0o777, |mode, (go, _)| mode | go),
+            mode: special_bits.fold(mode & 0o777, |mode, (go_bit, _)| mode | go_bit),
             size_bytes: entry.size(),
             modified_ns: header.mtime()?.cast_signed().saturating_mul(1_000_000_000),
             link: String::new(),

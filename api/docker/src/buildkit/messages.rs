@@ -1,4 +1,6 @@
-//! The messages of BuildKit's protocol, with only the fields that are used.
+//! The messages of BuildKit's protocol, with only the fields that are used. The tags are those of
+//! its `control.proto` (the service `Control`, which runs builds), `gateway.proto` (`LLBBridge`,
+//! which describes them) and `ops.proto`, and of fsutil's `wire.proto`. Many names differ.
 
 use std::collections::BTreeMap;
 
@@ -16,14 +18,14 @@ pub(crate) struct Name {
 
 /// A message with only bytes: a secret, or a part of a stream.
 #[derive(Clone, PartialEq, Message)]
-#[prost(skip_debug)]
+#[prost(skip_debug)] // It can be a secret.
 pub(crate) struct Data {
     #[prost(bytes = "vec", tag = "1")]
     pub(crate) data: Vec<u8>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-#[prost(skip_debug)]
+#[prost(skip_debug)] // It contains a secret.
 pub(crate) struct CredentialsResponse {
     #[prost(string, tag = "1")]
     pub(crate) username: String,
@@ -75,23 +77,25 @@ pub(crate) struct SolveRequest {
     pub(crate) options: Attributes,
     #[prost(message, optional, tag = "8")]
     pub(crate) cache: Option<CacheOptions>,
+    /// The permissions from `--allow`, such as `network.host`.
     #[prost(string, repeated, tag = "9")]
     pub(crate) entitlements: Vec<String>,
+    /// Rules that replace sources. They are refused, so this message is not decoded.
     #[prost(bytes = "bytes", tag = "12")]
     pub(crate) source_policy: Bytes,
     #[prost(message, repeated, tag = "13")]
-    pub(crate) exporters: Vec<Typed>,
+    pub(crate) exporters: Vec<Backend>,
 }
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct CacheOptions {
     #[prost(message, repeated, tag = "4")]
-    pub(crate) exports: Vec<Typed>,
+    pub(crate) exports: Vec<Backend>,
 }
 
-/// An exporter (`--output`) or a cache backend: its type, such as `registry`, and its options.
+/// An exporter (`--output`) or a cache location: its type, such as `registry`, and its options.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Typed {
+pub(crate) struct Backend {
     #[prost(string, tag = "1")]
     pub(crate) kind: String,
     #[prost(btree_map = "string, string", tag = "2")]
@@ -104,6 +108,7 @@ pub(crate) struct SolveResponse {
     pub(crate) exported: Attributes,
 }
 
+/// The response to `LLBBridge/Ping`.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct PongResponse {
     #[prost(message, repeated, tag = "1")]
@@ -125,6 +130,7 @@ pub(crate) struct FrontendRequest {
     pub(crate) frontend: String,
     #[prost(btree_map = "string, string", tag = "3")]
     pub(crate) options: Attributes,
+    /// The graphs of other builds that this one uses as contexts, by name.
     #[prost(btree_map = "string, message", tag = "13")]
     pub(crate) inputs: BTreeMap<String, Definition>,
 }
@@ -167,7 +173,7 @@ pub(crate) struct Operation {
     /// Digests of other operations.
     #[prost(message, repeated, tag = "1")]
     pub(crate) inputs: Vec<Name>,
-    /// The URL of its files.
+    /// Only in an operation that fetches files: their URL.
     #[prost(message, optional, tag = "3")]
     pub(crate) source: Option<Name>,
 }
@@ -178,6 +184,7 @@ pub(crate) struct OperationMetadata {
     pub(crate) description: Attributes,
 }
 
+/// The request of `LLBBridge/Return`.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct ReturnRequest {
     #[prost(message, optional, tag = "2")]
@@ -195,6 +202,7 @@ pub(crate) struct RpcStatus {
     pub(crate) details: Vec<Any>,
 }
 
+/// `google.protobuf.Any`, where `kind` is the type URL.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Any {
     #[prost(string, tag = "1")]
@@ -251,6 +259,7 @@ pub(crate) struct Log {
     pub(crate) data: Vec<u8>,
 }
 
+/// A lint warning about a step, with its severity `level` and its `short` text.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Warning {
     #[prost(string, tag = "1")]
@@ -279,7 +288,8 @@ pub(crate) struct UsageRecord {
     pub(crate) description: String,
 }
 
-/// Entries that were used within `keep_ns` stay. In all numbers, zero means not set.
+/// The request of `Control/Prune`. Cache entries that were used within `keep_ns` stay, and so do
+/// `reserved_bytes` of the cache. In all numbers, zero means not set.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct PruneRequest {
     #[prost(string, repeated, tag = "1")]
@@ -294,7 +304,8 @@ pub(crate) struct PruneRequest {
     pub(crate) free_bytes_min: u64,
 }
 
-/// A message of `DiffCopy`, the call that transfers a directory, in both directions.
+/// A message of `DiffCopy`, the call that transfers a directory. The sender lists its files, and
+/// the receiver asks for each with `REQUEST`, and ends with `FINISH`. `ERROR` has a text in `data`.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Packet {
     #[prost(int32, tag = "1")]
@@ -326,18 +337,20 @@ impl Packet {
 pub(crate) struct Stat {
     #[prost(string, tag = "1")]
     pub(crate) path: String,
-    /// Go's `FileMode`.
+    /// Go's `FileMode`, whose bits are the constants below.
     #[prost(uint32, tag = "2")]
     pub(crate) mode: u32,
     #[prost(uint64, tag = "5")]
     pub(crate) size_bytes: u64,
     #[prost(int64, tag = "6")]
     pub(crate) modified_ns: i64,
+    /// The target of a symbolic or hard link.
     #[prost(string, tag = "7")]
     pub(crate) link: String,
 }
 
 impl Stat {
+    pub(crate) const REGULAR: u32 = 0;
     pub(crate) const DIRECTORY: u32 = 1 << 31;
     pub(crate) const SYMLINK: u32 = 1 << 27;
     /// Go's `fs.ModeType`: the mask of all bits for file types.

@@ -6,16 +6,16 @@ use std::str::FromStr;
 
 use serde::Deserialize;
 use types::image::Reference;
+use types::local::CPU_PERIOD_DEFAULT;
 use worker_api::builds::{
     BuildRequest, CacheSource, CacheTarget, ContextSource, CpuQuota, NamedContext, PinnedImage,
 };
 
-use super::messages::{Attributes, Typed};
+use super::messages::{Attributes, Backend};
 
-/// Start of the URL of an archive that the client uploads.
-const UPLOAD: &str = "http://buildkit-session";
-/// Default period of a CPU quota in microseconds.
-const CPU_PERIOD_US: u64 = 100_000;
+const UPLOAD_URL_PREFIX: &str = "http://buildkit-session";
+/// The name of the main context, beside those from `--build-context`.
+pub(super) const MAIN_CONTEXT: &str = "";
 
 /// Options that are refused, with the reason. A name that ends with a colon is a prefix.
 pub(crate) const REFUSED: &[(&str, &str)] = &[
@@ -31,10 +31,10 @@ pub(crate) struct Options {
     pub(crate) request: BuildRequest,
     /// The client's directory with the Dockerfile; `None` if it is in an archive or a repository.
     pub(super) dockerfile_directory: Option<String>,
-    /// The client's directory for each context name. The main context has an empty name.
+    /// The client's directory for each context name, including [`MAIN_CONTEXT`].
     pub(super) directories: BTreeMap<String, String>,
-    /// Path of the archive that the session provides.
-    pub(super) upload: Option<String>,
+    /// Path of the archive on the client's BuildKit *session*, the connection that offers files.
+    pub(super) archive_url_path: Option<String>,
     /// For each named context that is the result of another build: the client's name for it.
     pub(super) inputs: BTreeMap<String, String>,
     /// Whether the build succeeds although its cache cannot be exported.
@@ -45,11 +45,12 @@ impl Options {
     /// Unknown options are ignored, as in BuildKit.
     pub(crate) fn parse(attributes: &Attributes) -> Result<Self, String> {
         let mut options = Self::default();
-        "Dockerfile".clone_into(&mut options.request.dockerfile_path);
-        options.directories.insert(String::new(), "context".to_owned());
+        options.request.dockerfile_path = "Dockerfile".into();
+        // By default, clients offer their directories under the names `context` and `dockerfile`.
+        options.directories.insert(MAIN_CONTEXT.to_owned(), "context".to_owned());
         for (key, value) in attributes {
             let matches_key =
-                |name: &str| key == name || name.ends_with(':') && key.starts_with(name);
+                |name: &str| key == name || (name.ends_with(':') && key.starts_with(name));
             let refused = REFUSED.iter().find(|(name, _)| matches_key(name));
             let applied = match refused {
                 // Explicitly disabling a refused feature, as `--sbom=false` does, is allowed.
@@ -69,35 +70,34 @@ impl Options {
     }
 
     /// Takes the context from an archive in the request body instead of from the session.
-    pub(crate) fn with_archive(mut self) -> Self {
+    pub(crate) fn with_archive_in_body(mut self) -> Self {
         self.request.context = ContextSource::Archive;
         self.dockerfile_directory = None;
         self
     }
 
-    /// Makes the images of another build the context with this name.
-    pub(super) fn use_target(&mut self, name: String, images: Vec<PinnedImage>) {
-        // The images get a unique name in a domain that no registry can have.
+    pub(super) fn use_build_as_context(&mut self, name: String, images: Vec<PinnedImage>) {
+        // The images get a unique name in the reserved domain `.invalid`, which no registry has.
         let image = format!("bake.invalid/target-{}", self.request.images.len());
         self.request.images.insert(image.clone(), images);
         self.request.contexts.insert(name, NamedContext::Image(image));
     }
 
     /// Applies a value of `--cache-to`.
-    pub(super) fn export_cache(&mut self, cache: &Typed) -> Result<(), String> {
+    pub(super) fn export_cache(&mut self, cache: &Backend) -> Result<(), String> {
         let request = &mut self.request;
         let attribute = |key: &str| cache.attributes.get(key).map_or("", String::as_str);
         match cache.kind.as_str() {
-            // This sets the build argument instead of `cache_to`, which stays free for a registry.
+            // `cache_to` holds only one target, which a registry may need, so the argument is used.
             "inline" => {
-                drop(request.args.insert("BUILDKIT_INLINE_CACHE".to_owned(), "1".to_owned()))
+                request.args.insert("BUILDKIT_INLINE_CACHE".to_owned(), "1".to_owned());
             }
             "registry" if request.cache_to.is_some() => {
                 return Err("only one registry is supported".to_owned());
             }
             "registry" => {
-                let name =
-                    names(std::iter::once(attribute("ref")))?.pop().ok_or("it needs ref=IMAGE")?;
+                let mut names = parse_names(std::iter::once(attribute("ref")))?;
+                let name = names.pop().ok_or("it needs ref=IMAGE")?;
                 request.cache_to = Some(CacheTarget::Image(Some(name)));
                 request.omits_other_stages = attribute("mode") != "max";
                 self.ignores_cache_errors = is_true(attribute("ignore-error"));
@@ -110,6 +110,7 @@ impl Options {
     fn apply(&mut self, key: &str, value: &str) -> Result<(), String> {
         let request = &mut self.request;
         let list = || value.split(',').filter(|item| !item.is_empty());
+        // A key is `OPTION:NAME`, or only `OPTION`, which the patterns match with an empty name.
         match key.split_once(':').unwrap_or((key, "")) {
             ("build-arg", name) => drop(request.args.insert(name.to_owned(), value.to_owned())),
             ("label", name) => drop(request.labels.insert(name.to_owned(), value.to_owned())),
@@ -118,15 +119,15 @@ impl Options {
                 request.ignores_cache = value.is_empty();
                 request.uncached_stages = list().map(str::to_owned).collect();
             }
-            _ if value.is_empty() => {}
+            _ if value.is_empty() => {} // The options below are ignored without a value.
             ("filename", "") => value.clone_into(&mut request.dockerfile_path),
             ("target", "") => value.clone_into(&mut request.target),
             ("platform", "") => request.set_platforms(value)?,
             ("dockerfilekey", "") => self.dockerfile_directory = Some(value.to_owned()),
-            ("contextkey", "") => drop(self.directories.insert(String::new(), value.to_owned())),
+            ("contextkey", "") => drop(self.directories.insert(MAIN_CONTEXT.into(), value.into())),
             ("context", "") => {
-                self.upload = value.strip_prefix(UPLOAD).map(str::to_owned);
-                request.context = match self.upload {
+                self.archive_url_path = value.strip_prefix(UPLOAD_URL_PREFIX).map(str::to_owned);
+                request.context = match self.archive_url_path {
                     Some(_) => ContextSource::Archive,
                     None => ContextSource::Url(value.to_owned()),
                 };
@@ -139,14 +140,14 @@ impl Options {
             ("image-resolve-mode", "") => request.pulls = value == "pull",
             ("cache-from", "") => request.cache_from.extend(list().filter_map(cache_image)),
             ("cache-imports", "") => {
-                for cache in typed_list(value)? {
+                for cache in parse_backends(value)? {
                     request.cache_from.extend(cache_source(&cache)?);
                 }
             }
             ("ulimit", "") => {
                 request.ulimits = list().map(syntax::ulimit::ulimit).collect::<Result<_, _>>()?
             }
-            ("shm-size", "") => request.shm_bytes = Some(number(value)?),
+            ("shm-size", "") => request.shm_bytes = Some(parse_number(value)?),
             (key, _) => set_resource_limit(request, key, value)?,
         }
         Ok(())
@@ -161,7 +162,7 @@ impl Options {
             Some(("docker-image", image)) => {
                 NamedContext::Image(image.trim_start_matches('/').to_owned())
             }
-            // `Files` is a placeholder: `use_target` replaces it, and a lint check reads no files.
+            // `Files` is a placeholder until `use_build_as_context`. Linting never reads a context.
             Some(("input" | "target", input)) => {
                 self.inputs.insert(name.to_owned(), input.to_owned());
                 NamedContext::Files
@@ -182,15 +183,15 @@ impl Options {
 /// `-1` means unlimited.
 fn set_resource_limit(request: &mut BuildRequest, key: &str, value: &str) -> Result<(), String> {
     let resources = &mut request.resources;
-    let no_quota = CpuQuota { quota_us: 0, period_us: CPU_PERIOD_US };
+    let no_quota = CpuQuota { quota_us: 0, period_us: CPU_PERIOD_DEFAULT };
     match key {
-        "memory" => resources.memory_bytes = Some(number(value)?),
+        "memory" => resources.memory_bytes = Some(parse_number(value)?),
         "memswap" if value == "-1" => resources.memory_and_swap_bytes = Some(u64::MAX),
-        "memswap" => resources.memory_and_swap_bytes = Some(number(value)?),
-        "cpushares" => resources.cpu_shares = Some(number(value)?),
-        "cpuperiod" => resources.cpu.get_or_insert(no_quota).period_us = number(value)?,
+        "memswap" => resources.memory_and_swap_bytes = Some(parse_number(value)?),
+        "cpushares" => resources.cpu_shares = Some(parse_number(value)?),
+        "cpuperiod" => resources.cpu.get_or_insert(no_quota).period_us = parse_number(value)?,
         "cpuquota" if value != "-1" => {
-            resources.cpu.get_or_insert(no_quota).quota_us = number(value)?
+            resources.cpu.get_or_insert(no_quota).quota_us = parse_number(value)?
         }
         "cpusetcpus" => value.clone_into(&mut resources.cpuset_cpus),
         "cpusetmems" => value.clone_into(&mut resources.cpuset_mems),
@@ -204,25 +205,25 @@ pub(super) fn is_true(text: &str) -> bool {
     syntax::boolean(text) == Ok(true)
 }
 
-pub(crate) fn number<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
+pub(crate) fn parse_number<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
     text.parse().map_err(|error| format!("{text:?} is not a number: {error}"))
 }
 
-/// Parses caches or outputs in JSON.
-pub(crate) fn typed_list(text: &str) -> Result<Vec<Typed>, String> {
+/// Parses caches or outputs as Docker reads JSON: keys in any case, and `null` for empty values.
+pub(crate) fn parse_backends(text: &str) -> Result<Vec<Backend>, String> {
     #[derive(Default, Deserialize)]
     #[serde(rename_all = "PascalCase", default)]
     struct Entry {
         r#type: String,
         attrs: Attributes,
     }
-    let entries = serde_json::from_str(text).map_err(|error| error.to_string())?;
-    let entries: Vec<Entry> = crate::json::convert(entries).map_err(|error| error.to_string())?;
-    let typed = |entry: Entry| Typed { kind: entry.r#type, attributes: entry.attrs };
-    Ok(entries.into_iter().map(typed).collect())
+    let json = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    let entries: Vec<Entry> = crate::json::convert(json).map_err(|error| error.to_string())?;
+    let backend = |entry: Entry| Backend { kind: entry.r#type, attributes: entry.attrs };
+    Ok(entries.into_iter().map(backend).collect())
 }
 
-fn cache_source(cache: &Typed) -> Result<Option<CacheSource>, String> {
+fn cache_source(cache: &Backend) -> Result<Option<CacheSource>, String> {
     match cache.kind.as_str() {
         "registry" => Ok(cache.attributes.get("ref").and_then(|name| cache_image(name))),
         other => Err(format!("type {other:?} is not supported: use an image")),
@@ -234,8 +235,10 @@ fn cache_image(name: &str) -> Option<CacheSource> {
     name.parse().ok().map(CacheSource::Image)
 }
 
-/// Parses the names of a new image.
-pub(crate) fn names<'a>(texts: impl Iterator<Item = &'a str>) -> Result<Vec<Reference>, String> {
+/// Parses the names of a new image, which contain their tags. Empty ones are skipped.
+pub(crate) fn parse_names<'a>(
+    texts: impl Iterator<Item = &'a str>,
+) -> Result<Vec<Reference>, String> {
     let parse = |text| crate::images::name::parse(text, "").map_err(|error| error.message);
     let names = texts.filter(|text| !text.is_empty()).map(parse);
     names.map(|name| name.map(Reference::with_default_tag)).collect()
@@ -272,7 +275,8 @@ mod tests {
         assert_eq!(directories["files"], "_files");
         assert_eq!(dockerfile_directory.unwrap(), "dockerfile");
         assert_eq!(request.resources.cpu, Some(CpuQuota::from_nano_cpus(50_000_000)));
-        assert!(!request.ignores_cache && request.uncached_stages == ["a", "b"]);
+        assert!(!request.ignores_cache);
+        assert_eq!(request.uncached_stages, ["a", "b"]);
         assert_eq!(request.ulimits[0].hard, 20);
     }
 
@@ -280,19 +284,15 @@ mod tests {
     fn only_the_mode_max_exports_other_stages() {
         let omits_other_stages = |text: &str| {
             let mut options = Options::default();
-            for cache in typed_list(text).unwrap() {
+            for cache in parse_backends(text).unwrap() {
                 options.export_cache(&cache)?;
             }
             Ok::<_, String>(options.request.omits_other_stages)
         };
-        assert_eq!(
-            omits_other_stages(r#"[{"Type":"inline"},{"Type":"registry","Attrs":{"ref":"a"}}]"#),
-            Ok(true)
-        );
-        assert_eq!(
-            omits_other_stages(r#"[{"Type":"registry","Attrs":{"ref":"a","mode":"max"}}]"#),
-            Ok(false)
-        );
+        let default_mode = r#"[{"Type":"inline"},{"Type":"registry","Attrs":{"ref":"a"}}]"#;
+        assert_eq!(omits_other_stages(default_mode), Ok(true));
+        let max_mode = r#"[{"Type":"registry","Attrs":{"ref":"a","mode":"max"}}]"#;
+        assert_eq!(omits_other_stages(max_mode), Ok(false));
         assert!(omits_other_stages(r#"[{"Type":"registry"}]"#).is_err());
         assert!(omits_other_stages(r#"[{"Type":"local"}]"#).is_err());
     }

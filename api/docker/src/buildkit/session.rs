@@ -1,4 +1,5 @@
-//! Sessions: connections on which the daemon calls a client for its files, secrets and credentials.
+//! BuildKit's *sessions*: a client opens a connection and then acts as the gRPC server on it, so
+//! that the daemon can call it for its files, secrets and credentials.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
@@ -26,7 +27,7 @@ use super::messages::{CredentialsResponse, Data, Name};
 
 /// How long a build waits for its session, which clients open at the same time.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(30);
-/// HTTP/2 flow control windows for one call and for the whole connection.
+/// HTTP/2 flow control windows for one call and the connection, large enough to stream a context.
 const CALL_WINDOW_BYTES: u32 = 2 << 20;
 const SESSION_WINDOW_BYTES: u32 = 16 << 20;
 
@@ -37,7 +38,7 @@ pub(crate) struct Sessions(watch::Sender<BTreeMap<String, Session>>);
 impl Sessions {
     /// Offers a session to builds until its client closes the connection.
     pub(crate) async fn serve(&self, id: String, connection: Upgraded) -> hyper::Result<()> {
-        let (sender, connection) = http2::Builder::new(TokioExecutor::new())
+        let (sender, driver) = http2::Builder::new(TokioExecutor::new())
             .initial_stream_window_size(CALL_WINDOW_BYTES)
             .initial_connection_window_size(SESSION_WINDOW_BYTES)
             .timer(TokioTimer::new())
@@ -46,22 +47,19 @@ impl Sessions {
             .keep_alive_while_idle(true)
             .handshake(connection)
             .await?;
-        self.0.send_modify(|all| drop(all.insert(id.clone(), Session(sender))));
-        let ended = connection.await;
-        self.0.send_modify(|all| drop(all.remove(&id)));
+        self.0.send_modify(|sessions| drop(sessions.insert(id.clone(), Session(sender))));
+        let ended = driver.await;
+        self.0.send_modify(|sessions| drop(sessions.remove(&id)));
         ended
     }
 
-    pub(crate) async fn find(&self, id: &str) -> Result<Session, Status> {
-        let mut all = self.0.subscribe();
-        let arrived =
-            tokio::time::timeout(ARRIVAL_TIMEOUT, all.wait_for(|all| all.contains_key(id)));
-        match arrived.await {
-            Ok(Ok(all)) => Ok(all[id].clone()),
-            Ok(Err(_)) | Err(_) => {
-                Err(Status::not_found(format!("the client has no session {id:?}")))
-            }
-        }
+    pub(crate) async fn wait_for(&self, id: &str) -> Result<Session, Status> {
+        let mut receiver = self.0.subscribe();
+        let arriving = receiver.wait_for(|sessions| sessions.contains_key(id));
+        let Ok(Ok(sessions)) = tokio::time::timeout(ARRIVAL_TIMEOUT, arriving).await else {
+            return Err(Status::not_found(format!("the client has no session {id:?}")));
+        };
+        Ok(sessions[id].clone())
     }
 }
 
@@ -79,6 +77,7 @@ impl Session {
     ) -> Result<Streaming<Received>, Status> {
         let mut sender = self.0.clone();
         let service = tower::service_fn(move |request| sender.send_request(request));
+        // The connection already exists, so the origin is only a placeholder that HTTP/2 requires.
         let mut grpc =
             tonic::client::Grpc::with_origin(service, Uri::from_static("http://session"));
         let messages: stream::BoxStream<'static, Sent> = Box::pin(messages);
@@ -110,6 +109,7 @@ impl Session {
         Ok(secret.map(|Data { data }| data))
     }
 
+    /// Whether the client offers an SSH agent with this ID. A failed call counts as no.
     pub(crate) async fn has_agent(&self, id: &str) -> bool {
         let checked = self.request::<()>("/moby.sshforward.v1.SSH/CheckAgent", id).await;
         checked.is_ok_and(|answer| answer.is_some())
@@ -119,7 +119,7 @@ impl Session {
     pub(crate) async fn forward_agent(&self, id: &str, program: UnixStream) -> Result<(), Status> {
         let (input, mut output) = program.into_split();
         let input = ReaderStream::new(input)
-            .filter_map(|data| ready(data.ok()))
+            .filter_map(|data| ready(data.ok())) // A read error ends the stream.
             .map(|data| Data { data: data.into() });
         let headers = [("buildkit.ssh.id", id)];
         let mut answers =
@@ -130,18 +130,20 @@ impl Session {
         Ok(())
     }
 
-    /// The archive that the client reads from its standard input.
-    pub(crate) async fn upload(&self, path: &str) -> Result<Streaming<Data>, Status> {
+    /// Receives the archive that the client reads from its standard input, and offers at the URL
+    /// `http://buildkit-session/PATH`. The daemon sends no messages, but keeps its direction open.
+    pub(crate) async fn receive_archive(&self, path: &str) -> Result<Streaming<Data>, Status> {
         let headers = [("urlpath", path), ("urlhost", "buildkit-session")];
         self.call("/moby.upload.v1.Upload/Pull", &headers, stream::pending::<Data>()).await
     }
 
     pub(crate) async fn credentials(&self, registry: &str) -> Result<Option<Credentials>, Status> {
         let host = match registry {
-            "docker.io" => "registry-1.docker.io",
+            "docker.io" => "registry-1.docker.io", // Clients know Docker Hub by this host.
             other => other,
         };
         let found = self.request("/moby.filesync.v1.Auth/Credentials", host).await?;
+        // No secret means no credentials, and a secret without a user name is an identity token.
         Ok(found.and_then(|CredentialsResponse { username, secret }| {
             if secret.is_empty() {
                 None

@@ -1,4 +1,4 @@
-//! Converts the progress of a build to BuildKit's messages. No I/O.
+//! Converts the progress of a build to BuildKit's messages, which call a step a *vertex*. No I/O.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,6 @@ const STDERR: i64 = 2;
 /// The level that BuildKit gives to all lint warnings.
 const WARNING_LEVEL: i64 = 1;
 
-/// The steps of one build.
 pub(crate) struct Steps {
     /// Part of the digest of each step, because clients merge the steps of all builds by digest.
     build_id: String,
@@ -27,12 +26,14 @@ impl Steps {
         Self { build_id: build_id.to_owned(), started: BTreeMap::new() }
     }
 
+    /// The ID by which clients know a step.
     fn digest(&self, step: u32) -> String {
         Digest::of(format!("{} {step}", self.build_id).as_bytes()).to_string()
     }
 
-    pub(crate) fn status(&mut self, event: Event, now: Timestamp) -> StatusResponse {
-        let since_epoch = now.since(Timestamp::default());
+    /// Converts an event, and records the start time of a new step.
+    pub(crate) fn convert(&mut self, event: Event, at: Timestamp) -> StatusResponse {
+        let since_epoch = at.since(Timestamp::default());
         let now = Time { seconds: since_epoch.as_secs(), nanos: since_epoch.subsec_nanos() };
         let mut status = StatusResponse::default();
         match event {
@@ -54,13 +55,14 @@ impl Steps {
                 data: bytes,
             }),
             Event::Warnings(warnings) => {
-                let warnings = warnings.iter().map(|warning| Warning {
+                // Each warning needs a step: these concern the Dockerfile, which `LOAD_STEP` loads.
+                let converted = warnings.iter().map(|warning| Warning {
                     vertex: self.digest(LOAD_STEP),
                     level: WARNING_LEVEL,
                     short: warning.to_string(),
                     url: warning.rule.url(),
                 });
-                status.warnings = warnings.collect();
+                status.warnings = converted.collect();
             }
         }
         status

@@ -4,25 +4,24 @@ use std::sync::Arc;
 
 use http::StatusCode;
 use serde_json::json;
-use types::local::LocalSpec;
 use types::{Platform, platform};
 
-use crate::api::Parts;
 use crate::request::Request;
 use crate::response::{self, Answer};
 use crate::wire::container::NewContainer;
 use crate::{Error, refused};
 
 pub(crate) async fn create(mut request: Request) -> Answer {
-    let object = request.object().await?;
-    if object.is_empty() {
+    let body = request.object().await?;
+    if body.is_empty() {
         return Err(Error::invalid("Config cannot be empty in order to create a container"));
     }
-    let new: NewContainer = refused::decode(object.clone(), refused::CONTAINER)?;
+    let new_container: NewContainer = refused::reject_or_decode(body.clone(), refused::CONTAINER)?;
     // The fields that `inspect` shows as the client has sent them.
-    let requested = new.requested(&object);
-    let keeps_cmd = new.only_clears_entrypoint();
-    let mut spec = new.into_spec()?;
+    let requested = new_container.requested(&body);
+    // Without its entrypoint, Docker runs an image's `Cmd` alone. For that, a spec needs a copy.
+    let keeps_cmd = new_container.only_clears_entrypoint();
+    let mut spec = new_container.into_spec()?;
     spec.requested = requested;
     if let Some(check) = &spec.task.container.healthcheck {
         control_api::validate::healthcheck(check)?;
@@ -31,55 +30,46 @@ pub(crate) async fn create(mut request: Request) -> Answer {
     let api = &request.api;
     let platform = request.query.get("platform");
     if keeps_cmd || !platform.is_empty() {
-        check_platform_and_copy_cmd(api, &mut spec, platform, keeps_cmd).await?;
+        let name = spec.task.container.image.to_string();
+        // Errors, such as a missing image, are left to the creation of the container.
+        if let Ok(image) = api.machine.images.inspect(name.clone()).await {
+            check_platform(&name, &image.architecture, platform)?;
+            if keeps_cmd {
+                Arc::make_mut(&mut spec.task).container.args = image.config.cmd;
+            }
+        }
     }
-    crate::networks::resolve(&request, &mut spec.networks)?;
+    crate::networks::resolve_keys(&request, &mut spec.networks)?;
     let containers = &api.machine.containers;
     let created = containers.create(request.query.get("name"), spec).await?;
-    let warnings = [refused::warnings(&object, "HostConfig."), created.warnings].concat();
+    let warnings = [refused::discard_warnings(&body, "HostConfig."), created.warnings].concat();
     let answer = json!({"Id": created.id, "Warnings": warnings});
     Ok(response::json(StatusCode::CREATED, &answer))
 }
 
-/// Checks that the image has the requested platform. With `keeps_cmd`, also copies its `Cmd` into
-/// the spec, for a request that only clears the entrypoint.
-async fn check_platform_and_copy_cmd(
-    api: &Parts,
-    spec: &mut LocalSpec,
-    requested_platform: &str,
-    keeps_cmd: bool,
-) -> Result<(), Error> {
-    let name = spec.task.container.image.to_string();
-    let Ok(image) = api.machine.images.inspect(name.clone()).await else {
-        // The creation of the container reports a missing image.
-        return Ok(());
-    };
-    if keeps_cmd {
-        Arc::make_mut(&mut spec.task).container.args = image.config.cmd;
-    }
-    if requested_platform.split('/').count() > 3 {
-        let problem = format!("{requested_platform:?} must be OS/ARCHITECTURE[/VARIANT]");
-        return Err(Error::field("platform", problem));
-    }
-    let mut parts = requested_platform.split('/');
+/// Checks that the image with this `name` and architecture has the `requested` platform, if any.
+fn check_platform(name: &str, image_architecture: &str, requested: &str) -> Result<(), Error> {
+    let parts: Vec<&str> = requested.split('/').collect();
     let own_architecture = Platform::current().architecture;
-    let (os, architecture) = match (parts.next().unwrap_or_default(), parts.next()) {
-        ("", _) => return Ok(()),
-        ("linux", None) => ("linux", own_architecture.as_str()),
-        (architecture, None) => ("linux", architecture),
-        (os, Some(architecture)) => (os, architecture),
+    let (os, architecture) = match parts[..] {
+        [""] | ["", _] | ["", _, _] => return Ok(()),
+        ["linux"] => ("linux", own_architecture.as_str()),
+        [architecture] => ("linux", architecture),
+        [os, architecture] | [os, architecture, _] => (os, architecture),
+        _ => {
+            let problem = format!("{requested:?} must be OS/ARCHITECTURE[/VARIANT]");
+            return Err(Error::field("platform", problem));
+        }
     };
-    let is_unknown = image.architecture.is_empty();
-    if os == "linux"
-        && (is_unknown || platform::same_architecture(architecture, &image.architecture))
-    {
-        Ok(())
-    } else {
-        // After this error, clients pull the image for the requested platform.
-        Err(Error::not_found(format!(
-            "image with reference {name} was found but its platform (linux/{}) does not match the specified \
-             platform ({requested_platform})",
-            image.architecture
-        )))
+    // An image that states no architecture matches every one.
+    let has_architecture = image_architecture.is_empty()
+        || platform::same_architecture(architecture, image_architecture);
+    if os == "linux" && has_architecture {
+        return Ok(());
     }
+    // After this error, clients pull the image for the requested platform.
+    Err(Error::not_found(format!(
+        "image with reference {name} was found but its platform (linux/{image_architecture}) does \
+         not match the specified platform ({requested})"
+    )))
 }

@@ -33,7 +33,6 @@ use crate::wire::exec::{ExecStart, NewExec};
 
 /// Exit code of a program that was not executed, or whose end is unknown, as in Docker.
 const EXIT_CODE_FAILED: i32 = 126;
-/// Exit code of a program that does not exist.
 const EXIT_CODE_NOT_FOUND: i32 = 127;
 
 fn find(request: &Request) -> Result<Arc<Exec>, Error> {
@@ -51,23 +50,23 @@ pub(crate) async fn create(mut request: Request) -> Answer {
     if args.is_empty() {
         return Err(Error::invalid("No exec command specified"));
     }
-    // The keys and variables are only validated here, and used at the start.
+    // The detach keys and the variables are only validated here, and used at the start.
     session::detach_keys(&config.detach_keys)?;
     for variable in &config.env {
         Variable::parse(variable).map_err(|problem| Error::field("Env", problem))?;
     }
-    let target = Target::of(&mut request).await?;
-    let described = target.describe().await?;
-    described.check_running()?;
-    described.check_awake()?;
-    // An unknown user is rejected now on this node. Other nodes only report it at the start.
+    let target = Target::of(&request).await?;
+    let container = target.describe().await?;
+    container.check_running()?;
+    container.check_responsive()?;
+    // If the container is found on this node, an unknown user is rejected now, else at the start.
     if let Ok(containers) = containers_if_here(&target).await {
         containers.check_user(target.id.as_str(), &config.user).await?;
     }
     let id = request.api.containers.execs.add(Exec {
         id: new_id(),
-        created: Instant::now(),
-        container: described.id,
+        created_at: Instant::now(),
+        container_id: container.id,
         args,
         size: watch::Sender::new(session::console_size(config.console_size)),
         config,
@@ -78,28 +77,28 @@ pub(crate) async fn create(mut request: Request) -> Answer {
 }
 
 pub(crate) async fn start(mut request: Request) -> Answer {
-    let start: ExecStart = request.json().await?;
+    let options: ExecStart = request.json().await?;
     let exec = find(&request)?;
     let api = Arc::clone(&request.api);
-    let target = Target::find(Arc::clone(&api), request.origin, exec.container.clone()).await?;
-    let described = target.describe().await?;
-    described.check_running()?;
-    described.check_awake()?;
+    let target = Target::find(Arc::clone(&api), request.origin, exec.container_id.clone()).await?;
+    let container = target.describe().await?;
+    container.check_running()?;
+    container.check_responsive()?;
     let config = &exec.config;
     let keys = session::detach_keys(&config.detach_keys)?;
     let streams = Streams {
-        stdin: config.attach_stdin && !start.detach,
+        stdin: config.attach_stdin && !options.detach,
         stdout: config.attach_stdout,
         stderr: config.attach_stderr,
-        is_framed: !start.tty,
+        is_framed: !options.tty, // Without a terminal, Docker multiplexes stdout and stderr.
         detach_keys: config.tty.then_some(keys),
     };
-    let permit = api.containers.reserve()?;
+    let permit = api.containers.reserve_session()?;
     let run = Run::begin(exec)?;
-    if let Some(size) = session::console_size(start.console_size) {
+    if let Some(size) = session::console_size(options.console_size) {
         run.exec.size.send_replace(Some(size));
     }
-    if start.detach {
+    if options.detach {
         let session = run.open(&target, streams.stdin).await?;
         permit.spawn(async move { run.end(session.finish().await.ok()) });
         return Ok(empty(StatusCode::OK));
@@ -134,7 +133,7 @@ impl Run {
     async fn open(&self, target: &Target, has_input: bool) -> Result<Session, Status> {
         let Exec { id, args, config, size, .. } = &*self.exec;
         let size = *size.borrow();
-        let (requests, stream) = session::requests(exec_request::Request::Start(StartExec {
+        let start = StartExec {
             args: args.clone(),
             env: config.env.clone(),
             cwd: config.working_dir.clone(),
@@ -142,12 +141,14 @@ impl Run {
             privileged: config.privileged,
             terminal: config.tty.then(|| size.unwrap_or_default()),
             has_input,
-            is_detached: false,
-        }));
-        let id = MetadataValue::try_from(id.as_str()).expect("IDs are hexadecimal digits");
-        let started = target.client().with_metadata(EXEC_KEY, id).exec(stream).response().await?;
-        let pid = started.metadata().get(PID_KEY);
-        if let Some(pid) = pid.and_then(|pid| pid.to_str().ok()?.parse().ok()) {
+            is_detached: false, // Also after a detached start, the stream delivers the exit code.
+        };
+        let (requests, stream) = session::request_channel(exec_request::Request::Start(start));
+        let exec_id = MetadataValue::try_from(id.as_str()).expect("IDs are hexadecimal digits");
+        let call = target.client().with_metadata(EXEC_KEY, exec_id).exec(stream);
+        let started = call.response().await?;
+        let pid_header = started.metadata().get(PID_KEY);
+        if let Some(pid) = pid_header.and_then(|header| header.to_str().ok()?.parse().ok()) {
             self.exec.pid.get_or_init(|| pid);
         }
         Ok(Session { requests, responses: started.into_inner() })
@@ -180,17 +181,17 @@ impl Run {
                 Ok(_) | Err(_) => "",
             };
             // Docker writes the reason for a failed start to standard output.
-            let streams = Streams {
-                stderr: streams.stderr && (ended.is_err() || !streams.stdout),
-                ..streams.clone()
-            };
-            session::show(&mut client, &streams, &format!("exec failed: {problem}{suffix}")).await;
+            let prefers_stdout = ended.is_ok() && streams.stdout;
+            let streams = Streams { stderr: streams.stderr && !prefers_stdout, ..streams.clone() };
+            let text = format!("exec failed: {problem}{suffix}");
+            session::show_error(&mut client, &streams, &text).await;
         }
         // Clients request the exit code only once, when the output ends, so it is stored first.
         self.end(ended.ok());
         client.close().await;
     }
 
+    /// Stores the exit code. Without a result, `Drop` records a failure.
     fn end(self, result: Option<ExecResult>) {
         if let Some(result) = result {
             self.exec.state.send_replace(State::Exited(result.exit_code));
@@ -212,7 +213,7 @@ pub(crate) async fn resize(request: Request) -> Answer {
     let exec = find(&request)?;
     let size = session::terminal_size(&request.query)?;
     let api = Arc::clone(&request.api);
-    let target = Target::find(api, request.origin, exec.container.clone()).await?;
+    let target = Target::find(api, request.origin, exec.container_id.clone()).await?;
     target.describe().await?.check_running()?;
     exec.size.send_replace(Some(size));
     Ok(empty(StatusCode::OK))
@@ -220,8 +221,10 @@ pub(crate) async fn resize(request: Request) -> Answer {
 
 pub(crate) async fn inspect(request: Request) -> Answer {
     let exec = find(&request)?;
-    let container = Target::find(Arc::clone(&request.api), request.origin, exec.container.clone());
-    if container.await.is_err_and(|error| error.status == StatusCode::NOT_FOUND) {
+    // An exec instance vanishes with its container. Other errors do not prevent the answer.
+    let found =
+        Target::find(Arc::clone(&request.api), request.origin, exec.container_id.clone()).await;
+    if found.is_err_and(|error| error.status == StatusCode::NOT_FOUND) {
         return Err(no_such_exec(&request));
     }
     let config = &exec.config;
@@ -248,7 +251,7 @@ pub(crate) async fn inspect(request: Request) -> Answer {
         "OpenStdout": config.attach_stdout,
         "OpenStderr": config.attach_stderr,
         "CanRemove": false,
-        "ContainerID": exec.container,
+        "ContainerID": exec.container_id,
         "DetachKeys": "",
         "Pid": exec.pid.get().unwrap_or(&0),
     }))

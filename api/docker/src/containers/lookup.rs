@@ -1,4 +1,4 @@
-//! Finds the container of a request, on this machine or in the cluster.
+//! Finds the container of a request on any node, describes it, and provides clients for its node.
 
 use std::sync::Arc;
 
@@ -9,6 +9,7 @@ use proto::containers::containers_client::ContainersClient;
 use proto::local::local_containers_client::LocalContainersClient;
 use proto::rpc;
 use serde::Deserialize;
+use tonic::body::Body;
 use tower::ServiceExt as _;
 use transport::authorize::{Caller, Origin};
 use types::{Labels, LogDriver, TaskId};
@@ -33,13 +34,14 @@ pub(super) struct Target {
     /// `None` for the container of a task.
     pub(super) local: Option<Arc<LocalContainer>>,
     pub(super) api: Arc<Parts>,
+    /// The caller, on whose behalf the node is called.
     origin: Origin,
 }
 
 /// The fields of the container's inspect document on which other calls depend.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Described {
+pub(super) struct Description {
     pub(super) id: String,
     pub(super) name: String,
     pub(super) state: State,
@@ -80,14 +82,14 @@ struct LogConfig {
     config: Option<Labels>,
 }
 
-impl Described {
+impl Description {
     pub(super) fn log_driver(&self) -> LogDriver {
         let LogConfig { driver, config } = &self.host_config.log_config;
         LogDriver { name: driver.clone(), options: config.clone().unwrap_or_default() }
     }
 
     /// Refuses a container whose processes cannot respond at the moment.
-    pub(super) fn check_awake(&self) -> Result<(), Error> {
+    pub(super) fn check_responsive(&self) -> Result<(), Error> {
         let problem = match &self.state {
             State { paused: true, .. } => "is paused, unpause the container first",
             State { restarting: true, .. } => "is restarting, wait until the container is running",
@@ -107,7 +109,7 @@ impl Described {
 
 impl Target {
     /// The container in the path of a request.
-    pub(super) async fn of(request: &mut Request) -> Result<Self, Error> {
+    pub(super) async fn of(request: &Request) -> Result<Self, Error> {
         let key = request.key().to_owned();
         Self::find(Arc::clone(&request.api), request.origin, key).await
     }
@@ -116,11 +118,12 @@ impl Target {
     /// service nor the ID of a task: `docker inspect` tries containers first, and would never show
     /// these objects.
     pub(super) async fn find(api: Arc<Parts>, origin: Origin, key: String) -> Result<Self, Error> {
-        // Callers with the read-only role only reach the containers of tasks.
+        // Users of the Unix socket and remote operators see all containers, readers only tasks.
         let sees_local = matches!(origin.peer.caller(), Caller::Local | Caller::Operator);
         let local = if sees_local { api.machine.containers.find_local(&key)? } else { None };
         let id = match &local {
             Some(found) => Some(found.id),
+            // Docker shows the names of containers with a leading slash.
             None => find_task(&api, key.trim_start_matches('/')).await?,
         };
         let id = id.ok_or_else(|| Error::not_found(format!("No such container: {key}")))?;
@@ -128,7 +131,7 @@ impl Target {
     }
 
     /// The ID of a local container. Fails for a task, which only the managers change.
-    pub(super) fn local_key(&self) -> Result<&str, Error> {
+    pub(super) fn local_id(&self) -> Result<&str, Error> {
         match self.local {
             Some(_) => Ok(self.id.as_str()),
             None => Err(Error::conflict(format!(
@@ -138,20 +141,17 @@ impl Target {
         }
     }
 
-    /// The containers of this machine.
     pub(super) fn containers(&self) -> &Containers {
         &self.api.machine.containers
     }
 
     pub(super) fn client(&self) -> ContainersClient {
-        let client = ContainersClient::new(self.channel());
-        client.max_decoding_message_size(MESSAGE_BYTES_MAX)
+        ContainersClient::new(self.channel()).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    /// A client for `Commit` and `Export` on another node.
-    pub(super) fn files_client(&self) -> LocalContainersClient {
-        let client = LocalContainersClient::new(self.channel());
-        client.max_decoding_message_size(MESSAGE_BYTES_MAX)
+    /// `Commit` and `Export` are in the service for local containers, but also accept tasks.
+    pub(super) fn commit_export_client(&self) -> LocalContainersClient {
+        LocalContainersClient::new(self.channel()).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     /// A channel whose requests go to this container, on behalf of the caller.
@@ -159,73 +159,76 @@ impl Target {
         let id = http::HeaderValue::try_from(self.id.as_str()).expect("IDs are visible ASCII");
         let origin = self.origin;
         let router = self.api.containers.router.clone();
-        rpc::Channel::new(router.map_request(
-            move |mut request: http::Request<tonic::body::Body>| {
-                request.headers_mut().insert(CONTAINER_KEY, id.clone());
-                request.extensions_mut().insert(origin);
-                request
-            },
-        ))
+        rpc::Channel::new(router.map_request(move |mut request: http::Request<Body>| {
+            request.headers_mut().insert(CONTAINER_KEY, id.clone());
+            request.extensions_mut().insert(origin);
+            request
+        }))
     }
 
     /// Docker's document for the container.
     pub(super) async fn document(&self, with_size: bool) -> Result<String, Error> {
-        let request = InspectRequest { with_size };
-        Ok(self.client().inspect(request).await?.json)
+        Ok(self.client().inspect(InspectRequest { with_size }).await?.json)
     }
 
-    pub(super) async fn describe(&self) -> Result<Described, Error> {
+    pub(super) async fn describe(&self) -> Result<Description, Error> {
         let with_size = false;
-        let described = serde_json::from_str(&self.document(with_size).await?);
-        described.map_err(|error| {
+        serde_json::from_str(&self.document(with_size).await?).map_err(|error| {
             Error::internal(format!("invalid description of a container: {error}"))
         })
     }
 
     /// Records an event of the container for `docker events`, if it is on this machine.
-    pub(super) async fn report(&self, action: &str, attributes: &[(&str, String)]) {
+    pub(super) async fn report_event(&self, action: &str, attributes: &[(&str, String)]) {
         self.containers().report(self.id, action, attributes).await;
     }
 }
 
 /// Finds a task by its name or full container ID, and on this machine also by an ID prefix.
 async fn find_task(api: &Parts, key: &str) -> Result<Option<TaskId>, Error> {
-    let containers = &api.machine.containers;
-    let cluster = api.daemon.cluster();
     // Task names contain dots. `docker inspect` also tries image names, which can have `:/@`.
     if key.contains('.') && !key.contains([':', '/', '@']) {
-        // The managers know the replica's latest task, so they are consulted first. Without a
-        // quorum, a task on this machine is still found, and other names fail with that error.
-        let confirmed = confirm_state(cluster).await;
-        let cluster = confirmed.as_ref().ok().and_then(Option::as_ref);
-        match cluster.map(|cluster| cluster.find_container(key)) {
-            Some(Ok(found)) => return Ok(found.task),
-            None | Some(Err(control_api::Error::NotFound { .. })) => {}
-            Some(Err(error)) => return Err(error.into()),
-        }
-        return match containers.find(key).await? {
-            Some(found) => Ok(Some(found.id)),
-            None => confirmed.map(|_| None),
-        };
+        return find_task_by_name(api, key).await;
     }
     if key.is_empty() || !key.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return Ok(None);
     }
-    let task_here = containers.find_task(key).await?;
+    let task_here = api.machine.containers.find_task(key).await?;
     if task_here.is_some() || key.len() != ID_DIGITS {
         return Ok(task_here);
     }
-    let confirmed = confirm_state(cluster.clone()).await;
+    let cluster = api.daemon.cluster();
+    let confirmed = confirm_state(cluster.as_ref()).await;
     // A missing quorum is only an error for an ID that the possibly stale state knows. Other IDs
     // yield "not found", so clients still learn that a container of this machine was removed.
     let found = cluster.and_then(|cluster| cluster.find_task_id(|id| container_id(id) == key));
-    if found.is_some() { confirmed.map(|_| found) } else { Ok(None) }
+    if found.is_some() {
+        confirmed?;
+    }
+    Ok(found)
 }
 
-/// Waits until a quorum confirms that the manager's state is current. `None` is passed through.
-async fn confirm_state(cluster: Option<ControlApi>) -> Result<Option<ControlApi>, Error> {
-    if let Some(cluster) = &cluster {
+/// The managers know the replica's latest task, so they are consulted first. Without a quorum, a
+/// task on this machine is still found, and other names fail with that error.
+async fn find_task_by_name(api: &Parts, name: &str) -> Result<Option<TaskId>, Error> {
+    let cluster = api.daemon.cluster();
+    let confirmed = confirm_state(cluster.as_ref()).await;
+    let current_cluster = cluster.filter(|_| confirmed.is_ok());
+    match current_cluster.map(|cluster| cluster.find_container(name)) {
+        Some(Ok(found)) => return Ok(found.task),
+        None | Some(Err(control_api::Error::NotFound { .. })) => {}
+        Some(Err(error)) => return Err(error.into()),
+    }
+    match api.machine.containers.find(name).await? {
+        Some(found) => Ok(Some(found.id)),
+        None => confirmed.and(Ok(None)),
+    }
+}
+
+/// On a manager, waits until a quorum confirms that its state is current.
+async fn confirm_state(cluster: Option<&ControlApi>) -> Result<(), Error> {
+    if let Some(cluster) = cluster {
         cluster.catch_up().await?;
     }
-    Ok(cluster)
+    Ok(())
 }

@@ -10,13 +10,13 @@ use crate::request::Query;
 
 /// Parses a name and a separate tag, which can be empty or a digest.
 pub(crate) fn parse(name: &str, tag: &str) -> Result<Reference, Error> {
-    let parsed = name.parse::<Reference>().and_then(|name| match tag {
-        "" => Ok(name),
-        digest if digest.contains(':') => name.with_digest(digest),
-        tag => name.with_tag(tag),
+    let parsed = name.parse::<Reference>().and_then(|reference| match tag {
+        "" => Ok(reference),
+        digest if digest.contains(':') => reference.with_digest(digest),
+        tag => reference.with_tag(tag),
     });
     parsed.map_err(|problem| {
-        let full_name = [name, tag].join(if tag.is_empty() { "" } else { ":" });
+        let full_name = if tag.is_empty() { name.to_owned() } else { format!("{name}:{tag}") };
         Error::invalid(format!("invalid reference format: {full_name:?}: {problem}"))
     })
 }
@@ -26,38 +26,38 @@ pub(crate) fn is_repository(name: &Reference) -> bool {
     name.tag().is_none() && name.digest().is_none()
 }
 
-/// Parses the `platform` parameters: `os/architecture[/variant]`, only `linux`, only an
-/// architecture, or a JSON object.
 fn platforms(query: &Query) -> Result<Vec<Platform>, Error> {
-    let parse = |text: &str| {
-        if text.starts_with('{') {
-            let fields = serde_json::from_str::<PlatformFields>(text);
-            return Ok(fields.map_err(|error| Error::field("platform", error))?.into());
-        }
-        let own = Platform::current();
-        let text = text.to_ascii_lowercase();
-        let mut parts = text.splitn(3, '/');
-        let mut next_part = || parts.next().unwrap_or_default();
-        Ok(match [next_part(), next_part(), next_part()] {
-            ["linux", "", ""] => own,
-            [architecture, "", ""] => Platform::new(&own.os, architecture),
-            [os, architecture, variant] => {
-                Platform { variant: variant.to_owned(), ..Platform::new(os, architecture) }
-            }
-        })
-    };
-    let texts = query.all("platform").filter(|text| !text.is_empty());
-    texts.map(parse).collect()
+    query.all("platform").filter(|text| !text.is_empty()).map(parse_platform).collect()
 }
 
-fn is_same(first: &Platform, second: &Platform) -> bool {
+/// Parses `os/architecture[/variant]`, only `linux`, only an architecture, or a JSON object.
+fn parse_platform(text: &str) -> Result<Platform, Error> {
+    if text.starts_with('{') {
+        let fields = serde_json::from_str::<PlatformFields>(text);
+        return Ok(fields.map_err(|error| Error::field("platform", error))?.into());
+    }
+    let own = Platform::current();
+    let lowercase = text.to_ascii_lowercase();
+    let mut parts = lowercase.splitn(3, '/');
+    let mut part_or_empty = || parts.next().unwrap_or_default();
+    Ok(match [part_or_empty(), part_or_empty(), part_or_empty()] {
+        ["linux", "", ""] => own,
+        [architecture, "", ""] => Platform::new(&own.os, architecture),
+        [os, architecture, variant] => {
+            Platform { variant: variant.to_owned(), ..Platform::new(os, architecture) }
+        }
+    })
+}
+
+/// Unlike `==`, this accepts aliases of an architecture, and an omitted default variant.
+fn is_equivalent(first: &Platform, second: &Platform) -> bool {
     first.can_run(second) && second.can_run(first)
 }
 
 /// Rejects a request for images of another platform than that of this machine.
 pub(crate) fn require_own_platform(query: &Query) -> Result<(), Error> {
     let own = Platform::current();
-    match platforms(query)?.iter().find(|platform| !is_same(platform, &own)) {
+    match platforms(query)?.iter().find(|platform| !is_equivalent(platform, &own)) {
         Some(other) => Err(Error::field(
             "platform",
             format!("{other} is not supported: this node receives images for {own}"),
@@ -67,14 +67,15 @@ pub(crate) fn require_own_platform(query: &Query) -> Result<(), Error> {
 }
 
 /// Rejects a request for another platform than that of the image.
-pub(crate) fn require_platform(query: &Query, image: &ImageDetails) -> Result<(), Error> {
+pub(crate) fn require_image_platform(query: &Query, image: &ImageDetails) -> Result<(), Error> {
     let actual = Platform {
         variant: image.variant.clone(),
         ..Platform::new(&image.os, &image.architecture)
     };
-    match platforms(query)?.iter().find(|platform| !is_same(platform, &actual)) {
+    match platforms(query)?.iter().find(|platform| !is_equivalent(platform, &actual)) {
         Some(other) => Err(Error::not_found(format!(
-            "image {} was found but does not match the specified platform: wanted {other}, actual {actual}",
+            "image {} was found but does not match the specified platform: wanted {other}, \
+             actual {actual}",
             image.id
         ))),
         None => Ok(()),

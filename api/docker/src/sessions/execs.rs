@@ -18,14 +18,14 @@ const EXECS_MAX: usize = 4096;
 pub(crate) enum State {
     Created,
     Running,
-    Exited(i32),
+    Exited(i32), // With the exit code.
 }
 
 pub(crate) struct Exec {
     pub(crate) id: String,
-    pub(crate) created: Instant,
-    /// Docker's ID of its container.
-    pub(crate) container: String,
+    pub(crate) created_at: Instant,
+    pub(crate) container_id: String,
+    /// The command line, which was taken out of `config`, the body of the client's request.
     pub(crate) args: Vec<String>,
     pub(crate) config: NewExec,
     pub(crate) state: watch::Sender<State>,
@@ -49,28 +49,30 @@ impl Execs {
         let id = exec.id.clone();
         let mut all = self.0.lock();
         if all.len() >= EXECS_MAX {
-            // An idle instance always exists, because fewer than `EXECS_MAX` can run at a time.
-            let idle = all.iter().filter(|(_, exec)| *exec.state.borrow() != State::Running);
-            let oldest = idle.min_by_key(|(_, exec)| exec.created).map(|(id, _)| id.clone());
-            all.remove(&oldest.unwrap_or_default());
+            // An idle instance always exists, because at most `SESSIONS_MAX` run at a time.
+            let idle = all.values().filter(|exec| *exec.state.borrow() != State::Running);
+            let oldest_id = idle.min_by_key(|exec| exec.created_at).map(|exec| exec.id.clone());
+            if let Some(oldest_id) = oldest_id {
+                all.remove(&oldest_id);
+            }
         }
         all.insert(id.clone(), Arc::new(exec));
         id
     }
 
     /// The IDs of the instances of a container that have not ended, the oldest first.
-    pub(crate) fn of_container(&self, container: &str) -> Vec<String> {
+    pub(crate) fn unfinished_ids(&self, container: &str) -> Vec<String> {
         let all = self.0.lock();
         let has_ended = |exec: &Exec| matches!(*exec.state.borrow(), State::Exited(_));
-        let mut found: Vec<&Arc<Exec>> =
-            all.values().filter(|exec| exec.container == container && !has_ended(exec)).collect();
-        found.sort_by_key(|exec| exec.created);
+        let is_wanted = |exec: &&Arc<Exec>| exec.container_id == container && !has_ended(exec);
+        let mut found: Vec<&Arc<Exec>> = all.values().filter(is_wanted).collect();
+        found.sort_by_key(|exec| exec.created_at);
         found.iter().map(|exec| exec.id.clone()).collect()
     }
 }
 
 /// A random ID of 64 hexadecimal digits.
 pub(crate) fn new_id() -> String {
-    let halves = [(); 2].map(|()| format!("{:032x}", u128::from_be_bytes(OsRandom.bytes())));
-    halves.concat()
+    let random = || u128::from_be_bytes(OsRandom.bytes());
+    format!("{:032x}{:032x}", random(), random())
 }

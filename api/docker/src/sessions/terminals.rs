@@ -15,16 +15,17 @@ type Sizes = BTreeMap<TaskId, watch::Sender<Option<TerminalSize>>>;
 pub(crate) struct Terminals(Mutex<Sizes>);
 
 impl Terminals {
-    /// The channel for a container's terminal size. Also removes the entries that no request holds
-    /// and that belong to no existing local container.
-    pub(crate) fn of(
+    /// Finds or creates the channel for a container's terminal size, and removes unused ones. Those
+    /// of local containers stay, because a resize can precede the attach.
+    pub(crate) fn size_channel(
         &self,
         id: TaskId,
         containers: &Containers,
     ) -> watch::Sender<Option<TerminalSize>> {
         let local_ids: BTreeSet<TaskId> = containers.local_ids().into_iter().collect();
         let mut sizes = self.0.lock();
-        sizes.retain(|id, size| size.sender_count() > 1 || local_ids.contains(id));
+        // The map itself holds one sender, so any further one belongs to a request.
+        sizes.retain(|other_id, sender| sender.sender_count() > 1 || local_ids.contains(other_id));
         sizes.entry(id).or_default().clone()
     }
 }

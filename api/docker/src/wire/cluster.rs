@@ -1,4 +1,4 @@
-//! Converts the results of the control API, which it calls views, to Docker's JSON types.
+//! Converts the control API's views of objects to Docker's JSON types.
 
 use control_api::{ClusterView, NetworkDetails, NodeView, ServiceView};
 use docker_wire::network::{self, Network, Peer, ServiceTask};
@@ -32,9 +32,8 @@ pub(crate) fn swarm(cluster: &ClusterView) -> Swarm {
         spec: (&cluster.spec).into(),
         tls: TlsInfo {
             trust_root: cluster.root_cert_pem.clone(),
-            cert_issuer_subject: issuer.map_or_else(String::new, |issuer| issuer.subject.clone()),
-            cert_issuer_public_key: issuer
-                .map_or_else(String::new, |issuer| issuer.public_key.clone()),
+            cert_issuer_subject: issuer.map(|ca| ca.subject.clone()).unwrap_or_default(),
+            cert_issuer_public_key: issuer.map(|ca| ca.public_key.clone()).unwrap_or_default(),
         },
         root_rotation_in_progress: cluster.root_rotation.is_some(),
         default_addr_pool: pools,
@@ -45,7 +44,8 @@ pub(crate) fn swarm(cluster: &ClusterView) -> Swarm {
 }
 
 pub(crate) fn node(view: &NodeView, cluster: &ClusterView) -> Node {
-    // During a rotation, the node trusts the new or the old root, which its digest identifies.
+    // A node only reports the digest of the root that it trusts, which during a rotation is the new
+    // or the old one. `of_node` looks it up in these pairs of digest and certificate.
     let next_root =
         cluster.root_rotation.iter().map(|next| (&next.trust_root_digest, &next.cert_pem));
     let roots = next_root.chain([(&cluster.trust_root_digest, &cluster.root_cert_pem)]);
@@ -67,8 +67,9 @@ pub(crate) fn task(task: &types::Task, networks: &Networks) -> Task {
     Task::new(task, worker_api::containers::container_id(task.id), networks)
 }
 
-/// Adds the nodes of a cluster network, and its services if requested.
-pub(crate) fn with_details(
+/// Adds the nodes of a cluster network, and its services if `is_verbose`. The IDs of peers and the
+/// index of the load balancer have no counterpart here, and `Host IP` shows the node's name.
+pub(crate) fn network_with_details(
     mut network: Network,
     details: &NetworkDetails,
     is_verbose: bool,
@@ -82,9 +83,8 @@ pub(crate) fn with_details(
     if !is_verbose {
         return network;
     }
-    let address = |address: Option<&IpNet>| {
-        address.map_or_else(String::new, |address| address.addr().to_string())
-    };
+    let ip_text =
+        |subnet: Option<&IpNet>| subnet.map_or_else(String::new, |net| net.addr().to_string());
     for service in &details.services {
         let ports = service
             .ports
@@ -93,11 +93,11 @@ pub(crate) fn with_details(
         let tasks = service.tasks.iter().map(|task| ServiceTask {
             name: format!("{}.{}", task.name, task.id),
             endpoint_id: task.id.to_string(),
-            endpoint_ip: address(task.addresses.first()),
+            endpoint_ip: ip_text(task.addresses.first()),
             info: [("Host IP".to_owned(), task.node_name.clone())].into(),
         });
         let wire_service = network::Service {
-            vip: address(service.virtual_ips.first()),
+            vip: ip_text(service.virtual_ips.first()),
             ports: ports.collect(),
             local_lb_index: 0,
             tasks: tasks.collect(),

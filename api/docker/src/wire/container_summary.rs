@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use docker_wire::inspect::{ContainerDocument, EndpointSettings, MountPoint};
 use selection::container::Container;
 use serde::Serialize;
-use types::network::{Protocol, PublishedPort};
+use types::network::PublishedPort;
 use types::{Labels, Timestamp};
 
 use super::is_default;
@@ -23,9 +23,10 @@ pub(crate) struct ContainerSummary {
     /// In seconds since 1970.
     created: u64,
     ports: Vec<Port>,
-    #[serde(skip_serializing_if = "is_default")]
+    /// With `size=1`: the bytes that the container has written, and those including its image.
+    #[serde(skip_serializing_if = "Option::is_none")]
     size_rw: Option<u64>,
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     size_root_fs: Option<u64>,
     labels: Labels,
     state: &'static str,
@@ -44,7 +45,7 @@ struct Port {
     #[serde(skip_serializing_if = "is_default")]
     public_port: u16,
     #[serde(rename = "Type")]
-    protocol: &'static str,
+    protocol: String,
 }
 
 #[derive(Debug, Serialize)]
@@ -62,6 +63,8 @@ struct NetworkSettings {
 }
 
 impl ContainerSummary {
+    /// Mounts and networks come from `document`, the container's inspection. `link_names` are its
+    /// additional names from `--link`. Mounts and names are sorted, so that their order is stable.
     pub(crate) fn new(
         container: Container,
         link_names: &[String],
@@ -71,24 +74,23 @@ impl ContainerSummary {
     ) -> Self {
         document.mounts.sort_by(|left, right| left.destination.cmp(&right.destination));
         for endpoint in document.network_settings.networks.values_mut() {
-            // As in Docker, only the description of a single container has these fields.
+            // As in Docker, only `inspect` shows these fields.
             endpoint.links = None;
             endpoint.aliases = None;
             endpoint.dns_names = None;
             endpoint.driver_opts = None;
         }
-        let words = container
-            .command
-            .iter()
-            .map(|word| if word.contains(' ') { format!("'{word}'") } else { word.clone() });
+        // As in Docker, an argument with a space is quoted.
+        let quote =
+            |word: &String| if word.contains(' ') { format!("'{word}'") } else { word.clone() };
         let mut names: Vec<String> =
             link_names.iter().chain([&container.name]).map(|name| format!("/{name}")).collect();
         names.sort_unstable();
         Self {
             names,
-            command: words.collect::<Vec<_>>().join(" "),
-            created: container.created.0 / 1_000_000_000,
-            ports: container.ports.iter().flat_map(ports).collect(),
+            command: container.command.iter().map(quote).collect::<Vec<_>>().join(" "),
+            created: container.created.since(Timestamp::default()).as_secs(),
+            ports: container.ports.iter().flat_map(port_entries).collect(),
             size_rw: with_size.then_some(container.size_bytes),
             size_root_fs: with_size.then_some(container.total_size_bytes),
             state: container.state.name(),
@@ -107,8 +109,8 @@ impl ContainerSummary {
     }
 }
 
-/// One entry for each host address of a port. One that is not published (0) has no address.
-fn ports(port: &PublishedPort) -> impl Iterator<Item = Port> {
+/// One entry for each host address of a port. If the published port is 0, both are omitted.
+fn port_entries(port: &PublishedPort) -> impl Iterator<Item = Port> {
     let addresses = match (port.published_port, port.host_ip) {
         (0, _) => vec![String::new()],
         (_, None) => vec!["0.0.0.0".to_owned(), "::".to_owned()],
@@ -118,10 +120,6 @@ fn ports(port: &PublishedPort) -> impl Iterator<Item = Port> {
         ip,
         private_port: port.target_port,
         public_port: port.published_port,
-        protocol: match port.protocol {
-            Protocol::Tcp => "tcp",
-            Protocol::Udp => "udp",
-            Protocol::Sctp => "sctp",
-        },
+        protocol: port.protocol.to_string(),
     })
 }

@@ -9,7 +9,6 @@ use worker_api::images::{HistoryEntry, ImageDetails, ListedImage, Origin, Remove
 use super::{null_if_empty, time};
 use crate::version::Version;
 
-/// An image in a list.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Summary {
@@ -30,8 +29,8 @@ pub(crate) struct Summary {
 impl Summary {
     pub(crate) fn new(listed: ListedImage, shared_bytes: Option<u64>, version: Version) -> Self {
         let image = listed.image;
-        let mut repo_tags = texts(&image.names);
-        let mut repo_digests = texts(&image.repo_digests);
+        let mut repo_tags = reference_texts(&image.names);
+        let mut repo_digests = reference_texts(&image.repo_digests);
         // Before API 1.43, a dangling image has these placeholders instead of empty lists.
         if repo_tags.is_empty() && repo_digests.is_empty() && version < Version(43) {
             repo_tags.push("<none>:<none>".to_owned());
@@ -39,10 +38,10 @@ impl Summary {
         }
         Self {
             id: image.id.to_string(),
-            parent_id: parent(listed.origin),
+            parent_id: parent_id(listed.origin),
             repo_tags,
             repo_digests,
-            created: seconds(image.created),
+            created: unix_seconds(image.created),
             size: image.size_bytes,
             virtual_size: image.size_bytes,
             shared_size: shared_bytes.map_or(-1, u64::cast_signed),
@@ -52,35 +51,40 @@ impl Summary {
     }
 }
 
-/// The description of an image, with the empty fields that older scripts read.
-pub(crate) fn details(details: &ImageDetails, comment: &str, origin: Origin) -> Value {
+/// The inspection of an image, with the empty fields that older scripts read. `origin` has its
+/// parent and the time of its latest tag.
+pub(crate) fn inspection(details: &ImageDetails, comment: &str, origin: Origin) -> Value {
     let mut image = json!(details);
-    let config = json!({
+    let config_defaults = json!({
         "User": "", "WorkingDir": "", "Env": null, "Cmd": null, "Entrypoint": null, "Volumes": null,
         "OnBuild": null, "Labels": null,
     });
-    add_missing(&mut image["Config"], config);
+    add_missing(&mut image["Config"], config_defaults);
     // Docker omits the settings of a health check that are zero.
     if let Some(Value::Object(check)) = image["Config"].get_mut("Healthcheck") {
         check.retain(|_, value| *value != 0);
     }
-    let top_level = json!({
-        "Parent": parent(origin), "Comment": comment, "DockerVersion": "", "VirtualSize": details.size_bytes,
+    let further_fields = json!({
+        "Parent": parent_id(origin),
+        "Comment": comment,
+        "DockerVersion": "",
+        "VirtualSize": details.size_bytes,
         "GraphDriver": {"Name": "overlayfs", "Data": null},
         "Metadata": {"LastTagTime": Time(origin.tagged_at)},
     });
-    add_missing(&mut image, top_level);
+    add_missing(&mut image, further_fields);
     image
 }
 
-/// A time in Go's form.
+/// Lets `json!` write a time as Go does, in RFC 3339 form.
 #[derive(Serialize)]
 struct Time(#[serde(serialize_with = "time")] Timestamp);
 
-fn parent(origin: Origin) -> String {
+fn parent_id(origin: Origin) -> String {
     origin.parent.map_or_else(String::new, |id| id.to_string())
 }
 
+/// Adds the fields of `defaults` that `object` lacks. Does nothing unless both are JSON objects.
 fn add_missing(object: &mut Value, defaults: Value) {
     if let (Value::Object(object), Value::Object(defaults)) = (object, defaults) {
         for (key, value) in defaults {
@@ -109,7 +113,7 @@ pub(crate) fn history(image: &ImageDetails, entries: Vec<HistoryEntry>) -> Vec<H
         .rev()
         .map(|entry| HistoryItem {
             id: "<missing>".to_owned(),
-            created: seconds(entry.created),
+            created: unix_seconds(entry.created),
             created_by: entry.created_by,
             tags: vec![],
             size: entry.size_bytes,
@@ -118,12 +122,11 @@ pub(crate) fn history(image: &ImageDetails, entries: Vec<HistoryEntry>) -> Vec<H
         .collect();
     if let Some(newest) = items.first_mut() {
         newest.id = image.id.to_string();
-        newest.tags = texts(&image.names);
+        newest.tags = reference_texts(&image.names);
     }
     items
 }
 
-/// An effect of a removal.
 #[derive(Debug, Serialize)]
 pub(crate) enum Removal {
     Untagged(String),
@@ -131,15 +134,15 @@ pub(crate) enum Removal {
 }
 
 pub(crate) fn removals(removed: &Removed) -> Vec<Removal> {
-    let untagged = texts(&removed.untagged).into_iter().map(Removal::Untagged);
+    let untagged = reference_texts(&removed.untagged).into_iter().map(Removal::Untagged);
     let deleted = removed.deleted.iter().map(ToString::to_string);
     untagged.chain(deleted.map(Removal::Deleted)).collect()
 }
 
-fn texts(names: &[Reference]) -> Vec<String> {
+fn reference_texts(names: &[Reference]) -> Vec<String> {
     names.iter().map(Reference::to_string).collect()
 }
 
-fn seconds(at: Timestamp) -> u64 {
+fn unix_seconds(at: Timestamp) -> u64 {
     at.since(Timestamp::default()).as_secs()
 }

@@ -9,16 +9,16 @@ use types::Timestamp;
 
 use super::{Empty, is_default, time};
 
-/// Nanoseconds in a second, and nano-CPUs in a CPU.
-const NANOS: u64 = 1_000_000_000;
+const NANOS_PER_SECOND: u64 = 1_000_000_000;
+const NANO_CPUS_PER_CPU: u64 = 1_000_000_000;
 
 /// Start of this machine, in nanoseconds since 1970.
-static BOOTED: LazyLock<u64> = LazyLock::new(|| {
+static BOOTED_AT: LazyLock<u64> = LazyLock::new(|| {
     let uptime = u64::try_from(rustix::system::sysinfo().uptime).unwrap_or_default();
-    Timestamp::now().0.saturating_sub(uptime.saturating_mul(NANOS))
+    Timestamp::now().0.saturating_sub(uptime.saturating_mul(NANOS_PER_SECOND))
 });
 
-/// One sample, with Docker's field names. Those with `pre` repeat values of the previous sample.
+/// One sample, with Docker's field names. Those that start with `pre` are from the previous one.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Statistics {
     name: String,
@@ -29,6 +29,7 @@ pub(crate) struct Statistics {
     preread: Timestamp,
     pids_stats: Pids,
     blkio_stats: BlockIo,
+    // The next two fields are for Windows, and stay empty.
     num_procs: u32,
     storage_stats: Empty,
     cpu_stats: Cpu,
@@ -47,7 +48,7 @@ struct Pids {
 #[derive(Clone, Debug, Default, Serialize)]
 struct BlockIo {
     io_service_bytes_recursive: Value,
-    // Docker leaves these empty with cgroup version 2.
+    // Docker leaves these empty with cgroup version 2. `()` becomes `null`.
     io_serviced_recursive: (),
     io_queue_recursive: (),
     io_service_time_recursive: (),
@@ -61,7 +62,7 @@ struct BlockIo {
 struct Cpu {
     cpu_usage: CpuUsage,
     /// Nanoseconds since this machine's boot, times the number of CPUs of the container's node.
-    /// Clients only use the difference between two values.
+    /// Clients only use the difference between two values, so any fixed start serves.
     #[serde(skip_serializing_if = "is_default")]
     system_cpu_usage: u64,
     #[serde(skip_serializing_if = "is_default")]
@@ -105,51 +106,52 @@ impl Statistics {
         Self { name, id, ..Self::default() }
     }
 
-    /// The statistics for the measurement `new`, with `self` as the previous sample.
-    pub(crate) fn next(&self, new: &ContainerStatistics) -> Self {
-        // An older daemon omits `machine_cpus`, so the container's CPU limit replaces it.
-        let online_cpus = new.machine_cpus.max(new.nano_cpus.div_ceil(NANOS));
-        let available_nanos = new.time.saturating_sub(*BOOTED).saturating_mul(online_cpus);
+    /// The next sample, with `self` as the previous one. A measurement has only totals, which
+    /// appear as the block device 0:0 and the interface `eth0`.
+    pub(crate) fn next(&self, measured: &ContainerStatistics) -> Self {
+        // An older daemon reports 0 for `machine_cpus`. The maximum is then the container's limit.
+        let online_cpus = measured.machine_cpus.max(measured.nano_cpus.div_ceil(NANO_CPUS_PER_CPU));
+        let available_nanos = measured.time.saturating_sub(*BOOTED_AT).saturating_mul(online_cpus);
         Self {
-            read: Timestamp(new.time),
+            read: Timestamp(measured.time),
             preread: self.read,
-            pids_stats: Pids { current: new.processes },
+            pids_stats: Pids { current: measured.processes },
             blkio_stats: BlockIo {
                 io_service_bytes_recursive: json!([
-                    {"major": 0, "minor": 0, "op": "read", "value": new.read_bytes},
-                    {"major": 0, "minor": 0, "op": "write", "value": new.written_bytes},
+                    {"major": 0, "minor": 0, "op": "read", "value": measured.read_bytes},
+                    {"major": 0, "minor": 0, "op": "write", "value": measured.written_bytes},
                 ]),
                 ..BlockIo::default()
             },
             cpu_stats: Cpu {
                 cpu_usage: CpuUsage {
-                    total_usage: new.cpu_nanos,
-                    usage_in_kernelmode: new.cpu_kernel_nanos,
-                    usage_in_usermode: new.cpu_user_nanos,
+                    total_usage: measured.cpu_nanos,
+                    usage_in_kernelmode: measured.cpu_kernel_nanos,
+                    usage_in_usermode: measured.cpu_user_nanos,
                 },
                 system_cpu_usage: available_nanos,
                 online_cpus,
                 throttling_data: Throttling {
-                    periods: new.periods,
-                    throttled_periods: new.throttled_periods,
-                    throttled_time: new.throttled_nanos,
+                    periods: measured.periods,
+                    throttled_periods: measured.throttled_periods,
+                    throttled_time: measured.throttled_nanos,
                 },
             },
             precpu_stats: self.cpu_stats,
             memory_stats: Memory {
-                usage: new.memory_bytes,
-                stats: Some(Cache::default()),
-                limit: new.memory_limit_bytes,
+                usage: measured.memory_bytes,
+                stats: Some(Cache::default()), // Zero, because `usage` already excludes it.
+                limit: measured.memory_limit_bytes,
             },
             networks: json!({"eth0": {
-                "rx_bytes": new.received_bytes,
-                "rx_packets": new.received_packets,
-                "rx_errors": new.received_errors,
-                "rx_dropped": new.received_dropped,
-                "tx_bytes": new.sent_bytes,
-                "tx_packets": new.sent_packets,
-                "tx_errors": new.sent_errors,
-                "tx_dropped": new.sent_dropped,
+                "rx_bytes": measured.received_bytes,
+                "rx_packets": measured.received_packets,
+                "rx_errors": measured.received_errors,
+                "rx_dropped": measured.received_dropped,
+                "tx_bytes": measured.sent_bytes,
+                "tx_packets": measured.sent_packets,
+                "tx_errors": measured.sent_errors,
+                "tx_dropped": measured.sent_dropped,
             }}),
             ..self.clone()
         }
@@ -163,26 +165,26 @@ mod tests {
     #[test]
     fn processors_are_those_of_the_machine() {
         let limited = ContainerStatistics {
-            time: *BOOTED + NANOS,
-            nano_cpus: NANOS / 2,
+            time: *BOOTED_AT + NANOS_PER_SECOND,
+            nano_cpus: NANO_CPUS_PER_CPU / 2,
             machine_cpus: 4,
             ..ContainerStatistics::default()
         };
         let cpu = Statistics::default().next(&limited).cpu_stats;
-        assert_eq!((cpu.online_cpus, cpu.system_cpu_usage), (4, 4 * NANOS));
+        assert_eq!((cpu.online_cpus, cpu.system_cpu_usage), (4, 4 * NANOS_PER_SECOND));
     }
 
     #[test]
     fn clients_compute_the_share_of_one_processor() {
         let measured = |secs: u64, cpu_nanos| ContainerStatistics {
-            time: *BOOTED + secs * NANOS,
+            time: *BOOTED_AT + secs * NANOS_PER_SECOND,
             cpu_nanos,
-            nano_cpus: 128 * NANOS,
+            nano_cpus: 128 * NANO_CPUS_PER_CPU, // The number of CPUs cancels out.
             ..ContainerStatistics::default()
         };
-        let first = Statistics::default().next(&measured(0, NANOS));
+        let first = Statistics::default().next(&measured(0, NANOS_PER_SECOND));
         let Statistics { cpu_stats: new, precpu_stats: old, .. } =
-            first.next(&measured(2, 4 * NANOS));
+            first.next(&measured(2, 4 * NANOS_PER_SECOND));
         let used = new.cpu_usage.total_usage - old.cpu_usage.total_usage;
         let available_nanos = new.system_cpu_usage - old.system_cpu_usage;
         // This is the formula of `docker stats`: 3 s of CPU time within 2 s are 150 %.

@@ -6,10 +6,12 @@ use types::Timestamp;
 use types::volume::{DriverConfig, LOCAL_DRIVER};
 use worker_api::volumes::{NewVolume, VolumeSummary};
 
+/// A volume as Docker shows it: `null` for no labels or options, and an empty path for no files.
 pub(crate) fn to_wire(summary: VolumeSummary) -> Volume {
     let volume = summary.volume;
     let mountpoint = summary.mountpoint.unwrap_or_default();
-    // A volume of the local driver exists once per node, even if its files are on shared storage.
+    // Docker's scope `global` means that other nodes reach the same data. A volume of the local
+    // driver exists once per node, even if its files are on shared storage.
     let is_global = volume.is_shared && volume.driver != LOCAL_DRIVER;
     Volume {
         created_at: Timestamp(volume.created_at),
@@ -20,7 +22,7 @@ pub(crate) fn to_wire(summary: VolumeSummary) -> Volume {
         options: Some(volume.options).filter(|options| !options.is_empty()),
         scope: if is_global { "global" } else { "local" },
         usage_data: None,
-        tasks: None,
+        tasks: None, // Docker lacks this field, which is for `swarmctl`.
     }
 }
 
@@ -35,7 +37,7 @@ pub(crate) fn with_usage(summary: VolumeSummary, size_bytes: Option<u64>) -> Vol
     }
 }
 
-pub(crate) fn from_wire(create: Create) -> NewVolume {
+pub(crate) fn new_volume(create: Create) -> NewVolume {
     NewVolume {
         name: create.name,
         driver: DriverConfig { name: create.driver, options: create.driver_opts },

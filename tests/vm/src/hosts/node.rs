@@ -1,4 +1,5 @@
-//! A running host, and the test steps that need no second host.
+//! A running host, and the test steps that need no second host. A *host* is a kind of server, and
+//! the *node* is where swarm runs: the virtual *machine* itself, or an LXC container on it.
 
 use std::net::TcpStream;
 use std::path::Path;
@@ -9,11 +10,11 @@ use harness::Machine;
 use harness::machine::hub::{NAME as HUB, REGISTRY};
 
 use super::{Host, PreparedHost};
-use crate::cluster::CHANGE_MAX;
+use crate::cluster::CHANGE_TIMEOUT;
 
 /// The addresses of the machines. The hub, on which this test and its servers run, is not among
 /// them, so firewalls treat it as any client.
-const NODES: &str = "10.0.0.0/28";
+const NODE_SUBNET: &str = "10.0.0.0/28";
 
 /// A port on which every node of a swarm listens, and which firewalls only open for other nodes.
 const PEER_PORT: u16 = 7946;
@@ -30,7 +31,6 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// Powers on a new machine.
     pub(super) fn start(prepared: &PreparedHost, dir: &Path) -> Result<Self> {
         let mut machine = Machine::new(prepared.number, &prepared.system, dir)?;
         machine.power_on()?;
@@ -44,26 +44,26 @@ impl Node {
 
     /// Repeats a script on the node until it succeeds.
     pub(super) fn wait_until(&self, script: &str) -> Result<()> {
-        self.machine.wait_until(&self.command(script), CHANGE_MAX).context(self.host.name)
+        self.machine.wait_until(&self.command(script), CHANGE_TIMEOUT).context(self.host.name)
     }
 
-    /// Wraps a script so that it runs in the node, which may be an LXC container on the machine.
+    /// Quotes a script, and puts the prefix `enter` before it, which leads from machine to node.
     fn command(&self, script: &str) -> String {
         format!("{} sh -ec '{}'", self.host.enter, script.replace('\'', r"'\''"))
     }
 
-    /// Waits until all services have started, the firewall among them.
+    /// Waits until all services have started, the firewall among them, and the network works.
     pub(super) fn wait_booted(&self) -> Result<()> {
         self.machine.wait_booted()?;
         self.wait_until("systemctl is-system-running --wait | grep -x -e running -e degraded")?;
         self.wait_until(&format!("curl -fsS http://{HUB}"))
     }
 
-    /// Opens the documented ports, trusts the registry, and runs the installer of the archive.
+    /// Checks the host, opens the documented ports, trusts the registry, and runs the installer.
     pub(super) fn install(&self) -> Result<()> {
         self.run(self.host.check)?;
         if let Some(script) = self.host.open_ports {
-            self.run(&format!("NODES={NODES}\n{script}"))?;
+            self.run(&format!("NODES={NODE_SUBNET}\n{script}"))?;
         }
         let install = format!(
             "curl -fsS --create-dirs -o /etc/docker/certs.d/{REGISTRY}/ca.crt http://{HUB}/ca.crt
@@ -74,31 +74,29 @@ impl Node {
         self.machine.run_within(&self.command(&install), INSTALL_TIMEOUT).map(drop)
     }
 
-    /// Checks that the host still has its tested properties, and that its firewall, if it has one,
-    /// still blocks the port for peers from outside of the cluster.
+    /// Checks that the host still has the properties that distinguish its kind, and that its
+    /// firewall, if it has one, still blocks the port for peers from outside of the cluster.
     pub(super) fn check_host(&self) -> Result<()> {
         self.run(self.host.check)?;
-        let is_open = TcpStream::connect_timeout(
-            &(self.machine.address(), PEER_PORT).into(),
-            CONNECT_TIMEOUT,
-        )
-        .is_ok();
+        let address = (self.machine.address(), PEER_PORT).into();
+        let is_open = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok();
         let name = self.host.name;
-        let has_firewall = self.host.open_ports.is_some();
-        ensure!(is_open != has_firewall, "{name}: port {PEER_PORT} is open for the hub: {is_open}");
+        let must_be_open = self.host.open_ports.is_none(); // Only without a firewall.
+        ensure!(is_open == must_be_open, "{name}: port {PEER_PORT} is open for the hub: {is_open}");
         Ok(())
     }
 
     /// The state of the node and the end of its logs, after a failure.
     pub(super) fn diagnosis(&self) -> String {
-        let node = self.run(
+        let node_report = self.run(
             "set +e; exec 2>&1
             systemctl --failed --no-legend; swarmctl doctor; swarmctl service ps --no-trunc web
             journalctl --unit swarmd --lines 30 -o cat",
         );
         // The node may be an LXC container, which cannot read the kernel's log, so use the machine.
-        let machine = self.machine.run("dmesg | tail");
-        let parts = [node, machine].map(|part| part.unwrap_or_else(|error| format!("{error:#}\n")));
+        let kernel_log = self.machine.run("dmesg | tail");
+        let parts = [node_report, kernel_log]
+            .map(|part| part.unwrap_or_else(|error| format!("{error:#}\n")));
         format!("--- {} ---\n{}", self.host.name, parts.concat())
     }
 }

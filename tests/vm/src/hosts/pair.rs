@@ -11,12 +11,14 @@ use harness::machine::hub::{Hub, NAME as HUB};
 use harness::{busybox, wait_for};
 
 use super::node::Node;
-use crate::cluster::{self, report};
+use crate::cluster::{self, print_duration};
 use crate::installer::RELAXED_TIMEOUTS;
 
-/// The host name of the route.
 const ROUTE: &str = "web.example.com";
 const ROUTE_PORT: u16 = 80;
+const MANAGER_PORT: u16 = 2377;
+/// The service has one task on each node.
+const REPLICAS: usize = 2;
 
 /// The names of the secrets, which are also their contents. Each occupies a page of memory, so
 /// several of them test hosts with larger pages.
@@ -26,13 +28,12 @@ const SECRETS: [&str; 5] = ["one", "two", "three", "four", "five"];
 const SERVE: &str =
     "sh -c 'trap exit TERM; mkdir -p /www; hostname > /www/index.html; httpd -f -h /www & wait'";
 
-/// A manager and a worker.
 pub(super) struct Pair<'a> {
-    pub(super) nodes: [Node; 2],
+    pub(super) nodes: [Node; 2], // The manager and the worker.
     /// The test's own DNS server, registry and web server, whose page is its host name [`HUB`].
     pub(super) hub: &'a Hub,
-    /// The architectures of the image, each with its busybox.
-    pub(super) programs: &'a [(&'a str, PathBuf)],
+    /// The busybox program for each architecture of the test's image.
+    pub(super) busybox_by_architecture: &'a [(&'a str, PathBuf)],
 }
 
 impl Pair<'_> {
@@ -45,13 +46,13 @@ impl Pair<'_> {
     fn run_steps(&self) -> Result<()> {
         self.on_both("boot", Node::wait_booted)?;
         self.on_both("install", Node::install)?;
-        let image = self.pull_tag("1")?;
+        let image = self.push_and_pull("1")?;
         measure("create the cluster and its service", || self.deploy(&image))?;
         self.on_both("build", |node| build(node, &image))?;
         self.check("check")?;
         if self.nodes.iter().any(|node| node.host.reload.is_some()) {
             self.on_both("reload the firewall", |node| {
-                node.run(node.host.reload.unwrap_or_default()).map(drop)
+                node.host.reload.map_or(Ok(()), |script| node.run(script).map(drop))
             })?;
             self.check("check after the reload")?;
         }
@@ -60,7 +61,7 @@ impl Pair<'_> {
             node.wait_booted()
         })?;
         // The registry must still be reachable after the reboot.
-        self.pull_tag("2")?;
+        self.push_and_pull("2")?;
         self.check("check after the reboot")
     }
 
@@ -77,16 +78,14 @@ impl Pair<'_> {
         })
     }
 
-    /// Pulls a new image on both nodes, and returns its name.
-    fn pull_tag(&self, tag: &str) -> Result<String> {
-        let image = self.hub.push_busybox(tag, self.programs)?;
+    /// Pushes a new image to the hub, pulls it on both nodes, and returns its name.
+    fn push_and_pull(&self, tag: &str) -> Result<String> {
+        let image = self.hub.push_busybox(tag, self.busybox_by_architecture)?;
         self.on_both("pull", |node| {
             node.wait_until("swarmctl info")?;
             node.run(&format!("swarmctl pull {image}"))?;
-            ensure!(
-                self.hub.has_served_blob(node.machine.address()),
-                "the node did not use the registry"
-            );
+            let is_served = self.hub.has_served_blob(node.machine.address());
+            ensure!(is_served, "the node did not use the registry");
             Ok(())
         })?;
         Ok(image)
@@ -97,15 +96,15 @@ impl Pair<'_> {
         let address = manager.machine.address();
         manager.run(&format!("swarmctl init --advertise-addr {address} {RELAXED_TIMEOUTS}"))?;
         let token = manager.run("swarmctl join-token --quiet worker")?;
-        worker.run(&format!("swarmctl join --token {} {address}:2377", token.trim()))?;
+        worker.run(&format!("swarmctl join --token {} {address}:{MANAGER_PORT}", token.trim()))?;
         let secrets = SECRETS.join(" ");
         // With this constraint, the worker serves routes too.
         let create = format!(
             "swarmctl update --route-constraint node.platform.os==linux
             swarmctl network create front
             for name in {secrets}; do echo $name | swarmctl secret create $name -; done
-            swarmctl service create --detach --name web --replicas 2 --replicas-max-per-node 1 \
-                --network front --publish {WEB_PORT}:80 --route {ROUTE},tls=off \
+            swarmctl service create --detach --name web --replicas {REPLICAS} --network front \
+                --replicas-max-per-node 1 --publish {WEB_PORT}:80 --route {ROUTE},tls=off \
                 $(printf -- '--secret %s ' {secrets}) {image} {SERVE}"
         );
         manager.run(&create).map(drop)
@@ -120,25 +119,27 @@ impl Pair<'_> {
             node.wait_until(&format!("curl -fsS --max-time 10 http://127.0.0.1:{WEB_PORT}"))?;
             node.check_host()
         })?;
-        measure("exec", || (1..=2).try_for_each(|slot| self.check_task(slot)))
+        measure("exec", || (1..=REPLICAS).try_for_each(|slot| self.check_task(slot)))
     }
 
     /// Checks that a task has its secrets, and reaches the hub, both tasks and the published ports.
-    fn check_task(&self, slot: u8) -> Result<()> {
-        let [manager, worker] = self.nodes.each_ref().map(|node| node.machine.address());
+    fn check_task(&self, slot: usize) -> Result<()> {
+        let [manager, _worker] = &self.nodes;
+        let [first_ip, second_ip] = self.nodes.each_ref().map(|node| node.machine.address());
         let secrets = SECRETS.join(" ");
+        // `sed` prints the addresses after the line `Name`, which omits that of the DNS server.
         let script = format!(
             "for name in {secrets}; do grep -x $name /run/secrets/$name; done
             tasks=$(nslookup -type=a tasks.web. | sed -n \"/^Name/,\\$s/^Address: //p\")
-            test $(echo $tasks | wc -w) = 2
-            for server in {HUB} $tasks web {manager}:{WEB_PORT} {worker}:{WEB_PORT}; do
+            test $(echo $tasks | wc -w) = {REPLICAS}
+            for server in {HUB} $tasks web {first_ip}:{WEB_PORT} {second_ip}:{WEB_PORT}; do
                 timeout 10 wget -O- http://$server
             done"
         );
-        self.nodes[0].wait_until(&format!("swarmctl exec web.{slot} sh -ec '{script}'"))
+        manager.wait_until(&format!("swarmctl exec web.{slot} sh -ec '{script}'"))
     }
 
-    /// Opens the SSH port on hosts with ufw, and waits while the user looks at the machines.
+    /// Waits while the user looks at the machines. The user needs SSH, which ufw would block.
     pub(super) fn wait_for_user(&self) -> Result<()> {
         for node in &self.nodes {
             node.run("! command -v ufw || ufw allow ssh")?;
@@ -147,11 +148,10 @@ impl Pair<'_> {
     }
 }
 
-/// Runs a step and prints its duration.
 fn measure(name: &str, step: impl FnOnce() -> Result<()>) -> Result<()> {
     let start = Instant::now();
     step().with_context(|| name.to_owned())?;
-    report(name, start);
+    print_duration(name, start);
     Ok(())
 }
 
@@ -174,8 +174,10 @@ fn wait_for_both_tasks(node: &Node, port: u16) -> Result<()> {
     let mut pages = BTreeSet::new();
     wait_for(&format!("both tasks at {url}"), || {
         let mut fetch = Command::new("timeout");
+        // `-Y off` disables the proxy.
         fetch.args(["10", busybox::PROGRAM, "wget", "-qO-", "-Y", "off", "--header"]);
         pages.insert(harness::run(fetch.arg(format!("Host: {ROUTE}")).arg(&url))?);
-        Ok(if pages.len() == 2 { Ok(()) } else { Err(format!("{pages:?}")) })
+        // The inner error means "not yet", so the attempt is repeated.
+        Ok(if pages.len() == REPLICAS { Ok(()) } else { Err(format!("{pages:?}")) })
     })
 }

@@ -1,10 +1,12 @@
-//! The kinds of servers on which the cluster runs.
+//! The kinds of servers on which the cluster runs. Their firewalls open the ports for managers
+//! (2377), gossip (7946), VXLAN (4789) and WireGuard (51820).
 
 use harness::machine::system::Server;
 
 /// A kind of server. Its scripts end at the first error.
 pub(super) struct Host {
     pub(super) name: &'static str,
+    /// The system image, whose `setup` script gets `$ADDRESS`, `$GATEWAY` and `$DNS`.
     pub(super) server: Server,
     /// The command prefix that enters the node, such as `lxc-attach`. Empty for a plain machine.
     pub(super) enter: &'static str,
@@ -12,7 +14,7 @@ pub(super) struct Host {
     pub(super) check: &'static str,
     /// Opens the documented ports for the network `$NODES` and for routes. `None` without firewall.
     pub(super) open_ports: Option<&'static str>,
-    /// Makes the firewall write its rules again.
+    /// Makes the firewall or Docker write its rules again. `None` if the host has neither.
     pub(super) reload: Option<&'static str>,
 }
 
@@ -82,7 +84,7 @@ pub(super) static HOSTS: [Host; 6] = [
     Host {
         name: "host_docker",
         server: Server::Debian { release: "trixie", packages: "docker.io,docker-cli", setup: "" },
-        // Docker's own containers must keep their network.
+        // Docker's own containers must keep their network, and reach the test's web server.
         check: "docker image inspect busybox || tar -c /usr/bin/busybox | docker import - busybox
             iptables -S FORWARD | grep -x -- '-P FORWARD DROP'
             docker run --rm busybox busybox wget -qO- http://hub.test",
@@ -97,6 +99,7 @@ pub(super) static HOSTS: [Host; 6] = [
             setup: include_str!("lxc.sh"),
         },
         enter: "lxc-attach --name node --",
+        // An unprivileged container maps root to the ID 100000.
         check: "grep '^ *0 *100000 ' /proc/self/uid_map
             test $(systemd-detect-virt) = lxc",
         ..DEFAULTS

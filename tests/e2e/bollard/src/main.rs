@@ -1,6 +1,6 @@
 //! Calls a one-node swarm through bollard, which fails if a JSON field has an unexpected type.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bollard::Docker;
 use bollard::errors::Error;
@@ -11,29 +11,35 @@ use bollard::models::{
 use bollard::query_parameters as query;
 
 const IMAGE: &str = "busybox:1";
-const TIMEOUT_SECONDS: u64 = 180;
+/// The limit for each call, and for the start of the task.
+const TIMEOUT: Duration = Duration::from_secs(180);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
     let host = std::env::var("DOCKER_HOST").expect("the test sets it");
-    let docker = Docker::connect_with_unix(&host, TIMEOUT_SECONDS, bollard::API_DEFAULT_VERSION)?;
-    let docker = docker.negotiate_version().await?;
+    let docker = Docker::connect_with_unix(&host, TIMEOUT.as_secs(), bollard::API_DEFAULT_VERSION)?
+        .negotiate_version()
+        .await?;
     assert!(docker.info().await?.swarm.is_some());
     assert!(docker.inspect_swarm().await?.join_tokens.is_some());
-    assert_eq!(
-        docker
-            .list_nodes(None::<query::ListNodesOptions>)
-            .await?
-            .len(),
-        1
-    );
-    create_and_update_service(&docker).await?;
+    let nodes = docker.list_nodes(None::<query::ListNodesOptions>).await?;
+    assert_eq!(nodes.len(), 1);
+    create_network_and_secret(&docker).await?;
+    create_service(&docker).await?;
+    wait_for_running_task(&docker).await?;
+    update_service(&docker).await?;
+    let networks = docker.list_networks(None::<query::ListNetworksOptions>).await?;
+    let predefined = ["bridge", "host", "none"];
+    assert!(networks.len() > predefined.len(), "the list must also have `front`");
+    docker.inspect_network("front", None::<query::InspectNetworkOptions>).await?;
     docker.inspect_image(IMAGE).await?;
+    // The test that runs this program expects this output.
     println!("done");
     Ok(())
 }
 
-async fn create_and_update_service(docker: &Docker) -> Result<(), Error> {
+async fn create_network_and_secret(docker: &Docker) -> Result<(), Error> {
     let network = NetworkCreateRequest {
         name: "front".into(),
         driver: Some("overlay".into()),
@@ -47,6 +53,10 @@ async fn create_and_update_service(docker: &Docker) -> Result<(), Error> {
     };
     docker.create_secret(secret).await?;
     docker.inspect_secret("word").await?;
+    Ok(())
+}
+
+async fn create_service(docker: &Docker) -> Result<(), Error> {
     let spec = ServiceSpec {
         name: Some("web".into()),
         task_template: Some(TaskSpec {
@@ -62,38 +72,29 @@ async fn create_and_update_service(docker: &Docker) -> Result<(), Error> {
         }),
         ..Default::default()
     };
-    docker.create_service(spec, None).await?;
-    // Polls ten times per second until the only task runs.
-    for attempt in 0.. {
+    let credentials = None;
+    docker.create_service(spec, credentials).await?;
+    Ok(())
+}
+
+async fn wait_for_running_task(docker: &Docker) -> Result<(), Error> {
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
         let mut tasks = docker.list_tasks(None::<query::ListTasksOptions>).await?;
         if tasks.pop().and_then(|task| task.status?.state) == Some(TaskState::RUNNING) {
-            break;
+            return Ok(());
         }
-        assert!(attempt < TIMEOUT_SECONDS * 10, "the task must start in time");
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        assert!(Instant::now() < deadline, "the task must start in time");
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    let services = docker
-        .list_services(None::<query::ListServicesOptions>)
-        .await?;
-    let spec = services[0].spec.clone();
-    let version = services[0].version.clone();
-    let options = query::UpdateServiceOptions {
-        version: version.and_then(|version| version.index).expect("a version") as i32,
-        ..Default::default()
-    };
-    docker
-        .update_service("web", spec.expect("a spec"), options, None)
-        .await?;
-    // The list has `front` in addition to the predefined `bridge`, `host` and `none`.
-    assert!(
-        docker
-            .list_networks(None::<query::ListNetworksOptions>)
-            .await?
-            .len()
-            > 3
-    );
-    docker
-        .inspect_network("front", None::<query::InspectNetworkOptions>)
-        .await?;
+}
+
+/// Sends the spec of the only service back unchanged.
+async fn update_service(docker: &Docker) -> Result<(), Error> {
+    let service = docker.list_services(None::<query::ListServicesOptions>).await?.remove(0);
+    let index = service.version.and_then(|version| version.index).expect("a version");
+    let options = query::UpdateServiceOptions { version: index as i32, ..Default::default() };
+    let credentials = None;
+    docker.update_service("web", service.spec.expect("a spec"), options, credentials).await?;
     Ok(())
 }

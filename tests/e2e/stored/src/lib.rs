@@ -1,4 +1,6 @@
-//! Archives of the state that older daemons stored, one per format version, for tests.
+//! Helpers for tests of stored formats: they unpack old state, and compare old and new JSON.
+//!
+//! Each archive has the state that an older daemon stored, in one version of the format.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -8,7 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// All archives, in the order of their format versions.
+/// All archives in the directory of this crate. Their names sort by format version.
 ///
 /// # Panics
 /// If their directory is unreadable.
@@ -50,13 +52,13 @@ pub fn unpack(archive: &Path, arguments: &[String], dir: &Path) -> Result<()> {
 /// If no archive contains them, or one is damaged.
 #[must_use]
 pub fn copies(paths: &[&str]) -> Vec<(String, TempDir)> {
-    // Only root can remove the work directories of overlayfs.
+    // The work directories of overlayfs are left out, because only root could remove them again.
     let mut arguments = vec!["--exclude=work".to_owned()];
     arguments.extend(paths.iter().map(|path| format!("./{path}")));
     let mut copies = vec![];
     for archive in archives() {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        // tar also fails if the archive lacks a path, so the result only counts if all exist.
+        // tar also fails if the archive lacks a path. Such an archive is skipped, with its error.
         let unpacked = unpack(&archive, &arguments, dir.path());
         if !paths.iter().all(|path| dir.path().join(path).exists()) {
             continue;
@@ -65,17 +67,17 @@ pub fn copies(paths: &[&str]) -> Vec<(String, TempDir)> {
         for path in paths {
             let name = Path::new(path).file_name().expect("a file name");
             let moved = std::fs::rename(dir.path().join(path), dir.path().join(name));
-            moved.expect("the names differ");
+            moved.expect("no two paths have the same last component");
         }
-        let name = archive.file_name().unwrap_or_default().to_string_lossy();
+        let name = archive.file_name().expect("an archive is a file").to_string_lossy();
         copies.push((name.into_owned(), dir));
     }
     assert!(!copies.is_empty(), "no archive contains {paths:?}");
     copies
 }
 
-/// The fields of `old` that `new` lacks, or for which it has another value, except for those with an
-/// ignored name. New fields are permitted, also in lists that were empty.
+/// The fields of `old` that `new` lacks, or for which it has another value, except for those with
+/// an ignored name. New fields are permitted, also in lists that were empty.
 #[must_use]
 pub fn lost_fields(old: &Value, new: &Value, ignored: &[&str]) -> Vec<String> {
     let mut lost = vec![];

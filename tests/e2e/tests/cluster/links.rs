@@ -1,4 +1,4 @@
-//! Managers on a slow and lossy network.
+//! Managers keep their leader although the network links between them are slow and lossy.
 
 mod slow {
     use std::time::Duration;
@@ -6,10 +6,11 @@ mod slow {
     use harness::{Lab, Node, wait_until};
 
     const MANAGERS: usize = 3;
+    const WORKERS: usize = 0;
     const WRITES: usize = 15;
     const ROUND_TRIP: Duration = Duration::from_millis(500);
     const LOST_PERCENT: u64 = 5;
-    /// The timeout factor from which a manager counts as adapted to the slow link.
+    /// Raft extends its heartbeat interval of 100 ms by this factor, to 1.5 round trips.
     const ADAPTED_FACTOR: u32 = 8;
 
     /// The factor by which a manager has extended its Raft timeouts.
@@ -19,19 +20,20 @@ mod slow {
     }
 
     fn election_count(lab: &Lab) -> usize {
-        let logs = lab.nodes().iter().map(|node| node.log_tail(usize::MAX));
-        logs.map(|log| log.matches("became leader").count()).sum()
+        let whole_logs = lab.nodes().iter().map(|node| node.log_tail(usize::MAX));
+        whole_logs.map(|log| log.matches("became leader").count()).sum()
     }
 
     #[test]
     fn daemons_keep_their_leader_behind_a_relay_that_delays_and_drops() {
         let Some(mut lab) = harness::lab() else { return };
-        lab.form_swarm(MANAGERS, 0).unwrap();
+        lab.form_swarm(MANAGERS, WORKERS).unwrap();
         // All packets between the nodes pass through this relay until the end of the test.
         let _relay = lab.relay(ROUND_TRIP, LOST_PERCENT).unwrap();
         // The sudden delay can cause elections, so they count only after the timeouts have grown.
         for node in lab.nodes() {
             let is_adapted = || {
+                // The manager must also accept a write over the slow link.
                 node.ctl(&["node", "update", "--label-add", "link=slow", "self"])?;
                 Ok(raft_timeout_factor(node)? >= ADAPTED_FACTOR)
             };
@@ -47,11 +49,12 @@ mod slow {
         }
         assert_eq!(election_count(&lab), elections_before);
         let list = |format| lab.node(0).ctl(&["node", "ls", "--format", format]);
-        let managers = list("{{.ManagerStatus}}").unwrap();
-        let mut managers: Vec<_> = managers.lines().collect();
-        managers.sort_unstable();
-        assert_eq!(managers, ["Leader", "Reachable", "Reachable"]);
-        // Gossip is too fast for this link, so a lost heartbeat makes a node unknown for a moment.
+        let output = list("{{.ManagerStatus}}").unwrap();
+        let mut statuses: Vec<_> = output.lines().collect();
+        statuses.sort_unstable();
+        assert_eq!(statuses, ["Leader", "Reachable", "Reachable"]);
+        // The timeouts of gossip are too short for this link, so a node whose heartbeat is lost has
+        // the status `Unknown` for a moment.
         let are_ready = || Ok(list("{{.Status}}")? == "Ready\n".repeat(MANAGERS));
         wait_until("all nodes to be ready", are_ready);
     }

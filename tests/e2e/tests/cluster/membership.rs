@@ -4,7 +4,8 @@
 //! A *machine* is an index in the lab; index 0 has the hostname `n1`. A *node* is the object that
 //! represents it in the swarm. A machine gets a new node each time that it joins.
 //!
-//! `SWARM_TEST_ROUNDS` is the number of commands. `SWARM_TEST_SEED` (default 1) selects them.
+//! `SWARM_TEST_ROUNDS` is the number of commands: by default 15, or 200 in a long run.
+//! `SWARM_TEST_SEED` (default 1) selects them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Stdio;
@@ -15,49 +16,10 @@ use harness::{Lab, Random, Signal, number_from_env, short_or_long, wait_ok, word
 use serde_json::Value;
 
 const MACHINES: usize = 5;
+const INITIAL_MANAGERS: usize = 3;
+const MANAGER_PORT: u16 = 2377;
 /// Roles, and the names of the files with their join tokens.
 const ROLES: [&str; 2] = ["worker", "manager"];
-
-mod slow {
-    use super::*;
-
-    #[test]
-    fn five_daemons_survive_random_membership_commands() {
-        let Some(mut lab) = harness::lab() else { return };
-        let seed = number_from_env("SWARM_TEST_SEED").unwrap_or(1);
-        let rounds = number_from_env("SWARM_TEST_ROUNDS").unwrap_or(short_or_long(15, 200));
-        // The output is visible if the test fails.
-        println!("SWARM_TEST_SEED={seed} SWARM_TEST_ROUNDS={rounds} cargo xtask test five_daemons");
-        lab.form_swarm(3, MACHINES - 3).unwrap();
-        let update = "update --dispatcher-heartbeat 500ms --disconnect-grace 1500ms";
-        lab.node(0).run(update);
-        for role in ROLES {
-            let token = lab.node(0).ctl(&["join-token", "-q", role]).unwrap();
-            std::fs::write(lab.dir().join(role), token).unwrap();
-        }
-        let mut sequence = Sequence {
-            lab: &mut lab,
-            random: Random::new(seed),
-            started_at: Instant::now(),
-            is_running: [true; MACHINES],
-            ids: [const { None }; MACHINES],
-            results: BTreeMap::new(),
-        };
-        for machine in 0..MACHINES {
-            sequence.refresh_id(machine);
-        }
-        for round in 0..rounds {
-            sequence.round(round);
-        }
-        println!("{rounds} commands in {:?}", sequence.started_at.elapsed());
-        for (result, count) in &sequence.results {
-            println!("{count:4} {result}");
-        }
-        sequence.settle();
-        println!("converged after {:?}", sequence.started_at.elapsed());
-        sequence.run_services();
-    }
-}
 
 /// A node object, from `node inspect`.
 struct NodeObject(Value);
@@ -71,8 +33,7 @@ impl NodeObject {
         self.0["Description"]["Hostname"].as_str().unwrap_or("")
     }
 
-    /// Whether the desired role is manager.
-    fn is_manager(&self) -> bool {
+    fn is_desired_manager(&self) -> bool {
         self.0["Spec"]["Role"] == "manager"
     }
 
@@ -106,8 +67,8 @@ impl Info {
         self.0["NodeID"].as_str().unwrap()
     }
 
-    /// Whether the machine is a manager with an up-to-date membership.
-    fn is_manager(&self) -> bool {
+    /// Whether the machine runs a manager that serves the control API.
+    fn has_control(&self) -> bool {
         self.0["ControlAvailable"] == true
     }
 
@@ -135,6 +96,7 @@ impl Sequence<'_> {
     /// One membership command, often with a failure or repair right before it.
     fn round(&mut self, round: usize) {
         for node in self.lab.nodes() {
+            // This marks the round in the log of each daemon.
             node.remark(&format!("round {round}")).unwrap();
         }
         if self.random.below(2) == 0 {
@@ -144,8 +106,9 @@ impl Sequence<'_> {
         let choice = self.random.below(8);
         let Some(id) = self.refresh_id(machine) else { return self.join(machine) };
         let manager = self.random_manager();
-        // Any command may be rejected. `run_command` has already counted the result.
-        let _result = match choice {
+        // Of eight commands, three promote, two demote, one leaves and two remove a node. Any of
+        // them may be rejected.
+        match choice {
             0..=2 => self.run_command(manager, &format!("node promote {id}")),
             3 | 4 => self.run_command(manager, &format!("node demote {id}")),
             5 if self.is_running[machine] => self.leave(machine),
@@ -165,16 +128,16 @@ impl Sequence<'_> {
         }
         self.is_running[machine] = false;
         if is_power_loss {
-            self.report(&format!("power off n{}", machine + 1));
+            self.report(&format!("power off {}", self.name(machine)));
             self.lab.node_mut(machine).power_off();
         } else {
-            self.report(&format!("kill the daemon of n{}", machine + 1));
+            self.report(&format!("kill the daemon of {}", self.name(machine)));
             self.lab.node(machine).stop_daemon(Signal::KILL).unwrap();
         }
     }
 
     fn start(&mut self, machine: usize) {
-        self.report(&format!("start n{}", machine + 1));
+        self.report(&format!("start {}", self.name(machine)));
         if !self.lab.node(machine).is_on() {
             self.lab.node_mut(machine).power_on().unwrap();
         }
@@ -188,23 +151,24 @@ impl Sequence<'_> {
         }
         let manager = self.random_manager();
         let address = self.lab.node(manager).address();
-        let token = self.lab.dir().join(ROLES[self.random.below(2)]);
-        let join = format!("join --token-file {} {address}", token.display());
-        drop(self.run_command(machine, &join));
+        let token_file = self.lab.dir().join(ROLES[self.random.below(ROLES.len())]);
+        let join = format!("join --token-file {} {address}", token_file.display());
+        self.run_command(machine, &join);
         self.refresh_id(machine);
     }
 
-    fn leave(&mut self, machine: usize) -> Result<String, String> {
+    fn leave(&mut self, machine: usize) -> bool {
         // Without --force, only workers leave.
-        let force = if self.is_expendable(machine) { "--force" } else { "" };
+        let command = if self.is_expendable(machine) { "leave --force" } else { "leave" };
         self.ids[machine] = None;
-        self.run_command(machine, &format!("leave {force}"))
+        self.run_command(machine, command)
     }
 
     /// Removes a random node that is down. If none is, removes the node `id` by force.
-    fn remove(&mut self, manager: usize, id: &str) -> Result<String, String> {
-        let list = ["node", "ls", "--format", "{{.Status}} {{.ID}}"];
-        let list = self.lab.node(manager).ctl(&list).unwrap_or_default();
+    fn remove(&mut self, manager: usize, id: &str) -> bool {
+        // A manager without a quorum fails to list the nodes. Then none counts as down.
+        let list_nodes = ["node", "ls", "--format", "{{.Status}} {{.ID}}"];
+        let list = self.lab.node(manager).ctl(&list_nodes).unwrap_or_default();
         let down: Vec<&str> = list.lines().filter_map(|line| line.strip_prefix("Down ")).collect();
         let remove = match down.len() {
             0 => format!("node rm --force {id}"),
@@ -213,28 +177,29 @@ impl Sequence<'_> {
         self.run_command(manager, &remove)
     }
 
-    /// Runs a command, which may be rejected but must end. Counts its result, and returns its
-    /// output or its errors. Callers that tolerate a rejection drop the value.
-    fn run_command(&mut self, machine: usize, text: &str) -> Result<String, String> {
+    /// Runs a command, which may be rejected but must end. Counts its result, and returns whether
+    /// it succeeded.
+    fn run_command(&mut self, machine: usize, text: &str) -> bool {
         let start = Instant::now();
         let mut command = self.lab.node(machine).ctl_command(&words(text));
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
-        let what = format!("`{text}` on n{} to end", machine + 1);
+        let name = self.name(machine);
+        let what = format!("`{text}` on {name} to end");
         wait_ok(&what, || child.try_wait()?.context("it still runs"));
         let output = child.wait_with_output().unwrap();
         let errors = String::from_utf8_lossy(&output.stderr).trim().to_owned();
         let result = if output.status.success() { "done" } else { &errors };
         assert!(!result.is_empty(), "`{text}` failed without a reason");
-        self.report(&format!("n{}: {text}: {result} ({:?})", machine + 1, start.elapsed()));
-        let verb = words(text).into_iter().find(|word| *word != "node");
-        let result = format!("{}: {result}", verb.unwrap_or_default());
-        *self.results.entry(result).or_default() += 1;
-        if output.status.success() {
-            Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-        } else {
-            Err(errors)
-        }
+        self.report(&format!("{name}: {text}: {result} ({:?})", start.elapsed()));
+        // Results are counted by verb, such as `promote` in `node promote ID`.
+        let verb = words(text).into_iter().find(|word| *word != "node").unwrap();
+        *self.results.entry(format!("{verb}: {result}")).or_default() += 1;
+        output.status.success()
+    }
+
+    fn name(&self, machine: usize) -> &str {
+        self.lab.node(machine).name()
     }
 
     fn report(&self, event: &str) {
@@ -259,8 +224,8 @@ impl Sequence<'_> {
         }
         if let Some(id) = self.ids[machine].take() {
             let (_, objects) = self.wait_for_leader();
-            let is_declared = objects.iter().any(|object| object.id() == id);
-            assert!(!is_declared, "n{} has left, but no one asked it to", machine + 1);
+            let has_node = objects.iter().any(|object| object.id() == id);
+            assert!(!has_node, "{} has left, but no one asked it to", self.name(machine));
         }
         None
     }
@@ -268,13 +233,14 @@ impl Sequence<'_> {
     /// Running machines that are managers.
     fn managers(&self) -> Vec<usize> {
         let is_manager = |machine: &usize| {
-            self.is_running[*machine] && self.info(*machine).is_ok_and(|info| info.is_manager())
+            self.is_running[*machine] && self.info(*machine).is_ok_and(|info| info.has_control())
         };
         (0..MACHINES).filter(is_manager).collect()
     }
 
     fn random_manager(&mut self) -> usize {
-        // 60 is a multiple of 1 to 5, so the choice is uniform for any number of managers.
+        // The number is drawn only once, so that a seed gives the same sequence however long the
+        // wait takes. 60 is a multiple of 1 to 5, so the choice among the managers is uniform.
         let number = self.random.below(60);
         wait_ok("a manager", || {
             let managers = self.managers();
@@ -307,8 +273,8 @@ impl Sequence<'_> {
         let node = self.lab.node(manager);
         let list = node.ctl(&["node", "ls", "-q"])?;
         let inspect = [&["node", "inspect"][..], &words(&list)].concat();
-        let objects = node.ctl_json(&inspect)?;
-        let objects = objects.as_array().context("it prints a list")?;
+        let inspected = node.ctl_json(&inspect)?;
+        let objects = inspected.as_array().context("it prints a list")?;
         Ok(objects.iter().cloned().map(NodeObject).collect())
     }
 
@@ -320,16 +286,19 @@ impl Sequence<'_> {
             .filter(|other| **other != machine)
             .filter_map(|other| Some(self.info(*other).ok()?.node_id().to_owned()))
             .collect();
-        let members =
-            objects.iter().filter(|object| object.is_manager() || object.raft_address().is_some());
+        let members = objects
+            .iter()
+            .filter(|object| object.is_desired_manager() || object.raft_address().is_some());
         let (alive, unavailable): (Vec<&NodeObject>, _) =
             members.partition(|object| other_manager_ids.contains(object.id()));
-        let voters = alive.iter().filter(|object| object.is_manager() && object.is_reachable());
+        // The certain voters must outnumber all that are or may become voters but cannot vote.
+        let voters =
+            alive.iter().filter(|object| object.is_desired_manager() && object.is_reachable());
         voters.count() > unavailable.len()
     }
 
     /// Starts all machines and lets them join. Waits until every manager reports the same state:
-    /// one node for each machine, and the declared managers as Raft members.
+    /// one node for each machine, and the desired managers as Raft members.
     fn settle(&mut self) {
         for machine in 0..MACHINES {
             if !self.is_running[machine] {
@@ -342,20 +311,21 @@ impl Sequence<'_> {
                 if self.refresh_id(machine).is_none() {
                     self.join(machine);
                 } else if self.knows_no_manager(machine, &managers, &objects) {
-                    drop(self.leave(machine));
+                    self.leave(machine);
                 }
             }
             let has_machine =
                 |object: &NodeObject| self.ids.iter().flatten().any(|id| id == object.id());
-            // Managers list a Raft member without a node object as `raft-member-ID`.
+            // Managers list a Raft member without a node object as `raft-member-ID`. Such an entry
+            // is not a node that this test could remove.
             let is_obsolete = |object: &&NodeObject| {
                 !has_machine(object) && !object.hostname().starts_with("raft-member")
             };
             let obsolete_ids: Vec<String> =
                 objects.iter().filter(is_obsolete).map(|object| object.id().into()).collect();
             for id in obsolete_ids {
-                drop(self.run_command(managers[0], &format!("node demote {id}")));
-                drop(self.run_command(managers[0], &format!("node rm --force {id}")));
+                self.run_command(managers[0], &format!("node demote {id}"));
+                self.run_command(managers[0], &format!("node rm --force {id}"));
             }
             for manager in managers {
                 self.check_members(manager)?;
@@ -370,11 +340,11 @@ impl Sequence<'_> {
         let info = self.info(machine).unwrap();
         // A manager that was removed while it was off still lists itself, which does not count.
         let has_node = objects.iter().any(|object| object.id() == info.node_id());
-        let mut managers = managers
+        let mut addresses = managers
             .iter()
             .filter(|other| has_node || **other != machine)
-            .map(|other| self.lab.node(*other).address());
-        !managers.any(|address| info.managers().contains(&*format!("{address}:2377")))
+            .map(|other| format!("{}:{MANAGER_PORT}", self.lab.node(*other).address()));
+        !addresses.any(|address| info.managers().contains(address.as_str()))
     }
 
     fn check_members(&self, manager: usize) -> Result<()> {
@@ -383,7 +353,7 @@ impl Sequence<'_> {
         ensure!(names.len() == MACHINES, "the nodes are {names:?}");
         for object in &objects {
             let is_member = object.raft_address().is_some() && object.is_reachable();
-            let is_settled = object.is_ready() && is_member == object.is_manager();
+            let is_settled = object.is_ready() && is_member == object.is_desired_manager();
             ensure!(is_settled, "{}", object.0);
         }
         let info = self.info(manager)?;
@@ -392,20 +362,60 @@ impl Sequence<'_> {
         Ok(())
     }
 
-    /// Creates a service through each manager, with a task on each node.
+    /// Creates a service of the image `web:1` through each manager, with a task on each node.
     fn run_services(&mut self) {
         self.lab.load_example("1").unwrap();
         let managers = self.managers();
         for manager in &managers {
             let create = format!("service create -d --mode global --name web{manager} web:1");
-            self.run_command(*manager, &create).unwrap();
+            assert!(self.run_command(*manager, &create), "{create}");
         }
-        let running = vec![format!("{MACHINES}/{MACHINES}"); managers.len()];
-        let list = ["service", "ls", "--format", "{{.Replicas}}"];
+        let expected_replicas = vec![format!("{MACHINES}/{MACHINES}"); managers.len()];
         wait_ok("all tasks to run", || {
-            let list = self.lab.node(managers[0]).ctl(&list)?;
-            ensure!(words(&list) == running, list);
+            let list = self.lab.node(managers[0]).try_run("service ls --format {{.Replicas}}")?;
+            ensure!(words(&list) == expected_replicas, list);
             Ok(())
         });
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn five_daemons_survive_random_membership_commands() {
+        let Some(mut lab) = harness::lab() else { return };
+        let seed = number_from_env("SWARM_TEST_SEED").unwrap_or(1);
+        let rounds = number_from_env("SWARM_TEST_ROUNDS").unwrap_or(short_or_long(15, 200));
+        // The output is visible if the test fails.
+        println!("SWARM_TEST_SEED={seed} SWARM_TEST_ROUNDS={rounds} cargo xtask test five_daemons");
+        lab.form_swarm(INITIAL_MANAGERS, MACHINES - INITIAL_MANAGERS).unwrap();
+        // With these short times, a failed node is marked as down within a few rounds.
+        lab.node(0).run("update --dispatcher-heartbeat 500ms --disconnect-grace 1500ms");
+        for role in ROLES {
+            let token = lab.node(0).ctl(&["join-token", "-q", role]).unwrap();
+            std::fs::write(lab.dir().join(role), token).unwrap();
+        }
+        let mut sequence = Sequence {
+            lab: &mut lab,
+            random: Random::new(seed),
+            started_at: Instant::now(),
+            is_running: [true; MACHINES],
+            ids: [const { None }; MACHINES],
+            results: BTreeMap::new(),
+        };
+        for machine in 0..MACHINES {
+            sequence.refresh_id(machine);
+        }
+        for round in 0..rounds {
+            sequence.round(round);
+        }
+        println!("{rounds} commands in {:?}", sequence.started_at.elapsed());
+        for (result, count) in &sequence.results {
+            println!("{count:4} {result}");
+        }
+        sequence.settle();
+        println!("converged after {:?}", sequence.started_at.elapsed());
+        sequence.run_services();
     }
 }

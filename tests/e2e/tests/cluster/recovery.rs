@@ -1,5 +1,5 @@
-//! Disaster recovery: two of three managers are lost at random moments while services are created,
-//! and one manager continues. Then the swarm moves to a new machine with a backup.
+//! Disaster recovery: from the loss of two of three managers at random moments, from a backup on a
+//! new machine, from a damaged Raft log, and from an interrupted `init`.
 //!
 //! `SWARM_TEST_ROUNDS` is the number of losses. `SWARM_TEST_SEED` (default 1) selects their times.
 
@@ -16,10 +16,11 @@ use harness::{
 };
 
 const NODES: usize = MANAGERS + WORKERS;
+const MANAGER_PORT: u16 = 2377;
 /// Range of the time from the first writes to the loss of the managers, in milliseconds.
 const LOSS_MS: std::ops::Range<usize> = 300..2000;
 /// Timeout of a command that may wait for a quorum.
-const COMMAND_MAX: Duration = Duration::from_secs(10);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy)]
 enum Role {
@@ -27,12 +28,12 @@ enum Role {
     Worker,
 }
 
-/// Runs a command that must fail, and returns its error.
-fn error_of(node: &Node, line: &str) -> String {
-    node.try_run(line).unwrap_err().to_string()
+/// The role of the node with this index when the swarm is complete.
+fn initial_role(node: usize) -> Role {
+    if node < MANAGERS { Manager } else { Worker }
 }
 
-/// Runs a global service with a container on every node.
+/// Runs a global service of the example image `web:1`, with a container on every node.
 fn run_web(lab: &Lab) {
     lab.load_example("1").unwrap();
     lab.node(0).run("service create --name web --mode global --restart-delay 0s web:1");
@@ -40,12 +41,12 @@ fn run_web(lab: &Lab) {
 
 /// Waits until `manager` lists the nodes with these indexes as ready, and in these roles.
 fn wait_nodes(lab: &Lab, manager: usize, expected: &[(usize, Role)]) {
-    let list = "node ls --format {{.Status}}:{{.Hostname}}:{{.ManagerStatus}}";
+    let list_nodes = "node ls --format {{.Status}}:{{.Hostname}}:{{.ManagerStatus}}";
     wait_ok("the nodes to be ready", || {
-        let nodes = lab.node(manager).ctl(&words(list))?;
+        let nodes = lab.node(manager).ctl(&words(list_nodes))?;
         let is_ready = |(node, role): &(usize, Role)| {
-            let start = format!("Ready:{}:", lab.node(*node).name());
-            let status = nodes.lines().find_map(|line| line.strip_prefix(&*start));
+            let prefix = format!("Ready:{}:", lab.node(*node).name());
+            let status = nodes.lines().find_map(|line| line.strip_prefix(&prefix));
             status.is_some_and(|status| match role {
                 Manager => matches!(status, "Leader" | "Reachable"),
                 Worker => status.is_empty(),
@@ -57,7 +58,7 @@ fn wait_nodes(lab: &Lab, manager: usize, expected: &[(usize, Role)]) {
 }
 
 /// Waits until no manager lists `raft-member-ID`, which is a Raft member without a node object.
-fn wait_joined(lab: &Lab) {
+fn wait_managers_joined(lab: &Lab) {
     for manager in &lab.nodes()[..MANAGERS] {
         wait_ok("the managers to join the Raft group", || {
             let nodes = manager.ctl(&["node", "ls"])?;
@@ -78,7 +79,8 @@ fn create_services(node: &Node, prefix: &str, is_over: &AtomicBool) -> Vec<Strin
         let line = format!("service create -d --replicas 0 --name {name} web:1");
         let mut command = node.ctl_command(&words(&line));
         command.stdout(Stdio::null()).stderr(Stdio::null());
-        if finish(command.spawn().unwrap(), COMMAND_MAX) {
+        let has_succeeded = finish(command.spawn().unwrap(), COMMAND_TIMEOUT);
+        if has_succeeded {
             acknowledged.push(name);
         }
     }
@@ -86,7 +88,7 @@ fn create_services(node: &Node, prefix: &str, is_over: &AtomicBool) -> Vec<Strin
 }
 
 /// Kills the daemons of the lost managers during writes through all managers. Returns the services
-/// that the survivor has acknowledged.
+/// that the survivor has acknowledged. Those of the others may be missing from its Raft log.
 fn lose_managers(lab: &Lab, loss: &Loss) -> Vec<String> {
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -94,13 +96,11 @@ fn lose_managers(lab: &Lab, loss: &Loss) -> Vec<String> {
         let writers: Vec<_> = (0..MANAGERS)
             .map(|manager| {
                 let prefix = format!("r{}m{manager}", loss.round);
-                let writer =
-                    scope.spawn(move || create_services(lab.node(manager), &prefix, is_over));
-                (manager, writer)
+                scope.spawn(move || create_services(lab.node(manager), &prefix, is_over))
             })
             .collect();
         // The moment of the loss, not a wait for a condition.
-        std::thread::sleep(loss.moment);
+        std::thread::sleep(loss.delay);
         let kills: Vec<_> = loss
             .lost
             .iter()
@@ -110,14 +110,9 @@ fn lose_managers(lab: &Lab, loss: &Loss) -> Vec<String> {
             .collect();
         kills.into_iter().for_each(|kill| kill.join().unwrap());
         is_over.store(true, Ordering::Relaxed);
-        let mut acknowledged = vec![];
-        for (manager, writer) in writers {
-            let written = writer.join().unwrap();
-            if manager == loss.survivor {
-                acknowledged = written;
-            }
-        }
-        acknowledged
+        let mut acknowledged_by_manager: Vec<_> =
+            writers.into_iter().map(|writer| writer.join().unwrap()).collect();
+        acknowledged_by_manager.swap_remove(loss.survivor)
     })
 }
 
@@ -139,39 +134,40 @@ mod slow {
         let Some(mut lab) = harness::lab() else { return };
         lab.form_swarm(1, 2).unwrap();
         run_web(&lab);
-        let key = lab.dir().join("key");
-        let wrong_key = lab.dir().join("wrong");
-        std::fs::write(&key, "correct horse").unwrap();
-        std::fs::write(&wrong_key, "battery staple").unwrap();
-        let file = lab.dir().join("swarm.backup");
-        let backup = format!("backup --key-file {} {}", key.display(), file.display());
+        let key_file = lab.dir().join("key");
+        let wrong_key_file = lab.dir().join("wrong");
+        std::fs::write(&key_file, "correct horse").unwrap();
+        std::fs::write(&wrong_key_file, "battery staple").unwrap();
+        let backup_file = lab.dir().join("swarm.backup");
+        let backup = format!("backup --key-file {} {}", key_file.display(), backup_file.display());
         lab.node(0).run(&backup);
+        // This service is not in the backup, so it must be missing after the restore.
         lab.node(0).run("service create -d --replicas 0 --name later web:1");
         lab.node(1).refuses(&backup, "run this command on a manager");
         let token = lab.node(0).run("join-token -q manager");
-        let running = lab.node(1).container_pids().unwrap();
+        let container_pids = lab.node(1).container_pids().unwrap();
         lab.node_mut(0).power_off();
 
         let restored = lab.add_node().unwrap();
         lab.node(restored).start_daemon().unwrap();
         let address = lab.node(restored).address();
-        let restore = |key: &std::path::Path| {
+        let restore = |key_file: &std::path::Path| {
             format!(
                 "restore --key-file {} --advertise-addr {address} {}",
-                key.display(),
-                file.display()
+                key_file.display(),
+                backup_file.display()
             )
         };
-        lab.node(restored).refuses(&restore(&wrong_key), "wrong passphrase");
-        lab.node(1).refuses(&restore(&key), "this node is part of swarm");
+        lab.node(restored).refuses(&restore(&wrong_key_file), "wrong passphrase");
+        lab.node(1).refuses(&restore(&key_file), "this node is part of swarm");
         let info = lab.node(restored).run("info --format {{.Swarm.LocalNodeState}}");
         assert_eq!(info, "inactive\n");
-        lab.node(restored).run(&restore(&key));
+        lab.node(restored).run(&restore(&key_file));
         wait_nodes(&lab, restored, &[(1, Worker), (2, Worker), (restored, Manager)]);
         assert_eq!(lab.node(restored).run("join-token -q manager"), token);
         let services = lab.node(restored).run("service ls --format {{.Name}}");
         assert_eq!(services, "web\n", "the backup is older than the other service");
-        assert_eq!(lab.node(1).container_pids().unwrap(), running);
+        assert_eq!(lab.node(1).container_pids().unwrap(), container_pids);
 
         // The workers also follow the new manager after a restart.
         lab.node(2).stop_daemon(Signal::KILL).unwrap();
@@ -181,50 +177,52 @@ mod slow {
         lab.node_mut(0).power_on().unwrap();
         lab.node(0).start_daemon().unwrap();
         wait_nodes(&lab, restored, &[(0, Worker), (1, Worker), (2, Worker), (restored, Manager)]);
-        wait_until_worker(lab.node(0));
+        // As the only member of its old Raft group, it has a quorum. If it did not step down, it
+        // could accept writes that the restored swarm never sees.
+        lab.node(0).wait_printed("node ls", "not a swarm manager");
     }
 
     #[test]
     fn survivor_recovers_the_swarm_after_each_loss() {
         let Some(mut lab) = harness::lab() else { return };
         let seed = number_from_env("SWARM_TEST_SEED").unwrap_or(1);
-        // The second round also loses the disks.
+        // Every second round also loses the disks, so two rounds cover both kinds of loss.
         let rounds = number_from_env("SWARM_TEST_ROUNDS").unwrap_or(short_or_long(2, 3));
         println!("SWARM_TEST_SEED={seed} SWARM_TEST_ROUNDS={rounds}");
         let mut random = Random::new(seed);
         lab.form_swarm(MANAGERS, WORKERS).unwrap();
         run_web(&lab);
         lab.node(0).run("network create -d overlay front");
-        let key = lab.dir().join("secret");
-        std::fs::write(&key, "content").unwrap();
-        lab.node(0).run(&format!("secret create key {}", key.display()));
+        let secret_file = lab.dir().join("secret");
+        std::fs::write(&secret_file, "content").unwrap();
+        lab.node(0).run(&format!("secret create key {}", secret_file.display()));
 
         // A forced new cluster is refused while the other managers respond, and on a worker.
-        let error = error_of(lab.node(0), "init --force-new-cluster --yes");
+        let error = lab.node(0).try_run("init --force-new-cluster --yes").unwrap_err().to_string();
         for other in [1, 2] {
-            let address = format!("{}:2377", lab.node(other).address());
+            let address = format!("{}:{MANAGER_PORT}", lab.node(other).address());
             assert!(error.contains(&address), "{error}");
         }
         let worker = lab.node(MANAGERS);
         worker.refuses("init --force-new-cluster --yes", "this node is a worker");
 
-        let role = |node: usize| if node < MANAGERS { Manager } else { Worker };
-        let all: Vec<_> = (0..NODES).map(|node| (node, role(node))).collect();
+        let all: Vec<_> = (0..NODES).map(|node| (node, initial_role(node))).collect();
         let mut acknowledged = BTreeSet::new();
         for round in 0..rounds {
             wait_nodes(&lab, 0, &all);
+            // This marks the round in the log of each daemon.
             for node in lab.nodes() {
                 node.remark(&format!("round {round}")).unwrap();
             }
             let start = Instant::now();
             let loss = Loss::new(round, &mut random);
-            let running = loss.recover(&mut lab, &mut acknowledged);
+            let container_pids = loss.cause_and_recover(&mut lab, &mut acknowledged);
             let recovery_time = start.elapsed();
             loss.restore_managers(&mut lab);
             wait_nodes(&lab, loss.survivor, &all);
-            wait_joined(&lab);
+            wait_managers_joined(&lab);
             acknowledged.insert(loss.create_under_another_leader(&lab));
-            assert_eq!(loss.containers(&lab), running, "all containers keep running");
+            assert_eq!(loss.containers(&lab), container_pids, "all containers keep running");
             println!(
                 "{loss:?}: {} services so far, recovered after {recovery_time:?}, complete after {:?}",
                 acknowledged.len(),
@@ -238,11 +236,12 @@ mod slow {
 #[derive(Debug)]
 struct Loss {
     round: usize,
+    /// The index in the lab of the manager that remains.
     survivor: usize,
-    /// Like `survivor`, these are indexes of nodes in the lab.
+    /// The indexes of the other managers.
     lost: Vec<usize>,
-    /// Time from the start of the write load.
-    moment: Duration,
+    /// Time from the first writes to the loss.
+    delay: Duration,
     /// Whether the disks of the lost managers are lost, too.
     is_wiped: bool,
 }
@@ -250,11 +249,12 @@ struct Loss {
 impl Loss {
     fn new(round: usize, random: &mut Random) -> Self {
         let survivor = random.below(MANAGERS);
+        let delay_ms = LOSS_MS.start + random.below(LOSS_MS.len());
         Self {
             round,
             survivor,
             lost: (0..MANAGERS).filter(|index| *index != survivor).collect(),
-            moment: Duration::from_millis((LOSS_MS.start + random.below(LOSS_MS.len())) as u64),
+            delay: Duration::from_millis(delay_ms as u64),
             is_wiped: round % 2 == 1,
         }
     }
@@ -269,12 +269,16 @@ impl Loss {
         nodes.map(|node| node.container_pids().unwrap()).collect()
     }
 
-    /// Loses the managers, and recovers the swarm with everything that the survivor has
-    /// acknowledged. Returns the containers, none of which has stopped.
-    fn recover(&self, lab: &mut Lab, acknowledged: &mut BTreeSet<String>) -> Vec<Vec<u32>> {
+    /// Loses the managers during writes, which it adds to `acknowledged`, and recovers the swarm
+    /// with all of them. Returns the PIDs of the containers, none of which has stopped.
+    fn cause_and_recover(
+        &self,
+        lab: &mut Lab,
+        acknowledged: &mut BTreeSet<String>,
+    ) -> Vec<Vec<u32>> {
         let before = preserved_state(lab.node(self.survivor));
-        let running = self.containers(lab);
-        assert!(running.iter().all(|pids| pids.len() == 1), "{running:?}");
+        let container_pids = self.containers(lab);
+        assert!(container_pids.iter().all(|pids| pids.len() == 1), "{container_pids:?}");
         acknowledged.extend(lose_managers(lab, self));
         for node in &self.lost {
             lab.node_mut(*node).power_off();
@@ -289,8 +293,8 @@ impl Loss {
         let role = |node: usize| if node == self.survivor { Manager } else { Worker };
         let ready = self.remaining().map(|node| (node, role(node)));
         wait_nodes(lab, self.survivor, &ready.collect::<Vec<_>>());
-        assert_eq!(self.containers(lab), running, "{self:?}: all containers keep running");
-        running
+        assert_eq!(self.containers(lab), container_pids, "{self:?}: all containers keep running");
+        container_pids
     }
 
     /// The lost managers return or are replaced, and become managers again.
@@ -305,8 +309,8 @@ impl Loss {
         lab.node(self.survivor).run(&promote);
     }
 
-    /// Another manager leads while the daemon of the survivor restarts. Returns the service that it
-    /// has created.
+    /// Proves that the returned managers vote: they elect a leader and create a service while the
+    /// daemon of the survivor is stopped. Returns the name of that service.
     fn create_under_another_leader(&self, lab: &Lab) -> String {
         lab.node(self.survivor).stop_daemon(Signal::TERM).unwrap();
         let name = format!("led-{}", self.round);
@@ -323,6 +327,7 @@ fn bring_back(lab: &mut Lab, survivor: usize, lost: &[usize]) {
     for node in lost {
         lab.node_mut(*node).power_on().unwrap();
     }
+    // This does not wait for the daemons: the first has no quorum before the second starts.
     for node in lost {
         lab.node(*node).launch_daemon().unwrap();
     }
@@ -351,14 +356,14 @@ fn replace_machines(lab: &mut Lab, survivor: usize, lost: &[usize]) {
         lab.node(survivor)
             .run(&format!("node update --label-add disk={name} --availability pause {name}"));
         let token = lab.node(survivor).run(&format!("token create -q --node {name}"));
-        std::fs::remove_dir_all(lab.node(*node).dir().join("state")).unwrap();
+        std::fs::remove_dir_all(lab.node(*node).state_dir()).unwrap();
         lab.node_mut(*node).power_on().unwrap();
         lab.node(*node).start_daemon().unwrap();
         let remote = lab.node(survivor).address();
         let join = format!("join --token {} {remote}", token.trim());
         lab.node(*node).run(&join);
-        let format = "{{.Spec.Labels}} {{.Spec.Availability}}";
-        let spec = lab.node(survivor).ctl(&["node", "inspect", "--format", format, &name]);
+        let template = "{{.Spec.Labels}} {{.Spec.Availability}}";
+        let spec = lab.node(survivor).ctl(&["node", "inspect", "--format", template, &name]);
         assert_eq!(spec.unwrap().trim(), format!("map[disk:{name}] pause"));
         lab.node(survivor).run(&format!("node update --availability active {name}"));
     }
@@ -371,7 +376,7 @@ fn damaged_log_is_repaired_while_there_is_a_quorum() {
     let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(3, 0).unwrap();
     wait_nodes(&lab, 0, &[(0, Manager), (1, Manager), (2, Manager)]);
-    let snapshot = lab.node(1).dir().join("state/raft/snapshot");
+    let snapshot = lab.node(1).state_dir().join("raft/snapshot");
     lab.node(1).stop_daemon(Signal::TERM).unwrap();
     // The daemon reads the snapshot first, and reports its damage as that of the Raft log.
     std::fs::write(&snapshot, "damaged").unwrap();
@@ -383,18 +388,12 @@ fn damaged_log_is_repaired_while_there_is_a_quorum() {
 
     lab.node(2).start_daemon().unwrap();
     wait_nodes(&lab, 0, &[(0, Manager), (1, Manager), (2, Manager)]);
-    let copy = lab.node(1).dir().join("state/removed/raft/snapshot");
+    let copy = lab.node(1).state_dir().join("removed/raft/snapshot");
     assert_eq!(std::fs::read(copy).unwrap(), b"damaged");
     // The repaired manager votes again.
-    wait_joined(&lab);
+    wait_managers_joined(&lab);
     lab.node(0).stop_daemon(Signal::KILL).unwrap();
     wait_ok("a new leader", || lab.node(1).try_run("node update --label-add a=b self"));
-}
-
-/// Waits until a replaced manager has stepped down. As the only member of its old Raft group, it
-/// has a quorum, and could otherwise accept writes that the restored swarm never sees.
-fn wait_until_worker(node: &Node) {
-    node.wait_printed("node ls", "not a swarm manager");
 }
 
 /// The daemon is killed at several moments after `init` has written the node's private key.
@@ -414,13 +413,14 @@ fn interrupted_creation_of_a_swarm_is_completed_or_undone() {
         std::thread::sleep(delay);
         node.stop_daemon(Signal::KILL).unwrap();
         // `init` may succeed or fail, depending on the moment of the kill.
-        finish(client, COMMAND_MAX);
+        finish(client, COMMAND_TIMEOUT);
         node.start_daemon().unwrap();
         wait_ok("a state that is not pending", || {
             let state = node.ctl(&["info", "--format", "{{.Swarm.LocalNodeState}}"])?;
             ensure!(["active\n", "inactive\n"].contains(&&*state), state);
             Ok(())
         });
+        // If the key remains, the swarm exists, and `leave` must succeed.
         if key.exists() {
             node.run("leave --force");
         }

@@ -1,9 +1,11 @@
-//! A manager that was partitioned decides nothing about nodes that it does not know.
+//! A partitioned manager does not know a worker that joined during the partition. It must not
+//! refuse to renew the certificate of that worker, which would then leave the swarm.
 
 use anyhow::ensure;
 use harness::demo::MANAGERS;
 use harness::{Lab, Node, wait_ok};
 
+const MANAGER_PORT: u16 = 2377;
 /// Validity of certificates: long enough for a join, short enough to wait for a renewal.
 const VALIDITY: &str = "10s";
 
@@ -31,51 +33,54 @@ mod slow {
 
     #[test]
     fn worker_survives_renewal_through_a_partitioned_manager() {
+        // The minimum, in seconds, is lowered to permit `VALIDITY`.
         let Some(mut lab) = harness::lab_with(&["--cert-expiry-min", "1"]) else { return };
         lab.form_swarm(MANAGERS, 0).unwrap();
-        let worker = lab.add_node().unwrap();
-        lab.node(worker).start_daemon().unwrap();
+        // The swarm starts without workers. This machine joins during the partition.
+        let worker_index = lab.add_node().unwrap();
+        lab.node(worker_index).start_daemon().unwrap();
         lab.wait_nodes_ready(MANAGERS);
         lab.load_examples().unwrap();
         // The long grace period keeps the worker's task from being replaced during the partition.
         let update = format!("update --cert-expiry {VALIDITY} --disconnect-grace 10m");
         lab.node(0).run(&update);
-        let leader = lab.leader();
-        let stale = (leader + 1) % MANAGERS;
+        let leader_index = lab.leader();
+        let stale = (leader_index + 1) % MANAGERS;
         let healthy: Vec<usize> = (0..MANAGERS).filter(|index| *index != stale).collect();
         partition(&lab, stale, &healthy);
 
         // The partitioned manager misses this join.
-        let manager = lab.node(leader);
-        let token = manager.run("join-token -q worker");
-        let remote = format!("{}:2377", manager.address());
-        let node = lab.node(worker);
-        node.ctl(&["join", "--token", token.trim(), &remote]).unwrap();
-        let hostname = node.name();
+        let leader = lab.node(leader_index);
+        let token = leader.run("join-token -q worker");
+        let remote = format!("{}:{MANAGER_PORT}", leader.address());
+        let worker = lab.node(worker_index);
+        worker.ctl(&["join", "--token", token.trim(), &remote]).unwrap();
+        let hostname = worker.name();
         let create =
             format!("service create --constraint node.hostname=={hostname} --name web web:1");
-        manager.run(&create);
-        let containers = node.container_pids().unwrap();
-        assert_eq!(containers.len(), 1);
+        leader.run(&create);
+        let pids = worker.container_pids().unwrap();
+        assert_eq!(pids.len(), 1);
 
         // When its certificate is due, the worker reaches only the manager that does not know it.
-        partition(&lab, worker, &healthy);
+        partition(&lab, worker_index, &healthy);
         wait_ok("the partitioned manager to respond", || {
-            let status = status(node);
+            let status = status(worker);
+            // `assert!` fails the test at once, whereas `ensure!` causes another attempt.
             assert!(!status.starts_with("inactive"), "the node has left");
             ensure!(status.contains("cannot verify its copy"), status);
             Ok(())
         });
-        assert_eq!(node.container_pids().unwrap(), containers);
+        assert_eq!(worker.container_pids().unwrap(), pids);
 
-        reconnect(&lab, worker, &healthy);
+        reconnect(&lab, worker_index, &healthy);
         reconnect(&lab, stale, &healthy);
         wait_ok("the worker to renew its certificate", || {
-            let status = status(node);
+            let status = status(worker);
             ensure!(status.starts_with("active"), status);
             Ok(())
         });
         lab.wait_nodes_ready(MANAGERS + 1);
-        assert_eq!(node.container_pids().unwrap(), containers);
+        assert_eq!(worker.container_pids().unwrap(), pids);
     }
 }

@@ -1,8 +1,10 @@
-//! The audit log records calls to Docker's API, which gives no stale answers without a quorum.
+//! Docker's API without a quorum: it gives no stale answers, and its calls reach the audit log.
 
 use harness::docker::http::request;
-use harness::{Node, Signal, has_containers, wait_until};
+use harness::{Node, Signal, wait_until};
 use serde_json::Value;
+
+use crate::docker::containers::lab_for_containers;
 
 /// Sends each `(call, body, status)`, and asserts that the response has this HTTP status.
 fn check_statuses(node: &Node, calls: &[(&str, &str, u16)]) {
@@ -12,22 +14,21 @@ fn check_statuses(node: &Node, calls: &[(&str, &str, u16)]) {
     }
 }
 
-/// A line `ACTION,REQUEST,NAME` for each audit event. Empty while the manager starts.
-fn audit_log(node: &Node) -> String {
-    let list = ["events", "--filter=type=audit", "--since=1h", "--until=0s", "--format=json"];
-    let events = node.ctl(&list).unwrap_or_default();
+/// A line `ACTION,REQUEST,NAME` for each audit event. `NAME` is empty if it names no object.
+fn audit_log(node: &Node) -> anyhow::Result<String> {
+    let events = node.try_run("events --filter=type=audit --since=1h --until=0s --format=json")?;
     let lines = events.lines().map(|line| {
         let event: Value = serde_json::from_str(line).unwrap();
         let attributes = &event["Actor"]["Attributes"];
         let fields = [&event["Action"], &attributes["request"], &attributes["name"]];
         fields.map(|field| field.as_str().unwrap_or_default()).join(",")
     });
-    lines.collect::<Vec<_>>().join("\n")
+    Ok(lines.collect::<Vec<_>>().join("\n"))
 }
 
 #[test]
 fn manager_without_a_quorum_gives_no_old_answers_and_keeps_its_audit_events() {
-    let Some(mut lab) = has_containers().then(harness::lab).flatten() else { return };
+    let Some(mut lab) = lab_for_containers(&[]) else { return };
     lab.form_swarm(2, 0).unwrap();
     let first = lab.node(0);
     let second = lab.node(1);
@@ -40,8 +41,8 @@ fn manager_without_a_quorum_gives_no_old_answers_and_keeps_its_audit_events() {
         "the loss of the quorum",
         || Ok(request(second, "GET /services", "")?.status == 503),
     );
-    // Lookups that can concern the swarm fail with 503: `web.1` can name a task, and `nginx:1.2`
-    // cannot. Objects of the machine remain available.
+    // Lookups that can concern the swarm fail with 503, such as `web.1`, which can name a task.
+    // `nginx:1.2` cannot, so it gets 404. Objects of the machine remain available.
     check_statuses(
         second,
         &[
@@ -61,18 +62,24 @@ fn manager_without_a_quorum_gives_no_old_answers_and_keeps_its_audit_events() {
     let info = request(second, "GET /info", "").unwrap().json().unwrap();
     assert!(info["Swarm"]["Error"].to_string().contains("leader"), "{info}");
     assert!(info["Swarm"]["Nodes"].is_null(), "{info}");
+    // This causes the last audit event.
     second.ctl(&["volume", "rm", "data"]).unwrap();
+    check_audit_events_survive_a_restart(first, second);
+}
 
-    // The audit events from the time without a quorum survive a restart, and appear exactly once.
+/// The events from the time without a quorum appear exactly once. The daemon of `first` is stopped.
+fn check_audit_events_survive_a_restart(first: &Node, second: &Node) {
     second.stop_daemon(Signal::TERM).unwrap();
     // This does not wait for the daemon, which has no quorum before the other one starts.
     second.launch_daemon().unwrap();
     first.start_daemon().unwrap();
     let mut events = String::new();
     wait_until("the last audit event", || {
-        events = audit_log(first);
+        events = audit_log(first)?;
         Ok(events.contains("request,Remove,data"))
     });
+    // The action is `fail` for a failed call, that of the change for a changed object of the swarm,
+    // and otherwise `request`.
     for expected in [
         "request,Init,",
         "request,Join,",

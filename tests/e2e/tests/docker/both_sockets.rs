@@ -1,10 +1,15 @@
 //! `swarmctl` and Docker's API answer the same questions about one machine in the same way.
 
 use Kind::{Container, Image, Network, Volume};
+use harness::Node;
 use harness::docker::http::request;
 use harness::image::ImageRecipe;
-use harness::{Node, has_containers};
 use serde_json::{Map, Value};
+
+use crate::docker::containers::lab_for_containers;
+
+/// The length of an abbreviated ID, in digits.
+const SHORT_ID_LEN: usize = 12;
 
 /// The names or the ID in an answer, or `None` if the request was refused.
 type Answer = Option<String>;
@@ -26,7 +31,8 @@ const OBJECTS: &[&str] = &[
     "network create idle",
     "volume create --label team=shop data",
     "volume create idle",
-    "run -d --name web --network front -v data:/data -p 8080:80 --expose 90 shop/web:1 /bin/busybox sleep 1000",
+    "run -d --name web --network front -v data:/data -p 8080:80 --expose 90 \
+     shop/web:1 /bin/busybox sleep 1000",
     "create --name new busybox:1",
 ];
 
@@ -35,6 +41,7 @@ const OBJECTS: &[&str] = &[
 #[rustfmt::skip]
 const LISTS: &[(Kind, &str, Option<&str>)] = &[
     (Container, "", Some("new seed web")),
+    // `shop/web:1`, the image of `web`, was committed from a container of `busybox:1`.
     (Container, "ancestor=busybox:1", Some("new seed web")),
     (Container, "before=web", Some("seed")),
     (Container, "since=web", Some("new")),
@@ -79,6 +86,7 @@ const LISTS: &[(Kind, &str, Option<&str>)] = &[
     (Network, "driver=bridge", Some("bridge front idle")),
     (Network, "driver=null", Some("none")),
     (Network, "id=$front", Some("front")),
+    // The predefined networks have fixed IDs, and that of `bridge` consists of zeros.
     (Network, "id=000000000000", Some("bridge")),
     (Network, "label=team", Some("front")),
     (Network, "name=ron", Some("front")),
@@ -109,18 +117,31 @@ const REMOVALS: [(Kind, &str, u16, &str); 9] = [
     (Network, "bridge", 403, "pre-defined"),
 ];
 
-/// A command that creates an unused object, filters that keep it, and filters that remove only it.
+struct Prune {
+    kind: Kind,
+    /// A command that creates an unused object.
+    create: &'static str,
+    /// Filters with which a prune keeps that object.
+    keeping: &'static str,
+    /// Filters with which a prune removes only that object.
+    removing: &'static str,
+}
+
 #[rustfmt::skip]
-const PRUNES: [(Kind, &str, &str, &str); 4] = [
-    (Container, "create --name old --label old=1 busybox:1", "label=old until=1h", "label=old"),
-    (Image, "commit --change LABEL~old=1 seed old:1", "dangling=false label=old until=1h", "dangling=false label=old"),
-    (Volume, "volume create --label old=1 old", "all=true label=old label!=old=1", "all=true label=old"),
-    (Network, "network create --label old=1 old", "label=old until=1h", "label=old until=2100-01-01"),
+const PRUNES: [Prune; 4] = [
+    Prune { kind: Container, create: "create --name old --label old=1 busybox:1",
+            keeping: "label=old until=1h", removing: "label=old" },
+    Prune { kind: Image, create: "commit --change LABEL~old=1 seed old:1",
+            keeping: "dangling=false label=old until=1h", removing: "dangling=false label=old" },
+    Prune { kind: Volume, create: "volume create --label old=1 old",
+            keeping: "all=true label=old label!=old=1", removing: "all=true label=old" },
+    Prune { kind: Network, create: "network create --label old=1 old",
+            keeping: "label=old until=1h", removing: "label=old until=2100-01-01" },
 ];
 
 #[test]
 fn both_sockets_give_the_same_answers() {
-    let Some(mut lab) = has_containers().then(harness::lab).flatten() else { return };
+    let Some(mut lab) = lab_for_containers(&[]) else { return };
     lab.add_node().unwrap();
     let node = lab.node(0);
     node.start_daemon().unwrap();
@@ -152,11 +173,11 @@ fn compare_lookups(node: &Node) -> Vec<String> {
     let mut differences = vec![];
     for (kind, name) in NAMES {
         let id = kind.id(node, name);
-        let short_id: String = id.trim_start_matches("sha256:").chars().take(12).collect();
+        let short_id: String =
+            id.trim_start_matches("sha256:").chars().take(SHORT_ID_LEN).collect();
         let found = Some(id.clone());
-        for (key, expected) in
-            [(name, &found), (&id, &found), (&short_id, &found), ("nothing", &None)]
-        {
+        let lookups = [(name, &found), (&id, &found), (&short_id, &found), ("nothing", &None)];
+        for (key, expected) in lookups {
             let answers = kind.find(node, key);
             if answers.iter().any(|answer| answer != expected) {
                 differences.push(format!("{kind:?} {key}: {answers:?} instead of {expected:?}"));
@@ -172,12 +193,12 @@ fn compare_lookups(node: &Node) -> Vec<String> {
 
 fn compare_removals(node: &Node) -> Vec<String> {
     let mut differences = vec![];
-    for (kind, key, status, words) in REMOVALS {
+    for (kind, key, status, expected_text) in REMOVALS {
         let by_ctl = ctl(node, &format!("{} rm {key}", kind.noun()));
         let response = request(node, &format!("DELETE /{}s/{key}", kind.noun()), "").unwrap();
         let text = response.text();
-        let is_refused = by_ctl.as_ref().is_err_and(|error| error.contains(words));
-        if !is_refused || response.status != status || !text.contains(words) {
+        let is_refused = by_ctl.as_ref().is_err_and(|error| error.contains(expected_text));
+        if !is_refused || response.status != status || !text.contains(expected_text) {
             differences.push(format!("rm {kind:?} {key}: {by_ctl:?}, {} {text}", response.status));
         }
     }
@@ -186,7 +207,7 @@ fn compare_removals(node: &Node) -> Vec<String> {
 
 fn compare_prunes(node: &Node) -> Vec<String> {
     let mut differences = vec![];
-    for (kind, create, keeping, removing) in PRUNES {
+    for Prune { kind, create, keeping, removing } in PRUNES {
         let lists_before = kind.list(node, "");
         for prune in [Kind::prune_by_ctl, Kind::prune_by_api] {
             ctl(node, create).unwrap();
@@ -199,6 +220,7 @@ fn compare_prunes(node: &Node) -> Vec<String> {
                     differences.push(format!(
                         "prune {kind:?} {filters}: {remaining:?} instead of {expected:?}"
                     ));
+                    // The objects now differ from what the later cases expect.
                     return differences;
                 }
             }
@@ -219,24 +241,29 @@ impl Kind {
 
     /// The sorted names in the lists of `swarmctl` and of Docker's API.
     fn list(self, node: &Node, filters: &str) -> [Answer; 2] {
-        let (format, path) = match self {
-            Container => ("{{.Names}} --all", "/containers/json?all=1&"),
-            Image => ("{{.Repository}}:{{.Tag}}", "/images/json?"),
-            Volume => ("{{.Name}}", "/volumes?"),
-            Network => ("{{.Name}}", "/networks?"),
+        let (flags, path_prefix) = match self {
+            Container => ("--format {{.Names}} --all", "/containers/json?all=1&"),
+            Image => ("--format {{.Repository}}:{{.Tag}}", "/images/json?"),
+            Volume => ("--format {{.Name}}", "/volumes?"),
+            Network => ("--format {{.Name}}", "/networks?"),
         };
-        let by_ctl =
-            ctl(node, &format!("{} ls --format {format}{}", self.noun(), filter_flags(filters)));
-        let by_api = get(node, &format!("{path}{}", filter_parameter(filters))).map(|list| {
-            let objects = list.get("Volumes").unwrap_or(&list).as_array().unwrap();
-            let names = objects.iter().map(|object| match self {
-                Container => object["Names"][0].as_str().unwrap().trim_start_matches('/'),
-                Image => object["RepoTags"][0].as_str().unwrap_or("<none>:<none>"),
-                Volume | Network => object["Name"].as_str().unwrap(),
-            });
-            sorted(names.collect())
+        let by_ctl = ctl(node, &format!("{} ls {flags}{}", self.noun(), filter_flags(filters)));
+        let by_api = get(node, &format!("{path_prefix}{}", filter_parameter(filters)));
+        [
+            by_ctl.ok().map(|text| sorted_text(text.lines().collect())),
+            by_api.map(|list| self.names_in(&list)),
+        ]
+    }
+
+    /// The sorted names in a list of Docker's API, which only wraps the array for volumes.
+    fn names_in(self, list: &Value) -> String {
+        let objects = list.get("Volumes").unwrap_or(list).as_array().unwrap();
+        let names = objects.iter().map(|object| match self {
+            Container => object["Names"][0].as_str().unwrap().trim_start_matches('/'),
+            Image => object["RepoTags"][0].as_str().unwrap_or("<none>:<none>"),
+            Volume | Network => object["Name"].as_str().unwrap(),
         });
-        [by_ctl.ok().map(|text| sorted(text.lines().collect())), by_api]
+        sorted_text(names.collect())
     }
 
     /// The ID of an object according to `swarmctl` and to Docker's API.
@@ -274,8 +301,8 @@ impl Kind {
 
 /// Runs `swarmctl`, and returns its output or its error. `~` stands for a space inside an argument.
 fn ctl(node: &Node, line: &str) -> Result<String, String> {
-    let args: Vec<String> = line.split(' ').map(|arg| arg.replace('~', " ")).collect();
-    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    let unescaped: Vec<String> = line.split(' ').map(|arg| arg.replace('~', " ")).collect();
+    let args: Vec<&str> = unescaped.iter().map(String::as_str).collect();
     let output = node.ctl_command(&args).output().unwrap();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
@@ -289,11 +316,10 @@ fn get(node: &Node, path: &str) -> Option<Value> {
 }
 
 fn filter_flags(filters: &str) -> String {
-    let flags = filters.split_whitespace().flat_map(|filter| [" --filter ", filter]);
-    flags.collect()
+    filters.split_whitespace().flat_map(|filter| [" --filter ", filter]).collect()
 }
 
-/// The parameter `filters` of Docker's API.
+/// The parameter `filters` of Docker's API: `label=a` becomes `{"label":{"a":true}}`, encoded.
 fn filter_parameter(filters: &str) -> String {
     let mut keys = Map::new();
     for filter in filters.split_whitespace() {
@@ -305,7 +331,7 @@ fn filter_parameter(filters: &str) -> String {
     format!("filters={}", encoded.concat())
 }
 
-fn sorted(mut names: Vec<&str>) -> String {
+fn sorted_text(mut names: Vec<&str>) -> String {
     names.sort_unstable();
     names.join(" ")
 }

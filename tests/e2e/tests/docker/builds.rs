@@ -8,18 +8,19 @@ use std::io::{Read as _, Write as _};
 use harness::clients::Client;
 use harness::docker::{Docker, http};
 use harness::registry::{Auth, LabRegistry, Settings};
-use harness::{Lab, Node, has_containers, wait_until};
+use harness::{Lab, Node, wait_until};
 
+use crate::docker::containers::lab_for_containers;
 use crate::docker::images::refuses;
 
 /// Starts a node and a CLI with these plugins, and imports the base image `busybox`. Returns `None`
 /// if the test is skipped.
 fn start(plugins: &[Client]) -> Option<(Lab, Docker)> {
-    let mut lab = has_containers().then(harness::lab).flatten()?;
+    let mut lab = lab_for_containers(&[])?;
     lab.add_node().unwrap();
     lab.node(0).start_daemon().unwrap();
     let docker = Docker::with(lab.node(0), Client::Cli29, plugins)?;
-    let script = recorded::directory().join("base.sh");
+    let script = recorded::cases_directory().join("base.sh");
     let import = "docker import --change 'CMD [\"sh\"]' base.tar busybox";
     docker.sh(&format!("sh {} base.tar; {import}", script.display())).unwrap();
     Some((lab, docker))
@@ -31,7 +32,7 @@ fn write_dockerfile(docker: &Docker, text: &str) {
     std::fs::write(docker.dir().join("app/Dockerfile"), text).unwrap();
 }
 
-fn run_script(node: &Node, image: &str, script: &str) -> String {
+fn run_in_image(node: &Node, image: &str, script: &str) -> String {
     let run = ["run", "--rm", "--network", "none", image, "sh", "-c", script];
     node.ctl(&run).unwrap()
 }
@@ -40,9 +41,12 @@ fn run_script(node: &Node, image: &str, script: &str) -> String {
 fn docker_cli_builds_images() {
     let Some((lab, docker)) = start(&[Client::Buildx]) else { return };
     let node = lab.node(0);
+    // These samples cover a check, a context, a failure and a secret. `slow` runs all cases.
     for case in ["check-only", "dockerignore", "run-fails", "run-secret"] {
-        assert_eq!(recorded::differences(&docker, node, case), [""; 0]);
+        let differences = recorded::differences(&docker, node, case);
+        assert!(differences.is_empty(), "{}", differences.join("\n"));
     }
+    // The order matters: later checks use the file `app/f` and the cache that earlier ones leave.
     check_platforms_and_registry_cache(&docker, &lab);
     check_bake_targets(&docker, node);
     check_contexts_and_outputs(&docker, node);
@@ -56,50 +60,58 @@ fn docker_cli_builds_images() {
 
 /// `host-gateway` stands for the default gateway of a build step.
 fn check_host_gateway(docker: &Docker) {
+    // `set` splits the line of `/etc/hosts`, so that `$1` is the address.
     let check = r#"set -- $(grep node.test /etc/hosts); ip route | grep "default via $1 ""#;
     write_dockerfile(docker, &format!("FROM busybox\nRUN {check}"));
     docker.sh("docker build --add-host node.test:host-gateway app").unwrap();
 }
 
+/// Files of all kinds pass unchanged from the context to a directory and an archive as outputs.
 fn check_contexts_and_outputs(docker: &Docker, node: &Node) {
-    // Clients send several files at once. `large` exceeds the amount that the builder prefetches.
     write_dockerfile(docker, "FROM scratch\nCOPY files /");
-    let copy = "mkdir -p app/files/d app/files/d.e; cd app/files
+    // The builder prefetches up to 256 files and 8 MiB. The files in `d` exceed both limits.
+    let create_files = "mkdir -p app/files/d app/files/d.e; cd app/files
         for n in $(seq 300); do seq $n 9000 > d/$n; done; head -c 9000000 /dev/urandom > d/large
         : > empty; echo a > 'd.e/ä b'; echo b > öl; ln d/1 hard; ln -s d/1 link; chmod 4750 hard
-        cd ../..; echo files/öl > app/.dockerignore
-        docker build -q -o out app; docker build -q -o - app > out.tar; rm app/files/öl
-        diff -r --no-dereference app/files out >&2; stat -c %a out/hard; tar xOf out.tar 'd.e/ä b'";
-    assert!(docker.sh(copy).unwrap().ends_with("4750\na\n"));
+        cd ../..; echo files/öl > app/.dockerignore";
+    docker.sh(create_files).unwrap();
+    docker.sh("docker build -q -o out app; docker build -q -o - app > out.tar").unwrap();
+    // Only the ignored file is missing from the output.
+    docker.sh("rm app/files/öl; diff -r --no-dereference app/files out >&2").unwrap();
+    assert_eq!(docker.sh("stat -c %a out/hard").unwrap(), "4750\n");
+    assert_eq!(docker.sh("tar xOf out.tar 'd.e/ä b'").unwrap(), "a\n");
 
     write_dockerfile(docker, "FROM busybox\nCOPY f /");
-    let input = "rm -r app/files; echo text > app/f; tar czC app . | docker build -qt piped -";
-    let id = docker.sh(input).unwrap();
+    let build_from_stdin =
+        "rm -r app/files; echo text > app/f; tar czC app . | docker build -qt piped -";
+    let id = docker.sh(build_from_stdin).unwrap();
     assert_eq!(docker.sh("docker images -q --no-trunc piped").unwrap(), id);
-    assert_eq!(run_script(node, "piped", "cat /f"), "text\n");
+    assert_eq!(run_in_image(node, "piped", "cat /f"), "text\n");
     refuses(docker, "docker build -f app/none app", "failed to read dockerfile");
     refuses(docker, "docker build --cgroup-parent a app", "cgroup-parent: not supported");
 }
 
+/// `DOCKER_BUILDKIT=0` selects the classic builder, which sends its context as one archive.
 fn check_classic_builder(docker: &Docker, node: &Node) {
     write_dockerfile(
         docker,
         "FROM busybox\nARG A\nCOPY f /\nRUN echo $A >> /f; grep db /etc/hosts; exit $A",
     );
     let build = |exit_code| {
-        let flags = format!("-t old --add-host db:10.9.9.9 --build-arg A={exit_code}");
+        let flags = format!("-t classic --add-host db:10.9.9.9 --build-arg A={exit_code}");
         format!("DOCKER_BUILDKIT=0 docker build {flags} app")
     };
     let output = docker.sh(&build(0)).unwrap();
-    for words in ["Step 3/3 : RUN echo", "10.9.9.9", "Successfully tagged old:latest"] {
-        assert!(output.contains(words), "{output}");
+    for expected in ["Step 3/3 : RUN echo", "10.9.9.9", "Successfully tagged classic:latest"] {
+        assert!(output.contains(expected), "{output}");
     }
-    assert_eq!(run_script(node, "old", "cat /f"), "text\n0\n");
+    assert_eq!(run_in_image(node, "classic", "cat /f"), "text\n0\n");
     assert!(docker.sh(&build(0)).unwrap().contains("Using cache"));
     let (client_exit_code, _) = docker.fails(&build(3)).unwrap();
     assert_eq!(client_exit_code, 3);
     let piped = "DOCKER_BUILDKIT=0 docker build --build-arg A=0 --add-host db:10.9.9.9 -f - app";
     docker.sh(&format!("{piped} < app/Dockerfile")).unwrap();
+    // The archive ends in its second block of 512 bytes.
     let truncated = "tar cC app . | head -c 700 | DOCKER_BUILDKIT=0 docker build -";
     refuses(docker, truncated, "the archive of the context is truncated");
 }
@@ -117,7 +129,7 @@ fn check_private_registry(docker: &Docker, lab: &Lab) {
     docker.sh(&push).unwrap();
     assert!(registry.inner().manifest("base", "latest").is_some());
     write_dockerfile(docker, &format!("FROM {host}/base\nLABEL c=d"));
-    // `DOCKER_BUILDKIT=0` selects the classic builder. Both builders must pull the image again.
+    // Both the classic builder (0) and BuildKit (1) must pull the image again.
     for buildkit in [0, 1] {
         let build = format!("docker rmi {host}/base; DOCKER_BUILDKIT={buildkit} docker build app");
         docker.sh(&build).unwrap();
@@ -141,8 +153,8 @@ fn check_platforms_and_registry_cache(docker: &Docker, lab: &Lab) {
         docker.sh(&format!("{line} --progress plain 2>&1")).unwrap()
     };
     let platform_count = || {
-        let (_, index) = registry.inner().manifest("shop", "latest").unwrap();
-        let index: serde_json::Value = serde_json::from_slice(&index).unwrap();
+        let (_, manifest) = registry.inner().manifest("shop", "latest").unwrap();
+        let index: serde_json::Value = serde_json::from_slice(&manifest).unwrap();
         index["manifests"].as_array().map(Vec::len)
     };
     let output = build(&format!("--push --cache-to type=registry,ref={host}/cache,mode=max"));
@@ -156,6 +168,7 @@ fn check_platforms_and_registry_cache(docker: &Docker, lab: &Lab) {
     assert!(!output.contains("compiled-a"), "neither amd64 nor arm64 is compiled: {output}");
 }
 
+/// One target of `bake` is the base of another. A result can also be exported as a Docker archive.
 fn check_bake_targets(docker: &Docker, node: &Node) {
     let base = "FROM busybox\nARG CODE\nENV FROM=base\nRUN echo made >/made; exit $CODE";
     write_dockerfile(docker, base);
@@ -170,22 +183,23 @@ fn check_bake_targets(docker: &Docker, node: &Node) {
     "#;
     std::fs::write(docker.dir().join("docker-bake.hcl"), file).unwrap();
     docker.sh("docker buildx bake web").unwrap();
-    assert_eq!(run_script(node, "web", "cat /made"), "made\nbase\n");
+    assert_eq!(run_in_image(node, "web", "cat /made"), "made\nbase\n");
     refuses(docker, "docker buildx bake --set base.args.CODE=7 web", "exit code: 7");
     let archive = "docker build -o type=docker,dest=saved.tar -t saved app
         docker rmi saved; docker load -i saved.tar";
     docker.sh(archive).unwrap();
-    assert_eq!(run_script(node, "saved", "cat /made"), "made\n");
+    assert_eq!(run_in_image(node, "saved", "cat /made"), "made\n");
 }
 
 fn check_invalid_requests(node: &Node) {
-    for (call, body, words) in [
+    for (call, body, expected) in [
         ("POST /build?version=3", "", "invalid version"),
         ("POST /build?t=Web", "", "invalid reference format"),
         ("POST /build?buildargs=[1]", "", "buildargs"),
         ("POST /build?memory=much", "", "memory"),
         ("POST /build?cgroupparent=a", "", "cgroupparent: not supported"),
         ("POST /build?remote=client-session", "", "session"),
+        // `salt` is a private file of the builder, outside of the context.
         ("POST /build?dockerfile=../../salt", "FROM busybox", "the context has no file"),
         ("POST /build", "FORM busybox", "unknown instruction"),
         ("POST /grpc", "", "no upgrade proto"),
@@ -194,7 +208,7 @@ fn check_invalid_requests(node: &Node) {
         let response = http::request(node, call, body).unwrap();
         let text = response.text();
         assert!(
-            response.status == 400 && text.contains(words),
+            response.status == 400 && text.contains(expected),
             "{call}: {} {text}",
             response.status
         );
@@ -202,7 +216,8 @@ fn check_invalid_requests(node: &Node) {
     // Bytes that are not HTTP/2 after the upgrade make the daemon close the connection.
     let mut stream = http::connect(node).unwrap();
     let upgrade = "POST /grpc HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n";
-    stream.write_all(&[upgrade.as_bytes(), &[7; 100]].concat()).unwrap();
+    let not_http2 = [7; 100];
+    stream.write_all(&[upgrade.as_bytes(), &not_http2].concat()).unwrap();
     let mut answer = vec![];
     stream.read_to_end(&mut answer).unwrap();
     assert!(answer.starts_with(b"HTTP/1.1 101 "));
@@ -219,8 +234,8 @@ fn check_cancellation(node: &Node) {
     for sends_cancel in [true, false] {
         let mut stream = http::connect(node).unwrap();
         let text = "FROM busybox\nRUN sleep 1000";
-        let head = "POST /build?buildid=a HTTP/1.1\r\nConnection: close\r\nContent-Length";
-        write!(stream, "{head}: {}\r\n\r\n{text}", text.len()).unwrap();
+        let head = "POST /build?buildid=a HTTP/1.1\r\nConnection: close";
+        write!(stream, "{head}\r\nContent-Length: {}\r\n\r\n{text}", text.len()).unwrap();
         wait_until("the step", || Ok(running_steps()? > before));
         if sends_cancel {
             assert_eq!(http::request(node, "POST /build/cancel?id=a", "").unwrap().status, 200);
@@ -234,8 +249,10 @@ fn check_cancellation(node: &Node) {
 }
 
 fn check_cache_pruning(docker: &Docker) {
-    // The row with index 3 describes the build cache.
-    let size = || docker.json("docker system df --format json").unwrap()[3]["Size"].clone();
+    let size = || {
+        let rows = docker.json("docker system df --format json").unwrap();
+        rows.into_iter().find(|row| row["Type"] == "Build Cache").unwrap()["Size"].clone()
+    };
     docker.sh("docker builder prune -f --filter until=1h").unwrap();
     assert_ne!(size(), "0B");
     docker.sh("docker system prune -af").unwrap();

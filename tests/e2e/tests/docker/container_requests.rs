@@ -1,4 +1,4 @@
-//! Requests about containers that no well-behaved client sends.
+//! Raw requests about containers: invalid ones, input and output streams, and clients that leave.
 
 use std::io::{Read as _, Write as _};
 use std::net::Shutdown;
@@ -10,73 +10,75 @@ use harness::http::Response;
 use harness::{Node, wait_until};
 use serde_json::json;
 
-use crate::docker::containers::{check_transcript, machine};
+use crate::docker::containers::{check_transcript, lab_with_box_image};
 
 #[test]
 fn invalid_requests_and_clients_leave_nothing_behind() {
-    let Some(lab) = machine(&[]) else { return };
+    let Some(lab) = lab_with_box_image(&[]) else { return };
     let node = lab.node(0);
     let docker = Docker::new(node).unwrap();
-    // The checks use three containers: `up` runs, `new` has never started, and `ended` has exited.
+    // The container `up` runs, and `new` has never started.
     docker.sh("docker run -d --name up box; docker create --name new box").unwrap();
-    invalid_requests_are_refused(node);
-    assert_eq!(docker.sh("docker ps -aq | wc -l").unwrap(), "2\n");
+    unusual_requests_are_answered(node);
+    assert_eq!(docker.sh("docker ps -aq | wc -l").unwrap(), "2\n", "the requests must create none");
     docker.sh("docker run --name ended box echo b").unwrap();
     output_is_framed_with_and_without_upgrade(node);
     input_needs_no_upgrade(node, &docker);
     clients_that_leave_release_their_connections(node, &docker);
+    // These scripts copy archives that try to write outside of the container.
     check_transcript(&docker, include_str!("containers/archives.txt"));
 }
 
-fn invalid_requests_are_refused(node: &Node) {
+fn unusual_requests_are_answered(node: &Node) {
     let create = "POST /containers/create";
     let host_config = |config: &str| format!(r#"{{"Image":"box","HostConfig":{config}}}"#);
-    let owned = |text: &str| text.to_owned();
+    let not_an_archive = "x".repeat(1024);
     // Each row has a call, its body, the expected status, and a text in the response.
     #[rustfmt::skip]
-    let table = [
-        (create, owned(""), 400, "Config cannot be empty"),
-        (create, owned(r#"{"Image":"box","Cmd":5}"#), 400, "Cmd: it must be a text"),
-        (create, owned(r#"{"Image":"nothing"}"#), 404, "No such image: nothing"),
-        (create, owned(r#"{"Image":"box","Env":["=1"]}"#), 400, "Env"),
-        (create, owned(r#"{"Image":"box","StopSignal":"NOPE"}"#), 400, "NOPE"),
-        (create, host_config(r#"{"CapAdd":["NOPE"]}"#), 400, "NOPE"),
-        (create, host_config(r#"{"Binds":["a:/x","b:/x"]}"#), 400, "duplicate mount point"),
-        (create, host_config(r#"{"Binds":["a/b:/x"]}"#), 400, "a/b"),
-        (create, host_config(r#"{"LogConfig":{"Type":"nope"}}"#), 400, "nope"),
-        (create, host_config(r#"{"CpuRealtimePeriod":5}"#), 400, "HostConfig.CpuRealtimePeriod: not supported"),
-        (create, host_config(r#"{"MaskedPaths":["proc"]}"#), 400, "must be an absolute path"),
-        ("POST /containers/create?name=up", host_config("{}"), 409, "already in use"),
-        ("POST /containers/create?name=../a", host_config("{}"), 400, "Invalid container name"),
-        ("POST /containers/create?platform=linux/mips", host_config("{}"), 404, "does not match"),
-        ("GET /containers/%00%0a./json", owned(""), 404, "No such container"),
-        ("GET /containers/json?limit=x", owned(""), 400, "limit"),
-        ("GET /containers/json?filters=%7B%22a%22:[%22b%22]%7D", owned(""), 400, "invalid filter"),
-        ("GET /containers/up/logs?stdout=1&since=x", owned(""), 400, "since"),
-        ("GET /containers/up/archive", owned(""), 400, "path"),
-        ("GET /containers/new/logs?stdout=1&tail=-1", owned(""), 200, ""),
-        ("GET /containers/new/stats?stream=0", owned(""), 200, "/new"),
-        ("GET /containers/new/top", owned(""), 409, "not running"),
-        ("PUT /containers/up/archive?path=/", "x".repeat(1024), 400, ""),
-        ("PUT /containers/up/archive?path=/", owned(""), 200, ""),
-        ("POST /containers/up/exec", owned(r#"{"Cmd":"id","User":"none"}"#), 400, "no such user"),
-        (create, host_config(r#"{"VolumesFrom":["none"]}"#), 400, "No such container: none"),
-        ("POST /containers/up/start", owned(""), 304, ""),
-        ("POST /containers/new/stop", owned(""), 304, ""),
-        ("POST /containers/up/stop?t=x", owned(""), 400, "invalid timeout"),
-        ("POST /containers/up/kill?signal=NOPE", owned(""), 400, "Invalid signal: NOPE"),
-        ("POST /containers/up/wait?condition=x", owned(""), 400, "invalid condition"),
-        ("POST /containers/up/resize?h=-1&w=1", owned(""), 400, "invalid resize height"),
-        ("POST /containers/up/attach?detachKeys=alt-a", owned(""), 400, "Invalid detach keys"),
-        ("POST /containers/up/update", owned(r#"{"MemorySwap":5}"#), 400, "MemorySwap"),
-        ("POST /containers/up/exec", owned("{}"), 400, "No exec command"),
-        ("POST /containers/new/exec", owned(r#"{"Cmd":"ls"}"#), 409, "not running"),
-        ("POST /exec/x/start", owned(""), 404, "No such exec instance"),
-        ("POST /commit?container=up&changes=FROM+x", owned(""), 400, "FROM x"),
+    let table: &[(&str, &str, u16, &str)] = &[
+        (create, "", 400, "Config cannot be empty"),
+        (create, r#"{"Image":"box","Cmd":5}"#, 400, "Cmd: it must be a text"),
+        (create, r#"{"Image":"nothing"}"#, 404, "No such image: nothing"),
+        (create, r#"{"Image":"box","Env":["=1"]}"#, 400, "Env"),
+        (create, r#"{"Image":"box","StopSignal":"NOPE"}"#, 400, "NOPE"),
+        (create, &host_config(r#"{"CapAdd":["NOPE"]}"#), 400, "NOPE"),
+        (create, &host_config(r#"{"Binds":["a:/x","b:/x"]}"#), 400, "duplicate mount point"),
+        (create, &host_config(r#"{"Binds":["a/b:/x"]}"#), 400, "a/b"),
+        (create, &host_config(r#"{"LogConfig":{"Type":"nope"}}"#), 400, "nope"),
+        (create, &host_config(r#"{"CpuRealtimePeriod":5}"#), 400,
+            "HostConfig.CpuRealtimePeriod: not supported"),
+        (create, &host_config(r#"{"MaskedPaths":["proc"]}"#), 400, "must be an absolute path"),
+        ("POST /containers/create?name=up", &host_config("{}"), 409, "already in use"),
+        ("POST /containers/create?name=../a", &host_config("{}"), 400, "Invalid container name"),
+        ("POST /containers/create?platform=linux/mips", &host_config("{}"), 404, "does not match"),
+        ("GET /containers/%00%0a./json", "", 404, "No such container"),
+        ("GET /containers/json?limit=x", "", 400, "limit"),
+        ("GET /containers/json?filters=%7B%22a%22:[%22b%22]%7D", "", 400, "invalid filter"),
+        ("GET /containers/up/logs?stdout=1&since=x", "", 400, "since"),
+        ("GET /containers/up/archive", "", 400, "path"),
+        ("GET /containers/new/logs?stdout=1&tail=-1", "", 200, ""),
+        ("GET /containers/new/stats?stream=0", "", 200, "/new"),
+        ("GET /containers/new/top", "", 409, "not running"),
+        ("PUT /containers/up/archive?path=/", &not_an_archive, 400, ""),
+        ("PUT /containers/up/archive?path=/", "", 200, ""),
+        ("POST /containers/up/exec", r#"{"Cmd":"id","User":"none"}"#, 400, "no such user"),
+        (create, &host_config(r#"{"VolumesFrom":["none"]}"#), 400, "No such container: none"),
+        ("POST /containers/up/start", "", 304, ""),
+        ("POST /containers/new/stop", "", 304, ""),
+        ("POST /containers/up/stop?t=x", "", 400, "invalid timeout"),
+        ("POST /containers/up/kill?signal=NOPE", "", 400, "Invalid signal: NOPE"),
+        ("POST /containers/up/wait?condition=x", "", 400, "invalid condition"),
+        ("POST /containers/up/resize?h=-1&w=1", "", 400, "invalid resize height"),
+        ("POST /containers/up/attach?detachKeys=alt-a", "", 400, "Invalid detach keys"),
+        ("POST /containers/up/update", r#"{"MemorySwap":5}"#, 400, "MemorySwap"),
+        ("POST /containers/up/exec", "{}", 400, "No exec command"),
+        ("POST /containers/new/exec", r#"{"Cmd":"ls"}"#, 409, "not running"),
+        ("POST /exec/x/start", "", 404, "No such exec instance"),
+        ("POST /commit?container=up&changes=FROM+x", "", 400, "FROM x"),
     ];
-    let failures = table.into_iter().filter_map(|(call, body, status, words)| {
-        let response = request(node, call, &body).unwrap();
-        let is_expected = response.status == status && response.text().contains(words);
+    let failures = table.iter().filter_map(|&(call, body, status, expected_text)| {
+        let response = request(node, call, body).unwrap();
+        let is_expected = response.status == status && response.text().contains(expected_text);
         (!is_expected).then(|| format!("{call} {body}: {} {}", response.status, response.text()))
     });
     assert_eq!(failures.collect::<String>(), "");
@@ -86,9 +88,10 @@ fn invalid_requests_are_refused(node: &Node) {
 /// the stream after the head of the response.
 fn upgrade(node: &Node, call: &str, input: &str) -> UnixStream {
     let mut stream = node.inside(|| connect(node)).unwrap();
-    let head = "Host: docker\r\nConnection: Upgrade\r\nUpgrade: tcp";
-    let request = format!("POST {call} HTTP/1.1\r\n{head}\r\n\r\n{input}");
-    stream.write_all(request.as_bytes()).unwrap();
+    let headers = "Host: docker\r\nConnection: Upgrade\r\nUpgrade: tcp";
+    let message = format!("POST {call} HTTP/1.1\r\n{headers}\r\n\r\n{input}");
+    stream.write_all(message.as_bytes()).unwrap();
+    // Single bytes are read, so that no data behind the head is consumed.
     let mut head = vec![];
     while !head.ends_with(b"\r\n\r\n") {
         let mut byte = [0];
@@ -124,10 +127,11 @@ fn output_is_framed_with_and_without_upgrade(node: &Node) {
     stream.shutdown(Shutdown::Write).unwrap();
     let mut output = vec![];
     stream.read_to_end(&mut output).unwrap();
-    assert_eq!(output, stdout_frame("5\n"));
+    assert_eq!(output, stdout_frame("5\n"), "`wc` counts the bytes of the early input");
     assert_eq!(exit_code(node, &exec), 2);
     let again = request(node, &format!("POST {exec}/start"), "").unwrap();
     assert_eq!(again.status, 409, "an exec instance starts only once");
+    // An attach to the exited container `ended` replays its output.
     let call = "/containers/ended/attach?stream=1&logs=1&stdout=1";
     let mut earlier = vec![];
     upgrade(node, call, "").read_to_end(&mut earlier).unwrap();
@@ -143,6 +147,7 @@ fn input_needs_no_upgrade(node: &Node, docker: &Docker) {
     let mut stream = node.inside(|| connect(node)).unwrap();
     let call = "POST /containers/reader/attach?stream=1&stdin=1&stdout=1";
     write!(stream, "{call} HTTP/1.1\r\nHost: docker\r\n\r\n").unwrap();
+    // The status line shows that the client is attached, so it can send its input now.
     let mut output = vec![0; "HTTP/1.1 200".len()];
     stream.read_exact(&mut output).unwrap();
     stream.write_all(b"a\n").unwrap();
@@ -158,7 +163,7 @@ fn clients_that_leave_release_their_connections(node: &Node, docker: &Docker) {
     // listener, and is in the network namespace of the client.
     let connections = || {
         let sockets = docker.sh("grep -c 'swarm/docker.sock' /proc/net/unix");
-        sockets.map(|count| count.trim().parse::<u32>().unwrap())
+        sockets.map(|count| count.trim().parse::<usize>().unwrap())
     };
     // No client reads this output, so the program blocks until its client disconnects.
     let unread = create_exec(node, "head -c 20000000 /dev/zero; exit 7");
@@ -182,9 +187,8 @@ fn clients_that_leave_release_their_connections(node: &Node, docker: &Docker) {
         streams.push(stream);
     }
     assert!(exit_code(node, &unread).is_null());
-    let with_clients = connections().unwrap();
+    assert!(connections().unwrap() > streams.len(), "each client and the listener must count");
     drop(streams);
     wait_until("the program continues", || Ok(exit_code(node, &unread) == 7));
     wait_until("only the listener remains", || Ok(connections()? == 1));
-    assert!(with_clients > 7, "{with_clients}"); // Seven clients and the listener.
 }

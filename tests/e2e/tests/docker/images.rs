@@ -6,12 +6,16 @@ use std::net::Shutdown;
 use harness::docker::{Docker, http};
 use harness::image::ImageRecipe;
 use harness::registry::{Auth, LabRegistry, Settings};
-use harness::{Node, has_containers, wait_until};
+use harness::{Node, wait_until};
 use serde_json::json;
+
+use crate::docker::containers::lab_for_containers;
+
+const TAR_BLOCK_BYTES: usize = 512;
 
 #[test]
 fn docker_cli_manages_images_and_volumes() {
-    let Some(mut lab) = has_containers().then(harness::lab).flatten() else { return };
+    let Some(mut lab) = lab_for_containers(&[]) else { return };
     lab.add_node().unwrap();
     let node = lab.node(0);
     node.start_daemon().unwrap();
@@ -28,10 +32,10 @@ fn docker_cli_manages_images_and_volumes() {
     remove_and_prune(&docker, node);
 }
 
-/// Asserts that a shell line fails, and that its error output contains `words`.
-pub(crate) fn refuses(docker: &Docker, line: &str, words: &str) {
-    let (_, error) = docker.fails(line).unwrap();
-    assert!(error.contains(words), "{line}: {error}");
+/// Asserts that a shell line fails, and that its error output contains `expected`.
+pub(crate) fn refuses(docker: &Docker, line: &str, expected: &str) {
+    let (_exit_code, error) = docker.fails(line).unwrap();
+    assert!(error.contains(expected), "{line}: {error}");
 }
 
 /// The sorted names that `docker images` lists with these flags.
@@ -80,6 +84,7 @@ fn filter_lists(docker: &Docker) {
 fn push_and_pull(docker: &Docker, node: &Node, registry: &LabRegistry) {
     let host = registry.host();
     let name = format!("{host}/team/files");
+    // The only account of the registry is `alice` with the password `secret`.
     let login =
         |password| format!("echo {password} | docker login -u alice --password-stdin {host}");
     docker.sh(&format!("docker tag files:1 {name}:1; docker tag busybox:1 {name}:2")).unwrap();
@@ -93,8 +98,8 @@ fn push_and_pull(docker: &Docker, node: &Node, registry: &LabRegistry) {
 
     docker.sh(&format!("docker rmi {name}:1 {name}:2 files:1 files:2")).unwrap();
     let pulled = docker.sh(&format!("docker pull {name}:1")).unwrap();
-    for words in ["1: Pulling from team/files", "Pull complete", "Downloaded newer image"] {
-        assert!(pulled.contains(words), "{pulled}");
+    for expected in ["1: Pulling from team/files", "Pull complete", "Downloaded newer image"] {
+        assert!(pulled.contains(expected), "{pulled}");
     }
     let digest = pulled.lines().find_map(|line| line.strip_prefix("Digest: ")).unwrap();
     assert!(pushed.contains(&format!("1: digest: {digest}")), "{pushed}");
@@ -104,8 +109,11 @@ fn push_and_pull(docker: &Docker, node: &Node, registry: &LabRegistry) {
     assert_eq!(image_names(docker, &name), format!("{name}:1 {name}:2"));
     refuses(docker, &format!("docker pull {name}:3"), "not found");
     refuses(docker, &format!("docker pull --platform linux/s390x {name}:1"), "linux/s390x");
+    check_service_image_is_pinned(docker, node, &name, digest);
+}
 
-    // The client pins the image of a service to the digest that `/distribution` reports.
+/// The client pins the image `name:1` of a service to the digest that `/distribution` reports.
+fn check_service_image_is_pinned(docker: &Docker, node: &Node, name: &str, digest: &str) {
     let create = format!(
         "docker swarm init --advertise-addr {} >&2
         docker service create -qd --with-registry-auth --replicas 0 --name web {name}:1 >&2
@@ -122,18 +130,20 @@ fn manage_volumes(docker: &Docker, node: &Node) {
         docker volume create idle";
     assert_eq!(docker.sh(create).unwrap(), "data\ndata\nidle\n");
     let anonymous = docker.sh("docker volume create").unwrap();
+    // The container `writer` keeps `busybox:1` and `data` in use until the last step removes it.
     let write =
-        "run --name user --network none -v data:/d busybox:1 /bin/busybox cp /bin/busybox /d";
+        "run --name writer --network none -v data:/d busybox:1 /bin/busybox cp /bin/busybox /d";
     node.run(write);
     let volume = &docker.json("docker volume inspect data").unwrap()[0][0];
     assert_eq!(volume["Labels"], json!({"team": "shop"}));
+    // The filter `name` matches a part of the name, such as `at` in `data`.
     for filter in ["label=team", "name=at", "dangling=false"] {
         // `grep` omits the anonymous volume, whose name is 64 hexadecimal digits.
         let list = format!("docker volume ls -q -f {filter} | grep -v '^[0-9a-f]\\{{64\\}}'");
         assert_eq!(docker.sh(&list).unwrap(), "data\n", "{filter}");
     }
     let usage = docker.json("docker system df --format json").unwrap();
-    // Row 0 describes the images, and row 2 the volumes.
+    // Row 0 has the images `files` and `busybox`, row 2 the volumes. `writer` uses one of each.
     let total_and_active = |row: usize| json!([usage[row]["TotalCount"], usage[row]["Active"]]);
     assert_eq!(total_and_active(0), json!(["2", "1"]));
     assert_eq!(total_and_active(2), json!(["3", "1"]));
@@ -152,6 +162,8 @@ fn invalid_requests_change_nothing(docker: &Docker, node: &Node) {
     let state = || docker.sh("docker images -aq; docker volume ls -q").unwrap();
     let before = state();
     let saved = std::fs::read(docker.dir().join("saved.tgz")).unwrap();
+    let not_an_archive = [7; 2000];
+    // Each row has a call, its body, the expected status, and a text in the response.
     #[rustfmt::skip]
     let cases: &[(&str, &[u8], u16, &str)] = &[
         ("GET /images/json?filters={%22x%22:[%22y%22]}", b"", 400, "invalid filter 'x'"),
@@ -166,7 +178,7 @@ fn invalid_requests_change_nothing(docker: &Docker, node: &Node) {
         ("POST /images/create", b"", 400, "fromImage"),
         ("POST /images/create?fromSrc=file:///f", b"", 400, "fromSrc: not supported"),
         ("POST /images/create?fromSrc=-&changes=RUN+x", b"", 400, "changes"),
-        ("POST /images/create?fromSrc=-", &[7; 2000], 400, "archive"),
+        ("POST /images/create?fromSrc=-", &not_an_archive, 400, "archive"),
         ("POST /images/load", &saved[..saved.len() / 2], 400, "archive"),
         ("POST /images/prune?filters={%22until%22:[%22x%22]}", b"", 400, "until=x"),
         ("DELETE /images/busybox:1?platforms=x", b"", 400, "platforms: not supported"),
@@ -176,11 +188,11 @@ fn invalid_requests_change_nothing(docker: &Docker, node: &Node) {
         ("POST /volumes/create", br#"{"ClusterVolumeSpec":{"Group":"a"}}"#, 400, "cluster volumes"),
         ("DELETE /volumes/..%2f..", b"", 404, "no such volume"),
     ];
-    for (call, body, status, words) in cases {
+    for (call, body, status, expected) in cases {
         let response = http::request(node, call, body).unwrap();
         let text = response.text();
         assert!(
-            response.status == *status && text.contains(words),
+            response.status == *status && text.contains(expected),
             "{call}: {} {text}",
             response.status
         );
@@ -188,8 +200,9 @@ fn invalid_requests_change_nothing(docker: &Docker, node: &Node) {
     // The client disconnects after one file (two tar blocks), where an archive could also end.
     let archive = std::fs::read(docker.dir().join("files.tar")).unwrap();
     let mut stream = http::connect(node).unwrap();
-    let head = "POST /images/create?fromSrc=-&repo=cut HTTP/1.1\r\nContent-Length: 10240\r\n\r\n";
-    stream.write_all(&[head.as_bytes(), &archive[..1024]].concat()).unwrap();
+    let call = "POST /images/create?fromSrc=-&repo=cut";
+    let head = format!("{call} HTTP/1.1\r\nContent-Length: {}\r\n\r\n", archive.len());
+    stream.write_all(&[head.as_bytes(), &archive[..2 * TAR_BLOCK_BYTES]].concat()).unwrap();
     stream.shutdown(Shutdown::Write).unwrap();
     stream.read_to_end(&mut vec![]).unwrap();
     let temporary_dir = node.state_dir().join("images/tmp");
@@ -198,6 +211,7 @@ fn invalid_requests_change_nothing(docker: &Docker, node: &Node) {
 }
 
 fn remove_and_prune(docker: &Docker, node: &Node) {
+    // Imports without a name make dangling images.
     docker.sh("docker import files.tar; docker import files.tar").unwrap();
     let dangling = || docker.sh("docker images -q -f dangling=true").unwrap().lines().count();
     docker.sh("docker image prune -f --filter until=1h").unwrap();
@@ -207,7 +221,7 @@ fn remove_and_prune(docker: &Docker, node: &Node) {
     let pruned = docker.sh("docker image prune -af --filter label=team").unwrap();
     assert!(pruned.contains("team/files:1") && !pruned.contains("busybox"), "{pruned}");
     refuses(docker, "docker rmi $(docker images -q busybox)", "conflict: unable to remove");
-    node.ctl(&["container", "rm", "user"]).unwrap();
+    node.ctl(&["container", "rm", "writer"]).unwrap();
     docker.sh("docker image prune -af; docker volume rm data").unwrap();
     assert_eq!(image_names(docker, "-a"), "");
 }

@@ -7,28 +7,34 @@ use std::process::Command;
 use harness::{Programs, missing};
 use serde_json::{Value, json};
 
-fn service(name: &str, stack: &str, mut task: Value) -> Value {
-    task["ContainerSpec"]["Image"] = json!("web:1");
+fn service(name: &str, stack: &str, mut task_template: Value) -> Value {
+    task_template["ContainerSpec"]["Image"] = json!("web:1");
     let labels = json!({"com.docker.stack.namespace": stack});
-    json!({"Spec": {"Name": name, "Labels": labels, "TaskTemplate": task, "Mode": {"Global": {}}}})
+    let mode = json!({"Global": {}});
+    json!({"Spec": {"Name": name, "Labels": labels, "TaskTemplate": task_template, "Mode": mode}})
 }
 
 fn fake_response(path: &str) -> Value {
-    let socket = json!({"Type": "bind", "Source": "/var/run/docker.sock", "Target": "/s"});
+    let socket_mount = json!({"Type": "bind", "Source": "/var/run/docker.sock", "Target": "/s"});
     let vxlan_ids = "com.docker.network.driver.overlay.vxlanid_list";
+    // This network has the default values that Docker fills in.
+    let front = json!({
+        "Name": "front", "Id": "x", "Driver": "overlay", "Scope": "swarm", "EnableIPv4": true,
+        "Options": {vxlan_ids: "4097"}, "ConfigFrom": {"Network": ""}, "Labels": null,
+        "IPAM": {"Driver": "default", "Options": null,
+                 "Config": [{"Subnet": "10.0.1.0/24", "Gateway": "10.0.1.1"}]},
+    });
     match path {
         "/info" => json!({"Swarm": {"ControlAvailable": true}}),
         "/networks" => json!([
             {"Name": "host", "Driver": "host"},
             {"Name": "ingress", "Driver": "overlay", "Ingress": true},
-            {"Name": "front", "Id": "x", "Driver": "overlay", "Scope": "swarm", "Options": {vxlan_ids: "4097"},
-             "EnableIPv4": true, "ConfigFrom": {"Network": ""}, "Labels": null,
-             "IPAM": {"Driver": "default", "Options": null, "Config": [{"Subnet": "10.0.1.0/24", "Gateway": "10.0.1.1"}]}},
+            front,
             {"Name": "mesh\u{1b}[2J", "Driver": "weave"},
         ]),
         "/services" => json!([
             service("web", "shop", json!({})),
-            service("proxy", "shop", json!({"ContainerSpec": {"Mounts": [socket]}})),
+            service("proxy", "shop", json!({"ContainerSpec": {"Mounts": [socket_mount]}})),
             service("app", "old", json!({"LogDriver": {"Name": "gelf"}})),
         ]),
         "/secrets" => json!([{"Spec": {"Name": "password"}}]),
@@ -37,24 +43,26 @@ fn fake_response(path: &str) -> Value {
     }
 }
 
+/// Answers requests such as `GET /info HTTP/1.1` until the test program ends.
+fn serve_fake_docker(listener: &UnixListener) {
+    for stream in listener.incoming() {
+        let mut stream = stream.unwrap();
+        let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+        let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+        let (path, _version) = head[0].strip_prefix("GET ").unwrap().split_once(' ').unwrap();
+        write!(stream, "HTTP/1.0 200 OK\r\n\r\n{}", fake_response(path)).unwrap();
+    }
+}
+
 #[test]
-fn docker_check_reports_what_runs_here() {
+fn docker_check_reports_a_verdict_for_each_object() {
     let Ok(programs) = Programs::find() else {
         return missing("the programs are not built: run `cargo xtask test`");
     };
     let dir = tempfile::tempdir().unwrap();
     let listener = UnixListener::bind(dir.path().join("dockerd.sock")).unwrap();
     std::fs::write(dir.path().join("daemon.json"), r#"{"labels": ["a=b"]}"#).unwrap();
-    // This thread is the fake Docker daemon. It ends with the test program.
-    std::thread::spawn(move || {
-        for stream in listener.incoming() {
-            let mut stream = stream.unwrap();
-            let lines = BufReader::new(&stream).lines().map(Result::unwrap);
-            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-            let path = head[0].strip_prefix("GET ").unwrap().split(' ').next();
-            write!(stream, "HTTP/1.0 200 OK\r\n\r\n{}", fake_response(path.unwrap())).unwrap();
-        }
-    });
+    std::thread::spawn(move || serve_fake_docker(&listener));
     // The exit code is always 1: the check refuses some objects, or cannot reach the socket.
     let check = |socket: &str| {
         let mut command = Command::new(&programs.swarmctl);
@@ -85,7 +93,9 @@ fn docker_check_reports_what_runs_here() {
     for (line, start) in lines.iter().zip(expected) {
         assert!(line.starts_with(start), "{start}\n{text}");
     }
-    // The escape sequence in the name of the network `mesh` must not reach the terminal.
-    assert!(lines[2].contains("refused plugin") && !text.contains('\u{1b}'));
-    assert!(check("missing.sock").contains("GET /networks on missing.sock"));
+    let mesh_row = lines.iter().find(|line| line.starts_with("network mesh")).unwrap();
+    assert!(mesh_row.contains("refused plugin"), "{mesh_row}");
+    assert!(!text.contains('\u{1b}'), "the escape in that name must not reach the terminal");
+    let unreachable_error = check("missing.sock");
+    assert!(unreachable_error.contains("GET /networks on missing.sock"), "{unreachable_error}");
 }

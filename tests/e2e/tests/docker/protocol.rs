@@ -1,4 +1,6 @@
-//! Requests that no real client sends receive an error or a closed connection, and change nothing.
+//! The edges of Docker's API: unusual and invalid requests, and the permissions of its socket.
+//!
+//! Invalid requests receive an error or a closed connection, and change nothing.
 
 use std::io::{Read as _, Write as _};
 use std::net::Shutdown;
@@ -8,21 +10,30 @@ use std::os::unix::process::CommandExt as _;
 use harness::docker::http::{connect, exchange, request};
 use harness::docker::{Docker, unlisted_calls};
 use harness::http::Response;
-use harness::{Node, Signal, has_containers};
+use harness::{Node, Signal};
 use serde_json::json;
 
-const SERVICE: &str = r#"{"Name":"web","Mode":{"Replicated":{"Replicas":0}},"TaskTemplate":{"ContainerSpec":{"Image":"web:1"}}}"#;
+use crate::docker::containers::lab_for_containers;
+
+const SERVICE: &str = concat!(
+    r#"{"Name":"web","Mode":{"Replicated":{"Replicas":0}},"#,
+    r#""TaskTemplate":{"ContainerSpec":{"Image":"web:1"}}}"#
+);
+const SOCKET_GROUP: u32 = 4242;
+/// The ID of a user and of a group without privileges.
+const UNPRIVILEGED: u32 = 4000;
 
 #[test]
 fn invalid_requests_to_dockers_api_change_nothing() {
-    let Some(mut lab) = has_containers().then(harness::lab).flatten() else { return };
+    let Some(mut lab) = lab_for_containers(&[]) else { return };
     lab.form_swarm(1, 0).unwrap();
     let node = lab.node(0);
     // These clients stay silent while the others are served.
-    let mut silent = [connect(node).unwrap(), connect(node).unwrap()];
-    silent[0].write_all(b"GET /in").unwrap();
+    let mut silent_in_head = connect(node).unwrap();
+    silent_in_head.write_all(b"GET /in").unwrap();
+    let mut silent_in_body = connect(node).unwrap();
     let unfinished = "POST /services/create HTTP/1.1\r\nContent-Length: 9\r\n\r\n{";
-    silent[1].write_all(unfinished.as_bytes()).unwrap();
+    silent_in_body.write_all(unfinished.as_bytes()).unwrap();
 
     check_paths_and_queries(node);
     check_invalid_json(node);
@@ -36,26 +47,27 @@ fn invalid_requests_to_dockers_api_change_nothing() {
     // The requests contained the password `hunter2`, which must not be logged.
     let log = node.log_tail(1000);
     assert!(!log.contains("panicked") && !log.contains("hunter2"), "{log}");
-    // These are the unsupported calls in the log that the compatibility page does not explain.
+    // `docs/reference/compatibility.md` lists the unsupported plugin call, but not `/unknown`.
     let unlisted = unlisted_calls(&log);
     assert!(unlisted.contains(&"GET /unknown"), "{log}");
     assert!(!unlisted.iter().any(|call| call.contains("/plugins")));
 }
 
 #[track_caller]
-fn assert_response(response: &Response, status: u16, words: &str) {
+fn assert_response(response: &Response, status: u16, expected_text: &str) {
     let text = response.text();
     assert!(
-        response.status == status && text.contains(words),
-        "expected {status} {words}, got {} {text:.300}",
+        response.status == status && text.contains(expected_text),
+        "expected {status} {expected_text}, got {} {text:.300}",
         response.status
     );
 }
 
 fn check_paths_and_queries(node: &Node) {
     let long_path = format!("GET /services/{}", "a/".repeat(20_000));
-    let deep = format!("GET /tasks?filters={}", "%5B".repeat(10_000));
-    for (call, status, words) in [
+    // `%5B` is `[`.
+    let nested_arrays = format!("GET /tasks?filters={}", "%5B".repeat(10_000));
+    for (call, status, expected_text) in [
         ("GET /v1.24/info", 200, "Swarm"),
         ("GET /v1.55/info", 200, "Swarm"),
         ("GET /v1.23/info", 400, "too old"),
@@ -70,7 +82,8 @@ fn check_paths_and_queries(node: &Node) {
         ("GET /services/%00%1b%0a", 404, "not found"),
         ("GET /services/%ff%", 404, "page not found"),
         (&long_path, 404, "page not found"),
-        (&deep, 400, "invalid filter"),
+        (&nested_arrays, 400, "invalid filter"),
+        // The filter is `{"a":["b"]}`.
         ("GET /tasks?filters=%7B%22a%22:[%22b%22]%7D", 400, "filter"),
         ("GET /services?status=perhaps", 400, "status"),
         ("POST /swarm/update?version=-1", 400, "invalid swarm version"),
@@ -80,9 +93,10 @@ fn check_paths_and_queries(node: &Node) {
         ("DELETE /plugins/a/b", 404, "not found"),
     ] {
         let response = request(node, call, "").unwrap();
-        assert_response(&response, status, words);
+        assert_response(&response, status, expected_text);
         assert!(response.head.contains("Api-Version: 1."), "{call:.100}");
     }
+    // A doubled slash causes a redirect.
     let moved = request(node, "GET //tasks?filters=", "").unwrap();
     assert!(moved.head.contains("Location: /tasks?filters=\r"));
 }
@@ -95,19 +109,21 @@ fn check_invalid_json(node: &Node) {
     assert_response(&create(b"{\"Name\":\"\xff\"}"), 400, "invalid JSON");
     let service_with = |old: &str, new: &str| SERVICE.replacen(old, new, 1);
     let image = r#""Image":"web:1""#;
-    let deep = format!("{}1{}", "{\"a\":".repeat(10_000), "}".repeat(10_000));
-    for (body, status, words) in [
-        (deep, 400, "recursion limit"),
+    let nested_objects = format!("{}1{}", "{\"a\":".repeat(10_000), "}".repeat(10_000));
+    for (body, status, expected_text) in [
+        (nested_objects, 400, "recursion limit"),
         ("[]".to_owned(), 400, "an object is required"),
         (format!("{SERVICE}{SERVICE}"), 400, "trailing characters"),
         (service_with("\"web\"", "5"), 400, "Name: invalid type"),
         (service_with(":0", ":-1"), 400, "Replicas"),
         (service_with(":0", ":1e99"), 400, "Replicas"),
+        // Names of fields ignore case, so this repeats `Name`.
         (service_with("{", r#"{"name":"b","#), 400, "duplicate field"),
         (service_with(image, r#""Isolation":"hyperv""#), 400, "Isolation"),
+        // A JSON body may have 4 MiB.
         (service_with("web", &"a".repeat(5 << 20)), 413, "exceeds"),
     ] {
-        assert_response(&create(body.as_bytes()), status, words);
+        assert_response(&create(body.as_bytes()), status, expected_text);
     }
 }
 
@@ -122,6 +138,7 @@ fn check_invalid_http(node: &Node) {
     let length = SERVICE.len();
     let lengths = format!("Content-Length: {length}\r\nContent-Length: 1");
     let credentials = format!("X-Registry-Auth: hunter2{}", "a".repeat(200_000));
+    // The cases with the status 431 exceed the 64 KiB for all headers, or their maximum number.
     for (message, status) in [
         (post(&lengths, SERVICE), 400),
         (post("Content-Length: -1", SERVICE), 400),
@@ -134,8 +151,7 @@ fn check_invalid_http(node: &Node) {
         ("GET /info HTTP/9\r\n\r\n".to_owned(), 400),
         ("\0\u{1}\r\n\r\n".to_owned(), 400),
     ] {
-        let response = exchange(node, message.as_bytes()).unwrap();
-        let response = Response::parse(&response).unwrap();
+        let response = Response::parse(&exchange(node, message.as_bytes()).unwrap()).unwrap();
         assert_eq!(response.status, status, "{message:.200}");
     }
     let incomplete_body = post(&format!("Content-Length: {}", length + 1), SERVICE);
@@ -153,25 +169,27 @@ fn send_and_close(node: &Node, message: &str) -> Response {
 }
 
 fn check_half_closed_connections(node: &Node) {
-    // The response with this config is larger than the buffer of a socket.
+    // The response with this config exceeds the buffer of a socket. `YWJj` is Base64 for `abc`.
     let config = json!({"Name": "large", "Data": "YWJj".repeat(200_000)});
     let created = request(node, "POST /configs/create", config.to_string());
     assert_response(&created.unwrap(), 201, "ID");
     for version in ["1.0", "1.1"] {
         let response = send_and_close(node, &format!("GET /configs/large HTTP/{version}\r\n\r\n"));
-        assert!(response.json().unwrap()["Spec"]["Data"] == config["Data"]);
+        let is_complete = response.json().unwrap()["Spec"]["Data"] == config["Data"];
+        assert!(is_complete, "HTTP/{version}: the data, too long to print, differs");
     }
 }
 
 #[test]
 fn only_permitted_users_reach_dockers_sockets() {
-    // The socket belongs to the group 4242. The user 4000 and the group 4000 have no privileges.
     let dir = tempfile::tempdir().unwrap();
     let everyone = || std::fs::Permissions::from_mode(0o777);
     std::fs::set_permissions(dir.path(), everyone()).unwrap();
     let socket = dir.path().join("docker.sock");
-    let options = ["--docker-socket", socket.to_str().unwrap(), "--group", "4242"];
+    let group = SOCKET_GROUP.to_string();
+    let options = ["--docker-socket", socket.to_str().unwrap(), "--group", &group];
     let Some(mut lab) = harness::lab_with(&options) else { return };
+    // Two daemons are given the same socket.
     for index in 0..2 {
         lab.add_node().unwrap();
         lab.node(index).start_daemon().unwrap();
@@ -183,19 +201,19 @@ fn only_permitted_users_reach_dockers_sockets() {
     docker.sh(&format!("cp $(command -v docker) {}", dir.path().display())).unwrap();
     let info_as_group = |gid: u32| {
         let mut command = std::process::Command::new(dir.path().join("docker"));
-        command.env_clear().env("HOME", dir.path()).uid(4000).gid(gid);
+        command.env_clear().env("HOME", dir.path()).uid(UNPRIVILEGED).gid(gid);
         command.arg(format!("--host=unix://{}", socket.display()));
         let output = command.args(["info", "--format={{.Name}}"]).output().unwrap();
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     };
-    // Both daemons were given the same socket. The second neither takes it over nor removes it.
+    // The second daemon neither takes the socket over nor removes it.
     assert!(lab.node(1).log_tail(100).contains("another daemon serves"));
     lab.node(1).stop_daemon(Signal::TERM).unwrap();
-    assert_eq!(info_as_group(4242), "n1\n");
-    assert!(info_as_group(4000).contains("permission denied"));
+    assert_eq!(info_as_group(SOCKET_GROUP), "n1\n");
+    assert!(info_as_group(UNPRIVILEGED).contains("permission denied"));
     // The daemon checks the group itself, even if the mode of the socket admits everyone.
     std::fs::set_permissions(&socket, everyone()).unwrap();
-    assert!(info_as_group(4000).contains("may not use the local socket"));
+    assert!(info_as_group(UNPRIVILEGED).contains("may not use the local socket"));
     lab.node(0).stop_daemon(Signal::TERM).unwrap();
     assert!(!socket.exists());
 }

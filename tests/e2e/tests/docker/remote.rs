@@ -5,11 +5,17 @@ use std::process::Stdio;
 
 use harness::docker::Docker;
 use harness::image::ImageRecipe;
-use harness::{Node, TIMEOUT, has_containers, wait_until};
+use harness::{Node, TIMEOUT, wait_until};
 
-/// The start of a shell line that runs `docker` over TLS, with the directory `certificates`.
+use crate::docker::containers::lab_for_containers;
+use crate::docker::images::refuses;
+
+const TLS_PORT: u16 = 2376;
+
+/// The start of a shell line that runs `docker` over TLS, with the directory `certificates`. It
+/// replaces the shell, so that killing the process ends the client.
 fn remote_cli(node: &Node, certificates: &str) -> String {
-    let host = format!("DOCKER_HOST=tcp://{}:2376", node.address());
+    let host = format!("DOCKER_HOST=tcp://{}:{TLS_PORT}", node.address());
     format!("{host} DOCKER_TLS_VERIFY=1 DOCKER_CERT_PATH={certificates} exec docker")
 }
 
@@ -22,10 +28,8 @@ fn create_client(node: &Node, docker: &Docker, name: &str, role: &str) -> anyhow
 
 #[test]
 fn docker_clients_on_tcp_have_the_role_of_their_certificate() {
-    let options = ["--docker-listen=0.0.0.0:2376", "--docker-name=swarm.test"];
-    let Some(mut lab) = has_containers().then(|| harness::lab_with(&options)).flatten() else {
-        return;
-    };
+    let listen = format!("--docker-listen=0.0.0.0:{TLS_PORT}");
+    let Some(mut lab) = lab_for_containers(&[&listen, "--docker-name=swarm.test"]) else { return };
     lab.form_swarm(1, 1).unwrap();
     lab.load_image(&ImageRecipe::busybox()).unwrap();
     let manager = lab.node(0);
@@ -43,11 +47,21 @@ fn docker_clients_on_tcp_have_the_role_of_their_certificate() {
     docker.sh(&format!("{operator} {create}")).unwrap();
     let token = docker.sh(&format!("{operator} swarm join-token -q worker"));
     assert!(token.unwrap().starts_with("SWMTKN"), "an operator sees the join token");
-    check_refusals(manager, &docker);
+    check_permissions(manager, &docker);
     check_server_names(manager, &docker);
     check_local_containers(manager, &docker);
+    check_removal_ends_streams(manager, &docker);
 
-    // The removal of a client also ends its open streams.
+    // Only managers know the registered clients, so a worker refuses them until it is promoted.
+    let on_worker = format!("{} node ls", remote_cli(worker, "reader"));
+    docker.fails(&on_worker).unwrap();
+    docker.sh("docker node promote n2").unwrap();
+    wait_until("the new manager", || Ok(docker.sh(&on_worker).is_ok()));
+}
+
+/// The removal of a client also ends its open streams.
+fn check_removal_ends_streams(manager: &Node, docker: &Docker) {
+    let operator = remote_cli(manager, "operator");
     let logs = format!("{operator} service logs --raw --follow web");
     let mut follow = docker
         .program("sh")
@@ -60,45 +74,40 @@ fn docker_clients_on_tcp_have_the_role_of_their_certificate() {
     assert_eq!(lines.next().unwrap().unwrap(), "up");
     manager.ctl(&["client", "rm", "operator"]).unwrap();
     let start = std::time::Instant::now();
-    let is_success = harness::finish(follow, TIMEOUT);
-    assert!(!is_success && start.elapsed() < TIMEOUT, "the client fails before the timeout");
-    let (_, error) = docker.fails(&format!("{operator} node ls")).unwrap();
-    assert!(error.contains("is not registered"), "{error}");
-
-    // Only managers know the registered clients, so a worker refuses them until it is promoted.
-    let on_worker = format!("{} node ls", remote_cli(worker, "reader"));
-    docker.fails(&on_worker).unwrap();
-    docker.sh("docker node promote n2").unwrap();
-    wait_until("the new manager", || Ok(docker.sh(&on_worker).is_ok()));
+    let has_succeeded = harness::finish(follow, TIMEOUT);
+    assert!(!has_succeeded, "the client must fail");
+    assert!(start.elapsed() < TIMEOUT, "the client must end by itself");
+    refuses(docker, &format!("{operator} node ls"), "is not registered");
 }
 
-fn check_refusals(node: &Node, docker: &Docker) {
+/// A reader may list services, but each role is refused the calls that exceed it.
+fn check_permissions(node: &Node, docker: &Docker) {
     let operator = remote_cli(node, "operator");
     let reader = remote_cli(node, "reader");
     let names = docker.sh(&format!("{reader} service ls --format {{{{.Name}}}}"));
     assert_eq!(names.unwrap(), "web\n");
     let token = docker.sh(&format!("{reader} swarm join-token -q manager"));
     assert!(!token.unwrap().contains("SWMTKN"), "a reader sees no join token");
-    // The directory `node` gets the manager's own certificate, and `none` only that of the CA.
+    // The directory `node` gets the manager's own certificate, and `ca-only` that of the CA. Both
+    // lie in the working directory, which is also `~`.
     let certificates = node.state_dir().join("certificates");
     let copy = format!(
-        "mkdir node none; cp reader/ca.pem node; cp reader/ca.pem none; cd {}
+        "mkdir node ca-only; cp reader/ca.pem node; cp reader/ca.pem ca-only; cd {}
          cp swarm-node.crt ~/node/cert.pem; cp swarm-node.key ~/node/key.pem",
         certificates.display()
     );
     docker.sh(&copy).unwrap();
-    let plain = format!("docker -H tcp://{}:2376", node.address());
-    for (client, command, words) in [
+    let plain = format!("docker -H tcp://{}:{TLS_PORT}", node.address());
+    for (client, command, expected) in [
         (&reader, "service rm web", "a remote reader may not call"),
         (&reader, "swarm unlock-key", "a remote reader may not call"),
         (&operator, "swarm leave -f", "a remote operator may not call"),
         (&remote_cli(node, "node"), "node ls", "a manager may not call"),
-        // Without a certificate or TLS, the error varies: a TLS alert or a closed connection.
-        (&remote_cli(node, "none"), "node ls", ""),
+        // Without a certificate or TLS, any error is accepted: a TLS alert or a closed connection.
+        (&remote_cli(node, "ca-only"), "node ls", ""),
         (&plain, "node ls", ""),
     ] {
-        let (_, error) = docker.fails(&format!("{client} {command}")).unwrap();
-        assert!(error.contains(words), "{command}: {error}");
+        refuses(docker, &format!("{client} {command}"), expected);
     }
     wait_until("the refusal in the audit log", || {
         let events = node.ctl(&["events", "-f", "type=audit", "--since=1h", "--until=0s"])?;
@@ -110,27 +119,27 @@ fn check_refusals(node: &Node, docker: &Docker) {
 fn check_local_containers(node: &Node, docker: &Docker) {
     let operator = remote_cli(node, "operator");
     let reader = remote_cli(node, "reader");
-    let run = format!("echo in | {operator} run -i --name own busybox:1 /bin/busybox cat");
+    let run = format!("echo in | {operator} run -i --name local busybox:1 /bin/busybox cat");
     assert_eq!(docker.sh(&run).unwrap(), "in\n");
-    assert_eq!(docker.sh(&format!("{operator} logs own")).unwrap(), "in\n");
-    let (_, error) = docker.fails(&format!("{reader} logs own")).unwrap();
-    assert!(error.contains("No such container"), "{error}");
+    assert_eq!(docker.sh(&format!("{operator} logs local")).unwrap(), "in\n");
+    refuses(docker, &format!("{reader} logs local"), "No such container");
     let events_of = |client: &str| {
         docker.sh(&format!("{client} events --since 1h --until $(date +%s.%N)")).unwrap()
     };
-    assert!(events_of(&operator).contains("name=own"));
+    assert!(events_of(&operator).contains("name=local"));
     let events = events_of(&reader);
-    assert!(events.contains("name=web") && !events.contains("name=own"), "{events}");
+    assert!(events.contains("name=web") && !events.contains("name=local"), "{events}");
 }
 
-/// The certificate of the server has the names of the machine, and no others.
+/// The certificate of the server has the names of the machine, and no others. In particular, it
+/// lacks `swarm-manager`, by which nodes recognize a manager.
 fn check_server_names(node: &Node, docker: &Docker) {
     if !harness::has_program("openssl") {
         return;
     }
     for (name, is_valid) in [("n1", true), ("swarm.test", true), ("swarm-manager", false)] {
         let connect = format!(
-            "cd reader; openssl s_client -connect {}:2376 -CAfile ca.pem -cert cert.pem \
+            "cd reader; openssl s_client -connect {}:{TLS_PORT} -CAfile ca.pem -cert cert.pem \
              -key key.pem -x509_strict -verify_hostname {name} -verify_return_error",
             node.address()
         );

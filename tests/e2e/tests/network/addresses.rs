@@ -16,15 +16,14 @@ const SUBNETS: [&str; 2] = ["10.61.0.0/29", "10.62.0.0/29"];
 fn free_addresses(lab: &Lab) -> Vec<u64> {
     let object = lab.node(0).ctl_json(&["network", "inspect", "tight"]).unwrap();
     let subnets = object[0]["IPAM"]["Config"].as_array().unwrap();
-    let free = subnets.iter().map(|subnet| subnet["Free"].as_u64().unwrap());
-    free.collect()
+    subnets.iter().map(|subnet| subnet["Free"].as_u64().unwrap()).collect()
 }
 
 /// The address of each task on the network `tight`, by task ID.
 fn addresses(tasks: &[Probe]) -> BTreeMap<String, IpAddr> {
     let address = |task: &Probe| {
         let found = SUBNETS.iter().find_map(|subnet| task.address_in(subnet).ok());
-        found.unwrap_or_else(|| panic!("{} is on the network", task.name))
+        found.unwrap_or_else(|| panic!("{} must be on the network", task.name))
     };
     tasks.iter().map(|task| (task.task.clone(), address(task))).collect()
 }
@@ -41,8 +40,8 @@ fn subnets_are_connected_and_exhaustion_is_reported() {
     let tasks = Probe::of_service(&lab, 0, "wide", 8).unwrap();
     let task_addresses = addresses(&tasks);
     for subnet in ["10.61.", "10.62."] {
-        let inside = |address: &&IpAddr| address.to_string().starts_with(subnet);
-        let task_count = task_addresses.values().filter(inside).count();
+        let is_inside = |address: &&IpAddr| address.to_string().starts_with(subnet);
+        let task_count = task_addresses.values().filter(is_inside).count();
         assert!(task_count > 0, "no task is in {subnet}: {task_addresses:?}");
     }
     wait_all_connected(&tasks, &task_addresses);
@@ -60,15 +59,13 @@ fn subnets_are_connected_and_exhaustion_is_reported() {
     wait_for_new_leader(&lab, manager, lab.node(leader).name());
     // Two addresses are released, so the tasks of `late` can start.
     lab.node(manager).run("service scale -d wide=6");
-    let late = Probe::of_service(&lab, manager, "late", 2).unwrap();
-    let wide = Probe::of_service(&lab, manager, "wide", 6).unwrap();
-    let late = addresses(&late);
-    let wide = addresses(&wide);
+    let late = addresses(&Probe::of_service(&lab, manager, "late", 2).unwrap());
+    let wide = addresses(&Probe::of_service(&lab, manager, "wide", 6).unwrap());
     let distinct: BTreeSet<IpAddr> = late.values().chain(wide.values()).copied().collect();
     assert_eq!(distinct.len(), 8, "{late:?} {wide:?}");
     for (task, address) in &wide {
         let before = task_addresses.get(task);
-        assert!(before.is_none_or(|before| before == address), "{task} kept its address");
+        assert!(before.is_none_or(|before| before == address), "{task} must keep its address");
     }
 }
 
@@ -76,9 +73,9 @@ fn subnets_are_connected_and_exhaustion_is_reported() {
 fn wait_all_connected(tasks: &[Probe], task_addresses: &BTreeMap<String, IpAddr>) {
     for task in tasks {
         for (server_id, address) in task_addresses {
-            let at = SocketAddr::new(*address, WEB_PORT);
+            let server = SocketAddr::new(*address, WEB_PORT);
             wait_until("all tasks to reach each other", || {
-                Ok(task.whoami(at)?["host"] == harness::probe::hostname(server_id))
+                Ok(task.whoami(server)?["host"] == harness::probe::hostname(server_id))
             });
         }
     }
@@ -89,10 +86,10 @@ fn wait_exhaustion_reported(lab: &Lab) {
     let node = lab.node(0);
     wait_ok("the exhausted network to be reported", || {
         let tasks = node.tasks("late")?;
-        let reports = |task: &Task| {
+        let reports_exhaustion = |task: &Task| {
             !task.is_running() && task.error.contains("network tight has no free address")
         };
-        ensure!(tasks.len() == 2 && tasks.iter().all(reports), "{tasks:#?}");
+        ensure!(tasks.len() == 2 && tasks.iter().all(reports_exhaustion), "{tasks:#?}");
         Ok(())
     });
     let network = node.ctl_json(&["network", "inspect", "tight"]).unwrap();
@@ -101,16 +98,12 @@ fn wait_exhaustion_reported(lab: &Lab) {
 }
 
 fn wait_for_new_leader(lab: &Lab, manager: usize, previous: &str) {
-    wait_until("another leader", || {
-        let list =
-            lab.node(manager).try_run("node ls --format {{.Hostname}}:{{.ManagerStatus}}")?;
-        Ok(list.lines().any(|line| line.ends_with(":Leader") && !line.starts_with(previous)))
-    });
+    wait_until("another leader", || Ok(lab.node(manager).leader()? != previous));
 }
 
-/// Creates a swarm of `nodes` nodes with one manager and these `init` options, and loads `web:1`.
-fn start(lab: &mut Lab, nodes: usize, init: &[&str]) {
-    lab.form_swarm_with(1, nodes - 1, init).unwrap();
+/// Creates a swarm of `nodes` nodes with one manager and these flags of `init`, and loads `web:1`.
+fn form_swarm(lab: &mut Lab, nodes: usize, init_flags: &[&str]) {
+    lab.form_swarm_with(1, nodes - 1, init_flags).unwrap();
     lab.wait_nodes_ready(nodes);
     lab.load_example("1").unwrap();
 }
@@ -118,13 +111,13 @@ fn start(lab: &mut Lab, nodes: usize, init: &[&str]) {
 /// Every node and a client in their network reach the service through every node.
 fn wait_published_everywhere(lab: &Lab, port: u16) {
     for node in lab.nodes() {
-        let at = SocketAddr::new(node.address(), port);
+        let published = SocketAddr::new(node.address(), port);
         wait_until("the published port to respond to a client", || {
-            Ok(lab.outside(|| calls::whoami(at)).is_ok())
+            Ok(lab.outside(|| calls::whoami(published)).is_ok())
         });
         for caller in lab.nodes() {
             wait_until("the published port to respond to nodes", || {
-                Ok(caller.inside(|| calls::whoami(at)).is_ok())
+                Ok(caller.inside(|| calls::whoami(published)).is_ok())
             });
         }
     }
@@ -133,9 +126,8 @@ fn wait_published_everywhere(lab: &Lab, port: u16) {
 #[test]
 fn swarm_within_the_default_address_pool_keeps_its_connections() {
     let Some(mut lab) = harness::lab() else { return };
-    start(&mut lab, 5, &[]);
-    let create = "service create -d --name web --replicas 3 --publish 8080:8080 web:1";
-    lab.node(0).run(create);
+    form_swarm(&mut lab, 5, &[]);
+    lab.node(0).run("service create -d --name web --replicas 3 --publish 8080:8080 web:1");
     let tasks = Probe::of_service(&lab, 0, "web", 3).unwrap();
     wait_published_everywhere(&lab, 8080);
 
@@ -169,28 +161,26 @@ fn swarm_within_the_default_address_pool_keeps_its_connections() {
 #[test]
 fn ingress_network_moves_away_from_addresses_of_nodes() {
     let Some(mut lab) = harness::lab() else { return };
-    start(&mut lab, 3, &["--default-addr-pool", "10.50.0.0/16"]);
-    let create = "service create -d --name web --mode global --publish 8080:8080 web:1";
-    lab.node(0).run(create);
-    let ids = || -> BTreeSet<String> {
+    form_swarm(&mut lab, 3, &["--default-addr-pool", "10.50.0.0/16"]);
+    lab.node(0).run("service create -d --name web --mode global --publish 8080:8080 web:1");
+    let task_ids = || -> BTreeSet<String> {
         let tasks = Probe::of_service(&lab, 0, "web", 3).unwrap();
         tasks.into_iter().map(|task| task.task).collect()
     };
-    let before = ids();
+    let before = task_ids();
     wait_published_everywhere(&lab, 8080);
 
-    let format = "{{json .IPAM.Config}}";
-    let inspect = ["network", "inspect", "--format", format, "ingress"];
+    let inspect = ["network", "inspect", "--format", "{{json .IPAM.Config}}", "ingress"];
     let subnets = || lab.node(0).ctl(&inspect).unwrap();
     assert!(subnets().contains("10.50.0.0/24"), "{}", subnets());
     let is_over = AtomicBool::new(false);
-    let at = SocketAddr::new(lab.node(0).address(), 8080);
+    let published = SocketAddr::new(lab.node(0).address(), 8080);
     std::thread::scope(|scope| {
         let client = scope.spawn(|| {
             // Each task can lose the request that it answers when its address changes.
             let mut lost = 0;
             while !is_over.load(Ordering::Relaxed) {
-                lost += usize::from(lab.outside(|| calls::whoami(at)).is_err());
+                lost += usize::from(lab.outside(|| calls::whoami(published)).is_err());
             }
             assert!(lost <= before.len(), "{lost} requests were lost");
         });
@@ -207,5 +197,5 @@ fn ingress_network_moves_away_from_addresses_of_nodes() {
         moved.unwrap();
     });
     wait_published_everywhere(&lab, 8080);
-    assert_eq!(ids(), before, "no task is replaced");
+    assert_eq!(task_ids(), before, "no task is replaced");
 }

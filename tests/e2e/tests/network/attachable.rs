@@ -1,27 +1,29 @@
 //! Containers without a service on attachable networks of the swarm, also on workers.
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use harness::docker::http;
 use harness::image::ImageRecipe;
-use harness::{Lab, Node, Signal, has_containers, wait_ok};
+use harness::{Lab, Node, Signal, busybox, has_containers, wait_ok};
 
-const BUSYBOX: &str = "/bin/busybox";
-
+/// One manager and one worker with the image `busybox:1`, or `None` if the test is skipped.
 fn swarm() -> Option<Lab> {
-    let mut lab = has_containers().then(harness::lab)??;
+    let mut lab = if has_containers() { harness::lab()? } else { return None };
     lab.form_swarm(1, 1).unwrap();
     lab.load_image(&ImageRecipe::busybox()).unwrap();
     Some(lab)
 }
 
+fn ping(node: &Node, container: &str, name: &str) -> anyhow::Result<String> {
+    node.ctl(&["exec", container, busybox::PROGRAM, "ping", "-c1", "-w2", name])
+}
+
 /// Waits until `container` on this node can ping `name`, and that name resolves to `address`.
 #[track_caller]
 fn wait_reachable(node: &Node, container: &str, name: &str, address: &str) {
-    let ping = ["exec", container, BUSYBOX, "ping", "-c1", "-w2", name];
-    let found = format!("PING {name} ({address})");
+    let expected = format!("PING {name} ({address})");
     wait_ok(&format!("{container} to reach {name}"), || {
-        let output = node.ctl(&ping)?;
-        ensure!(output.contains(&found), output);
+        let output = ping(node, container, name)?;
+        ensure!(output.contains(&expected), output);
         Ok(())
     });
 }
@@ -29,11 +31,9 @@ fn wait_reachable(node: &Node, container: &str, name: &str, address: &str) {
 /// Waits until a container no longer finds a name.
 #[track_caller]
 fn wait_unresolvable(node: &Node, container: &str, name: &str) {
-    let look_up = ["exec", container, BUSYBOX, "ping", "-c1", "-w2", name];
     wait_ok(&format!("{name} to be unknown"), || {
-        let unknown =
-            node.ctl(&look_up).is_err_and(|error| error.to_string().contains("bad address"));
-        ensure!(unknown, "it is known");
+        let error = ping(node, container, name).err().context("it is known")?;
+        ensure!(error.to_string().contains("bad address"), "{error}");
         Ok(())
     });
 }
@@ -45,32 +45,34 @@ fn local_containers_use_attachable_networks() {
     let worker = lab.node(1);
     manager.run("network create --attachable --subnet 10.60.0.0/24 front");
     manager.run("network create --subnet 10.61.0.0/24 closed");
-    manager
-        .run("service create --name web --network front --constraint node.role==manager busybox:1");
-    let run = "run -d --network front --ip 10.60.0.77 --network-alias probe --name tool busybox:1";
-    worker.run(run);
+    let on_manager = "--constraint node.role==manager";
+    manager.run(&format!("service create --name web --network front {on_manager} busybox:1"));
+    worker
+        .run("run -d --network front --ip 10.60.0.77 --network-alias probe --name tool busybox:1");
     for name in ["tool", "probe"] {
         wait_reachable(manager, "web.1", name, "10.60.0.77");
     }
     // The name of a service resolves to its virtual IP, the first address after the gateway.
     wait_reachable(worker, "tool", "web", "10.60.0.2");
+    // The manager lists only the container of its task.
     assert_eq!(manager.run("ps --format {{.Networks}}").trim(), "front");
 
-    // Invalid attachments are refused with a reason. Only the worker knows its local container.
-    let run = "run --rm --network";
-    worker.refuses(&format!("{run} closed busybox:1"), "closed is not attachable");
-    worker.refuses(&format!("{run} nowhere busybox:1"), "network nowhere not found");
-    let with_used_address = format!("{run} front --ip 10.60.0.77 busybox:1");
+    // Invalid attachments are refused with a reason.
+    let run_on_network = "run --rm --network";
+    worker.refuses(&format!("{run_on_network} closed busybox:1"), "closed is not attachable");
+    worker.refuses(&format!("{run_on_network} nowhere busybox:1"), "network nowhere not found");
+    let with_used_address = format!("{run_on_network} front --ip 10.60.0.77 busybox:1");
     worker.refuses(&with_used_address, "10.60.0.77 on network front is in use");
+    // Only the worker knows its local container.
     manager.refuses("exec tool true", "No such container");
 
     // Running containers can be connected and disconnected, on managers and on workers.
     for (node, address) in [(manager, "10.60.0.88"), (worker, "10.60.0.89")] {
-        node.run("run -d --name later busybox:1");
-        node.run(&format!("network connect --ip {address} --alias late front later"));
-        wait_reachable(worker, "tool", "late", address);
-        node.run("network disconnect front later");
-        wait_unresolvable(worker, "tool", "late");
+        node.run("run -d --name added busybox:1");
+        node.run(&format!("network connect --ip {address} --alias visitor front added"));
+        wait_reachable(worker, "tool", "visitor", address);
+        node.run("network disconnect front added");
+        wait_unresolvable(worker, "tool", "visitor");
     }
 
     // Addresses remain when daemons restart, the leader included.
@@ -81,12 +83,11 @@ fn local_containers_use_attachable_networks() {
     wait_reachable(manager, "web.1", "probe", "10.60.0.77");
     manager.run("service rm web");
     manager.refuses("network rm front", "in use by");
-    // Docker's API waits for the tasks of removed services, but not for local containers.
+    // To remove a network, Docker's API waits for tasks of removed services, but not for `tool`.
     let refused = http::request(manager, "DELETE /networks/front", "").unwrap();
     assert!(refused.text().contains("in use by"), "{}", refused.text());
     // A worker that leaves keeps its local containers, but disconnects them from the swarm.
-    let leave_output = worker.ctl_command(&["leave"]).output().unwrap();
-    let notes = String::from_utf8_lossy(&leave_output.stderr);
+    let notes = worker.finish("leave", "").errors;
     assert!(notes.contains("disconnected from its networks: tool"), "{notes}");
     assert!(worker.run("ps --format {{.Names}}").contains("tool"));
     wait_ok("a network without containers", || manager.ctl(&["network", "rm", "front"]));

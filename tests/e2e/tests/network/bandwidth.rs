@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use harness::{HostOptions, Probe, wait_ok};
 
+const MANAGER: usize = 0;
 const SUBNETS: [&str; 2] = ["10.61.0.0/24", "10.62.0.0/24"];
 
 /// Sends this many bytes on each of the two networks at the same time, and returns the duration.
@@ -16,11 +17,13 @@ fn transfer(from: &Probe, to: &Probe, bytes: usize) -> Duration {
         let listener = to.within(|| Ok(TcpListener::bind(any_port)?)).unwrap();
         let address = listener.local_addr().unwrap();
         let sender = wait_ok("a connection", || from.connect(address));
-        (sender, listener.accept().unwrap().0)
+        let (receiver, _peer) = listener.accept().unwrap();
+        (sender, receiver)
     });
     let start = Instant::now();
     std::thread::scope(|scope| {
         for (mut sender, mut receiver) in connections {
+            // The limit blocks the sender, which is not a failure.
             sender.set_write_timeout(None).unwrap();
             scope.spawn(move || sender.write_all(&vec![0; bytes]).unwrap());
             scope.spawn(move || receiver.read_exact(&mut vec![0; bytes]).unwrap());
@@ -32,7 +35,7 @@ fn transfer(from: &Probe, to: &Probe, bytes: usize) -> Duration {
 #[test]
 fn bandwidth_is_limited_on_all_networks_together() {
     let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else { return };
-    let node = lab.node(0);
+    let node = lab.node(MANAGER);
     lab.load_example("1").unwrap();
     for (name, subnet) in ["one", "two"].into_iter().zip(SUBNETS) {
         node.run(&format!("network create -d overlay --attachable --subnet {subnet} {name}"));
@@ -40,23 +43,22 @@ fn bandwidth_is_limited_on_all_networks_together() {
     let limits = "--network-send-bps 512k --network-receive-bps 1m";
     node.run(&format!("service create -d --name capped --network one -p 8000:8080 {limits} web:1"));
     node.run("service create -d --name free --network one --network two web:1");
-    let task = |service| Probe::of_service(&lab, 0, service, 1).unwrap().remove(0);
+    let task = |service| Probe::of_service(&lab, MANAGER, service, 1).unwrap().remove(0);
     let capped = task("capped");
     let free = task("free");
     node.run("network connect two capped.1");
 
-    // Each network carries half of the bytes that the limit allows per second, so a shared limit
-    // makes a transfer take one second, less a little for the initial burst.
+    // `capped` first sends, then receives. Each network carries half of the bytes that the limit
+    // allows per second, so a shared limit makes a transfer take a second, less the initial burst.
     for (from, to, bytes) in [(&capped, &free, 256 << 10), (&free, &capped, 512 << 10)] {
         let duration = transfer(from, to, bytes);
         assert!(duration > Duration::from_millis(900), "{bytes}: {duration:?}");
     }
-    wait_ok("the published port", || lab.fetch(node.address(), 8000, "/"));
+    wait_ok("the published port despite the limits", || lab.fetch(node.address(), 8000, "/"));
 
     // A limit for sending adds the device `sw-send` to the container.
-    let links = node
-        .run("run --rm --label swarm.network-send-bps=1m busybox:1 /bin/busybox ls /sys/class/net");
-    assert_eq!(harness::words(&links), ["eth0", "lo", "sw-send"]);
+    let run = "run --rm --label swarm.network-send-bps=1m busybox:1 /bin/busybox ls /sys/class/net";
+    assert_eq!(harness::words(&node.run(run)), ["eth0", "lo", "sw-send"]);
     for (line, reason) in [
         ("run --network host --network-send-bps 1m busybox:1", "own interfaces"),
         ("run --label swarm.network-send-bps=fast busybox:1", "must be a size"),

@@ -1,4 +1,4 @@
-//! `network connect` and `disconnect` for running tasks, and DNS options of containers.
+//! `network connect` and `disconnect` for running tasks, their DNS options, and their host ports.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
@@ -6,18 +6,18 @@ use anyhow::{Context as _, ensure};
 use harness::image::WEB_PORT;
 use harness::{Lab, Probe, Signal, wait_ok, wait_until};
 
+const MANAGER: usize = 0;
 /// Subnet of the network under test.
 const SUBNET: &str = "10.60.0.0/24";
 
 #[track_caller]
-fn assert_refused(lab: &Lab, words: &str, expected: &str) {
-    assert_eq!(lab.node(0).refuses(words, expected).code, 1, "{words}");
+fn assert_refused(lab: &Lab, command: &str, expected: &str) {
+    assert_eq!(lab.node(MANAGER).refuses(command, expected).code, 1, "{command}");
 }
 
 /// Waits until the only task of a service runs, and returns a probe of its network namespace.
 fn wait_task(lab: &Lab, service: &str) -> Probe {
-    let mut tasks = Probe::of_service(lab, 0, service, 1).unwrap();
-    tasks.pop().unwrap()
+    Probe::of_service(lab, MANAGER, service, 1).unwrap().remove(0)
 }
 
 /// Waits until the task has an address in the subnet.
@@ -60,15 +60,15 @@ fn check_refusals(lab: &Lab) {
 #[test]
 fn running_tasks_are_connected_and_disconnected() {
     let Some(lab) = harness::swarm(1, 1) else { return };
-    lab.node(0).run(&format!("network create --attachable --subnet {SUBNET} side"));
-    lab.node(0).run("network create --subnet 10.61.0.0/24 plain");
+    lab.node(MANAGER).run(&format!("network create --attachable --subnet {SUBNET} side"));
+    lab.node(MANAGER).run("network create --subnet 10.61.0.0/24 plain");
     // The service `bare` has no network, `attached` is on `plain`, and `hosted` on the host's.
     let create = "service create -d --constraint";
-    lab.node(0).run(&format!("{create} node.hostname==n1 --name bare web:1"));
+    lab.node(MANAGER).run(&format!("{create} node.hostname==n1 --name bare web:1"));
     let options = "--name attached --network plain web:1";
-    lab.node(0).run(&format!("{create} node.hostname==n2 {options}"));
+    lab.node(MANAGER).run(&format!("{create} node.hostname==n2 {options}"));
     let host = "--name hosted --network host --env PORT=9999 web:1";
-    lab.node(0).run(&format!("{create} node.hostname==n1 {host}"));
+    lab.node(MANAGER).run(&format!("{create} node.hostname==n1 {host}"));
     let bare = wait_task(&lab, "bare");
     let attached = wait_task(&lab, "attached");
     wait_task(&lab, "hosted");
@@ -76,8 +76,8 @@ fn running_tasks_are_connected_and_disconnected() {
 
     // The hostname of a task is the short ID of its container.
     let container = attached.hostname();
-    lab.node(0).run(&format!("network connect side {container}"));
-    lab.node(0).run("network connect --alias probe --ip 10.60.0.77 side bare.1");
+    lab.node(MANAGER).run(&format!("network connect side {container}"));
+    lab.node(MANAGER).run("network connect --alias probe --ip 10.60.0.77 side bare.1");
     assert_refused(&lab, "network connect side bare.1", "is already connected to network side");
     assert_refused(&lab, "network rm side", "in use by task");
     let bare_address: IpAddr = "10.60.0.77".parse().unwrap();
@@ -96,29 +96,22 @@ fn running_tasks_are_connected_and_disconnected() {
     }
     wait_reachable(&attached, bare_address, &bare);
     wait_resolves(&attached, "probe", &[bare_address]);
-    assert_eq!(
-        (bare.pid, attached.pid),
-        (wait_task(&lab, "bare").pid, wait_task(&lab, "attached").pid)
-    );
+    assert_eq!(wait_task(&lab, "bare").pid, bare.pid);
+    assert_eq!(wait_task(&lab, "attached").pid, attached.pid);
 
-    lab.node(0).run("network disconnect side bare.1");
+    lab.node(MANAGER).run("network disconnect side bare.1");
     wait_until("the interface to be removed", || Ok(bare.address_in(SUBNET).is_err()));
     wait_resolves(&attached, "probe", &[]);
     // The network's devices are removed with the last task.
-    lab.node(0).run("service rm attached");
-    wait_ok("the network to be unused", || lab.node(0).ctl(&["network", "rm", "side"]));
+    lab.node(MANAGER).run("service rm attached");
+    wait_ok("the network to be unused", || lab.node(MANAGER).ctl(&["network", "rm", "side"]));
 }
 
 /// Starts a DNS server outside the cluster that returns the same IPv4 address for every name.
-fn start_name_server(lab: &Lab) -> SocketAddr {
+fn start_name_server(lab: &Lab) -> IpAddr {
     let [address, _ipv6] = lab.outside_addresses();
-    let socket = lab
-        .outside(|| Ok(UdpSocket::bind((address, 53))?))
-        .context("listening for queries")
-        .unwrap();
-    let at = socket.local_addr().unwrap();
-    serve_names(socket);
-    at
+    serve_names(lab.outside(|| Ok(UdpSocket::bind((address, 53))?)).unwrap());
+    address
 }
 
 /// Answers DNS queries of type A with 192.0.2.53, and all other queries without a record.
@@ -148,13 +141,13 @@ fn serve_names(socket: UdpSocket) {
 #[test]
 fn service_dns_settings_are_used() {
     let Some(lab) = harness::swarm(1, 1) else { return };
-    let server = start_name_server(&lab).ip();
-    lab.node(0).run(&format!("network create --subnet {SUBNET} plain"));
+    let server = start_name_server(&lab);
+    lab.node(MANAGER).run(&format!("network create --subnet {SUBNET} plain"));
     let names = format!(
         "--dns {server} --dns-search corp.example --dns-option ndots:2 --host db:192.0.2.9"
     );
     let create = "service create -d --constraint node.hostname==n2 --network plain --name";
-    lab.node(0).run(&format!("{create} asking {names} web:1"));
+    lab.node(MANAGER).run(&format!("{create} asking {names} web:1"));
     let client = wait_task(&lab, "asking");
     let answer: IpAddr = "192.0.2.53".parse().unwrap();
     wait_resolves(&client, "far.example", &[answer]);
@@ -169,24 +162,24 @@ fn service_dns_settings_are_used() {
     let client_address = wait_address(&client, SUBNET);
     let socket = client.within(|| Ok(UdpSocket::bind((client_address, 53))?));
     serve_names(socket.unwrap());
-    lab.node(0).run(&format!("{create} inside --dns {client_address} web:1"));
+    lab.node(MANAGER).run(&format!("{create} inside --dns {client_address} web:1"));
     wait_resolves(&wait_task(&lab, "inside"), "near.example", &[answer]);
     // The restarted daemon uses the same DNS servers.
     lab.node(1).stop_daemon(Signal::KILL).unwrap();
     lab.node(1).start_daemon().unwrap();
     wait_resolves(&client, "farther.example", &[answer]);
     let update = format!("service update -d --dns-rm {server} --host-rm db:192.0.2.9 asking");
-    lab.node(0).run(&update);
+    lab.node(MANAGER).run(&update);
     let format = "{{json .Spec.TaskTemplate.ContainerSpec.Hosts}}";
     let inspect = ["service", "inspect", "--format", format, "asking"];
-    assert_eq!(lab.node(0).ctl(&inspect).unwrap().trim(), "[]");
+    assert_eq!(lab.node(MANAGER).ctl(&inspect).unwrap().trim(), "[]");
 }
 
 /// Waits until a row of `service ps` in the format `columns` contains `wanted`, and returns it.
 fn wait_listed(lab: &Lab, service: &str, columns: &str, wanted: &str) -> String {
     let list = ["service", "ps", "--no-trunc", "--format", columns, service];
     wait_ok(&format!("{service}: {wanted}"), || {
-        let tasks = lab.node(0).ctl(&list)?;
+        let tasks = lab.node(MANAGER).ctl(&list)?;
         let found = tasks.lines().find(|line| line.contains(wanted));
         found.map(str::to_owned).with_context(|| tasks.clone())
     })
@@ -197,19 +190,20 @@ fn host_ports_are_allocated_and_conflicts_rejected() {
     let Some(lab) = harness::swarm(1, 1) else { return };
     let create = "service create -d --constraint node.hostname==n1 --name";
     let publish = "--publish target=8080,mode=host web:1";
-    lab.node(0).run(&format!("{create} chosen {publish}"));
+    lab.node(MANAGER).run(&format!("{create} chosen {publish}"));
     let shown = wait_listed(&lab, "chosen", "{{.CurrentState}} {{.Ports}}", "->8080/tcp");
-    let port: u16 =
-        shown.split("*:").nth(1).and_then(|rest| rest.split("->").next()).unwrap().parse().unwrap();
-    let page = wait_ok("a page at the port", || lab.fetch(lab.node(0).address(), port, "/"));
+    // The row ends like `*:30000->8080/tcp`.
+    let (_state, mapping) = shown.split_once("*:").unwrap();
+    let port: u16 = mapping.split_once("->").unwrap().0.parse().unwrap();
+    let page = wait_ok("a page at the port", || lab.fetch(lab.node(MANAGER).address(), port, "/"));
     assert!(page.contains("version 1"));
 
     // A task on the host network occupies port 9999 without the managers' knowledge.
     let program = "--network host --env PORT=9999 web:1";
-    lab.node(0).run(&format!("{create} program {program}"));
+    lab.node(MANAGER).run(&format!("{create} program {program}"));
     wait_task(&lab, "program");
     let publish = "--publish published=9999,target=8080,mode=host --restart-condition none web:1";
-    lab.node(0).run(&format!("{create} second {publish}"));
+    lab.node(MANAGER).run(&format!("{create} second {publish}"));
     let columns = "{{.CurrentState}} {{.Error}}";
     let rejected = wait_listed(&lab, "second", columns, "Rejected");
     assert!(rejected.contains("port 9999/tcp of this node is in use by web (pid"), "{rejected}");

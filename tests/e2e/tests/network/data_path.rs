@@ -1,4 +1,4 @@
-//! `--data-path-addr`: container traffic only uses the selected network.
+//! Nodes with two networks: containers use that of `--data-path-addr`, and outsiders get no route.
 
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
@@ -9,9 +9,10 @@ use harness::image::WEB_PORT;
 use harness::{HostOptions, Lab, Node, Probe, Signal, wait_ok, wait_until};
 
 /// Timeout after which a destination counts as unreachable.
-const SILENCE: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Published port of the service.
+const MANAGER_PORT: u16 = 2377;
+/// The published port of the service, and that of the listener on the private network.
 const PORT: u16 = 8099;
 
 #[track_caller]
@@ -34,7 +35,7 @@ fn add_data_network(lab: &Lab) {
     }
 }
 
-/// Asserts that `command` refuses the data path `address`, with `reason` in its error.
+/// Asserts that the daemon refuses the data path `address` (exit code 1), and names `reason`.
 fn assert_address_refused(node: &Node, command: &str, address: &str, reason: &str) {
     let refusal = node.refuses(&format!("{command} --data-path-addr {address}"), reason);
     assert_eq!(refusal.code, 1, "{address}: {refusal:?}");
@@ -46,7 +47,7 @@ fn form_with_data_path(lab: &Lab) {
     let manager = lab.node(0);
     let worker = lab.node(1);
     let init = format!("init --advertise-addr {}", manager.address());
-    assert_address_refused(manager, &init, "data9", "nor an interface");
+    assert_address_refused(manager, &init, "data9", "neither an IP address nor an interface");
     assert_address_refused(manager, &init, "data0:4789", "has a port");
     // The error for an address of another machine lists those of this one.
     assert_address_refused(manager, &init, "10.88.0.7", "10.88.0.1, ");
@@ -54,13 +55,12 @@ fn form_with_data_path(lab: &Lab) {
     manager.run(&format!("{init} --data-path-addr data0"));
     let token = manager.run("join-token -q worker");
     let join = format!("join --token {} {}", token.trim(), manager.address());
-    assert_address_refused(worker, &join, "0.0.0.0", "reach");
+    assert_address_refused(worker, &join, "0.0.0.0", "other nodes cannot reach it");
     worker.run(&format!("{join} --data-path-addr 10.88.0.2"));
 }
 
 fn data_path_of(lab: &Lab, name: &str) -> String {
-    let format = "{{json .Description.DataPathAddrs}}";
-    let inspect = ["node", "inspect", "--format", format, name];
+    let inspect = ["node", "inspect", "--format", "{{json .Description.DataPathAddrs}}", name];
     lab.node(0).ctl(&inspect).unwrap().trim().to_owned()
 }
 
@@ -80,23 +80,21 @@ fn container_traffic_uses_the_data_path_address() {
     form_with_data_path(&lab);
     lab.load_examples().unwrap();
     lab.wait_nodes_ready(2);
-    let create = "service create -d --name web --constraint node.hostname==n2 \
-                  --publish 8099:8080 web:1";
-    lab.node(0).run(create);
+    let flags = format!("--constraint node.hostname==n2 --publish {PORT}:{WEB_PORT}");
+    lab.node(0).run(&format!("service create -d --name web {flags} web:1"));
     lab.wait_running("web", 1);
 
     assert_eq!(data_path_of(&lab, "n1"), r#"["10.88.0.1","fd88::1"]"#);
     assert_eq!(data_path_of(&lab, "n2"), r#"["10.88.0.2"]"#);
     let page = wait_ok("a page", || fetch_through_manager(&lab));
     assert!(page.contains("version 1"), "{page}");
+    // Every VXLAN device sends from the data path address.
     for (number, node) in [(1, lab.node(0)), (2, lab.node(1))] {
         let tunnels = ip(node, &["-d", "link", "show", "type", "vxlan"]);
         let expected_source = format!("local 10.88.0.{number} ");
         let source_count = tunnels.matches(" local ").count();
-        assert!(
-            source_count > 0 && tunnels.matches(&expected_source).count() == source_count,
-            "{tunnels}"
-        );
+        assert!(source_count > 0, "{tunnels}");
+        assert_eq!(tunnels.matches(&expected_source).count(), source_count, "{tunnels}");
     }
 
     // Without the data path the service is unreachable, but the nodes stay ready.
@@ -115,8 +113,8 @@ fn container_traffic_uses_the_data_path_address() {
     assert_eq!(data_path_of(&lab, "n2"), r#"["10.88.0.2"]"#);
 }
 
-/// On a host with two networks and an IPv6 router, containers use both networks, outsiders cannot
-/// cross them, and only the router changes the host's routes.
+/// On a node with two networks and an IPv6 router, containers use both networks, outsiders cannot
+/// reach one network from the other through the node, and only the router changes its routes.
 #[test]
 fn nodes_do_not_route_and_ignore_router_advertisements() {
     let host =
@@ -126,35 +124,31 @@ fn nodes_do_not_route_and_ignore_router_advertisements() {
     lab.wait_nodes_ready(1);
     lab.load_examples().unwrap();
     let node = lab.node(0);
-    let create = "network create -d overlay --subnet 10.50.0.0/24 --subnet fd50::/64 --ipv6 front";
-    node.run(create);
-    let publish = format!("{PORT}:{WEB_PORT}");
-    let create = ["service", "create", "--name", "web", "--network", "front"];
-    node.ctl(&[&create[..], &["-p", &publish, "web:1"]].concat()).unwrap();
+    node.run("network create -d overlay --subnet 10.50.0.0/24 --subnet fd50::/64 --ipv6 front");
+    node.run(&format!("service create --name web --network front -p {PORT}:{WEB_PORT} web:1"));
     let task = &Probe::of_service(&lab, 0, "web", 1).unwrap()[0];
 
-    // A host on the node's second network is reachable for tasks, but not for outsiders.
-    let listener = lab.in_private(|| Ok(TcpListener::bind(("::", PORT))?));
-    let _listener = listener.unwrap();
+    // A host on the node's second, private network is reachable for tasks, but not for outsiders.
+    let _listener = lab.in_private(|| Ok(TcpListener::bind(("::", PORT))?)).unwrap();
     for address in lab.private_addresses() {
         let to = SocketAddr::new(address, PORT);
         task.connect(to).unwrap();
-        let from_outside = lab.outside(|| Ok(TcpStream::connect_timeout(&to, SILENCE)?));
+        let from_outside = lab.outside(|| Ok(TcpStream::connect_timeout(&to, CONNECT_TIMEOUT)?));
         assert!(from_outside.is_err(), "{to} through the node");
     }
-    let manager = SocketAddr::new(node.address(), 2377);
-    lab.outside(|| Ok(TcpStream::connect(manager)?)).unwrap();
-    assert!(task.connect(manager).is_err(), "a task cannot reach the manager's port");
+    let manager_addr = SocketAddr::new(node.address(), MANAGER_PORT);
+    lab.outside(|| Ok(TcpStream::connect(manager_addr)?)).unwrap();
+    assert!(task.connect(manager_addr).is_err(), "a task cannot reach the manager's port");
 
     // Router advertisements from a task must not add a route through a device `sw-*` of the swarm.
     let prefix = "fd66::".parse().unwrap();
-    for (interface, address, _) in task.addresses().unwrap() {
+    for (interface, address, _prefix_length) in task.addresses().unwrap() {
         if address.is_ipv6() {
             let send = || harness::ipv6::send_router_advertisement(&interface, prefix);
             task.within(send).unwrap();
         }
     }
-    wait_ok("the router", || {
+    wait_ok("the default route from the real router", || {
         let routes = ip(node, &["-6", "route", "show", "default"]);
         assert!(!routes.contains("sw-"), "{routes}");
         ensure!(routes.contains("dev eth0 proto ra"), routes);

@@ -1,5 +1,5 @@
 //! Traffic on an encrypted network is never visible between nodes, even if processes are killed.
-//! The same capture shows the traffic of a plain network.
+//! The tests capture all packets between the nodes, and compare with a network without encryption.
 
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -10,14 +10,15 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use harness::capture::{Capture, VXLAN_PORT, WIREGUARD_PORT};
 use harness::image::WEB_PORT;
-use harness::{Lab, Node, Probe, Signal, TIMEOUT, uninterrupted, wait_ok, wait_until};
+use harness::{Lab, Node, Probe, Signal, TIMEOUT, run, uninterrupted, wait_ok, wait_until};
 
 const NODES: usize = 3;
-/// Timeout of an exchange.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const MANAGER: usize = 0;
+const DATAGRAM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Port of the tasks in these tests.
 const PORT: u16 = 7777;
-
+const ENCRYPTED_SUBNET: &str = "10.91.1.0/24";
+const PLAIN_SUBNET: &str = "10.91.2.0/24";
 /// Larger than any TCP window.
 const BULK_BYTES: usize = 20_000_000;
 
@@ -28,24 +29,25 @@ fn marker(name: &str) -> String {
 }
 
 /// Creates a swarm with one manager, and loads the example image on each node.
-fn form(lab: &mut Lab, init: &[&str]) -> Result<()> {
-    lab.form_swarm_with(1, NODES - 1, init)?;
+fn form_swarm(lab: &mut Lab, init_flags: &[&str]) -> Result<()> {
+    lab.form_swarm_with(1, NODES - 1, init_flags)?;
     lab.load_example("1")
 }
 
-/// Creates a network, and a service of the same name with one task per node on it.
+/// Creates a network, and a service of the same name with one task per node on it. Returns their
+/// probes, which run code in the network namespaces of the tasks.
 fn start_network(lab: &Lab, network: &str, subnet: &str, options: &[&str]) -> Result<Vec<Probe>> {
+    let manager = lab.node(MANAGER);
     let create = ["network", "create", "-d", "overlay", "--subnet", subnet];
-    lab.node(0).ctl(&[&create[..], options, &[network]].concat())?;
-    let service = ["service", "create", "-d", "--mode", "global", "--restart-delay", "0s"];
-    lab.node(0)
-        .ctl(&[&service[..], &["--name", network, "--network", network, "web:1"]].concat())?;
-    Probe::of_service(lab, 0, network, NODES)
+    manager.ctl(&[&create[..], options, &[network]].concat())?;
+    let flags = format!("--mode global --restart-delay 0s --name {network} --network {network}");
+    manager.run(&format!("service create -d {flags} web:1"));
+    Probe::of_service(lab, MANAGER, network, NODES)
 }
 
 /// VXLAN identifier of a network.
 fn vni(lab: &Lab, network: &str) -> Result<u32> {
-    let shown = lab.node(0).ctl_json(&["network", "inspect", network])?;
+    let shown = lab.node(MANAGER).ctl_json(&["network", "inspect", network])?;
     let vni = shown[0]["IPAM"]["Config"][0]["VNI"].as_u64();
     Ok(u32::try_from(vni.with_context(|| shown.to_string())?)?)
 }
@@ -58,7 +60,7 @@ fn exchange(from: &Probe, to: &Probe, subnet: &str, text: &str) -> Result<()> {
 
     let bind = |at: SocketAddr| {
         let socket = UdpSocket::bind(at)?;
-        socket.set_read_timeout(Some(ANSWER_MAX))?;
+        socket.set_read_timeout(Some(DATAGRAM_TIMEOUT))?;
         Ok(socket)
     };
     let server = to.within(|| bind(to_address))?;
@@ -66,14 +68,13 @@ fn exchange(from: &Probe, to: &Probe, subnet: &str, text: &str) -> Result<()> {
     client.send_to(text.as_bytes(), to_address)?;
     let (length, sender) =
         uninterrupted(|| server.recv_from(&mut received)).context("waiting for a datagram")?;
-    ensure!(&received[..length] == text.as_bytes(), "another datagram");
+    ensure!(&received[..length] == text.as_bytes(), "a wrong datagram");
     server.send_to(text.as_bytes(), sender)?;
     let length =
         uninterrupted(|| client.recv(&mut received)).context("waiting for a datagram back")?;
-    ensure!(&received[..length] == text.as_bytes(), "another datagram back");
+    ensure!(&received[..length] == text.as_bytes(), "a wrong datagram back");
 
-    let mut stream = Stream::open(from, to, to_address)?;
-    stream.echo(text)
+    Stream::open(from, to, to_address)?.echo(text)
 }
 
 /// Both ends of a TCP connection between two tasks.
@@ -124,7 +125,7 @@ fn wait_all_connected(probes: &[Probe], subnet: &str, text: &str) {
 
 /// The node's public keys as other nodes receive them, starting with the current one.
 fn wireguard_keys(lab: &Lab, node: &Node) -> Result<Vec<String>> {
-    let shown = lab.node(0).ctl_json(&["node", "inspect", node.name()])?;
+    let shown = lab.node(MANAGER).ctl_json(&["node", "inspect", node.name()])?;
     let keys =
         shown[0]["Description"]["WireGuardKeys"].as_array().with_context(|| shown.to_string())?;
     Ok(keys.iter().filter_map(|key| Some(key.as_str()?.to_owned())).collect())
@@ -137,24 +138,14 @@ fn kill_datapath(node: &Node) -> Result<()> {
     node.signal(pids[0], Signal::KILL)
 }
 
-/// Fields of a capture file from `tshark`; `None` with a message if it is not installed.
-fn tshark(file: &Path, filter: &str, fields: &[&str]) -> Option<Vec<String>> {
+/// The fields of those packets in a capture file that match the filter, one line per packet.
+fn tshark(file: &Path, filter: &str, fields: &[&str]) -> Vec<String> {
     let mut command = Command::new("tshark");
     command.args(["-n", "-r"]).arg(file).args(["-Y", filter, "-T", "fields"]);
     for field in fields {
         command.args(["-e", field]);
     }
-    let output = match command.output() {
-        Ok(output) => output,
-        Err(error) => {
-            println!("missing: needs the tshark program (package tshark): {error}");
-            return None;
-        }
-    };
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "tshark {filter}: {errors}");
-    let text = String::from_utf8_lossy(&output.stdout);
-    Some(text.lines().map(str::to_owned).collect())
+    run(&mut command).unwrap().lines().map(str::to_owned).collect()
 }
 
 fn sorted_unique(mut lines: Vec<String>) -> Vec<String> {
@@ -163,129 +154,134 @@ fn sorted_unique(mut lines: Vec<String>) -> Vec<String> {
     lines
 }
 
-/// Subnets of the encrypted and of the plain network.
-const ENCRYPTED_SUBNET: &str = "10.91.1.0/24";
-const PLAIN_SUBNET: &str = "10.91.2.0/24";
+/// Asserts that exactly the nodes of the lab have these addresses.
+fn assert_all_nodes(lab: &Lab, senders: Vec<Ipv4Addr>) {
+    let nodes: Vec<IpAddr> = lab.nodes().iter().map(Node::address).collect();
+    assert_eq!(senders.into_iter().map(IpAddr::V4).collect::<Vec<_>>(), nodes);
+}
 
 #[test]
 fn encrypted_networks_never_send_plaintext() {
+    // Keys rotate every 10 seconds, so that the test sees a rotation.
     let Some(mut lab) = harness::lab_with(&["--wireguard-key-period", "10"]) else { return };
     let capture = lab.outside(Capture::start).unwrap();
     // The tasks of a node must not be replaced while its daemon is stopped.
-    form(&mut lab, &["--disconnect-grace", "300s"]).unwrap();
-    let secret = marker("secret");
+    form_swarm(&mut lab, &["--disconnect-grace", "300s"]).unwrap();
+    let confidential = marker("secret");
     let plaintext = marker("plaintext");
-    let encrypted =
+    let encrypted_tasks =
         start_network(&lab, "encrypted", ENCRYPTED_SUBNET, &["--opt", "encrypted"]).unwrap();
     // Start immediately: packets that cannot be encrypted yet must wait or be dropped.
-    wait_all_connected(&encrypted, ENCRYPTED_SUBNET, &secret);
-    // Also test fragmented datagrams and segmentation offload.
-    exchange_between_all(&encrypted, ENCRYPTED_SUBNET, &secret.repeat(100)).unwrap();
-    let address = encrypted[1].address_in(ENCRYPTED_SUBNET).unwrap();
-    let bulk = format!("/bytes/{BULK_BYTES}");
-    let page = encrypted[0].get(SocketAddr::new(address, WEB_PORT), &bulk).unwrap();
+    wait_all_connected(&encrypted_tasks, ENCRYPTED_SUBNET, &confidential);
+    // A text that exceeds the MTU also tests fragmented datagrams and segmentation offload.
+    exchange_between_all(&encrypted_tasks, ENCRYPTED_SUBNET, &confidential.repeat(100)).unwrap();
+    let address = encrypted_tasks[1].address_in(ENCRYPTED_SUBNET).unwrap();
+    let bulk_path = format!("/bytes/{BULK_BYTES}");
+    let page = encrypted_tasks[0].get(SocketAddr::new(address, WEB_PORT), &bulk_path).unwrap();
     assert_eq!(page.len(), BULK_BYTES);
-    let at = SocketAddr::new(address, PORT + 1);
-    let mut stream = Stream::open(&encrypted[0], &encrypted[1], at).unwrap();
-    stream.echo(&secret).unwrap();
+    // This stream stays open, so it must leave `PORT` to the exchanges.
+    let stream_address = SocketAddr::new(address, PORT + 1);
+    let mut stream =
+        Stream::open(&encrypted_tasks[0], &encrypted_tasks[1], stream_address).unwrap();
+    stream.echo(&confidential).unwrap();
 
     // For comparison: the same on a plain network.
-    let plain = start_network(&lab, "plain", PLAIN_SUBNET, &[]).unwrap();
-    wait_all_connected(&plain, PLAIN_SUBNET, &plaintext);
+    let plain_tasks = start_network(&lab, "plain", PLAIN_SUBNET, &[]).unwrap();
+    wait_all_connected(&plain_tasks, PLAIN_SUBNET, &plaintext);
 
     // Traffic continues without the daemon and after its restart.
-    let worker_task = encrypted.iter().find(|task| task.node != 0).unwrap();
-    let peer_task = encrypted.iter().find(|task| task.node != worker_task.node).unwrap();
+    let worker_task = encrypted_tasks.iter().find(|task| task.node != 0).unwrap();
+    let peer_task = encrypted_tasks.iter().find(|task| task.node != worker_task.node).unwrap();
     let worker = lab.node(worker_task.node);
     worker.stop_daemon(Signal::KILL).unwrap();
-    exchange_between_all(&encrypted, ENCRYPTED_SUBNET, &secret).unwrap();
-    stream.echo(&secret).unwrap();
+    exchange_between_all(&encrypted_tasks, ENCRYPTED_SUBNET, &confidential).unwrap();
+    stream.echo(&confidential).unwrap();
     worker.start_daemon().unwrap();
-    exchange_between_all(&encrypted, ENCRYPTED_SUBNET, &secret).unwrap();
+    exchange_between_all(&encrypted_tasks, ENCRYPTED_SUBNET, &confidential).unwrap();
     // The daemon restarts a killed datapath.
     for node in lab.nodes() {
         kill_datapath(node).unwrap();
     }
-    wait_all_connected(&encrypted, ENCRYPTED_SUBNET, &secret);
-    stream.echo(&secret).unwrap();
+    wait_all_connected(&encrypted_tasks, ENCRYPTED_SUBNET, &confidential);
+    stream.echo(&confidential).unwrap();
 
     // Key rotations lose no packets, whatever the order in which nodes receive the new keys.
     let previous = wireguard_keys(&lab, lab.node(2)).unwrap();
     wait_ok("another active key", || {
-        exchange_between_all(&encrypted, ENCRYPTED_SUBNET, &secret)
+        // A lost datagram must fail the test, instead of causing another attempt.
+        exchange_between_all(&encrypted_tasks, ENCRYPTED_SUBNET, &confidential)
             .expect("no datagram is lost during key rotation");
         let keys = wireguard_keys(&lab, lab.node(2))?;
         ensure!(keys[0] != previous[0], "{keys:?}");
         Ok(())
     });
-    exchange_between_all(&encrypted, ENCRYPTED_SUBNET, &secret).unwrap();
-    stream.echo(&secret).unwrap();
+    exchange_between_all(&encrypted_tasks, ENCRYPTED_SUBNET, &confidential).unwrap();
+    stream.echo(&confidential).unwrap();
 
     // Without its daemon and its datapath, a node sends nothing instead of plaintext.
     worker.stop_daemon(Signal::KILL).unwrap();
     kill_datapath(worker).unwrap();
     wait_until("the tunnel to stop", || {
-        Ok(exchange(worker_task, peer_task, ENCRYPTED_SUBNET, &secret).is_err())
+        Ok(exchange(worker_task, peer_task, ENCRYPTED_SUBNET, &confidential).is_err())
     });
     worker.start_daemon().unwrap();
-    // The node may have been marked as down, and its task replaced.
     wait_ok("all tasks to reach each other again", || {
-        let encrypted = Probe::of_service(&lab, 0, "encrypted", NODES)?;
-        exchange_between_all(&encrypted, ENCRYPTED_SUBNET, &secret)
+        let encrypted_tasks = Probe::of_service(&lab, MANAGER, "encrypted", NODES)?;
+        exchange_between_all(&encrypted_tasks, ENCRYPTED_SUBNET, &confidential)
     });
 
-    wait_ok("the nodes to match the endpoint table", || lab.node(0).ctl(&["network", "verify"]));
+    wait_ok("the nodes to match the endpoint table", || {
+        lab.node(MANAGER).ctl(&["network", "verify"])
+    });
 
-    check_capture(&lab, &capture, &secret, &plaintext);
+    check_capture(&lab, &capture, &confidential, &plaintext);
 }
 
-/// Checks that the capture shows `plaintext` in VXLAN, but neither `secret` nor its network.
-fn check_capture(lab: &Lab, capture: &Capture, secret: &str, plaintext: &str) {
+/// Checks that the capture shows `plaintext` in VXLAN, but neither `confidential` nor its network.
+fn check_capture(lab: &Lab, capture: &Capture, confidential: &str, plaintext: &str) {
     let encrypted_vni = vni(lab, "encrypted").unwrap();
     let plain_vni = vni(lab, "plain").unwrap();
-    let nodes: Vec<IpAddr> = lab.nodes().iter().map(Node::address).collect();
-    let ips = |senders: Vec<Ipv4Addr>| senders.into_iter().map(IpAddr::V4).collect::<Vec<_>>();
-    assert!(capture.holding(plaintext) > 0, "the capture contains packets");
-    let senders_on = |vni| ips(capture.senders(VXLAN_PORT, |datagram| datagram.vni() == Some(vni)));
-    assert_eq!(senders_on(plain_vni), nodes, "the capture distinguishes networks");
-    assert_eq!(capture.holding(secret), 0, "no frame contains the secret");
-    assert_eq!(senders_on(encrypted_vni), [] as [IpAddr; 0]);
-    assert_eq!(ips(capture.senders(WIREGUARD_PORT, |_| true)), nodes);
+    assert!(capture.holding(plaintext) > 0, "some frames must contain the plaintext");
+    assert_eq!(capture.holding(confidential), 0, "no frame may contain the confidential text");
+    let senders_on = |vni| capture.senders(VXLAN_PORT, |datagram| datagram.vni() == Some(vni));
+    assert_all_nodes(lab, senders_on(plain_vni));
+    assert!(senders_on(encrypted_vni).is_empty(), "the encrypted network must not use plain VXLAN");
+    assert_all_nodes(lab, capture.senders(WIREGUARD_PORT, |_| true));
 
+    if !harness::has_package("tshark", "tshark") {
+        return;
+    }
     let file = lab.dir().join("wire.pcap");
     capture.write(&file).unwrap();
-    let Some(networks) = tshark(&file, "vxlan", &["vxlan.vni"]) else { return };
     // tshark can decode the VXLAN packets of the plain network.
-    assert_eq!(sorted_unique(networks), [plain_vni.to_string()]);
+    assert_eq!(sorted_unique(tshark(&file, "vxlan", &["vxlan.vni"])), [plain_vni.to_string()]);
     for protocol in ["tcp", "udp"] {
         let filter =
             format!("vxlan && {protocol}.port == {PORT} && frame contains \"{plaintext}\"");
-        let inner = tshark(&file, &filter, &["ip.src"]).unwrap();
-        // Outer and inner source address of each packet.
-        assert!(!inner.is_empty(), "{protocol} in VXLAN");
-        assert!(inner.iter().all(|line| line.contains(",10.91.2.")), "{inner:?}");
+        let sources = tshark(&file, &filter, &["ip.src"]);
+        assert!(!sources.is_empty(), "{protocol} in VXLAN");
+        // Each line has the outer source address, and then the inner one in the plain subnet.
+        assert!(sources.iter().all(|line| line.contains(",10.91.2.")), "{sources:?}");
     }
-    // WireGuard types: 1 is a handshake initiation, 2 its response, 4 data. No packet is malformed.
-    let kinds = sorted_unique(tshark(&file, "wg", &["wg.type"]).unwrap());
-    assert_eq!(kinds, ["1", "2", "4"]);
-    let filter = format!("(udp.port == {WIREGUARD_PORT} && !wg) || (vxlan && _ws.malformed)");
-    assert_eq!(tshark(&file, &filter, &["frame.number"]).unwrap(), [] as [&str; 0]);
+    // WireGuard types: 1 is a handshake initiation, 2 its response, 4 data.
+    assert_eq!(sorted_unique(tshark(&file, "wg", &["wg.type"])), ["1", "2", "4"]);
+    let malformed = format!("(udp.port == {WIREGUARD_PORT} && !wg) || (vxlan && _ws.malformed)");
+    assert_eq!(tshark(&file, &malformed, &["frame.number"]), Vec::<String>::new());
 }
 
 #[test]
 fn encrypt_all_applies_to_every_network() {
     let Some(mut lab) = harness::lab() else { return };
     let capture = lab.outside(Capture::start).unwrap();
-    form(&mut lab, &["--encrypt-all"]).unwrap();
-    let secret = marker("secret");
+    form_swarm(&mut lab, &["--encrypt-all"]).unwrap();
+    let confidential = marker("secret");
     let probes = start_network(&lab, "unmarked", ENCRYPTED_SUBNET, &[]).unwrap();
-    wait_all_connected(&probes, ENCRYPTED_SUBNET, &secret);
+    wait_all_connected(&probes, ENCRYPTED_SUBNET, &confidential);
     // With only one task, requests to the other nodes cross the ingress network.
-    let publish = format!("published=8081,target={WEB_PORT}");
-    let create = ["service", "create", "-d", "--name", "public", "--publish", &publish, "web:1"];
-    lab.node(0).ctl(&create).unwrap();
+    let port = 8081;
+    lab.node(MANAGER).run(&format!("service create -d --name public -p {port}:{WEB_PORT} web:1"));
     for node in lab.nodes() {
-        wait_ok("a response from every node", || lab.fetch(node.address(), 8081, "/"));
+        wait_ok("a response from every node", || lab.fetch(node.address(), port, "/"));
     }
     // A node that was powered off has new keys.
     let previous = wireguard_keys(&lab, lab.node(2)).unwrap();
@@ -293,24 +289,20 @@ fn encrypt_all_applies_to_every_network() {
     lab.node_mut(2).power_on().unwrap();
     lab.node(2).start_daemon().unwrap();
     wait_ok("all tasks to reach each other again", || {
-        let probes = Probe::of_service(&lab, 0, "unmarked", NODES)?;
-        exchange_between_all(&probes, ENCRYPTED_SUBNET, &secret)
+        let probes = Probe::of_service(&lab, MANAGER, "unmarked", NODES)?;
+        exchange_between_all(&probes, ENCRYPTED_SUBNET, &confidential)
     });
     assert_ne!(wireguard_keys(&lab, lab.node(2)).unwrap()[0], previous[0]);
 
-    let nodes: Vec<IpAddr> = lab.nodes().iter().map(Node::address).collect();
-    let wireguard_senders = capture.senders(WIREGUARD_PORT, |_| true);
-    assert_eq!(wireguard_senders.into_iter().map(IpAddr::V4).collect::<Vec<_>>(), nodes);
+    assert_all_nodes(&lab, capture.senders(WIREGUARD_PORT, |_| true));
     assert_eq!(capture.senders(VXLAN_PORT, |_| true), [] as [Ipv4Addr; 0]);
-    assert_eq!(capture.holding(&secret), 0);
+    assert_eq!(capture.holding(&confidential), 0);
 
     // The tunnel devices (`sw-t*`) are removed with the network's last task.
-    lab.node(0).run("service rm unmarked public");
+    lab.node(MANAGER).run("service rm unmarked public");
     for node in lab.nodes() {
         wait_ok("all tunnels to be removed", || {
-            let links = ["-n", node.namespace(), "-o", "link"];
-            let links = Command::new("ip").args(links).output()?.stdout;
-            let links = String::from_utf8_lossy(&links).into_owned();
+            let links = run(Command::new("ip").args(["-n", node.namespace(), "-o", "link"]))?;
             ensure!(!links.contains(" sw-t"), links);
             Ok(())
         });

@@ -1,11 +1,12 @@
-//! Networks of containers without a service, before, in and after a swarm.
+//! Networks of local containers: before the machine joins a swarm, in it, and after it leaves.
 
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
+use harness::busybox::PROGRAM as BUSYBOX;
 use harness::image::ImageRecipe;
 use harness::{Lab, Node, Probe, Signal, has_containers, wait_ok};
 
@@ -15,13 +16,13 @@ mod removal;
 /// Timeout of connecting to a container, and of each read.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(3);
 
-const BUSYBOX: &str = "/bin/busybox";
+const ECHO_PORT: u16 = 7070;
 /// Keeps a container running.
 const SLEEP: &str = "exec busybox sleep 1000";
 
-/// A machine with a daemon that is in no swarm.
-fn machine() -> Option<Lab> {
-    let mut lab = has_containers().then(harness::lab)??;
+/// A machine with a daemon and the image `busybox:1`, or `None` if the test is skipped.
+fn lab_without_swarm() -> Option<Lab> {
+    let mut lab = if has_containers() { harness::lab()? } else { return None };
     lab.add_node().unwrap();
     lab.node(0).start_daemon().unwrap();
     lab.load_image(&ImageRecipe::busybox()).unwrap();
@@ -30,22 +31,19 @@ fn machine() -> Option<Lab> {
 
 /// Starts a container of `busybox:1` in the background, with a shell command.
 fn run_container(node: &Node, options: &str, command: &str) {
-    let words: Vec<&str> = ["run", "-d"]
-        .into_iter()
-        .chain(options.split_whitespace())
-        .chain(["busybox:1", BUSYBOX, "sh", "-c", command])
-        .collect();
-    node.ctl(&words).unwrap();
+    let image_and_command = vec!["busybox:1", BUSYBOX, "sh", "-c", command];
+    node.ctl(&[vec!["run", "-d"], harness::words(options), image_and_command].concat()).unwrap();
 }
 
-/// The probe of a local container. Its ID is the name of the file with its stored definition.
+/// The probe of a local container on node 0. Its stored definition is named after the container ID.
 fn probe(lab: &Lab, name: &str) -> Probe {
     let dir = lab.node(0).state_dir().join("worker/local");
-    let text = format!("\"name\":\"{name}\"");
+    let name_field = format!("\"name\":\"{name}\"");
     let files = std::fs::read_dir(dir).unwrap().flatten();
     // The daemon may replace a file during the search, so unreadable files are skipped.
-    let has_name =
-        |path: &PathBuf| std::fs::read_to_string(path).is_ok_and(|content| content.contains(&text));
+    let has_name = |path: &PathBuf| {
+        std::fs::read_to_string(path).is_ok_and(|content| content.contains(&name_field))
+    };
     let file = files.map(|file| file.path()).find(has_name).unwrap();
     let id = file.file_stem().unwrap().to_string_lossy();
     Probe::of_task(lab, 0, &id, name).unwrap()
@@ -90,7 +88,7 @@ fn start_containers(node: &Node) {
     run_container(node, "--name client --network front", SLEEP);
     run_container(node, "--name stranger --network back", SLEEP);
     let echo = "exec busybox nc -l -p 7 -e /bin/busybox cat";
-    run_container(node, "--name echo -p 127.0.0.1:7070:7", echo);
+    run_container(node, &format!("--name echo -p 127.0.0.1:{ECHO_PORT}:7"), echo);
     run_container(node, "--name plain --link echo:server", SLEEP);
 }
 
@@ -98,7 +96,7 @@ fn start_containers(node: &Node) {
 fn check_endpoint_ids(node: &Node) {
     let id = node.run("inspect --format {{.NetworkSettings.Networks.back.EndpointID}} stranger");
     let network = node.run("network inspect back");
-    assert_eq!(id.trim().len(), 64, "{id}");
+    assert_eq!(id.trim().len(), 64, "an ID has 64 digits: {id}");
     assert!(network.contains(id.trim()), "{network}");
 }
 
@@ -121,12 +119,7 @@ fn check_container_keeps_its_port(lab: &Lab) {
         "service create --name mesh -p 8090:80 --stop-signal KILL busybox:1 /bin/busybox httpd -f";
     let warning = node.finish(create, "").errors;
     assert!(warning.contains("8090/tcp reach container shop"), "{warning}");
-    wait_ok("the finding", || {
-        let output = node.ctl_command(&["doctor"]).output()?;
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        ensure!(text.contains("reach container shop on this node, and not service mesh"), text);
-        Ok(())
-    });
+    node.wait_printed("doctor", "reach container shop on this node, and not service mesh");
     node.run("restart -t 0 shop");
     let page = wait_ok("the page of the container", || lab.fetch(node.address(), 8090, "/"));
     assert_eq!(page.trim(), "shop");
@@ -138,11 +131,11 @@ fn check_container_keeps_its_port(lab: &Lab) {
 
 #[test]
 fn local_networks_survive_restart_init_and_leave() {
-    let Some(lab) = machine() else { return };
+    let Some(lab) = lab_without_swarm() else { return };
     let node = lab.node(0);
     start_containers(node);
     // This connection to the container `echo` must survive all following steps.
-    let mut stream = connect(node, 7070);
+    let mut stream = connect(node, ECHO_PORT);
     assert_echo(&mut stream);
     let [client, stranger, plain] = ["client", "stranger", "plain"].map(|name| probe(&lab, name));
     for host in ["web", "www", "web.front"] {
@@ -152,7 +145,7 @@ fn local_networks_survive_restart_init_and_leave() {
     // On the default bridge, only links have names.
     assert!(plain.addresses_of("client").unwrap().is_empty());
     assert!(!plain.addresses_of("server").unwrap().is_empty());
-    // `web` is published on the loopback address only.
+    // `web` is published at port 8080 of the loopback address only. `connect` asserts its success.
     drop(connect(node, 8080));
     let outside = lab.fetch(node.address(), 8080, "/");
     assert!(outside.is_err(), "{outside:?}");
@@ -174,7 +167,7 @@ fn local_networks_survive_restart_init_and_leave() {
     assert_echo(&mut stream);
     wait_web_page(&client, "www");
     check_container_keeps_its_port(&lab);
-    // In a swarm, a new network has the scope `swarm` by default, even with the driver `bridge`.
+    // In a swarm, even a bridge network has the scope `swarm`, unless `--scope local` is given.
     node.run("network create -d bridge shared");
     node.run("network create --scope local mine");
     let scopes = node.run("network ls --format {{.Name}}/{{.Scope}}");
@@ -194,7 +187,7 @@ fn local_networks_survive_restart_init_and_leave() {
 
 #[test]
 fn network_commands_do_only_what_was_requested() {
-    let Some(lab) = machine() else { return };
+    let Some(lab) = lab_without_swarm() else { return };
     let node = lab.node(0);
     // The first check needs a network that is older than the swarm.
     node.run("network create early");

@@ -1,4 +1,6 @@
 //! The routing mesh: every node serves the published ports, and tasks see the client's address.
+//!
+//! The nodes 0, 1 and 2 are named `n1`, `n2` and `n3`. The `host` in a response names its task.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -7,29 +9,29 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use harness::calls::{self, Caller};
 use harness::demo::{MANAGERS, WORKERS};
-use harness::{Lab, Node, wait_ok, words};
+use harness::{Lab, Node, skip, wait_ok, wait_until};
 
 const NODES: usize = MANAGERS + WORKERS;
 const REPLICAS: usize = 5;
 /// The port on which tasks listen. The service `web` is also published there.
 const PORT: u16 = 8080;
-
+/// Enough requests for load balancing to use all replicas.
+const CALLS_FOR_ALL_TASKS: usize = 2 * REPLICAS;
 /// Requests of one client to one address of a node.
 const CALLS: usize = 40;
 
-/// Creates a service whose tasks report their name as `NODE/TASK`, and waits for its replicas.
-fn create(lab: &Lab, name: &str, replicas: usize, flags: &str) {
+/// Creates a service whose tasks report their name as `NODE/TASK`, and waits for them to run.
+fn create(lab: &Lab, name: &str, expected_tasks: usize, flags: &str) {
     let line = format!(
         "service create -d --name {name} --env NAME={{{{.Node.Hostname}}}}/{{{{.Task.ID}}}} \
          {flags} web:1"
     );
     lab.node(0).run(&line);
-    lab.wait_running(name, replicas);
+    lab.wait_running(name, expected_tasks);
 }
 
 fn remove(lab: &Lab, names: &[&str]) {
-    let line = [&["service", "rm"], names].concat();
-    lab.node(0).ctl(&line).unwrap();
+    lab.node(0).run(&format!("service rm {}", names.join(" ")));
 }
 
 /// IPv4 and IPv6 address of a node.
@@ -37,11 +39,18 @@ fn node_addresses(node: &Node) -> [IpAddr; 2] {
     [node.address(), node.address_v6()]
 }
 
-/// Waits until exactly `tasks` different tasks respond at an address, as seen from outside.
+fn loopback(port: u16) -> SocketAddr {
+    SocketAddr::new([127, 0, 0, 1].into(), port)
+}
+
+fn wait_closed(lab: &Lab, at: SocketAddr) {
+    wait_until("the port to be closed", || lab.outside(|| calls::is_refused(at)));
+}
+
+/// Waits until exactly `tasks` different tasks respond at an address, to four requests for each.
 #[track_caller]
 fn wait_responding(lab: &Lab, at: SocketAddr, tasks: usize) {
-    let what = format!("{tasks} tasks to respond at {at}");
-    wait_ok(&what, || {
+    wait_ok(&format!("{tasks} tasks to respond at {at}"), || {
         let responses: Vec<Caller> =
             lab.outside(|| (0..tasks * 4).map(|_| calls::whoami(at)).collect())?;
         let hosts: BTreeSet<_> = responses.iter().map(|whoami| &whoami.host).collect();
@@ -57,7 +66,6 @@ type Call = fn(SocketAddr) -> Result<Caller>;
 /// and receive similar shares.
 fn check_calls_from_outside(lab: &Lab, call: Call) {
     let clients = lab.outside_addresses();
-    let mut all: BTreeMap<String, usize> = BTreeMap::new();
     for node in lab.nodes() {
         for (address, client) in node_addresses(node).into_iter().zip(clients) {
             let at = SocketAddr::new(address, PORT);
@@ -68,8 +76,7 @@ fn check_calls_from_outside(lab: &Lab, call: Call) {
             let mut per_task: BTreeMap<String, usize> = BTreeMap::new();
             for whoami in responses {
                 assert_eq!(whoami.client, client, "{} called at {at}", whoami.host);
-                *per_task.entry(whoami.host.clone()).or_default() += 1;
-                *all.entry(whoami.host).or_default() += 1;
+                *per_task.entry(whoami.host).or_default() += 1;
             }
             // Round robin per node; the limits are half and twice the share.
             let share = CALLS / REPLICAS;
@@ -78,23 +85,16 @@ fn check_calls_from_outside(lab: &Lab, call: Call) {
             assert!(is_fair, "at {at}: {per_task:?}");
         }
     }
-    println!("port {PORT}: {all:?}");
 }
 
 #[test]
 fn published_ports_work_on_every_node_and_keep_client_addresses() {
     let Some(lab) = harness::swarm(MANAGERS, WORKERS) else { return };
     // The last node has no task.
-    let idle = lab.node(NODES - 1).name().to_owned();
-    create(
-        &lab,
-        "web",
-        REPLICAS,
-        &format!(
-            "--replicas 5 --constraint node.hostname!={idle} --publish 8080:8080 \
-             --publish 8080:8080/udp --publish 8080:8080/sctp"
-        ),
-    );
+    let idle = lab.node(NODES - 1).name();
+    let ports = "--publish 8080:8080 --publish 8080:8080/udp --publish 8080:8080/sctp";
+    let flags = format!("--replicas {REPLICAS} --constraint node.hostname!={idle} {ports}");
+    create(&lab, "web", REPLICAS, &flags);
     for node in lab.nodes() {
         for address in node_addresses(node) {
             wait_responding(&lab, SocketAddr::new(address, PORT), REPLICAS);
@@ -105,24 +105,20 @@ fn published_ports_work_on_every_node_and_keep_client_addresses() {
     if calls::has_sctp() {
         check_calls_from_outside(&lab, calls::whoami_by_sctp);
     } else {
-        println!("skipped: sctp: this kernel does not have it");
+        skip("this kernel does not have SCTP");
     }
     check_calls_from_nodes(&lab);
     check_calls_from_other_network(&lab);
-    remove(&lab, &["web", "caller"]);
-    let gone = SocketAddr::new(lab.node(0).address(), PORT);
-    wait_ok("the port to be closed", || {
-        ensure!(lab.outside(|| calls::is_refused(gone))?, "it is open");
-        Ok(())
-    });
+    remove(&lab, &["web"]);
+    wait_closed(&lab, at_v4(&lab, 0, PORT));
 }
 
 /// A node connects to its own published ports and to those of other nodes.
 fn check_calls_from_nodes(lab: &Lab) {
     for node in lab.nodes() {
-        let at = SocketAddr::new([127, 0, 0, 1].into(), PORT);
+        let at = loopback(PORT);
         let mut hosts = BTreeSet::new();
-        for _ in 0..2 * REPLICAS {
+        for _ in 0..CALLS_FOR_ALL_TASKS {
             let whoami = node
                 .inside(|| calls::whoami(at))
                 .with_context(|| format!("{} calling {at}", node.name()));
@@ -147,33 +143,38 @@ fn check_calls_from_nodes(lab: &Lab) {
 /// A container on another network connects to published ports of all nodes.
 fn check_calls_from_other_network(lab: &Lab) {
     lab.node(0).run("network create -d overlay --ipv6 apart");
-    let hostname = lab.node(1).name().to_owned();
-    let flags = format!("--network apart --constraint node.hostname=={hostname}");
-    let before = lab.node(1).pids_of("web").unwrap();
-    create(lab, "caller", 1, &flags);
     let node = lab.node(1);
-    let now = node.pids_of("web").unwrap();
-    let pid = *now.iter().find(|pid| !before.contains(pid)).unwrap();
+    let flags = format!("--network apart --constraint node.hostname=={}", node.name());
+    let pid = create_on(lab, node, "caller", &flags);
     for other in lab.nodes() {
         for address in node_addresses(other) {
             let at = SocketAddr::new(address, PORT);
             let mut hosts = BTreeSet::new();
-            for _ in 0..2 * REPLICAS {
+            for _ in 0..CALLS_FOR_ALL_TASKS {
                 let whoami = node.inside_of(pid, || calls::whoami(at));
                 hosts.insert(whoami.with_context(|| at.to_string()).unwrap().host);
             }
             assert_eq!(hosts.len(), REPLICAS, "at {at}");
         }
     }
+    remove(lab, &["caller"]);
+}
+
+/// Creates a service with one task, which `flags` place on `node`, and returns the task's PID.
+fn create_on(lab: &Lab, node: &Node, name: &str, flags: &str) -> u32 {
+    // The program of all tasks is called `web`.
+    let before = node.pids_of("web").unwrap();
+    create(lab, name, 1, flags);
+    node.pids_of("web").unwrap().into_iter().find(|pid| !before.contains(pid)).unwrap()
 }
 
 #[test]
 fn published_ports_respect_their_options() {
     let Some(lab) = harness::swarm(1, 2) else { return };
-    port_range_and_conflicts(&lab);
-    addresses_and_interfaces(&lab);
-    host_mode_ports(&lab);
-    prefer_local_and_source_affinity(&lab);
+    check_port_range_and_conflicts(&lab);
+    check_addresses_and_interfaces(&lab);
+    check_host_mode_ports(&lab);
+    check_prefer_local_and_source_affinity(&lab);
 }
 
 /// The port at the IPv4 address of the node with this index.
@@ -188,15 +189,11 @@ fn at_v6(lab: &Lab, node: usize, port: u16) -> SocketAddr {
 /// Expects a command to fail with these words in its message.
 #[track_caller]
 fn assert_refused(node: &Node, line: &str, expected: &[&str]) {
-    let output = node.ctl_command(&words(line)).output().unwrap();
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success(), "{line} is accepted");
-    for word in expected {
-        assert!(errors.contains(word), "{line} should mention {word:?}: {errors}");
-    }
+    let errors = node.refuses(line, expected[0]).errors;
+    assert!(expected.iter().all(|word| errors.contains(word)), "{line}: {expected:?}: {errors}");
 }
 
-fn port_range_and_conflicts(lab: &Lab) {
+fn check_port_range_and_conflicts(lab: &Lab) {
     create(lab, "range", 1, "--publish 8100-8101:8080-8081");
     wait_responding(lab, at_v4(lab, 2, 8100), 1);
     // No program listens on the second port of the task.
@@ -204,11 +201,8 @@ fn port_range_and_conflicts(lab: &Lab) {
     let node = lab.node(0);
     let taken = ["8101/tcp", "service range"];
     assert_refused(node, "service create -d --publish 8101:80 web:1", &taken);
-    assert_refused(
-        node,
-        "service create -d --publish mode=host,published=8101,target=80 web:1",
-        &taken,
-    );
+    let in_host_mode = "service create -d --publish mode=host,published=8101,target=80 web:1";
+    assert_refused(node, in_host_mode, &taken);
     for (port, protocol, purpose) in
         [(2377, "tcp", "managers"), (7946, "udp", "gossip"), (4789, "udp", "overlay networks")]
     {
@@ -218,7 +212,7 @@ fn port_range_and_conflicts(lab: &Lab) {
     remove(lab, &["range"]);
 }
 
-fn addresses_and_interfaces(lab: &Lab) {
+fn check_addresses_and_interfaces(lab: &Lab) {
     let address = lab.node(0).address();
     let bound = format!("--publish published=8110,target=8080,host-ip={address}");
     create(lab, "bound", 1, &bound);
@@ -246,7 +240,6 @@ fn addresses_and_interfaces(lab: &Lab) {
         assert!(lab.outside(|| calls::is_refused(at)).unwrap(), "{at}");
     }
     // Ports that are bound to an address or an interface are closed on the loopback address.
-    let loopback = |port| SocketAddr::new([127, 0, 0, 1].into(), port);
     for port in [8110, 8111] {
         let is_closed = lab.node(0).inside(|| calls::is_refused(loopback(port)));
         assert!(is_closed.unwrap(), "{port}");
@@ -262,7 +255,7 @@ fn addresses_and_interfaces(lab: &Lab) {
 }
 
 /// `mode=host`: ports on the nodes of the tasks.
-fn host_mode_ports(lab: &Lab) {
+fn check_host_mode_ports(lab: &Lab) {
     let flags = "--mode global --constraint node.hostname!=n1 --publish mode=host,published=8120,\
                  target=8080 --publish mode=host,published=8120,target=8080,protocol=udp";
     create(lab, "hosted", 2, flags);
@@ -278,8 +271,7 @@ fn host_mode_ports(lab: &Lab) {
                 assert!(whoami.host.starts_with(&format!("{name}/")), "{whoami:?}");
             }
         }
-        let own = SocketAddr::new([127, 0, 0, 1].into(), 8120);
-        lab.node(node).inside(|| calls::whoami(own)).unwrap();
+        lab.node(node).inside(|| calls::whoami(loopback(8120))).unwrap();
         // The container reaches its own published port at the address of its node.
         let pid = only_container(lab, node);
         let itself = at_v4(lab, node, 8120);
@@ -288,48 +280,44 @@ fn host_mode_ports(lab: &Lab) {
     }
     assert!(lab.outside(|| calls::is_refused(at_v4(lab, 0, 8120))).unwrap());
     // Another service cannot use the port on this node.
-    let flags = "--constraint node.hostname==n2 --publish mode=host,published=8120,target=8080";
-    lab.node(0).run(&format!("service create -d --name second {flags} web:1"));
+    let on_used_port =
+        "--constraint node.hostname==n2 --publish mode=host,published=8120,target=8080";
+    lab.node(0).run(&format!("service create -d --name second {on_used_port} web:1"));
     wait_ok("the second service to report the port conflict", || {
-        let tasks = ["service", "ps", "--no-trunc", "second"];
-        let text = lab.node(0).ctl(&tasks)?;
+        let text = lab.node(0).try_run("service ps --no-trunc second")?;
         ensure!(text.contains("Pending") && text.contains("port"), "{text}");
         Ok(())
     });
     // A port in use by a program of the node, here a task on the host network, is also refused.
-    let flags = "--network host --constraint node.hostname==n3 --env PORT=8122";
-    create(lab, "program", 1, flags);
+    let on_host_network = "--network host --constraint node.hostname==n3 --env PORT=8122";
+    create(lab, "program", 1, on_host_network);
     let flags = "--constraint node.hostname==n3 --publish mode=host,published=8122,target=8080";
     lab.node(0)
         .run(&format!("service create -d --name third --restart-condition none {flags} web:1"));
     lab.node(0).wait_task_error("third", "port 8122/tcp of this node is in use by web (pid");
     remove(lab, &["program", "third"]);
     check_neighbor_access(lab);
-    remove(lab, &["hosted", "second", "neighbor"]);
-    wait_ok("the port to be closed", || {
-        ensure!(lab.outside(|| calls::is_refused(at_v4(lab, 1, 8120)))?, "open");
-        Ok(())
-    });
+    remove(lab, &["hosted", "second"]);
+    wait_closed(lab, at_v4(lab, 1, 8120));
 }
 
 /// A container reaches the host port of another one on its node only at the node's address.
 fn check_neighbor_access(lab: &Lab) {
     let flags = "--constraint node.hostname==n2 --publish mode=host,published=8121,target=8080";
     let pid = only_container(lab, 1);
-    create(lab, "neighbor", 1, flags);
     let node = lab.node(1);
+    let neighbor_pid = create_on(lab, node, "neighbor", flags);
     for at in [at_v4(lab, 1, 8121), at_v6(lab, 1, 8121)] {
         let whoami = node.inside_of(pid, || calls::whoami(at));
         whoami.with_context(|| at.to_string()).unwrap();
     }
-    let now = node.pids_of("web").unwrap();
-    let neighbor_pid = *now.iter().find(|other| **other != pid).unwrap();
     let direct = SocketAddr::new(bridge_address(node, neighbor_pid), PORT);
     let reached = node.inside_of(pid, || {
-        let limit = Duration::from_millis(500);
-        Ok(std::net::TcpStream::connect_timeout(&direct, limit).is_ok())
+        let silence = Duration::from_millis(500);
+        Ok(std::net::TcpStream::connect_timeout(&direct, silence).is_ok())
     });
     assert!(!reached.unwrap(), "{direct} must be closed to neighbors");
+    remove(lab, &["neighbor"]);
 }
 
 /// The PID of the only container on a node. Waits until the containers of removed services have
@@ -354,7 +342,7 @@ fn bridge_address(node: &Node, pid: u32) -> IpAddr {
 }
 
 /// `prefer-local` selects the task on the same node, and `source-ip` keeps a client on one task.
-fn prefer_local_and_source_affinity(lab: &Lab) {
+fn check_prefer_local_and_source_affinity(lab: &Lab) {
     let flags = "--mode global --publish published=8130,target=8080,prefer-local";
     create(lab, "nearest", 3, flags);
     create(lab, "sticky", 4, "--replicas 4 --affinity source-ip --publish 8131:8080");
@@ -366,6 +354,7 @@ fn prefer_local_and_source_affinity(lab: &Lab) {
             assert!(whoami.host.starts_with(&name), "{whoami:?} answers at {at}");
         }
     }
+    // With this many clients, it is very unlikely that all select the same task.
     let clients = lab.more_outside_addresses(12).unwrap();
     let mut tasks = BTreeSet::new();
     for client in clients {
@@ -393,12 +382,12 @@ const BULK_BYTES: usize = 2_000_000;
 fn large_transfers_work_across_different_mtus() {
     let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(1, 2).unwrap();
+    // One node has a smaller MTU than the others, before any task runs.
     lab.node(1).set_mtu(1400).unwrap();
     lab.wait_nodes_ready(3);
     lab.load_examples().unwrap();
     lab.node(0).run("network create -d overlay --ipv6 inner");
-    let flags = "--mode global --network inner --publish 8080:8080";
-    create(&lab, "web", 3, flags);
+    create(&lab, "web", 3, "--mode global --network inner --publish 8080:8080");
     let get = format!("GET /bytes/{BULK_BYTES}");
     let download_and_upload = |at: SocketAddr| -> Result<()> {
         // One connection per task, because they are selected in turn.

@@ -17,11 +17,11 @@ use harness::{Lab, Probe, Random, Signal, finish, number_from_env, short_or_long
 use serde_json::Value;
 
 const NODES: usize = MANAGERS + WORKERS;
-/// Number of partitions in a long run.
+/// Number of partitions in a long run, and the limit for a short run without an accepted change.
 const ROUNDS: usize = 12;
 /// Timeout of a command during a partition.
-const COMMAND_MAX: Duration = Duration::from_millis(700);
-/// Maximum random durations of the usual partitions, and of those that outlast failure detection.
+const COMMAND_TIMEOUT: Duration = Duration::from_millis(700);
+/// A partition lasts 100 ms plus up to this long: usually, and if it outlasts failure detection.
 const SHORT_CUT_MS: usize = 400;
 const LONG_CUT_MS: usize = 2500;
 /// The networks and their subnets.
@@ -51,50 +51,47 @@ mod slow {
         };
         wait_converged(&lab).unwrap();
         let mut changes = 0;
-        for round in 0.. {
-            if is_over(round, changes) {
-                let took = start.elapsed();
-                println!("{round} rounds in {took:?}, {changes} changes of services");
-                assert!(changes > 0, "no change was accepted");
-                break;
-            }
-            let (name, cuts) = random_partition(&mut random, &splits);
+        let mut round = 0;
+        while !is_over(round, changes) {
+            let (description, cuts) = random_partition(&mut random, &splits);
             for node in lab.nodes() {
-                node.remark(&format!("round {round}: {name}")).unwrap();
+                node.remark(&format!("round {round}: {description}")).unwrap();
             }
             let cut_at = Instant::now();
             let accepted = partition_and_change(&lab, &mut random, &cuts);
             changes += accepted;
             let mended_at = Instant::now();
             wait_converged(&lab).unwrap_or_else(|error| {
-                panic!("round {round}, seed {seed}, {name} for {:?}: {error:#}", mended_at - cut_at)
+                panic!(
+                    "round {round}, seed {seed}, {description} for {:?}: {error:#}",
+                    mended_at - cut_at
+                )
             });
             println!(
-                "round {round}: {name}: {accepted} changes, partitioned for {:?}, converged after {:?}",
+                "round {round}: {description}: {accepted} changes, partitioned for {:?}, converged after {:?}",
                 mended_at - cut_at,
                 mended_at.elapsed()
             );
+            round += 1;
         }
-        let (nodes, _) = verify(&lab).unwrap();
-        for node in &nodes {
-            println!("{}: repairs {}", node["Node"], node["Details"]["Repairs"]);
-        }
+        println!("{round} rounds in {:?}, {changes} changes of services", start.elapsed());
+        assert!(changes > 0, "no change was accepted");
     }
 }
 
 /// All ways to split the nodes into two or more groups, as the group number of each node.
 fn splits() -> Vec<[usize; NODES]> {
     // Each further node joins one of the existing groups, or starts a new one.
-    let mut all = vec![vec![0]];
+    let mut groupings = vec![vec![0]];
     for _ in 1..NODES {
-        let longer = all.into_iter().flat_map(|groups| {
-            let next = groups.iter().max().unwrap_or(&0) + 1;
-            (0..=next).map(move |group| [&groups[..], &[group]].concat())
+        let with_next_node = groupings.into_iter().flat_map(|groups| {
+            let new_group = groups.iter().max().unwrap_or(&0) + 1;
+            (0..=new_group).map(move |group| [&groups[..], &[group]].concat())
         });
-        all = longer.collect();
+        groupings = with_next_node.collect();
     }
-    let split = all.into_iter().filter(|groups| groups.iter().any(|group| *group > 0));
-    split.map(|groups| groups.try_into().unwrap()).collect()
+    let real_splits = groupings.into_iter().filter(|groups| groups.iter().any(|group| *group > 0));
+    real_splits.map(|groups| groups.try_into().unwrap()).collect()
 }
 
 #[test]
@@ -105,39 +102,45 @@ fn all_partitions_are_tested() {
     assert_eq!((all.len(), different.len()), (51, 51));
 }
 
-/// Selects the connections to cut: a split into groups, or random directions between nodes.
+fn one_in(random: &mut Random, cases: usize) -> bool {
+    random.below(cases) == 0
+}
+
+/// Describes and selects the connections to cut: a split into groups, or random directions.
 fn random_partition(random: &mut Random, splits: &[[usize; NODES]]) -> (String, Cuts) {
-    let all = (0..NODES).flat_map(|a| (0..NODES).map(move |b| (a, b))).filter(|(a, b)| a != b);
-    if random.below(4) > 0 {
+    let links = (0..NODES)
+        .flat_map(|from| (0..NODES).map(move |to| (from, to)))
+        .filter(|(from, to)| from != to);
+    if !one_in(random, 4) {
         let groups = splits[random.below(splits.len())];
-        let cuts = all.filter(|(a, b)| groups[*a] != groups[*b]).collect();
+        let cuts = links.filter(|(from, to)| groups[*from] != groups[*to]).collect();
         return (format!("split {groups:?}"), cuts);
     }
-    let cuts: Cuts = all.filter(|_| random.below(3) == 0).collect();
+    let cuts: Cuts = links.filter(|_| one_in(random, 3)).collect();
     (format!("one-way {cuts:?}"), cuts)
 }
 
 /// Creates permanent services: one on every node, one on both networks, one without a virtual IP.
 fn create_permanent_services(lab: &Lab) {
-    let ctl = |words: &str| lab.node(0).run(words);
+    let manager = lab.node(0);
     // With faster failure detection, short partitions also move tasks.
-    ctl("update --dispatcher-heartbeat 500ms --disconnect-grace 1500ms");
+    manager.run("update --dispatcher-heartbeat 500ms --disconnect-grace 1500ms");
     for (name, subnet) in NETWORKS {
-        ctl(&format!("network create -d overlay --subnet {subnet} {name}"));
+        manager.run(&format!("network create -d overlay --subnet {subnet} {name}"));
     }
-    ctl("service create -d --name all --mode global --restart-delay 0s --network front web:1");
-    ctl("service create -d --name both --replicas 2 --restart-delay 0s --network front \
-         --network back web:1");
-    ctl("service create -d --name turn --replicas 3 --restart-delay 0s --network back \
-         --endpoint-mode dnsrr web:1");
+    let create =
+        |flags| manager.run(&format!("service create -d --restart-delay 0s {flags} web:1"));
+    create("--name global --mode global --network front");
+    create("--name two-networks --replicas 2 --network front --network back");
+    create("--name round-robin --replicas 3 --network back --endpoint-mode dnsrr");
 }
 
 /// Cuts connections, changes services on any side, and restores the connections. Sometimes kills a
 /// daemon. Returns the number of accepted changes.
 fn partition_and_change(lab: &Lab, random: &mut Random, cuts: &Cuts) -> usize {
-    let longest = if random.below(6) == 0 { LONG_CUT_MS } else { SHORT_CUT_MS };
+    let longest = if one_in(random, 6) { LONG_CUT_MS } else { SHORT_CUT_MS };
     let duration = Duration::from_millis(100 + random.below(longest) as u64);
-    let victim = (random.below(5) == 0).then(|| lab.node(random.below(NODES)));
+    let victim = one_in(random, 5).then(|| lab.node(random.below(NODES)));
     // The threads get their own generators, so that their timing cannot affect later rounds.
     let seed = random.below(usize::MAX) as u64;
     for (from, to) in cuts {
@@ -192,20 +195,19 @@ fn change_something(lab: &Lab, manager: usize, random: &mut Random) -> bool {
     };
     let mut command = lab.node(manager).ctl_command(&harness::words(&line));
     command.stdout(Stdio::null()).stderr(Stdio::null());
-    finish(command.spawn().unwrap(), COMMAND_MAX)
+    finish(command.spawn().unwrap(), COMMAND_TIMEOUT)
 }
 
 /// Waits until the whole cluster has recovered.
 fn wait_converged(lab: &Lab) -> Result<()> {
-    let run = |words: &[&str]| lab.node(0).ctl(words);
     wait_for("all nodes to be ready", || {
-        let nodes = run(&["node", "ls", "--format", "{{.Hostname}} {{.Status}}"])?;
+        let nodes = lab.node(0).ctl(&["node", "ls", "--format", "{{.Hostname}} {{.Status}}"])?;
         let ready = nodes.lines().filter(|line| line.ends_with(" Ready")).count();
         Ok(if ready == NODES { Ok(()) } else { Err(nodes) })
     })?;
     wait_for("all services to have their replicas", || Ok(running_tasks(lab)?.map(drop)))?;
     let mut clean_checks = 0;
-    // A node reports as stale the records in which it differed from the managers.
+    // A stale record differs from the store. `verify` repairs it, so only one attempt shows it.
     let mut stale = Vec::new();
     wait_for("every node to match the endpoint table", || {
         let (nodes, is_success) = verify(lab)?;
@@ -232,18 +234,18 @@ fn wait_converged(lab: &Lab) -> Result<()> {
 /// The tasks of each service. The inner error is the listing that shows that tasks are missing;
 /// `wait_for` then tries again.
 fn running_tasks(lab: &Lab) -> Result<Result<BTreeMap<String, Vec<Probe>>, String>> {
-    let list = ["service", "ls", "--format", "{{.Name}} {{.Replicas}}"];
-    let list = lab.node(0).ctl(&list)?;
+    let list = lab.node(0).ctl(&["service", "ls", "--format", "{{.Name}} {{.Replicas}}"])?;
     let Some(counts) = list.lines().map(parse_converged_service).collect::<Option<Vec<_>>>() else {
         return Ok(Err(list));
     };
     let mut probes = BTreeMap::new();
     for (service, count) in counts {
         // A late change can have altered the number of tasks since the list was made.
-        match Probe::of_running(lab, 0, &service, count)? {
-            Ok(tasks) => drop(probes.insert(service, tasks)),
+        let tasks = match Probe::of_running(lab, 0, &service, count)? {
+            Ok(tasks) => tasks,
             Err(list) => return Ok(Err(list)),
-        }
+        };
+        probes.insert(service, tasks);
     }
     Ok(Ok(probes))
 }
@@ -259,8 +261,7 @@ fn parse_converged_service(line: &str) -> Option<(String, usize)> {
 
 /// Output of `network verify` per node, and whether the command succeeded.
 fn verify(lab: &Lab) -> Result<(Vec<Value>, bool)> {
-    let words = ["network", "verify", "--format", "json"];
-    let output = lab.node(0).ctl_command(&words).output()?;
+    let output = lab.node(0).ctl_command(&["network", "verify", "--format", "json"]).output()?;
     let lines = String::from_utf8_lossy(&output.stdout).into_owned();
     let nodes: Vec<Value> = lines.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -285,7 +286,7 @@ fn check_connections(
     let id = lab.node(0).ctl(&["network", "inspect", "--format", "{{.Id}}", network])?;
     let mut services = Vec::new();
     for (name, tasks) in probes {
-        let vip = vip(lab, name, id.trim())?;
+        let vip = virtual_ip(lab, name, id.trim())?;
         let mut hosts = BTreeMap::new();
         for task in tasks {
             if let Ok(address) = task.address_in(subnet) {
@@ -296,8 +297,7 @@ fn check_connections(
             services.push(ServiceTasks { name: name.clone(), vip, tasks: hosts });
         }
     }
-    let on_network = probes.values().flatten();
-    for client in on_network.filter(|probe| probe.address_in(subnet).is_ok()) {
+    for client in probes.values().flatten().filter(|probe| probe.address_in(subnet).is_ok()) {
         for service in &services {
             check_service(client, network, service).with_context(|| {
                 format!("{} on {network} resolves {}", client.name, service.name)
@@ -330,13 +330,10 @@ fn check_service(client: &Probe, network: &str, service: &ServiceTasks) -> Resul
     Ok(())
 }
 
-/// Virtual IP of a service on a network.
-fn vip(lab: &Lab, service: &str, network_id: &str) -> Result<Option<IpAddr>> {
-    let inspect = ["service", "inspect", "--format", "json", service];
-    let service = lab.node(0).ctl_json(&inspect)?;
-    let vips = service["Endpoint"]["VirtualIPs"].as_array();
-    let vip = vips.into_iter().flatten().find(|vip| vip["NetworkID"] == network_id);
-    let Some(address) = vip.and_then(|vip| vip["Addr"].as_str()) else { return Ok(None) };
-    let address = address.split('/').next().unwrap_or(address);
-    Ok(Some(address.parse()?))
+fn virtual_ip(lab: &Lab, service: &str, network_id: &str) -> Result<Option<IpAddr>> {
+    let inspected = lab.node(0).ctl_json(&["service", "inspect", "--format", "json", service])?;
+    let entries = inspected["Endpoint"]["VirtualIPs"].as_array();
+    let on_network = entries.into_iter().flatten().find(|entry| entry["NetworkID"] == network_id);
+    let Some(cidr) = on_network.and_then(|entry| entry["Addr"].as_str()) else { return Ok(None) };
+    Ok(Some(cidr.split('/').next().unwrap_or(cidr).parse()?))
 }

@@ -12,25 +12,32 @@ use harness::docker::Docker;
 use harness::load::Load;
 use harness::{Lab, Probe, swarm, wait_until};
 
-const CREATE: &str = "service create -q --name web --publish 8080:8080 --update-order start-first \
-                      --update-monitor 0s --rollback-monitor 0s --no-resolve-image";
+/// The port at which [`CREATE_WEB`] publishes the service, and on which its tasks listen.
+const PORT: u16 = 8080;
+const CREATE_WEB: &str = "service create -q --name web --publish 8080:8080 --no-resolve-image \
+    --update-order start-first --update-monitor 0s --rollback-monitor 0s";
 
 fn published_addresses(lab: &Lab) -> Vec<SocketAddr> {
-    lab.nodes().iter().map(|node| SocketAddr::new(node.address(), 8080)).collect()
+    lab.nodes().iter().map(|node| SocketAddr::new(node.address(), PORT)).collect()
 }
 
 /// Opens `count` connections, and returns how many of them a version other than 1 answers.
-fn count_new_version(at: SocketAddr, count: usize) -> Result<usize> {
-    (0..count).map(|_| Ok(usize::from(whoami(at)?.version != "1"))).sum()
+fn count_new_version(address: SocketAddr, count: usize) -> Result<usize> {
+    (0..count).map(|_| Ok(usize::from(whoami(address)?.version != "1"))).sum()
 }
 
 /// Waits until each node sends none (0), all (100) or some (any other `percent`) of the connections
 /// to the new version. The exact share is not checked.
 fn wait_share(lab: &Lab, percent: usize) {
-    for at in published_addresses(lab) {
-        wait_until(&format!("{percent} % at {at}"), || {
-            let new = lab.outside(|| count_new_version(at, 100))?;
-            Ok((new == 0, new == 100) == (percent == 0, percent == 100))
+    for address in published_addresses(lab) {
+        wait_until(&format!("{percent} % at {address}"), || {
+            let connections = 100;
+            let new = lab.outside(|| count_new_version(address, connections))?;
+            Ok(match percent {
+                0 => new == 0,
+                100 => new == connections,
+                _ => 0 < new && new < connections,
+            })
         });
     }
 }
@@ -56,17 +63,19 @@ fn check_canary(lab: &Lab, clients: &[Probe]) {
     let json = manager.run("service ls --format json");
     assert!(!json.contains("trial"), "{json}");
     wait_share(lab, 5);
-    let virtual_ip = SocketAddr::new(clients[0].addresses_of("web").unwrap()[0], 8080);
+    let virtual_ip = SocketAddr::new(clients[0].addresses_of("web").unwrap()[0], PORT);
     let count = harness::short_or_long(600, 10_000);
-    for (at, client) in published_addresses(lab).into_iter().zip(clients) {
-        wait_until("the share of the virtual IP", || {
+    for (address, client) in published_addresses(lab).into_iter().zip(clients) {
+        wait_until("the candidate to answer one of 60 connections", || {
             Ok(client.within(|| count_new_version(virtual_ip, 60))? > 0)
         });
-        let published = lab.outside(|| count_new_version(at, count)).unwrap();
+        let published = lab.outside(|| count_new_version(address, count)).unwrap();
         let inside = client.within(|| count_new_version(virtual_ip, count)).unwrap();
-        println!("{at}: {published} and {inside} of {count}");
-        // Both counts must be 5 % of the connections, within one percentage point.
-        assert!([published, inside].iter().all(|new| new.abs_diff(count / 20) <= count / 100));
+        let expected = count * 5 / 100;
+        let tolerance = count / 100;
+        for new in [published, inside] {
+            assert!(new.abs_diff(expected) <= tolerance, "{address}: {new} of {count}");
+        }
     }
     for (command, expected) in [
         ("service ps web", "(candidate, step 1/1: 5%)"),
@@ -83,7 +92,7 @@ fn check_canary(lab: &Lab, clients: &[Probe]) {
 #[test]
 fn third_node_receives_four_of_twelve_tasks_without_a_lost_request() {
     let Some(mut lab) = swarm(1, 1) else { return };
-    lab.node(0).run(&format!("{CREATE} --replicas 12 web:1"));
+    lab.node(0).run(&format!("{CREATE_WEB} --replicas 12 web:1"));
     let before = running_task_ids(&lab, "web");
     let third = lab.add_node().unwrap();
     lab.node(third).start_daemon().unwrap();
@@ -96,17 +105,17 @@ fn third_node_receives_four_of_twelve_tasks_without_a_lost_request() {
     assert_eq!(manager.run("service rebalance --plan").matches("-> n3").count(), 4);
     manager.run("service rebalance");
     assert_eq!(running_task_ids(&lab, "web").difference(&before).count(), 4);
-    Probe::of_service(&lab, 0, "web", 12).unwrap();
+    Probe::of_service(&lab, 0, "web", 12).unwrap(); // This waits until exactly 12 tasks run.
     // Each running task matches twice: with its desired and with its current state.
     wait_until("the end of the old tasks", || {
-        Ok(manager.run("service ps web").matches(" Running ").count() == 24)
+        Ok(manager.run("service ps web").matches(" Running ").count() == 2 * 12)
     });
     assert!(!manager.run("service rebalance --plan").contains("->"));
     assert_no_loss(load);
 }
 
 #[test]
-fn docker_stack_deploy_uses_the_labels() {
+fn docker_stack_deploy_uses_the_labels_for_steps_and_autoscaling() {
     let Some(lab) = swarm(1, 0) else { return };
     let Some(docker) = Docker::new(lab.node(0)) else { return };
     let file = lab.dir().join("shop.yaml");
@@ -130,19 +139,13 @@ services:
 "
         );
         std::fs::write(&file, text).unwrap();
-        docker.run(&[
-            "stack",
-            "deploy",
-            "--resolve-image=never",
-            "-c",
-            file.to_str().unwrap(),
-            "shop",
-        ])
+        let path = file.to_str().unwrap();
+        docker.run(&["stack", "deploy", "--resolve-image=never", "-c", path, "shop"])
     };
     let refusal = format!("{:#}", deploy(1, "half").unwrap_err());
     assert!(refusal.contains("swarm.update-steps") && refusal.contains("0% to 100%"), "{refusal}");
     deploy(1, "50%").unwrap();
-    // The autoscaler removes a replica only after the node has reported the CPU usage.
+    // The autoscaler goes down to two replicas, and then shows the CPU usage as its reason.
     let inspect = || lab.node(0).run("service inspect --pretty shop_web");
     wait_until("fewer replicas", || Ok(inspect().contains("CPUs in use")));
     lab.node(0).refuses("service scale shop_web=3", "scales automatically");

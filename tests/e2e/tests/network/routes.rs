@@ -12,9 +12,11 @@ use harness::load::Load;
 use harness::site::Site;
 use harness::{Lab, Node, Probe, Programs, Signal, swarm, wait_until};
 
+const MANAGER: usize = 0;
+
 /// The start of a command that creates a service whose updates take no longer than necessary.
-const CREATE: &str = "service create -q --update-order start-first --update-monitor 0s --rollback-monitor 0s \
-    --update-parallelism 0 --no-resolve-image";
+const CREATE: &str = "service create -q --update-order start-first --update-monitor 0s \
+    --rollback-monitor 0s --update-parallelism 0 --no-resolve-image";
 
 /// A route without TLS for the host `service`, which [`Load`] and [`Conversation`] request.
 const PLAIN_ROUTE: &str = "--route service,port=8080,tls=off";
@@ -29,14 +31,19 @@ fn addresses(lab: &Lab) -> Vec<IpAddr> {
 /// Waits until the first `node_count` nodes serve the plain route, and keeps sending them requests.
 fn start_load(lab: &Lab, node_count: usize) -> Load {
     Site::http("service").wait(lab, 0..node_count).unwrap();
-    let ports: Vec<_> =
+    let proxies: Vec<_> =
         addresses(lab)[..node_count].iter().map(|address| SocketAddr::new(*address, 80)).collect();
-    Load::start(lab, &ports)
+    Load::start(lab, &proxies)
 }
 
-fn wait_responses(load: &Load) {
+fn wait_for_100_responses(load: &Load) {
     let before = load.responses();
     wait_until("responses", || Ok(load.responses() > before + 100));
+}
+
+fn assert_no_loss(load: Load) {
+    let lost = load.stop().unwrap().lost;
+    assert!(lost.is_empty(), "{lost:#?}");
 }
 
 /// Copies the programs, and appends bytes to the proxy so that it counts as another release.
@@ -45,44 +52,44 @@ fn next_release(lab: &Lab) -> Programs {
     for name in ["swarmd", "swarm-datapath", "swarm-proxy"] {
         std::fs::copy(swarmd.with_file_name(name), lab.dir().join(name)).unwrap();
     }
-    let proxy = std::fs::File::options().append(true).open(lab.dir().join("swarm-proxy"));
-    proxy.unwrap().write_all(b"next").unwrap();
+    let path = lab.dir().join("swarm-proxy");
+    std::fs::File::options().append(true).open(path).unwrap().write_all(b"next").unwrap();
     Programs { swarmd: lab.dir().join("swarmd"), ..lab.programs().clone() }
 }
 
 #[test]
 fn update_drain_restart_upgrade_and_lost_node_fail_no_request() {
     let Some(mut lab) = swarm(1, 2) else { return };
-    let programs = next_release(&lab);
-    lab.node(0).run(SERVE_ON_ALL_NODES);
-    lab.node(0).run(&format!("{CREATE} --name web --replicas 3 {PLAIN_ROUTE} web:1"));
+    let upgraded_programs = next_release(&lab);
+    lab.node(MANAGER).run(SERVE_ON_ALL_NODES);
+    lab.node(MANAGER).run(&format!("{CREATE} --name web --replicas 3 {PLAIN_ROUTE} web:1"));
     // The third node gets no requests, because it is unplugged at the end.
     let load = start_load(&lab, 2);
-    lab.node(0).run("service update -q --env-add VERSION=2 web");
-    lab.node(0).run("node update --availability drain n2");
+    lab.node(MANAGER).run("service update -q --env-add VERSION=2 web");
+    lab.node(MANAGER).run("node update --availability drain n2");
     wait_until("the drain", || Ok(lab.node(1).pids_of("web")?.is_empty()));
 
     // The proxy survives a restart of the daemon, and is replaced only by an upgrade.
-    let proxies = |lab: &Lab| lab.node(0).pids_of("swarm-proxy").unwrap();
-    let old_proxy_pids = proxies(&lab);
-    lab.node(0).stop_daemon(Signal::KILL).unwrap();
-    wait_responses(&load);
-    lab.node(0).start_daemon().unwrap();
-    lab.node(0).wait_printed("route ls", "3/3"); // The column TASKS.
-    assert_eq!(proxies(&lab), old_proxy_pids);
+    let proxy_pids = |lab: &Lab| lab.node(MANAGER).pids_of("swarm-proxy").unwrap();
+    let old_proxy_pids = proxy_pids(&lab);
+    lab.node(MANAGER).stop_daemon(Signal::KILL).unwrap();
+    wait_for_100_responses(&load);
+    lab.node(MANAGER).start_daemon().unwrap();
+    lab.node(MANAGER).wait_printed("route ls", "3/3"); // The column TASKS.
+    assert_eq!(proxy_pids(&lab), old_proxy_pids);
 
-    lab.node_mut(0).install(programs);
-    lab.node(0).stop_daemon(Signal::TERM).unwrap();
-    lab.node(0).start_daemon().unwrap();
-    wait_until("the end of the old proxy", || Ok(!proxies(&lab).contains(&old_proxy_pids[0])));
-    wait_responses(&load);
+    lab.node_mut(MANAGER).install(upgraded_programs);
+    lab.node(MANAGER).stop_daemon(Signal::TERM).unwrap();
+    lab.node(MANAGER).start_daemon().unwrap();
+    wait_until("the end of the old proxy", || Ok(!proxy_pids(&lab).contains(&old_proxy_pids[0])));
+    wait_for_100_responses(&load);
 
-    let tasks = Probe::of_service(&lab, 0, "web", 3).unwrap();
-    assert!(tasks.iter().any(|task| task.node == 2));
+    let tasks = Probe::of_service(&lab, MANAGER, "web", 3).unwrap();
+    assert!(tasks.iter().any(|task| task.node == 2), "the unplugged node must have a task");
     lab.node(2).unplug().unwrap();
-    lab.node(0).wait_printed("node ls", "Down");
-    wait_responses(&load);
-    assert_eq!(load.stop().unwrap().lost, [""; 0]);
+    lab.node(MANAGER).wait_printed("node ls", "Down");
+    wait_for_100_responses(&load);
+    assert_no_loss(load);
 }
 
 /// The proxies of all nodes connect from the same address. The test limits each to the same eight
@@ -90,19 +97,17 @@ fn update_drain_restart_upgrade_and_lost_node_fail_no_request() {
 #[test]
 fn proxies_with_equal_source_ports_reach_one_task() {
     let Some(lab) = swarm(1, 2) else { return };
-    lab.node(0).run(SERVE_ON_ALL_NODES);
-    lab.node(0).run(&format!("{CREATE} --name web {PLAIN_ROUTE} web:1"));
+    lab.node(MANAGER).run(SERVE_ON_ALL_NODES);
+    lab.node(MANAGER).run(&format!("{CREATE} --name web {PLAIN_ROUTE} web:1"));
     Site::http("service").wait(&lab, 0..3).unwrap();
     let mut clients = vec![];
     for node in lab.nodes() {
-        node.inside(|| {
-            Ok(std::fs::write("/proc/sys/net/ipv4/ip_local_port_range", "20000 20007")?)
-        })
-        .unwrap();
-        for _ in 0..8 {
+        let port_range_file = "/proc/sys/net/ipv4/ip_local_port_range";
+        node.inside(|| Ok(std::fs::write(port_range_file, "20000 20007")?)).unwrap();
+        for _source_port in 20000..=20007 {
             let mut client =
                 lab.outside(|| Conversation::with((node.address(), 80).into())).unwrap();
-            // The slow request keeps its source port in use, and a proxy must not retry a POST.
+            // The request of 2 s keeps its source port in use, and a proxy must not retry a POST.
             client.send("POST /slow/2000", "close", b"not repeated").unwrap();
             clients.push(client);
         }
@@ -115,19 +120,21 @@ fn proxies_with_equal_source_ports_reach_one_task() {
 #[test]
 fn proxy_runs_only_for_routes_and_keeps_services_apart() {
     let Some(lab) = swarm(1, 1) else { return };
-    let manager = lab.node(0);
+    let manager = lab.node(MANAGER);
     let site = Site::http("service");
+    // The proxy starts with the first route, and reports a port that is in use.
     let port_blocker = manager.inside(|| Ok(TcpListener::bind("0.0.0.0:80")?)).unwrap();
     assert!(manager.pids_of("swarm-proxy").unwrap().is_empty());
     manager.run(&format!("{CREATE} --name web --env NAME=web {PLAIN_ROUTE} web:1"));
-    for line in ["route ls", "doctor"] {
-        manager.wait_printed(line, "port 80/tcp is in use by");
+    for command in ["route ls", "doctor"] {
+        manager.wait_printed(command, "port 80/tcp is in use by");
     }
     drop(port_blocker);
     site.wait(&lab, [0]).unwrap();
     assert!(lab.node(1).pids_of("swarm-proxy").unwrap().is_empty(), "a worker has no proxy");
 
-    manager.run(&format!("{CREATE} --name api --mode global --env NAME=api --route service/api,port=8080,tls=off,strip web:1"));
+    let path_route = "--route service/api,port=8080,tls=off,strip";
+    manager.run(&format!("{CREATE} --name api --mode global --env NAME=api {path_route} web:1"));
     let get = |path| lab.outside(|| site.get(manager.address_v6(), path, &[]));
     wait_until("the path", || Ok(get("/api/whoami")?.contains("host=api")));
     let whoami = get("/whoami").unwrap();
@@ -135,19 +142,20 @@ fn proxy_runs_only_for_routes_and_keeps_services_apart() {
     assert!(whoami.contains("host=web") && whoami.contains("client=192.168.255.254"), "{whoami}");
 
     // The node reaches a task on the ingress network, but the tasks of another service do not.
-    let web = Probe::of_service(&lab, 0, "web", 1).unwrap().remove(0);
+    let web = Probe::of_service(&lab, MANAGER, "web", 1).unwrap().remove(0);
     let ingress = manager.ctl_json(&["network", "inspect", "ingress"]).unwrap();
     let subnet = ingress[0]["IPAM"]["Config"][0]["Subnet"].as_str().unwrap();
-    let at = SocketAddr::new(web.address_in(subnet).unwrap(), 8080);
-    manager.inside(|| Conversation::with(at)).unwrap();
-    for api in Probe::of_service(&lab, 0, "api", 2).unwrap() {
-        assert!(api.connect(at).is_err(), "{api:?}");
+    let web_address = SocketAddr::new(web.address_in(subnet).unwrap(), 8080);
+    manager.inside(|| Conversation::with(web_address)).unwrap();
+    for api in Probe::of_service(&lab, MANAGER, "api", 2).unwrap() {
+        assert!(api.connect(web_address).is_err(), "{api:?}");
     }
 
     // A change of routes restarts no task.
     manager.run("service update -q --route-add other,port=8080,tls=off --route-rm service web");
     Site::http("other").wait(&lab, [0]).unwrap();
-    assert_eq!(Probe::of_service(&lab, 0, "web", 1).unwrap()[0].task, web.task);
+    assert_eq!(Probe::of_service(&lab, MANAGER, "web", 1).unwrap()[0].task, web.task);
+    // The update warns that no node satisfies the constraint.
     manager.wait_printed("update --route-constraint node.labels.edge==true", "no route is served");
     manager.run("node update --label-add edge=true n1");
     manager.wait_printed("info", "node.labels.edge==true");

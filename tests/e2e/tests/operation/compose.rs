@@ -11,7 +11,7 @@ use harness::image::ImageRecipe;
 use harness::{Node, Signal, has_containers};
 
 /// A web server that depends on a job and on a healthy database, with data, a secret and a port.
-const FILE: &str = r#"
+const COMPOSE_YAML: &str = r#"
 name: shop
 services:
   web:
@@ -43,23 +43,22 @@ secrets:
 "#;
 
 /// A `swarmctl compose` command in the directory of the application.
-fn command(node: &Node, directory: &Path, words: &str) -> Command {
-    let words: Vec<&str> = ["compose"].into_iter().chain(words.split(' ')).collect();
-    let mut command = node.ctl_command(&words);
+fn command(node: &Node, directory: &Path, line: &str) -> Command {
+    let mut command = node.ctl_command(&harness::words(&format!("compose {line}")));
     command.current_dir(directory).env("HOME", directory);
     command
 }
 
 /// Runs [`command`]. Returns whether it succeeded, and all that it printed.
-fn run(node: &Node, directory: &Path, words: &str) -> (bool, String) {
-    let output = command(node, directory, words).output().unwrap();
+fn run(node: &Node, directory: &Path, line: &str) -> (bool, String) {
+    let output = command(node, directory, line).output().unwrap();
     let text = [output.stdout, output.stderr].concat();
     (output.status.success(), String::from_utf8(text).unwrap())
 }
 
-/// Services in a second file, with a fixed name, an optional dependency and an external volume.
-fn check_special_services(node: &Node, directory: &Path) {
-    let text = "services:
+/// A missing external volume is an error, but a failed optional dependency is only a warning.
+fn check_external_volume_and_optional_dependency(node: &Node, directory: &Path) {
+    let yaml = "services:
   fails: {image: 'busybox:1', command: /bin/busybox false}
   named:
     image: busybox:1
@@ -68,30 +67,33 @@ fn check_special_services(node: &Node, directory: &Path) {
     volumes: [old:/old]
 volumes: {old: {external: true}}
 ";
-    std::fs::write(directory.join("more.yaml"), text).unwrap();
-    let words = "-p shop -f more.yaml run --rm named /bin/busybox true";
-    let (is_success, text) = run(node, directory, words);
+    std::fs::write(directory.join("more.yaml"), yaml).unwrap();
+    let line = "-p shop -f more.yaml run --rm named /bin/busybox true";
+    let (is_success, text) = run(node, directory, line);
     assert!(!is_success && text.contains("volume create old"), "{text}");
     node.run("volume create old");
-    let (is_success, text) = run(node, directory, words);
+    let (is_success, text) = run(node, directory, line);
     assert!(is_success && text.contains("did not complete"), "{text}");
     node.run("volume rm old");
 }
 
 #[test]
 fn applications_run_without_a_swarm() {
-    let Some(mut lab) = has_containers().then(harness::lab).flatten() else { return };
+    if !has_containers() {
+        return;
+    }
+    let Some(mut lab) = harness::lab() else { return };
     lab.add_node().unwrap();
     lab.node(0).start_daemon().unwrap();
     lab.load_image(&ImageRecipe::busybox()).unwrap();
     let node = lab.node(0);
-    let directory = tempfile::tempdir().unwrap();
-    let directory = directory.path();
-    std::fs::write(directory.join("compose.yaml"), FILE).unwrap();
+    let temporary = tempfile::tempdir().unwrap();
+    let directory = temporary.path();
+    std::fs::write(directory.join("compose.yaml"), COMPOSE_YAML).unwrap();
     std::fs::write(directory.join("key.txt"), "from a file\n").unwrap();
-    let succeeds = |words: &str| {
-        let (is_success, text) = run(node, directory, words);
-        assert!(is_success, "{words}: {text}");
+    let succeeds = |line: &str| {
+        let (is_success, text) = run(node, directory, line);
+        assert!(is_success, "{line}: {text}");
         text
     };
 
@@ -105,9 +107,8 @@ fn applications_run_without_a_swarm() {
     assert!(succeeds(&format!("{exec_web} nslookup db")).contains("db"));
 
     let again = succeeds("up -d web");
-    assert!(
-        again.contains("shop-web-1 is up to date") && again.contains("shop-db-1 is up to date")
-    );
+    assert!(again.contains("shop-web-1 is up to date"), "{again}");
+    assert!(again.contains("shop-db-1 is up to date"), "{again}");
     std::fs::write(directory.join(".env"), "LEVEL=debug\n").unwrap();
     let changed = succeeds("up -d");
     assert!(changed.contains("shop-web-1 started"), "{changed}");
@@ -119,7 +120,7 @@ fn applications_run_without_a_swarm() {
     assert_eq!(names.lines().count(), 3, "{names}");
     assert_eq!(succeeds("ps --format {{.Names}} db"), "shop-db-1\n");
 
-    // In the foreground, the output has the names of containers, and an interrupt stops them.
+    // In the foreground, each line starts with its container's name, and an interrupt stops them.
     let mut up = command(node, directory, "up").stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(up.stdout.take().unwrap()).lines().map_while(Result::ok);
     assert!(lines.any(|line| line.starts_with("shop-web-1") && line.ends_with("| hidden")));
@@ -129,13 +130,13 @@ fn applications_run_without_a_swarm() {
     assert_eq!(up.wait().unwrap().code(), Some(130), "the exit code after SIGINT");
     assert_eq!(succeeds("ps --format {{.Names}}"), "");
 
-    check_special_services(node, directory);
+    check_external_volume_and_optional_dependency(node, directory);
 
     succeeds("down --volumes --remove-orphans");
     assert_eq!(node.run("ps --all --quiet"), "");
     assert_eq!(node.run("volume ls --quiet"), "");
     assert!(!node.run("network ls").contains("shop"));
-    assert!(!directory.join(".swarm/compose/shop").exists());
+    assert!(!directory.join(".swarm/compose/shop").exists(), "the files of secrets must be gone");
 
-    changes::check(node, directory);
+    changes::check_changes_and_daily_commands(node, directory);
 }

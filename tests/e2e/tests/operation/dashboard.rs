@@ -33,7 +33,7 @@ configs: {settings: {content: a}}
 ";
 
 /// Starts the manager `n1` and the worker `n2`, with the stack `shop` and the job `backup`.
-fn shop() -> Option<(Lab, Browser)> {
+fn start_shop() -> Option<(Lab, Browser)> {
     if !Browser::is_installed() || !harness::has_containers() {
         return None;
     }
@@ -44,9 +44,10 @@ fn shop() -> Option<(Lab, Browser)> {
     let manager = lab.node(0);
     let file = lab.dir().join("shop.yaml");
     std::fs::write(&file, STACK.replace("MARKUP", MARKUP)).unwrap();
-    manager
-        .run(&format!("stack deploy -q --wait --resolve-image never -c {} shop", file.display()));
-    manager.run("service create -d --name backup --mode replicated-job --schedule @yearly --no-resolve-image busybox:1 /bin/busybox true");
+    let path = file.display();
+    manager.run(&format!("stack deploy -q --wait --resolve-image never -c {path} shop"));
+    let job_flags = "--name backup --mode replicated-job --schedule @yearly --no-resolve-image";
+    manager.run(&format!("service create -d {job_flags} busybox:1 /bin/busybox true"));
     let browser = Browser::start(&lab, None).unwrap();
     Some((lab, browser))
 }
@@ -56,23 +57,27 @@ fn shop() -> Option<(Lab, Browser)> {
 #[track_caller]
 fn check_page(browser: &Browser, name: &str, text: &str) {
     browser.wait_text(text).unwrap();
-    for (width, colors) in [(390, "dark"), (1280, "light")] {
-        browser.emulate(width, 800, colors).unwrap();
+    for (width, color_scheme) in [(390, "dark"), (1280, "light")] {
+        browser.emulate(width, 800, color_scheme).unwrap();
         if let Ok(dir) = std::env::var("SWARM_SCREENSHOTS") {
-            browser
-                .screenshot(format!("{dir}/{colors}-{}.png", name.replace('/', "-")).as_ref())
-                .unwrap();
+            let file = format!("{dir}/{color_scheme}-{}.png", name.replace('/', "-"));
+            browser.screenshot(file.as_ref()).unwrap();
         }
-        let fits = "document.documentElement.scrollWidth <= innerWidth && !document.querySelector('main img')";
+        let fits = "document.documentElement.scrollWidth <= innerWidth";
         assert_eq!(browser.evaluate(fits).unwrap(), true, "{name} at {width}");
+        assert_eq!(
+            browser.evaluate("!document.querySelector('main img')").unwrap(),
+            true,
+            "{name}"
+        );
     }
     assert_eq!(browser.console().unwrap(), json!([]), "{name}");
 }
 
-/// The verb of an action, its fields as (CSS selector, text to enter), and a part of its plan.
+/// An action's verb, its fields as (CSS selector, text), and a part of its *plan*: the preview.
 type Form<'a> = (&'a str, &'a [(&'a str, &'a str)], &'a str);
 
-/// Fills in the dialog of an action. Its plan shows the equivalent command of the client `ada`.
+/// Fills in the dialog of an action. The dashboard must be connected as the client `ada`.
 fn open_plan(browser: &Browser, (verb, fields, plan_text): Form<'_>) {
     browser.click(&format!("[data-plan^='verb={verb}&']")).unwrap();
     for (field, text) in fields {
@@ -96,7 +101,7 @@ mod slow {
 
     #[test]
     fn every_page_follows_the_swarm_and_shows_markup_as_text() {
-        let Some((mut lab, browser)) = shop() else { return };
+        let Some((mut lab, browser)) = start_shop() else { return };
         lab.node(1).run("run -d --name solo web:1");
         let dashboard = Dashboard::of_socket(&lab, &browser, &lab.node(0).socket()).unwrap();
         let worker_page = format!("nodes/{}", lab.node(0).run("node inspect -f {{.ID}} n2").trim());
@@ -128,12 +133,12 @@ mod slow {
 
         dashboard.open("services/shop_web").unwrap();
         let request = |path| {
-            lab.outside(|| {
-                harness::site::Site::http("shop.localhost").get(lab.node(0).address(), path, &[])
-            })
+            let site = harness::site::Site::http("shop.localhost");
+            lab.outside(|| site.get(lab.node(0).address(), path, &[]))
         };
         // Counts the charts whose note "Peak VALUE" has a value above zero.
-        let charts = "[...document.querySelectorAll('figure p')].filter(it => parseFloat(it.innerText.slice(5)) > 0).length";
+        let charts = "[...document.querySelectorAll('figure p')] \
+            .filter(note => parseFloat(note.innerText.slice('Peak '.length)) > 0).length";
         wait_until("processor, memory and requests", || {
             Ok(request("/busy/50").is_ok() && browser.evaluate(charts)? == 3)
         });
@@ -142,11 +147,14 @@ mod slow {
         browser.wait_text("GET /busy").unwrap();
         browser.enter("#filter", "WHOAMI").unwrap();
         request("/whoami").unwrap();
+        // Elements such as `log` and `totals` are global variables of the page, by their IDs.
         browser.wait("log.children.length == 1 && log.innerText.includes('GET /whoami')").unwrap();
 
         dashboard.open("").unwrap();
         lab.node_mut(1).power_off();
-        browser.wait("document.querySelector('.down .tiles .bad') && document.querySelectorAll('.tiles .good').length == 3").unwrap();
+        let shows_loss = "document.querySelector('.down .tiles .bad') \
+            && document.querySelectorAll('.tiles .good').length == 3";
+        browser.wait(shows_loss).unwrap();
         check_page(&browser, "lost-node", "that the machine is on");
         lab.node(0).stop_daemon(Signal::KILL).unwrap();
         check_page(&browser, "lost-daemon", "The connection is lost");
@@ -158,7 +166,7 @@ mod slow {
 
     #[test]
     fn each_action_shows_its_plan_and_has_its_effect() {
-        let Some((lab, browser)) = shop() else { return };
+        let Some((lab, browser)) = start_shop() else { return };
         let manager = lab.node(0);
         let dashboard = Dashboard::of_client(&lab, &browser, "ada", "operator").unwrap();
         let act = |verb, fields: &[_], text, effect| {
@@ -195,7 +203,7 @@ mod slow {
         browser.wait_text("client ada").unwrap();
 
         act_on_jobs_and_contents(&browser, manager, &dashboard);
-        reader_cannot_act(&lab, &browser);
+        check_reader_cannot_act(&lab, &browser);
     }
 }
 
@@ -205,32 +213,16 @@ fn act_on_jobs_and_contents(browser: &Browser, manager: &Node, dashboard: &Dashb
     dashboard.open("jobs").unwrap();
     act("run", &[], "job run backup", ("job ls", "completed"));
     dashboard.open("secrets").unwrap();
-    let name = ("[name=name]", "a");
-    let content = ("textarea", "hidden\nü");
-    act(
-        "secret-create",
-        &[content, name],
-        "secret create a FILE",
-        ("secret ls --format {{.Name}}", "a"),
-    );
-    act(
-        "secret-update",
-        &[("textarea", "other ü")],
-        "+ Version: 2",
-        ("secret ls --format {{.Version}}", "2"),
-    );
-    act(
-        "config-update",
-        &[content],
-        "tasks of: shop_db",
-        ("config inspect --pretty shop_settings", "hidden\nü"),
-    );
-    act(
-        "config-create",
-        &[name, content],
-        "config create a FILE",
-        ("config inspect --pretty a", "hidden\nü"),
-    );
+    let name_field = ("[name=name]", "a");
+    let content_field = ("textarea", "hidden\nü");
+    let has_secret = ("secret ls --format {{.Name}}", "a");
+    act("secret-create", &[content_field, name_field], "secret create a FILE", has_secret);
+    let has_version = ("secret ls --format {{.Version}}", "2");
+    act("secret-update", &[("textarea", "other ü")], "+ Version: 2", has_version);
+    let has_content = ("config inspect --pretty shop_settings", "hidden\nü");
+    act("config-update", &[content_field], "tasks of: shop_db", has_content);
+    let has_config = ("config inspect --pretty a", "hidden\nü");
+    act("config-create", &[name_field, content_field], "config create a FILE", has_config);
     browser.click("[data-plan^='verb=config-create&']").unwrap();
     browser.enter("dialog [name=name]", "a").unwrap();
     browser.wait_text("config a already exists").unwrap();
@@ -238,34 +230,27 @@ fn act_on_jobs_and_contents(browser: &Browser, manager: &Node, dashboard: &Dashb
     assert_eq!(browser.evaluate("document.body.innerHTML.includes('ü')").unwrap(), false);
 }
 
-fn reader_cannot_act(lab: &Lab, browser: &Browser) {
+fn check_reader_cannot_act(lab: &Lab, browser: &Browser) {
     let reader = Dashboard::of_client(lab, browser, "bob", "reader").unwrap();
     for path in ["", "services/shop_web", "stacks/shop", "jobs", "secrets", "containers", "audit"] {
         reader.open(path).unwrap();
-        assert_eq!(
-            browser.evaluate("document.querySelectorAll('button').length").unwrap(),
-            0,
-            "{path}"
-        );
+        let button_count = browser.evaluate("document.querySelectorAll('button').length").unwrap();
+        assert_eq!(button_count, 0, "{path}");
     }
-    let refusal = browser
-        .evaluate("fetch('apply?verb=drain&name=n2', {method: 'POST'}).then(it => it.text())")
-        .unwrap();
-    assert!(
-        refusal.to_string().contains("reader may not")
-            && !lab.node(0).run("node ls").contains("Drain"),
-        "{refusal}"
-    );
+    let drain = "fetch('apply?verb=drain&name=n2', {method: 'POST'}).then(answer => answer.text())";
+    let refusal = browser.evaluate(drain).unwrap();
+    assert!(refusal.to_string().contains("reader may not"), "{refusal}");
+    assert!(!lab.node(0).run("node ls").contains("Drain"));
 }
 
 #[test]
 fn machine_without_a_swarm_is_shown_only_with_token_and_origin() {
-    let settings = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&settings, r#"{"log-levle": "warn"}"#).unwrap();
-    let daemon_args = ["--config-file", settings.path().to_str().unwrap()];
     if !Browser::is_installed() {
         return;
     }
+    let settings = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&settings, r#"{"log-levle": "warn"}"#).unwrap(); // The typo is intended.
+    let daemon_args = ["--config-file", settings.path().to_str().unwrap()];
     let Some(mut lab) = harness::lab_with(&daemon_args) else { return };
     lab.add_node().unwrap();
     lab.node(0).start_daemon().unwrap();
@@ -283,6 +268,8 @@ fn machine_without_a_swarm_is_shown_only_with_token_and_origin() {
     let base = &dashboard.base;
     let (origin, token) = dashboard.url.split_once("/?token=").unwrap();
     let cookie = format!("-b swarm-dashboard={token}");
+    // A request needs the token and the right host, and a POST also the right origin. `apply`
+    // exists only for POST.
     for (request, status) in [
         (format!("{cookie} {base}"), "200"),
         (base.clone(), "403"),
@@ -299,6 +286,7 @@ fn machine_without_a_swarm_is_shown_only_with_token_and_origin() {
         assert_eq!(lab.outside(|| run(&mut curl)).unwrap(), status, "{request}");
     }
     // The content security policy must block a script that is injected into the page.
-    let runs_inline_script = "(document.body.append(Object.assign(document.createElement('script'), {text: 'ran = 1'})), 'ran' in window)";
+    let runs_inline_script = "(document.body.append(Object.assign( \
+        document.createElement('script'), {text: 'ran = 1'})), 'ran' in window)";
     assert_eq!(browser.evaluate(runs_inline_script).unwrap(), false);
 }

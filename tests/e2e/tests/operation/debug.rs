@@ -11,12 +11,15 @@ use harness::{Lab, Node, Signal, TIMEOUT, uninterrupted, wait_ok};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use serde_json::Value;
 
+const LOG_LINES: usize = 1000;
+
 fn ctl_with_input(lab: &Lab, line: &str, input: &str) {
     let finished = lab.node(0).finish(line, input);
     assert_eq!(finished.code, 0, "{line}: {finished:?}");
 }
 
-/// Appends the Base64 lines of all PEM private keys in files below a directory to `found`.
+/// Appends the Base64 lines of all PEM private keys in files below a directory to `found`. Errors
+/// are ignored, because files of a running daemon vanish.
 fn collect_private_keys(dir: &Path, found: &mut Vec<String>) {
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();
@@ -24,12 +27,12 @@ fn collect_private_keys(dir: &Path, found: &mut Vec<String>) {
             collect_private_keys(&path, found);
             continue;
         }
-        let text = std::fs::read(&path).unwrap_or_default();
-        let text = String::from_utf8_lossy(&text);
+        let bytes = std::fs::read(&path).unwrap_or_default();
         let mut is_key = false;
-        for line in text.lines() {
+        for line in String::from_utf8_lossy(&bytes).lines() {
             match line.strip_prefix("-----BEGIN ") {
                 Some(kind) => is_key = kind.contains("PRIVATE KEY"),
+                // The END line and a short remainder are not unique to this key.
                 None if is_key && line.len() >= 32 => found.push(line.to_owned()),
                 None => {}
             }
@@ -39,17 +42,14 @@ fn collect_private_keys(dir: &Path, found: &mut Vec<String>) {
 
 #[test]
 fn bundle_contains_the_state_but_no_secrets() {
-    const SECRETS: [&str; 4] = [
-        "s3cret-content-81634",
-        "config-content-55120",
-        "password-in-environment-7716",
-        "password-in-argument-9902",
-    ];
+    let secret = "s3cret-content-81634";
+    let config = "config-content-55120";
+    let password = "password-in-environment-7716";
+    let argument = "password-in-argument-9902";
     let Some(mut lab) = harness::lab_with(&["--log", "debug"]) else { return };
     lab.form_swarm(1, 1).unwrap(); // One manager and one worker.
     lab.wait_nodes_ready(2);
     lab.load_examples().unwrap();
-    let [secret, config, password, argument] = SECRETS;
     ctl_with_input(&lab, "secret create key -", secret);
     ctl_with_input(&lab, "config create settings -", config);
     let node = lab.node(0);
@@ -57,26 +57,26 @@ fn bundle_contains_the_state_but_no_secrets() {
         "service create -d --name web --secret key --config settings --env PASSWORD={password} \
          --label token={argument} web:1 /bin/web {argument}"
     ));
-    node.ctl(&["swarm", "update", "--autolock"]).unwrap();
+    node.run("swarm update --autolock");
 
-    let mut secrets = SECRETS.map(str::to_owned).to_vec();
+    let mut sensitive_texts = [secret, config, password, argument].map(str::to_owned).to_vec();
     for line in ["join-token -q worker", "join-token -q manager", "unlock-key -q"] {
-        secrets.push(node.run(line).trim().to_owned());
+        sensitive_texts.push(node.run(line).trim().to_owned());
     }
-    let count_without_keys = secrets.len();
-    for node in lab.nodes() {
-        collect_private_keys(&node.state_dir(), &mut secrets);
+    let count_without_keys = sensitive_texts.len();
+    for state_dir in lab.nodes().iter().map(Node::state_dir) {
+        collect_private_keys(&state_dir, &mut sensitive_texts);
     }
-    assert!(secrets.len() > count_without_keys, "at least the worker's key must be found");
+    assert!(sensitive_texts.len() > count_without_keys, "at least the worker's key must be found");
 
     let file = lab.dir().join("bundle.json");
     let command = ["debug", "bundle", file.to_str().unwrap()];
     node.ctl(&command).unwrap();
     let text = std::fs::read_to_string(&file).unwrap();
-    for secret in secrets {
-        assert!(!text.contains(&secret), "the bundle contains {secret}");
+    sensitive_texts.extend(["PRIVATE KEY", "SWMTKN-"].map(str::to_owned));
+    for sensitive in sensitive_texts {
+        assert!(!text.contains(&sensitive), "the bundle contains {sensitive}");
     }
-    assert!(!text.contains("PRIVATE KEY") && !text.contains("SWMTKN-"));
     assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
 
     let bundle: Value = serde_json::from_str(&text).unwrap();
@@ -100,24 +100,23 @@ fn topics_are_shown_and_the_log_level_changes() {
         ("store", "Nodes: 2"),
         ("network", "ingress"),
     ] {
-        let page = manager.try_run(&format!("debug {topic}")).unwrap();
+        let page = manager.run(&format!("debug {topic}"));
         assert!(page.contains(expected), "{page}");
     }
-    let error = worker.try_run("debug raft").unwrap_err().to_string();
-    assert!(error.contains("run the command on a manager"), "{error}");
-    assert!(worker.try_run("debug network").unwrap().contains("Failed changes: 0"));
+    worker.refuses("debug raft", "run the command on a manager");
+    assert!(worker.run("debug network").contains("Failed changes: 0"));
 
-    assert_eq!(manager.try_run("debug log").unwrap(), "info\n");
-    manager.try_run("debug log trace").unwrap();
+    assert_eq!(manager.run("debug log"), "info\n");
+    manager.run("debug log trace");
     wait_ok("detailed log lines", || {
-        let log = manager.log_tail(1000);
+        let log = manager.log_tail(LOG_LINES);
         ensure!(log.lines().any(|line| line.contains("\"level\":\"TRACE\"")), log);
         Ok(())
     });
-    let error = manager.try_run("debug log loud=yes").unwrap_err().to_string();
-    assert!(error.contains("invalid log filter"), "{error}");
-    assert_eq!(manager.try_run("debug log").unwrap(), "trace\n");
-    for line in manager.log_tail(1000).lines() {
+    manager.refuses("debug log loud=yes", "invalid log filter");
+    assert_eq!(manager.run("debug log"), "trace\n");
+    // Even at this level, each line has the requested format.
+    for line in manager.log_tail(LOG_LINES).lines() {
         serde_json::from_str::<Value>(line).unwrap();
     }
 }
@@ -129,19 +128,18 @@ struct FakeSystemd {
 }
 
 impl FakeSystemd {
-    fn new(watchdog: Duration) -> Option<Self> {
+    fn new(watchdog_period: Duration) -> Option<Self> {
         let mut lab = harness::lab()?;
         let socket = lab.dir().join("notify");
         let messages = UnixDatagram::bind(&socket).unwrap();
         let environment = [
             ("NOTIFY_SOCKET", socket.to_str().unwrap()),
-            ("WATCHDOG_USEC", &watchdog.as_micros().to_string()),
+            ("WATCHDOG_USEC", &watchdog_period.as_micros().to_string()),
             ("WATCHDOG_PID", "$$"), // The shell that starts the daemon inserts its PID.
         ];
-        let programs = harness::with_environment(lab.programs(), lab.dir(), &environment);
-        lab.install(programs.unwrap());
-        let node = lab.add_node().unwrap();
-        lab.node(node).start_daemon().unwrap();
+        lab.install(harness::with_environment(lab.programs(), lab.dir(), &environment).unwrap());
+        let index = lab.add_node().unwrap();
+        lab.node(index).start_daemon().unwrap();
         Some(Self { lab, messages })
     }
 
@@ -176,32 +174,31 @@ fn systemd_is_notified() {
     // The daemon feeds the watchdog repeatedly, not only once after its start.
     assert_eq!([next(), next(), next()], ["WATCHDOG=1"; 3]);
     systemd.lab.node(0).stop_daemon(Signal::TERM).unwrap();
-    while next() != "STOPPING=1" {}
+    while next() != "STOPPING=1" {} // More messages for the watchdog may come first.
 }
 
 #[test]
 fn systemd_is_not_notified_while_the_node_hangs() {
-    let watchdog = Duration::from_millis(400);
-    let Some(systemd) = FakeSystemd::new(watchdog) else { return };
+    let watchdog_period = Duration::from_millis(400);
+    let Some(systemd) = FakeSystemd::new(watchdog_period) else { return };
     let node = systemd.lab.node(0);
-    let key = node.dir().join("state/certificates/swarm-node.key");
+    let key = node.state_dir().join("certificates/swarm-node.key");
     systemd.discard_during(|node| {
-        let address = node.address().to_string();
-        node.ctl(&["init", "--advertise-addr", &address]).unwrap();
+        node.run(&format!("init --advertise-addr {}", node.address()));
         // The main loop of the node waits until it has saved its next certificate. That needs the
         // key file, here a pipe without a writer.
         std::fs::remove_file(&key).unwrap();
         mknodat(CWD, &key, FileType::Fifo, Mode::RUSR, 0).unwrap();
         node.ctl(&["swarm", "ca", "--rotate", "--detach"]).unwrap();
     });
-    let silence = 10 * watchdog;
+    let silence = 10 * watchdog_period;
     let is_silent = (0..10_000).any(|_| systemd.next_within(silence).is_none());
     assert!(is_silent, "a daemon that hangs must stop notifying systemd");
-    let log = node.log_tail(1000);
+    let log = node.log_tail(LOG_LINES);
     let expected = "the daemon hangs, systemd will restart it loops=[\"node\"]";
     assert!(log.contains(expected), "{log}");
 
-    // The loop continues when the pipe is closed.
+    // Closing a writer ends the blocked read. Without the pipe, the loop cannot block again.
     let writer = OpenOptions::new().write(true).open(&key).unwrap();
     std::fs::remove_file(&key).unwrap();
     drop(writer);

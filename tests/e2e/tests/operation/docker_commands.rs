@@ -1,4 +1,4 @@
-//! Docker's commands for single containers, on a machine without a swarm.
+//! Runs the commands of `docker_commands.txt` through `swarmctl`, on a machine without a swarm.
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::fs::PermissionsExt;
@@ -6,9 +6,9 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use harness::registry::{LabRegistry, Settings};
-use harness::{Node, busybox, eventually, has_containers};
+use harness::{Node, busybox, has_containers};
 
-use super::terminal::has_terminals;
+use super::terminal::{has_terminals, shell_line};
 
 const COMMANDS: &str = include_str!("docker_commands.txt");
 
@@ -18,6 +18,7 @@ trap 'exit 0' TERM INT
 echo \"$@\"
 while :; do sleep 1000 & wait $!; done
 ";
+/// A fake PostgreSQL, which requires a password as the official image does.
 const POSTGRES: &str = "#!/bin/sh
 if [ -z \"$POSTGRES_PASSWORD\" ]; then echo 'POSTGRES_PASSWORD is not set' >&2; exit 1; fi
 exec serve 'database system is ready to accept connections'
@@ -39,105 +40,93 @@ const FILES: [(&str, &str); 12] = [
 ];
 /// The names of the fake images, and the `CMD` of each.
 const IMAGES: [(&str, &str); 9] = [
-    ("busybox", "[\"sh\"]"),
-    ("alpine", "[\"sh\"]"),
-    ("ubuntu", "[\"bash\"]"),
+    ("busybox", r#"["sh"]"#),
+    ("alpine", r#"["sh"]"#),
+    ("ubuntu", r#"["bash"]"#),
     (
         "nginx",
-        "[\"sh\", \"-c\", \"busybox httpd -p 80 -h /usr/share/nginx/html && exec serve started\"]",
+        r#"["sh","-c","busybox httpd -p 80 -h /usr/share/nginx/html && exec serve started"]"#,
     ),
-    ("redis", "[\"serve\", \"Ready to accept connections\"]"),
-    ("redis:6.2", "[\"serve\", \"6.2\"]"),
-    ("postgres:13.10", "[\"postgres\"]"),
-    ("postgres:14.7", "[\"postgres\"]"),
-    ("web", "[\"serve\"]"),
+    ("redis", r#"["serve", "Ready to accept connections"]"#),
+    ("redis:6.2", r#"["serve", "6.2"]"#),
+    ("postgres:13.10", r#"["postgres"]"#),
+    ("postgres:14.7", r#"["postgres"]"#),
+    ("web", r#"["serve"]"#),
 ];
 
 /// A line of [`COMMANDS`]: `[TYPED <<< ][until ]COMMAND => CODE[ PART OF THE OUTPUT]`.
-struct Line<'a> {
+struct Case<'a> {
     /// Text to type in a terminal.
     typed: Option<&'a str>,
     command: &'a str,
     /// Whether the command is repeated until it has the expected result (`until`).
     is_awaited: bool,
-    code: i32,
-    output: &'a str,
+    expected_code: i32,
+    expected_output: &'a str,
 }
 
-impl<'a> Line<'a> {
+impl<'a> Case<'a> {
     fn parse(line: &'a str) -> Self {
-        let (command, expected) = line.rsplit_once(" => ").unwrap();
-        let (code, output) = expected.split_once(' ').unwrap_or((expected, ""));
-        let (typed, command) = match command.split_once(" <<< ") {
+        let (action, expected) = line.rsplit_once(" => ").unwrap();
+        let (code, expected_output) = expected.split_once(' ').unwrap_or((expected, ""));
+        let (typed, command) = match action.split_once(" <<< ") {
             Some((typed, command)) => (Some(typed), command),
-            None => (None, command),
+            None => (None, action),
         };
         let awaited = command.strip_prefix("until ");
         Self {
             typed,
             command: awaited.unwrap_or(command),
             is_awaited: awaited.is_some(),
-            code: code.parse().unwrap(),
-            output,
+            expected_code: code.parse().unwrap(),
+            expected_output,
         }
     }
 
     /// Runs the command on the node. Returns the difference from the expected result.
     fn run(&self, node: &Node, dir: &Path, registry: &str) -> Result<(), String> {
         let mut command = Command::new("timeout");
-        command.args(["-s", "KILL", "60"]);
+        command.args(["-s", "KILL", "60s"]);
         match self.typed {
+            // The program `script` provides the terminal.
             Some(_) => command.args(["script", "-qec", self.command, "/dev/null"]),
             None => command.args(["sh", "-c", &format!("{{ {}; }} 2>&1", self.command)]),
         };
         let path = format!("{}:{}", dir.display(), std::env::var("PATH").unwrap());
-        command.env("PATH", path).current_dir(dir);
-        command.env("REGISTRY", registry);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let finished = node.inside(|| {
-            let mut child = command.spawn()?;
-            let mut stdin_pipe = child.stdin.take();
-            let mut output = child.stdout.take().unwrap();
-            let mut text = vec![];
-            if let (Some(typed), Some(stdin_pipe)) = (self.typed, &mut stdin_pipe) {
-                // The shell is ready when it shows its prompt.
-                let mut byte = [0];
-                while !text.ends_with(b"# ") && output.read(&mut byte)? == 1 {
-                    text.push(byte[0]);
-                }
-                stdin_pipe.write_all(format!("{typed}\nexit\n").as_bytes())?;
-            } else {
-                stdin_pipe = None; // Closes the input.
+        command.env("PATH", path).env("REGISTRY", registry).current_dir(dir);
+        let (code, text) = node.inside(|| self.type_and_read(&mut command)).unwrap();
+        let is_expected = code == Some(self.expected_code) && text.contains(self.expected_output);
+        if is_expected { Ok(()) } else { Err(format!("exit code {code:?}, output {text:?}")) }
+    }
+
+    /// Starts the command, and types into it if required. Returns its exit code and its output.
+    fn type_and_read(&self, command: &mut Command) -> anyhow::Result<(Option<i32>, String)> {
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        // A terminal keeps its input open, because `script` passes a closed one on as Ctrl-D.
+        let mut stdin = child.stdin.take().filter(|_| self.typed.is_some());
+        let mut stdout = child.stdout.take().unwrap();
+        let mut text = vec![];
+        if let (Some(typed), Some(stdin)) = (self.typed, &mut stdin) {
+            // The shell is ready when it shows its prompt.
+            let mut byte = [0];
+            while !text.ends_with(b"# ") && stdout.read(&mut byte)? == 1 {
+                text.push(byte[0]);
             }
-            output.read_to_end(&mut text)?;
-            let status = child.wait()?;
-            drop(stdin_pipe); // Only now, because `script` passes a closed input on as Ctrl-D.
-            Ok((status.code(), String::from_utf8_lossy(&text).into_owned()))
-        });
-        let (code, text) = finished.unwrap();
-        if code == Some(self.code) && text.contains(self.output) {
-            Ok(())
-        } else {
-            Err(format!("exit code {code:?}, output {text:?}"))
+            stdin.write_all(format!("{typed}\nexit\n").as_bytes())?;
         }
+        stdout.read_to_end(&mut text)?;
+        Ok((child.wait()?.code(), String::from_utf8_lossy(&text).into_owned()))
     }
 }
 
 /// Imports [`IMAGES`], and fills `dir` with a script `docker` that runs `swarmctl`, and other files
 /// that the commands use.
 fn prepare(node: &Node, dir: &Path) {
-    let command_line = |command: &Command| {
-        let words = [command.get_program()]
-            .into_iter()
-            .chain(command.get_args())
-            .map(|word| word.to_str().unwrap().to_owned());
-        words.collect::<Vec<_>>().join(" ")
-    };
-    let script = format!("#!/bin/sh\nexec {} \"$@\"\n", command_line(&node.ctl_command(&[])));
+    let script = format!("#!/bin/sh\nexec {} \"$@\"\n", shell_line(&node.ctl_command(&[])));
     let docker = dir.join("docker");
     std::fs::write(&docker, script).unwrap();
     std::fs::set_permissions(&docker, PermissionsExt::from_mode(0o755)).unwrap();
-    std::os::unix::fs::symlink("/bin/busybox", dir.join("wget")).unwrap();
+    std::os::unix::fs::symlink("/bin/busybox", dir.join("wget")).unwrap(); // For published ports.
     std::fs::create_dir(dir.join("www")).unwrap();
     std::fs::write(dir.join("www/index.html"), "from this machine\n").unwrap();
     let archive = dir.join("rootfs.tar");
@@ -150,14 +139,11 @@ fn prepare(node: &Node, dir: &Path) {
 }
 
 #[test]
-fn docker_commands_have_the_same_effect() {
-    if !has_containers() {
+fn docker_commands_have_the_same_effect_as_in_docker() {
+    if !has_containers() || !has_terminals() {
         return;
     }
-    let Some(mut lab) = harness::lab_with(&[]) else { return };
-    if !has_terminals() {
-        return;
-    }
+    let Some(mut lab) = harness::lab() else { return };
     let index = lab.add_node().unwrap();
     let node = lab.node(index);
     node.start_daemon().unwrap();
@@ -165,15 +151,11 @@ fn docker_commands_have_the_same_effect() {
     prepare(node, dir.path());
     let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
     let mut problems = vec![];
-    for text in COMMANDS.lines() {
-        if text.is_empty() || text.starts_with('#') {
-            continue;
-        }
-        let line = Line::parse(text);
-        let run = || line.run(node, dir.path(), &registry.host());
-        let result = if line.is_awaited {
-            let awaited = eventually(text, || Ok(run().is_ok()));
-            awaited.map_err(|error| error.to_string())
+    for text in COMMANDS.lines().filter(|text| !text.is_empty() && !text.starts_with('#')) {
+        let case = Case::parse(text);
+        let run = || case.run(node, dir.path(), &registry.host());
+        let result = if case.is_awaited {
+            harness::wait_for(text, || Ok(run())).map_err(|error| error.to_string())
         } else {
             run()
         };

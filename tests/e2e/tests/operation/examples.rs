@@ -19,7 +19,7 @@ const IMAGES: [(&str, &str); 5] = [
 ];
 
 /// The examples to deploy: all in a long test run, otherwise the one with the smallest images.
-fn stacks() -> &'static [&'static str] {
+fn selected_stacks() -> &'static [&'static str] {
     short_or_long(&["reverse-proxy"][..], &STACKS)
 }
 
@@ -44,7 +44,7 @@ impl<'l> Examples<'l> {
 
     /// Runs `swarmctl stack` in the directory of an example, as its description says.
     fn stack(&self, name: &str, args: &[&str]) -> String {
-        let nodes: Vec<_> =
+        let metrics_addresses: Vec<_> =
             self.lab.nodes().iter().map(|node| format!("{}:9323", node.address())).collect();
         let socket = self.lab.node(0).socket();
         let mut command = Command::new(&self.lab.programs().swarmctl);
@@ -53,7 +53,7 @@ impl<'l> Examples<'l> {
             .args(args)
             .current_dir(self.dir.join(name))
             .env("SWARM_HOST", format!("unix://{}", socket.display()))
-            .env("SWARM_NODES", nodes.join(","))
+            .env("SWARM_NODES", metrics_addresses.join(","))
             .env("WEB_IMAGE", "web:1");
         for (image, variable) in IMAGES {
             command.env(variable, format!("{image}:1"));
@@ -64,7 +64,7 @@ impl<'l> Examples<'l> {
     /// Runs `swarmctl stack ARGS NAME` for all examples at the same time.
     fn all_stacks(&self, args: &[&str]) {
         std::thread::scope(|scope| {
-            for &name in stacks() {
+            for &name in selected_stacks() {
                 scope.spawn(move || self.stack(name, &[args, &[name]].concat()));
             }
         });
@@ -85,8 +85,7 @@ impl<'l> Examples<'l> {
         wait_ok(text, || {
             let mut command = Command::new("curl");
             command.args(["-gs", "--max-time", "5"]).args(curl_options).arg(&url);
-            let page =
-                self.lab.outside(|| run(&mut command)).unwrap_or_else(|error| format!("{error:#}"));
+            let page = self.lab.outside(|| run(&mut command))?;
             ensure!(page.contains(text), page);
             Ok(())
         });
@@ -121,7 +120,7 @@ fn check_data(examples: &Examples<'_>) {
     for (name, port, path, text) in
         [("wiki", 8080, "/home", "Hello!"), ("voting", 8082, "/", "cats: ")]
     {
-        if stacks().contains(&name) {
+        if selected_stacks().contains(&name) {
             examples.wait_page(&[], port, path, text);
         }
     }
@@ -175,7 +174,7 @@ const CHANGES: [Change; 4] = [
 ];
 
 fn check_update_and_rollback(examples: &Examples<'_>) {
-    let changes = CHANGES.iter().filter(|change| stacks().contains(&change.stack));
+    let changes = CHANGES.iter().filter(|change| selected_stacks().contains(&change.stack));
     for Change { stack, file, edit: [old, new], .. } in changes.clone() {
         examples.edit(&format!("{stack}/{file}"), old, new);
     }
@@ -216,13 +215,13 @@ mod slow {
         lab.form_swarm(1, workers).unwrap();
         let web = lab.dir().join("web.tar");
         write_example_image(&lab.programs().web, "1", &web).unwrap();
-        let images = packages.write_images(lab.dir()).unwrap().into_iter();
-        for archive in images.map(|(_, archive)| archive).chain([web]) {
+        let images = packages.write_images(lab.dir()).unwrap();
+        for archive in images.into_iter().map(|(_name, archive)| archive).chain([web]) {
             lab.node(0).ctl(&["image", "load", archive.to_str().unwrap()]).unwrap();
         }
         let examples = Examples::copy(&lab);
         examples.all_stacks(&["deploy", "--wait"]);
-        for name in stacks() {
+        for name in selected_stacks() {
             check_application(&examples, name);
         }
         check_data(&examples);
@@ -232,16 +231,13 @@ mod slow {
         check_update_and_rollback(&examples);
         check_data(&examples);
 
-        let remove = [&["rm", "--wait"][..], stacks()].concat();
+        let remove = [&["rm", "--wait"][..], selected_stacks()].concat();
         examples.stack("wiki", &remove); // Any directory will do for `rm`.
-        for list in [
-            &["service", "ls", "-q"][..],
-            &["secret", "ls", "-q"],
-            &["config", "ls", "-q"],
-            &["network", "ls", "-q", "--filter", "label=com.docker.stack.namespace"],
-        ] {
-            assert_eq!(lab.node(0).ctl(list).unwrap().trim(), "", "{list:?}");
+        for kind in ["service", "secret", "config"] {
+            assert_eq!(lab.node(0).run(&format!("{kind} ls -q")).trim(), "", "{kind}");
         }
+        let networks = lab.node(0).run("network ls -q --filter label=com.docker.stack.namespace");
+        assert_eq!(networks.trim(), "");
         for node in lab.nodes() {
             wait_ok("containers to disappear", || {
                 let left = node.ctl(&["ps", "-aq"])?;

@@ -1,4 +1,4 @@
-//! A node whose firewall closes all ports and drops forwarded packets, as ufw does.
+//! A node whose firewall closes all ports and forwards nothing, like ufw, or flushes all rules.
 
 use harness::{Node, run, wait_until};
 
@@ -6,12 +6,11 @@ fn shell(node: &Node, script: &str) {
     run(node.command("sh").unwrap().args(["-euc", script])).unwrap();
 }
 
-/// The commands that `doctor` recommends for closed ports.
+/// The commands that `doctor`, whose exit code is ignored, recommends between backticks.
 fn recommended_commands(node: &Node) -> Vec<String> {
     let remedies = node.finish("doctor --format {{.Remedy}}", "").text();
     let commands = remedies.lines().filter_map(|line| line.split('`').nth(1));
-    let iptables_commands = commands.filter(|command| command.starts_with("iptables "));
-    iptables_commands.map(str::to_owned).collect()
+    commands.filter(|command| command.starts_with("iptables ")).map(str::to_owned).collect()
 }
 
 #[test]
@@ -26,29 +25,29 @@ fn closed_ports_are_named_with_commands_that_open_them() {
     let worker = lab.node(worker_index);
     worker.start_daemon().unwrap();
     let close_all_ports = "iptables -A INPUT -m conntrack --ctstate ESTABLISHED -j ACCEPT
-                 iptables -A INPUT -i lo -j ACCEPT
-                 iptables -A INPUT -p icmp -j ACCEPT
-                 iptables -P INPUT DROP
-                 iptables -P FORWARD DROP";
+        iptables -A INPUT -i lo -j ACCEPT
+        iptables -A INPUT -p icmp -j ACCEPT
+        iptables -P INPUT DROP
+        iptables -P FORWARD DROP";
     shell(worker, close_all_ports);
     let token = manager.run("join-token -q worker");
     let join = format!("join --token {} {}", token.trim(), manager.address());
-    // If the manager rejects the connection as firewalld does, the error suggests a firewalld rule.
+    // If the manager rejects the connection as firewalld does, the error suggests a rich rule.
     let reject = "INPUT -i eth0 -p tcp --dport 2377 -j REJECT --reject-with icmp-admin-prohibited";
     shell(manager, &format!("iptables -A {reject}"));
     worker.refuses(&join, "port port=2377 protocol=tcp accept");
     shell(manager, &format!("iptables -D {reject}"));
-    let joined = worker.finish(&join, "").text();
+    let join_output = worker.finish(&join, "").text();
     let warning = "iptables blocks 7946/tcp, 7946/udp, 4789/udp, 51820/udp";
-    assert!(joined.contains(warning), "{joined}");
+    assert!(join_output.contains(warning), "{join_output}");
     // The warning ends with a command that opens the ports, with NODES for the other addresses.
-    let (_, command) = joined.split_once("NODES: ").unwrap();
-    let command = command.lines().next().unwrap();
+    let (_, after_hint) = join_output.split_once("NODES: ").unwrap();
     // Leave the last port closed, so that `doctor` has something to find.
-    let (command, _) = command.rsplit_once(" && ").unwrap();
-    shell(worker, &command.replace("NODES", &manager.address().to_string()));
+    let (open_ports, _last) = after_hint.lines().next().unwrap().rsplit_once(" && ").unwrap();
+    shell(worker, &open_ports.replace("NODES", &manager.address().to_string()));
 
     lab.load_example("1").unwrap();
+    // The proxy must run behind the firewall.
     manager.run("update --route-constraint node.role==worker");
     manager.run("service create --name web --publish 8080:8080 --route web.test,tls=off web:1");
     let answers = |port| lab.fetch(worker.address(), port, "/").is_ok();
@@ -56,16 +55,16 @@ fn closed_ports_are_named_with_commands_that_open_them() {
     // Still closed are the port of the route, and the last one of the warning.
     let expected = [
         "iptables -I INPUT -p tcp --dport 80 -j ACCEPT",
-        "iptables -I INPUT -s 10.0.0.1 -p udp --dport 51820 -j ACCEPT",
+        &format!("iptables -I INPUT -s {} -p udp --dport 51820 -j ACCEPT", manager.address()),
     ];
     assert_eq!(recommended_commands(manager), expected);
     shell(worker, &expected.join("\n"));
     assert_eq!(recommended_commands(manager), Vec::<String>::new());
 
     // Many firewalls flush all rules when they reload. The node restores its own, and warns once.
-    let warnings = || worker.log_tail(1000).matches("repairing").count();
-    let before = warnings();
+    let count_warnings = || worker.log_tail(usize::MAX).matches("repairing").count();
+    let before = count_warnings();
     shell(worker, "nft flush ruleset");
-    wait_until("the repair", || Ok(warnings() > before && answers(8080)));
-    assert_eq!(warnings(), before + 1, "{}", worker.log_tail(20));
+    wait_until("the repair", || Ok(count_warnings() > before && answers(8080)));
+    assert_eq!(count_warnings(), before + 1, "{}", worker.log_tail(20));
 }

@@ -1,4 +1,4 @@
-//! Ports, resource usage and processes of running containers.
+//! `port-forward`, `stats` and `top`, and the end of such commands if the daemon fails.
 
 use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
 use std::net::{Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -35,7 +35,6 @@ impl Forwarding {
         let mut command = node.ctl_command(&[&["port-forward", "web.1"], ports].concat());
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let mut output = BufReader::new(child.stdout.take().unwrap());
-        let local = Ipv4Addr::LOCALHOST;
         let mut addresses = vec![];
         while addresses.len() < ports.len() {
             let mut line = String::new();
@@ -46,7 +45,7 @@ impl Forwarding {
             };
             let address: SocketAddr = address.parse().unwrap();
             // With IPv6, each port has a second line for ::1, which is skipped.
-            if address.ip() == local {
+            if address.ip() == Ipv4Addr::LOCALHOST {
                 addresses.push(address);
             }
         }
@@ -54,7 +53,7 @@ impl Forwarding {
     }
 
     /// Waits for the end of the command and returns its errors.
-    fn end(self) -> String {
+    fn wait_failure(self) -> String {
         let errors = wait_failure(self.child);
         drop(self.output);
         errors
@@ -78,69 +77,32 @@ fn local_ports_lead_to_programs_in_a_container() {
     let loopback = Ipv4Addr::LOCALHOST;
     let listener = in_container(node, || TcpListener::bind((loopback, 80)));
     let listener_v6 = in_container(node, || TcpListener::bind((Ipv6Addr::LOCALHOST, 81)));
-    let datagrams = in_container(node, || UdpSocket::bind((loopback, 53)));
+    let udp_socket = in_container(node, || UdpSocket::bind((loopback, 53)));
     let forwarding = Forwarding::start(node, &[":80", ":81", ":82", ":53/udp"]);
-    let [tcp, tcp_v6, closed, udp] = forwarding.addresses[..] else {
+    let [tcp_address, tcp_v6_address, closed_address, udp_address] = forwarding.addresses[..]
+    else {
         panic!("{:?}", forwarding.addresses);
     };
-    check_half_close(&listener, tcp);
-    check_half_close(&listener_v6, tcp_v6);
-    check_resets(&listener, tcp);
-    assert_reset(TcpStream::connect(closed).unwrap()); // No program listens on port 82.
-    check_datagrams(&datagrams, udp);
+    check_half_close(&listener, tcp_address);
+    check_half_close(&listener_v6, tcp_v6_address);
+    check_resets(&listener, tcp_address);
+    assert_reset(TcpStream::connect(closed_address).unwrap()); // No program listens on port 82.
+    check_datagrams(&udp_socket, udp_address);
 
-    let occupied = format!("{}:80", tcp.port());
-    let error = node.ctl(&["port-forward", "web.1", &occupied]).unwrap_err();
-    assert!(error.to_string().contains("is already in use"), "{error}");
-    let error = node.ctl(&["port-forward", "web.2", ":80"]).unwrap_err();
-    assert!(error.to_string().contains("No such container"), "{error}");
+    node.refuses(&format!("port-forward web.1 {}:80", tcp_address.port()), "is already in use");
+    node.refuses("port-forward web.2 :80", "No such container");
     // The command ends with the container.
     node.signal(node.container_pids().unwrap()[0], Signal::KILL).unwrap();
-    let errors = forwarding.end();
+    let errors = forwarding.wait_failure();
     let refused = "no program in the container listens on port 82/tcp";
     assert!(errors.contains(refused), "{errors}");
-    let exited = "error: container web.1 has exited with code 137";
+    let exited = "error: container web.1 has exited with code 137"; // 128 + SIGKILL.
     assert!(errors.contains(exited), "{errors}");
-}
-
-/// Commands that wait for a container end when its daemon fails, with an error.
-#[test]
-fn commands_end_with_their_daemon() {
-    let Some(lab) = lab() else { return };
-    let node = lab.node(0);
-    let commands = [
-        "exec -i web.1 /bin/busybox cat",
-        "attach --no-stdin web.1",
-        "logs -f web.1",
-        "service logs -f web",
-        "stats web",
-        "port-forward web.1 :80",
-        "cp - web.1:/tmp",
-        "wait web.1",
-    ];
-    let start = |command: &str| {
-        let mut command = node.ctl_command(&harness::words(command));
-        let pipes = command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        pipes.stderr(Stdio::piped()).spawn().unwrap()
-    };
-    let mut running = commands.map(start);
-    // `stats` is the last command to get going, so its first output shows that all have started.
-    let stats = commands.iter().position(|command| *command == "stats web").unwrap();
-    let stats_output = running[stats].stdout.as_mut().unwrap();
-    stats_output.read_exact(&mut [0]).unwrap();
-    for (child, command) in running.iter_mut().zip(commands) {
-        assert!(child.try_wait().unwrap().is_none(), "{command}");
-    }
-    node.stop_daemon(Signal::KILL).unwrap();
-    for (child, command) in running.into_iter().zip(commands) {
-        let errors = wait_failure(child);
-        assert!(errors.contains("daemon") || errors.contains("swarmd"), "{command}: {errors}");
-    }
 }
 
 /// The program answers after the client has closed its direction, and then closes the other one.
 fn check_half_close(listener: &TcpListener, address: SocketAddr) {
-    let request = vec![7; 3 << 20];
+    let request = vec![7; 3 << 20]; // This exceeds all buffers on the way.
     let mut client = TcpStream::connect(address).unwrap();
     let (mut program, _) = listener.accept().unwrap();
     let mut response = vec![];
@@ -155,7 +117,7 @@ fn check_half_close(listener: &TcpListener, address: SocketAddr) {
         program.write_all(&received).unwrap();
         drop(program);
     });
-    assert!(response == request);
+    assert!(response == request, "the response, too long to print, differs");
 }
 
 /// A reset at one end arrives at the other one, and affects no other connection.
@@ -187,22 +149,56 @@ fn assert_reset(mut stream: TcpStream) {
 
 /// Each client receives its own responses.
 fn check_datagrams(program: &UdpSocket, address: SocketAddr) {
-    let clients = [b"a", b"b"].map(|word| {
+    let clients = [b"a", b"b"].map(|message| {
         let client = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         client.set_read_timeout(Some(TIMEOUT)).unwrap();
         client.connect(address).unwrap();
-        client.send(word).unwrap();
-        (client, word)
+        client.send(message).unwrap();
+        (client, message)
     });
     for _ in &clients {
-        let mut word = [0; 8];
-        let (count, client) = uninterrupted(|| program.recv_from(&mut word)).unwrap();
-        program.send_to(&word[..count], client).unwrap();
+        let mut buffer = [0; 8];
+        let (count, sender) = uninterrupted(|| program.recv_from(&mut buffer)).unwrap();
+        program.send_to(&buffer[..count], sender).unwrap();
     }
-    for (client, word) in clients {
+    for (client, message) in clients {
         let mut response = [0; 8];
         let count = uninterrupted(|| client.recv(&mut response)).unwrap();
-        assert_eq!(&response[..count], word);
+        assert_eq!(&response[..count], message);
+    }
+}
+
+/// Commands that wait for a container end when its daemon fails, with an error.
+#[test]
+fn commands_end_with_their_daemon() {
+    let Some(lab) = lab() else { return };
+    let node = lab.node(0);
+    let commands = [
+        "exec -i web.1 /bin/busybox cat",
+        "attach --no-stdin web.1",
+        "logs -f web.1",
+        "service logs -f web",
+        "stats web",
+        "port-forward web.1 :80",
+        "cp - web.1:/tmp",
+        "wait web.1",
+    ];
+    let start = |line: &str| {
+        let mut command = node.ctl_command(&harness::words(line));
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+    };
+    let mut running = commands.map(start);
+    // `stats` is the last command to get going, so its first output shows that all have started.
+    let stats_index = commands.iter().position(|command| *command == "stats web").unwrap();
+    let stats_output = running[stats_index].stdout.as_mut().unwrap();
+    stats_output.read_exact(&mut [0]).unwrap();
+    for (child, command) in running.iter_mut().zip(commands) {
+        assert!(child.try_wait().unwrap().is_none(), "{command}");
+    }
+    node.stop_daemon(Signal::KILL).unwrap();
+    for (child, command) in running.into_iter().zip(commands) {
+        let errors = wait_failure(child);
+        assert!(errors.contains("daemon") || errors.contains("swarmd"), "{command}: {errors}");
     }
 }
 
@@ -210,28 +206,26 @@ fn check_datagrams(program: &UdpSocket, address: SocketAddr) {
 fn usage_and_processes_of_a_container_are_shown() {
     let Some(lab) = lab() else { return };
     let node = lab.node(0);
-    let stats = node.try_run("stats --no-stream").unwrap();
+    let stats = node.run("stats --no-stream");
     let lines: Vec<&str> = stats.lines().collect();
     let titles = "CONTAINER ID   NAME      CPU %     MEM USAGE / LIMIT";
     assert!(lines.len() == 2 && lines[0].starts_with(titles), "{stats}");
     assert!(lines[1].contains(" web.1 ") && lines[1].contains(" / 64MiB "), "{stats}");
-    let format = "{{.Container}} {{.PIDs}} {{.NetIO}}";
-    let args = ["stats", "--no-stream", "--format", format, "web"];
-    let stats = node.ctl(&args).unwrap();
-    assert!(stats.starts_with("web.1 1 "), "{stats}");
-    let error = node.try_run("stats --no-stream web.2").unwrap_err();
-    assert!(error.to_string().contains("No such container"), "{error}");
+    let name_and_pids = node
+        .ctl(&["stats", "--no-stream", "--format", "{{.Container}} {{.PIDs}} {{.NetIO}}", "web"])
+        .unwrap();
+    assert!(name_and_pids.starts_with("web.1 1 "), "{name_and_pids}");
+    node.refuses("stats --no-stream web.2", "No such container");
 
     let pid = node.container_pids().unwrap()[0].to_string();
-    let top = node.try_run("top web.1").unwrap();
-    let rows: Vec<Vec<&str>> =
-        top.lines().map(|line| line.split_ascii_whitespace().collect()).collect();
+    let top = node.run("top web.1");
+    let rows: Vec<Vec<&str>> = top.lines().map(harness::words).collect();
     assert_eq!(rows[0].join(" "), "UID PID PPID C STIME TTY TIME CMD");
     assert_eq!(rows[1][..2], ["root", &pid], "{top}");
     assert!(rows[1].ends_with(&["/bin/busybox", "sleep", "1000"]), "{top}");
-    let top = node.try_run("top web.1 -o pid,comm").unwrap();
-    let rows: Vec<&str> = top.split_ascii_whitespace().collect();
-    assert_eq!(rows, ["PID", "COMMAND", &pid, "busybox"]);
-    let error = node.try_run("top web.1 --forest").unwrap_err();
-    assert!(error.to_string().contains("use -ef, aux, or -o"), "{error}");
+    assert_eq!(
+        harness::words(&node.run("top web.1 -o pid,comm")),
+        ["PID", "COMMAND", &pid, "busybox"]
+    );
+    node.refuses("top web.1 --forest", "use -ef, aux, or -o");
 }

@@ -1,4 +1,4 @@
-//! A manager keeps working while its containers exhaust its resources.
+//! A manager keeps working while its containers exhaust its resources, or try to escape.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -11,40 +11,40 @@ use harness::{HostOptions, Lab, Node, Signal, busybox, lab_with_busybox, wait_ok
 /// much longer, other managers would replace it.
 const WRITE_MAX: Duration = Duration::from_secs(3);
 
-/// A disk with less free space counts as full. It never reaches zero, because ext4 reserves 2 %.
+/// The disk of 256 MiB counts as full below this: ext4 keeps 2 % of it, about 5 MiB, for itself.
 const FULL_BYTES: u64 = 6 << 20;
+const SLEEP: &str = "busybox sleep 1000";
 
-/// Limits the containers of the first node to a part of the machine. Their cgroup exists while a
-/// container runs.
+/// Limits the containers of the first node to 256 MiB and 1000 processes, on a host with cgroup v1.
+/// The caller must start a container first, which creates their cgroup.
 fn limit_containers(lab: &Lab) {
-    let name = lab.dir().file_name().unwrap();
+    let lab_name = lab.dir().file_name().unwrap();
     for (controller, file, value) in
         [("memory", "memory.limit_in_bytes", 256_u64 << 20), ("pids", "pids.max", 1000)]
     {
         let parent = PathBuf::from("/sys/fs/cgroup").join(controller);
         if parent.is_dir() {
-            let file = parent.join(name).join("n1").join(file);
+            let file = parent.join(lab_name).join("n1").join(file);
             std::fs::write(file, value.to_string()).unwrap();
         }
     }
 }
 
 /// Runs a shell script as a service. It restarts after failures, because starting a process can
-/// fail while another container uses all that containers may have.
+/// fail while another container uses all permitted processes.
 fn create_service(node: &Node, name: &str, script: &str) {
-    let command = ["service", "create", "-d", "--name", name, "--restart-delay", "200ms"];
-    let command = [&command[..], &["busybox:1", "/bin/busybox", "sh", "-c", script]].concat();
-    node.ctl(&command).unwrap();
+    let create = ["service", "create", "-d", "--name", name, "--restart-delay", "200ms"];
+    node.ctl(&[&create[..], &["busybox:1", "/bin/busybox", "sh", "-c", script]].concat()).unwrap();
 }
 
 /// The state and error of each task of a service, the current task first.
-fn tasks(node: &Node, service: &str) -> String {
+fn task_states(node: &Node, service: &str) -> String {
     let columns = "{{.CurrentState}} {{.Error}}";
     node.ctl(&["service", "ps", "--no-trunc", "--format", columns, service]).unwrap()
 }
 
 fn wait_running(node: &Node, service: &str) {
-    wait_until(service, || Ok(tasks(node, service).starts_with("Running")));
+    wait_until(service, || Ok(task_states(node, service).starts_with("Running")));
 }
 
 /// Writes through Raft for a while. Every write must be fast, and the node must stay ready.
@@ -52,15 +52,15 @@ fn write_for(node: &Node, time: Duration) {
     let status = || node.ctl(&["node", "ls", "--format", "{{.Status}}"]);
     // After a restart of the daemon, its state is unknown for a moment.
     wait_until("the node", || Ok(status()?.trim() == "Ready"));
-    let start = Instant::now();
-    let mut attempt = 0;
-    while start.elapsed() < time {
-        let label = format!("try={attempt}");
+    let deadline = Instant::now() + time;
+    let mut writes = 0;
+    while Instant::now() < deadline {
+        let label = format!("try={writes}");
         let started_at = Instant::now();
         node.ctl(&["node", "update", "--label-add", &label, "n1"]).unwrap();
         assert!(started_at.elapsed() < WRITE_MAX, "a write took {:?}", started_at.elapsed());
         assert_eq!(status().unwrap().trim(), "Ready");
-        attempt += 1;
+        writes += 1;
     }
 }
 
@@ -79,59 +79,26 @@ fn full_disk_is_recovered_by_removing_the_service() {
     create_service(node, "filler", "while :; do busybox cat /dev/zero >> /fill; done 2>/dev/null");
     wait_ok("a full disk", || {
         let free = free_bytes(node);
-        let tasks = tasks(node, "filler");
+        let tasks = task_states(node, "filler");
         ensure!(free < FULL_BYTES, "{free} bytes left; {tasks}");
         Ok(())
     });
     write_for(node, Duration::from_secs(2));
-    create_service(node, "late", "busybox sleep 1000");
+    create_service(node, "late", SLEEP);
     wait_until("a refusal", || {
-        let tasks = tasks(node, "late");
+        let tasks = task_states(node, "late");
         Ok(tasks.contains("Rejected") && tasks.contains("disk is nearly full"))
     });
 
     node.stop_daemon(Signal::KILL).unwrap();
     node.start_daemon().unwrap();
-    wait_until("a ready node", || {
-        let status = node.ctl(&["node", "ls", "--format", "{{.Status}}"]);
-        Ok(status.is_ok_and(|status| status.trim() == "Ready"))
-    });
     write_for(node, Duration::from_secs(1));
 
     node.ctl(&["service", "rm", "filler", "late"]).unwrap();
     let tolerance_bytes = 8 << 20;
     wait_until("free space", || Ok(free_bytes(node) + tolerance_bytes > before));
-    create_service(node, "next", "busybox sleep 1000");
+    create_service(node, "next", SLEEP);
     wait_running(node, "next");
-}
-
-mod slow {
-    use super::*;
-
-    #[test]
-    fn manager_works_while_its_containers_attack() {
-        let Some(lab) = lab_with_busybox(HostOptions::default(), &[]) else { return };
-        let node = lab.node(0);
-        create_service(node, "calm", "busybox sleep 1000");
-        wait_running(node, "calm");
-        limit_containers(&lab);
-        create_service(node, "forks", "bomb() { bomb | bomb & }; bomb; busybox sleep 1000");
-        create_service(node, "memory", "while :; do busybox tail /dev/zero; done");
-        create_service(node, "output", "while :; do busybox yes; done");
-        for service in ["forks", "memory", "output"] {
-            wait_running(node, service);
-        }
-        write_for(node, Duration::from_secs(5));
-        create_service(node, "next", "busybox sleep 1000");
-        wait_running(node, "next");
-        node.ctl(&["service", "rm", "forks", "memory", "output"]).unwrap();
-        // Only the containers of `calm` and `next` remain.
-        wait_until("the end of the attack", || Ok(node.container_pids()?.len() == 2));
-        let log = std::fs::read_to_string(node.dir().join("swarmd.log")).unwrap();
-        let sessions = log.matches("node registered").count();
-        assert_eq!(sessions, 1, "the node must keep its first session: {log}");
-        assert!(log.len() < 100_000, "{} bytes of log", log.len());
-    }
 }
 
 #[test]
@@ -144,7 +111,7 @@ fn health_check_cannot_leave_its_container() {
     // process that enters it for the check. A leaked one would lead to the files of the node.
     let swap_workdir = "mkdir /work; while :; do for fd in 3 4 5 6 7 8 9 10 11 12 13 14 15; do \
                         rm -rf /work; ln -s /proc/self/fd/$fd /work; done; done";
-    let to_root = "../".repeat(12);
+    let to_root = "../".repeat(12); // No directory of the node is deeper than this.
     let archive = lab.dir().join("escape.tar");
     let host_file = format!("{to_root}{}", archive.strip_prefix("/").unwrap().display());
     // The check runs the program directly, because the image has no `/bin/sh`.
@@ -156,19 +123,47 @@ fn health_check_cannot_leave_its_container() {
         check: &[busybox::PROGRAM, "test", "-e", &host_file],
     };
     write_archive(&recipe, &archive).unwrap();
-    let archive = archive.to_str().unwrap();
-    node.ctl(&["image", "load", archive]).unwrap();
+    node.run(&format!("image load {}", archive.display()));
     node.run(
         "service create -d --name escape --restart-condition none --workdir /work \
          --health-interval 50ms --health-retries 40 escape:1",
     );
     // The task only becomes Running if its check escapes and finds the file on the node.
     let ended = wait_ok("the checks to fail", || {
-        let tasks = tasks(node, "escape");
+        let tasks = task_states(node, "escape");
         ensure!(tasks.starts_with("Failed") || tasks.starts_with("Running"), tasks);
         Ok(tasks)
     });
     assert!(ended.starts_with("Failed"), "{ended}");
     let refused = "unhealthy container: exit code 125: change working directory /work";
     assert!(ended.contains(refused), "{ended}");
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn manager_works_while_its_containers_attack() {
+        let Some(lab) = lab_with_busybox(HostOptions::default(), &[]) else { return };
+        let node = lab.node(0);
+        create_service(node, "calm", SLEEP);
+        wait_running(node, "calm");
+        limit_containers(&lab);
+        create_service(node, "forks", "bomb() { bomb | bomb & }; bomb; busybox sleep 1000");
+        create_service(node, "memory", "while :; do busybox tail /dev/zero; done");
+        create_service(node, "output", "while :; do busybox yes; done");
+        for service in ["forks", "memory", "output"] {
+            wait_running(node, service);
+        }
+        write_for(node, Duration::from_secs(5));
+        create_service(node, "next", SLEEP);
+        wait_running(node, "next");
+        node.ctl(&["service", "rm", "forks", "memory", "output"]).unwrap();
+        // Only the containers of `calm` and `next` remain.
+        wait_until("the end of the attack", || Ok(node.container_pids()?.len() == 2));
+        let log = node.log_tail(usize::MAX);
+        let sessions = log.matches("node registered").count();
+        assert_eq!(sessions, 1, "the node must keep its first session: {log}");
+        assert!(log.len() < 100_000, "the attack must not flood the log: {} bytes", log.len());
+    }
 }

@@ -23,14 +23,14 @@ const MEMORY_GROWTH_KIB_MAX: u64 = 32 << 10;
 #[test]
 fn many_sessions_leave_nothing_behind() {
     let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else { return };
-    check_sessions(lab.node(0), lab.node(0), short_or_long(60, 200));
+    let only_node = lab.node(0);
+    check_sessions(only_node, only_node, short_or_long(60, 200));
 }
 
 /// Runs sessions through `manager` to a container on `node`.
 fn check_sessions(manager: &Node, node: &Node, sessions: usize) {
     let constraint = format!("--constraint=node.hostname=={}", node.name());
-    let create = ["service", "create", "--name=web", &constraint, "busybox:1"];
-    manager.ctl(&create).unwrap();
+    manager.run(&format!("service create --name=web {constraint} busybox:1"));
     let pid = node.container_pids().unwrap()[0];
     // An echo server in the container, for the sessions that forward a port.
     let listen = || Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 80))?);
@@ -42,10 +42,11 @@ fn check_sessions(manager: &Node, node: &Node, sessions: usize) {
     });
     run_sessions(manager, WARM_UP_SESSIONS);
     let programs = [(manager, "swarmd"), (node, "swarmd"), (node, "swarm-shim")]
-        .map(|(node, name)| (node, node.pids_of(name).unwrap()[0]));
-    let memory = || programs.map(|(node, pid)| node.memory_kib(pid).unwrap());
+        .map(|(host, name)| (host, host.pids_of(name).unwrap()[0]));
+    let memory = || programs.map(|(host, pid)| host.memory_kib(pid).unwrap());
     let wait_settled = |before: Option<&Resources>| {
         wait_ok("the end of all sessions", || {
+            // Two equal counts show that nothing is still ending.
             let first_count = count_resources(node, &programs);
             let second_count = count_resources(node, &programs);
             // Less than before is fine: something else may have ended in the meantime.
@@ -53,17 +54,15 @@ fn check_sessions(manager: &Node, node: &Node, sessions: usize) {
                 let number_before = |name| before.get(name).copied().unwrap_or_default();
                 second_count.iter().all(|(name, number)| *number <= number_before(name))
             });
-            ensure!(
-                first_count == second_count && is_clean,
-                "{first_count:?}, {second_count:?}, before {before:?}"
-            );
+            ensure!(first_count == second_count, "{first_count:?}, {second_count:?}");
+            ensure!(is_clean, "{second_count:?}, before {before:?}");
             Ok(second_count)
         })
     };
-    let before = wait_settled(None);
+    let resources_before = wait_settled(None);
     let memory_before = memory();
     run_sessions(manager, sessions);
-    wait_settled(Some(&before));
+    wait_settled(Some(&resources_before));
     for (after, before) in memory().into_iter().zip(memory_before) {
         assert!(after < before + MEMORY_GROWTH_KIB_MAX, "{before} KiB before, {after} KiB after");
     }
@@ -92,44 +91,45 @@ fn session(node: &Node, number: usize) {
         4 => drop(node.run("exec web.1 /bin/busybox id")),
         6 => drop(node.run("top web.1")),
         1 | 5 => {
-            let mut exec = start(node, &words("exec -i web.1 /bin/busybox cat"));
+            let mut exec = spawn_client(node, "exec -i web.1 /bin/busybox cat");
             exec.stdin.as_mut().unwrap().write_all(b"x").unwrap();
-            kill_after(exec, b'x');
+            kill_after(exec, "x");
         }
-        3 => {
-            let mut forwarding = start(node, &words("port-forward --address 127.0.0.1 web.1 :80"));
-            let mut line = vec![];
-            let output = forwarding.stdout.as_mut().unwrap();
-            while !line.ends_with(b" -> 80") {
-                let mut byte = [0];
-                output.read_exact(&mut byte).unwrap();
-                line.push(byte[0]);
-            }
-            let line = String::from_utf8(line).unwrap();
-            let address = line.split(' ').nth(2).unwrap();
-            let mut client = TcpStream::connect(address).unwrap();
-            client.write_all(b"x").unwrap();
-            client.read_exact(&mut [0]).unwrap();
-            kill_after(forwarding, b'\n');
-        }
+        3 => forward_port_and_kill(node),
         // `stats` needs a second for its first output, so it runs only rarely.
-        _ if number % 40 == 7 => kill_after(start(node, &words("stats web")), b'\n'),
+        _ if number % 40 == 7 => kill_after(spawn_client(node, "stats web"), "\n"),
         _ => drop(node.run("top web.1 aux")),
     }
 }
 
-fn start(node: &Node, args: &[&str]) -> Child {
-    let mut command = node.ctl_command(args);
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap()
+fn forward_port_and_kill(node: &Node) {
+    let mut forwarding = spawn_client(node, "port-forward --address 127.0.0.1 web.1 :80");
+    // It prints `Forwarding from ADDRESS -> 80`.
+    let line = read_until(&mut forwarding, " -> 80");
+    let mut client = TcpStream::connect(words(&line)[2]).unwrap();
+    client.write_all(b"x").unwrap();
+    client.read_exact(&mut [0]).unwrap();
+    kill_after(forwarding, "\n");
 }
 
-/// Kills a client after it has printed this byte.
-fn kill_after(mut client: Child, last: u8) {
-    let mut byte = [0];
+fn read_until(client: &mut Child, end: &str) -> String {
     let output = client.stdout.as_mut().unwrap();
-    while byte[0] != last {
+    let mut text = String::new();
+    while !text.ends_with(end) {
+        let mut byte = [0];
         output.read_exact(&mut byte).unwrap();
+        text.push(char::from(byte[0]));
     }
+    text
+}
+
+fn spawn_client(node: &Node, line: &str) -> Child {
+    node.ctl_command(&words(line)).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap()
+}
+
+/// Kills a client after it has printed this text.
+fn kill_after(mut client: Child, last: &str) {
+    read_until(&mut client, last);
     client.kill().unwrap();
     client.wait().unwrap();
 }
@@ -142,42 +142,38 @@ fn count_resources(node: &Node, programs: &[(&Node, u32)]) -> Resources {
     let root_of = |node: &Node| PathBuf::from(format!("/proc/{}/root", node.pid().unwrap()));
     let root = root_of(node);
     let mut resources = Resources::new();
-    for name in names(&root.join("proc")) {
-        if name.parse::<u32>().is_ok()
-            && let Ok(program) = std::fs::read_to_string(root.join("proc").join(name).join("comm"))
+    for entry in entries(&root.join("proc")) {
+        if entry.file_name().to_string_lossy().parse::<u32>().is_ok()
+            && let Ok(program) = std::fs::read_to_string(entry.path().join("comm"))
         {
-            let name = format!("processes {}", program.trim_end());
-            *resources.entry(name).or_default() += 1;
+            *resources.entry(format!("processes {}", program.trim_end())).or_default() += 1;
         }
     }
-    for (node, pid) in programs {
-        let process = root_of(node).join("proc").join(pid.to_string());
-        let label = format!("{pid} on {}", node.name());
+    for (host, pid) in programs {
+        let process = root_of(host).join("proc").join(pid.to_string());
+        let label = format!("{pid} on {}", host.name());
         let mounts = std::fs::read_to_string(process.join("mountinfo")).unwrap();
         resources.insert(format!("mounts of {label}"), mounts.lines().count());
-        let descriptors = names(&process.join("fd")).len();
-        resources.insert(format!("descriptors of {label}"), descriptors);
+        resources.insert(format!("descriptors of {label}"), entries(&process.join("fd")).count());
     }
     for dir in [root.join("run/swarm"), node.state_dir().join("worker")] {
         resources.insert(format!("files in {}", dir.display()), count_entries(&dir));
     }
     let cgroups = leftovers::cgroups(node.cgroup_parent());
-    let cgroups = cgroups.iter().map(|dir| count_entries(dir)).sum();
-    resources.insert("cgroups".to_owned(), cgroups);
+    resources.insert("cgroups".to_owned(), cgroups.iter().map(|dir| count_entries(dir)).sum());
     resources
 }
 
-fn names(dir: &Path) -> Vec<String> {
-    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
+/// The entries of a directory. Errors are ignored, because entries vanish while sessions end.
+fn entries(dir: &Path) -> impl Iterator<Item = std::fs::DirEntry> {
+    std::fs::read_dir(dir).into_iter().flatten().flatten()
 }
 
 /// Number of files and directories below a directory.
 fn count_entries(dir: &Path) -> usize {
-    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let with_children = |entry: std::fs::DirEntry| match entry.file_type() {
         Ok(kind) if kind.is_dir() => 1 + count_entries(&entry.path()),
         _ => 1,
     };
-    entries.map(with_children).sum()
+    entries(dir).map(with_children).sum()
 }

@@ -20,7 +20,7 @@ fn repository_root() -> &'static Path {
 }
 
 /// Creates the manager 0 and the worker 1, with a service that runs and one that fails repeatedly.
-fn start(lab: &mut Lab) {
+fn start_swarm(lab: &mut Lab) {
     lab.form_swarm(1, 1).unwrap();
     lab.wait_nodes_ready(2);
     lab.load_examples().unwrap();
@@ -56,8 +56,8 @@ fn page(lab: &Lab, node: usize, path: &str) -> Result<(String, String)> {
 fn documented_metrics() -> BTreeSet<String> {
     let page =
         std::fs::read_to_string(repository_root().join("docs/reference/metrics.md")).unwrap();
-    let names = page.lines().filter_map(|line| line.strip_prefix("| `"));
-    names.map(|line| line.split('`').next().unwrap().to_owned()).collect()
+    let rows = page.lines().filter_map(|line| line.strip_prefix("| `"));
+    rows.map(|row| row.split('`').next().unwrap().to_owned()).collect()
 }
 
 /// The metrics that have samples. The `_bucket`, `_sum` and `_count` of a histogram count as one.
@@ -80,13 +80,13 @@ fn leader_has_every_metric_and_health_follows_the_connection() {
     if !harness::has_package("openssl", "openssl") {
         return;
     }
-    start(&mut lab);
+    start_swarm(&mut lab);
     // Some metrics only exist with a route, and others during a canary update.
     use_route(&lab);
     lab.node(0).run("service update -d --env-add VERSION=2 --update-steps 5% web");
     let documented = documented_metrics();
     let metrics = wait_ok("all metrics", || {
-        let (_, metrics) = page(&lab, 0, "/metrics")?;
+        let (_status, metrics) = page(&lab, 0, "/metrics")?;
         let found = metric_names(&metrics);
         let differences: Vec<_> = documented.symmetric_difference(&found).collect();
         let expected = [
@@ -97,14 +97,12 @@ fn leader_has_every_metric_and_health_follows_the_connection() {
             "swarm_service_trial_share_ratio{service=\"web\"} 0.05",
         ];
         let missing_line = expected.iter().find(|line| !metrics.contains(**line));
-        ensure!(
-            differences.is_empty() && missing_line.is_none(),
-            "{missing_line:?} {differences:?}"
-        );
+        ensure!(differences.is_empty(), "{differences:?}");
+        ensure!(missing_line.is_none(), "{missing_line:?}");
         Ok(metrics)
     });
     assert!(!metrics.contains("SWMTKN"), "{metrics}"); // The prefix of join tokens.
-    let (_, worker_metrics) = page(&lab, 1, "/metrics").unwrap();
+    let (_status, worker_metrics) = page(&lab, 1, "/metrics").unwrap();
     assert!(worker_metrics.contains("swarm_container_memory_bytes{service=\"web\""));
     assert!(!metric_names(&worker_metrics).iter().any(|name| name.starts_with("swarm_cluster_")));
 
@@ -140,83 +138,6 @@ fn flood(lab: &Lab, count: usize) -> Vec<TcpStream> {
     .unwrap()
 }
 
-mod slow {
-    use super::*;
-
-    #[test]
-    fn alert_rules_fire_and_the_dashboard_has_data() {
-        let Some(programs) = unpack_prometheus() else { return };
-        let rules = repository_root().join("deploy/prometheus");
-        let promtool = |args: &[&str]| {
-            let mut promtool = Command::new(programs.join("promtool"));
-            run(promtool.current_dir(&rules).args(args)).unwrap()
-        };
-        promtool(&["check", "rules", "alerts.yml"]);
-        promtool(&["test", "rules", "alerts_test.yml"]);
-        let [alerts, tests] = ["alerts.yml", "alerts_test.yml"]
-            .map(|name| std::fs::read_to_string(rules.join(name)).unwrap());
-        for (_, alert) in alerts.lines().filter_map(|line| line.split_once("- alert: ")) {
-            assert!(tests.contains(&format!("name: {alert}\n")), "{alert}");
-        }
-
-        let Some(mut lab) = harness::lab_with(&DAEMON_ARGS) else { return };
-        start(&mut lab);
-        // promtool cannot read OpenMetrics. curl does not request it, and gets the text format.
-        let metrics = lab.dir().join("metrics");
-        std::fs::write(&metrics, page(&lab, 0, "/metrics").unwrap().1).unwrap();
-        let mut check = Command::new(programs.join("promtool"));
-        check.args(["check", "metrics"]);
-        run(check.stdin(std::fs::File::open(&metrics).unwrap())).unwrap();
-        let _prometheus = start_prometheus(&lab, &programs);
-
-        for query in dashboard_queries() {
-            wait_ok(&query, || {
-                let data = api(&lab, "query", &query)?;
-                let has_data = data["result"].as_array().is_some_and(|rows| !rows.is_empty());
-                ensure!(has_data, data.to_string());
-                Ok(())
-            });
-        }
-        let data = api(&lab, "rules", "").unwrap();
-        let rules = data["groups"][0]["rules"].as_array().unwrap();
-        assert_eq!(rules.len(), alerts.matches("- alert:").count());
-        let broken: Vec<_> = rules.iter().filter(|rule| rule["health"] != "ok").collect();
-        assert!(broken.is_empty(), "{broken:#?}");
-        wait_ok("an alert for the failing service", || {
-            let query = "ALERTS{alertname=\"SwarmServiceRestarting\", service=\"broken\"}";
-            let data = api(&lab, "query", query)?;
-            let is_firing = data["result"][0]["metric"]["alertstate"] == "firing";
-            ensure!(is_firing, data.to_string());
-            Ok(())
-        });
-    }
-
-    #[test]
-    fn thousands_of_clients_do_not_harm_the_daemon() {
-        let Some(mut lab) = harness::lab_with(&DAEMON_ARGS) else { return };
-        start(&mut lab);
-        let node = lab.node(0);
-        let pid = node.pids_of("swarmd").unwrap()[0];
-        let open_files = || {
-            let mut count = node.command("sh").unwrap();
-            let count = run(count.args(["-c", &format!("ls /proc/{pid}/fd | wc -l")])).unwrap();
-            count.trim().parse::<usize>().unwrap()
-        };
-        let before = open_files();
-        for round in 0..8 {
-            let clients = flood(&lab, 500);
-            let label = format!("round={round}");
-            node.ctl(&["node", "update", "--label-add", &label, "n2"]).unwrap();
-            assert_eq!(page(&lab, 0, "/healthz").unwrap().0, "200");
-            // The endpoint keeps at most 256 of the 500 connections.
-            assert!(open_files() < before + 300, "{} files", open_files());
-            drop(clients);
-        }
-        let log = std::fs::read_to_string(lab.node(1).dir().join("swarmd.log")).unwrap();
-        assert!(!log.contains("session lost"), "{log}");
-    }
-}
-
 /// A running Prometheus, which ends with the test.
 struct Prometheus(Child);
 
@@ -244,13 +165,13 @@ fn unpack_prometheus() -> Option<PathBuf> {
 
 /// Starts Prometheus outside the cluster, with the alert rules and both daemons as targets.
 fn start_prometheus(lab: &Lab, programs: &Path) -> Prometheus {
-    let rules = repository_root().join("deploy/prometheus");
+    let rules_dir = repository_root().join("deploy/prometheus");
     let targets: Vec<String> =
         lab.nodes().iter().map(|node| format!("{}:{PORT}", node.address())).collect();
     let config = format!(
         "global: {{scrape_interval: 1s, evaluation_interval: 1s}}\nrule_files: ['{}']\n\
          scrape_configs: [{{job_name: swarm, static_configs: [{{targets: {targets:?}}}]}}]\n",
-        rules.join("alerts.yml").canonicalize().unwrap().display()
+        rules_dir.join("alerts.yml").canonicalize().unwrap().display()
     );
     let dir = lab.dir().join("prometheus");
     std::fs::create_dir(&dir).unwrap();
@@ -265,11 +186,10 @@ fn start_prometheus(lab: &Lab, programs: &Path) -> Prometheus {
 }
 
 /// Requests a page of the API of Prometheus. Returns its data.
-fn api(lab: &Lab, path: &str, query: &str) -> Result<Value> {
+fn prometheus_api(lab: &Lab, path: &str, query: &str) -> Result<Value> {
     let url = format!("http://{}:9090/api/v1/{path}", lab.outside_addresses()[0]);
     let mut curl = Command::new("curl");
-    let query = format!("query={query}");
-    curl.args(["-sS", "-G", "--data-urlencode", &query, &url]);
+    curl.args(["-sS", "-G", "--data-urlencode", &format!("query={query}"), &url]);
     let response: Value = serde_json::from_str(&lab.outside(|| run(&mut curl))?)?;
     ensure!(response["status"] == "success", "{query}: {response}");
     Ok(response["data"].clone())
@@ -283,4 +203,79 @@ fn dashboard_queries() -> Vec<String> {
     let targets = panels.filter_map(|panel| panel["targets"].as_array()).flatten();
     let queries = targets.map(|target| target["expr"].as_str().unwrap());
     queries.map(|query| query.replace("$__rate_interval", "1m")).collect()
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn alert_rules_fire_and_the_dashboard_has_data() {
+        let Some(programs) = unpack_prometheus() else { return };
+        let rules_dir = repository_root().join("deploy/prometheus");
+        let promtool = |args: &[&str]| {
+            run(Command::new(programs.join("promtool")).current_dir(&rules_dir).args(args)).unwrap()
+        };
+        promtool(&["check", "rules", "alerts.yml"]);
+        promtool(&["test", "rules", "alerts_test.yml"]);
+        let [alerts, tests] = ["alerts.yml", "alerts_test.yml"]
+            .map(|name| std::fs::read_to_string(rules_dir.join(name)).unwrap());
+        for (_, alert) in alerts.lines().filter_map(|line| line.split_once("- alert: ")) {
+            assert!(tests.contains(&format!("name: {alert}\n")), "{alert}");
+        }
+
+        let Some(mut lab) = harness::lab_with(&DAEMON_ARGS) else { return };
+        start_swarm(&mut lab);
+        // promtool cannot read OpenMetrics. curl does not request it, and gets the text format.
+        let metrics = lab.dir().join("metrics");
+        std::fs::write(&metrics, page(&lab, 0, "/metrics").unwrap().1).unwrap();
+        let mut check = Command::new(programs.join("promtool"));
+        check.args(["check", "metrics"]);
+        run(check.stdin(std::fs::File::open(&metrics).unwrap())).unwrap();
+        let _prometheus = start_prometheus(&lab, &programs);
+
+        for query in dashboard_queries() {
+            wait_ok(&query, || {
+                let data = prometheus_api(&lab, "query", &query)?;
+                let has_data = data["result"].as_array().is_some_and(|rows| !rows.is_empty());
+                ensure!(has_data, data.to_string());
+                Ok(())
+            });
+        }
+        let data = prometheus_api(&lab, "rules", "").unwrap();
+        let rules = data["groups"][0]["rules"].as_array().unwrap();
+        assert_eq!(rules.len(), alerts.matches("- alert:").count());
+        let broken: Vec<_> = rules.iter().filter(|rule| rule["health"] != "ok").collect();
+        assert!(broken.is_empty(), "{broken:#?}");
+        wait_ok("an alert for the failing service", || {
+            let query = "ALERTS{alertname=\"SwarmServiceRestarting\", service=\"broken\"}";
+            let data = prometheus_api(&lab, "query", query)?;
+            let is_firing = data["result"][0]["metric"]["alertstate"] == "firing";
+            ensure!(is_firing, data.to_string());
+            Ok(())
+        });
+    }
+
+    #[test]
+    fn thousands_of_clients_do_not_harm_the_daemon() {
+        let Some(mut lab) = harness::lab_with(&DAEMON_ARGS) else { return };
+        start_swarm(&mut lab);
+        let node = lab.node(0);
+        let pid = node.pids_of("swarmd").unwrap()[0];
+        let count_open_files = || {
+            let mut ls = node.command("ls").unwrap();
+            run(ls.arg(format!("/proc/{pid}/fd"))).unwrap().lines().count()
+        };
+        let before = count_open_files();
+        for round in 0..8 {
+            let clients = flood(&lab, 500);
+            let label = format!("round={round}");
+            node.ctl(&["node", "update", "--label-add", &label, "n2"]).unwrap();
+            assert_eq!(page(&lab, 0, "/healthz").unwrap().0, "200");
+            // The endpoint keeps at most 256 of the 500 connections.
+            assert!(count_open_files() < before + 300, "{} files", count_open_files());
+            drop(clients);
+        }
+        let log = lab.node(1).log_tail(usize::MAX);
+        assert!(!log.contains("session lost"), "{log}");
+    }
 }

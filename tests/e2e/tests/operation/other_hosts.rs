@@ -1,5 +1,5 @@
 //! Hosts that differ from the one that built the programs: other NSS modules, unprivileged
-//! containers.
+//! containers. The version that a node shows is also tested on such a host.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -12,31 +12,37 @@ use harness::{
 };
 use rustix::fs::inotify;
 
+/// Gives a host the interface `eth0`, and creates a swarm on it.
+const INIT_SWARM: &str = "ip link add eth0 type bridge; ip address add 10.0.0.1/24 dev eth0
+    ip link set eth0 up; swarmctl init --advertise-addr 10.0.0.1 >/dev/null";
+
 /// A single node in namespaces without a connection to any network.
 struct Host {
     dir: tempfile::TempDir,
-    /// `unshare`, whose child `cat` is PID 1 in the namespaces. Closing its input ends them.
+    /// `unshare`, whose child `cat` is PID 1 and keeps the namespaces alive until its input closes.
     holder: Child,
     /// The PID of that `cat`, as seen from outside the namespaces.
     init_pid: String,
     /// Flags of `unshare` and `nsenter` for further namespaces, such as `--user`.
-    namespaces: &'static [&'static str],
+    namespace_flags: &'static [&'static str],
     daemon: Option<Child>,
 }
 
 impl Host {
     /// Creates the namespaces. The programs are in `bin` of the working directory, because other
     /// users may not reach their usual place.
-    fn new(namespaces: &'static [&'static str]) -> Option<Self> {
+    fn new(namespace_flags: &'static [&'static str]) -> Option<Self> {
         let programs = programs()?;
         let dir = tempfile::Builder::new().prefix("swarm-host-").tempdir().unwrap();
+        // The root of a user namespace is another user here, and must be able to write.
         fs::set_permissions(&dir, fs::Permissions::from_mode(0o777)).unwrap();
+        // `$0` is the directory of the programs, and `$@` the flags for the inner namespaces.
         let script = "mkdir bin && mount --bind \"$0\" bin && exec unshare \"$@\" --net --mount \
             --pid --kill-child --mount-proc cat";
         let holder = Command::new("unshare")
             .args(["--mount", "sh", "-c", script])
             .arg(programs.swarmd.parent().unwrap())
-            .args(namespaces)
+            .args(namespace_flags)
             .current_dir(&dir)
             .stdin(Stdio::piped())
             .spawn()
@@ -45,47 +51,48 @@ impl Host {
         let init_pid = wait_ok("the namespaces", || {
             let pid = fs::read_to_string(&children)?.trim().to_owned();
             let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
-            ensure!(name == "cat\n", name);
+            ensure!(name == "cat\n", name); // The child has not executed `cat` yet.
             Ok(pid)
         });
-        Some(Self { dir, holder, init_pid, namespaces, daemon: None })
+        Some(Self { dir, holder, init_pid, namespace_flags, daemon: None })
     }
 
+    /// The name of the host's cgroup, which is that of its unique directory.
     fn cgroup(&self) -> &str {
         self.dir.path().file_name().unwrap().to_str().unwrap()
     }
 
-    /// A command that runs `outside` before it enters the namespaces, and then `script` in them.
-    fn command(&self, outside: &str, script: &str) -> Command {
+    /// A command that runs `setup_outside` before it enters the namespaces, then `script` in them.
+    fn command(&self, setup_outside: &str, script: &str) -> Command {
         let mut command = Command::new("sh");
         command
-            .args(["-ec", &format!("{outside}\nexec nsenter \"$@\""), "sh"])
+            .args(["-ec", &format!("{setup_outside}\nexec nsenter \"$@\""), "sh"])
             .args(["--target", &self.init_pid, "--net", "--mount", "--pid", "--wd"])
-            .args(self.namespaces)
+            .args(self.namespace_flags)
             .args(["sh", "-ec", script])
             .env_clear()
             .env("PATH", format!("{}/bin:/usr/sbin:/usr/bin:/sbin:/bin", self.dir.path().display()))
             .env("HOME", self.dir.path())
-            .env("LD_LIBRARY_PATH", self.dir.path())
+            .env("LD_LIBRARY_PATH", self.dir.path()) // A test puts its NSS module there.
             .env("SWARM_HOST", format!("unix://{}/run/sock", self.dir.path().display()));
         command
     }
 
-    /// Returns the output of a script, with its errors.
+    /// Returns the output of a script, with its errors. The exit status is ignored.
     fn sh(&self, script: &str) -> String {
         let output = self.command("", &format!("exec 2>&1\n{script}")).output().unwrap();
         String::from_utf8_lossy(&output.stdout).trim().to_owned()
     }
 
-    /// Starts the daemon after the script `outside` (see [`Self::command`]), which may be empty.
-    fn start_daemon(&mut self, outside: &str) {
+    /// Starts the daemon after the script `setup_outside` of [`Self::command`], if not empty.
+    fn start_daemon(&mut self, setup_outside: &str) {
         let script = format!(
             "ip link set lo up; mkdir run; mount -t tmpfs tmpfs run; echo {{}} >daemon.json
             exec swarmd --config-file daemon.json --state-dir $PWD/state --run-dir $PWD/run \
             --socket $PWD/run/sock --cgroup-parent {}/containers 2>log",
             self.cgroup()
         );
-        self.daemon = Some(self.command(outside, &script).spawn().unwrap());
+        self.daemon = Some(self.command(setup_outside, &script).spawn().unwrap());
         let is_ready = || Ok(self.sh("swarmctl version >/dev/null && echo ok") == "ok");
         eventually("the daemon", is_ready).unwrap_or_else(|_| panic!("{}", self.sh("cat log")));
     }
@@ -110,7 +117,7 @@ fn programs() -> Option<Programs> {
 }
 
 /// Creates a file, and returns a function that tells whether it was opened since the last call.
-fn watched(path: &Path, content: &str) -> impl Fn() -> bool + use<> {
+fn watch_opens(path: &Path, content: &str) -> impl Fn() -> bool + use<> {
     fs::write(path, content).unwrap();
     let events =
         inotify::init(inotify::CreateFlags::NONBLOCK | inotify::CreateFlags::CLOEXEC).unwrap();
@@ -126,9 +133,11 @@ fn programs_load_no_name_service_of_the_host() {
         "swarmctl login -u a --password-stdin registry.test <password",
     ] {
         let Some(mut host) = Host::new(&[]) else { return };
-        let has_loaded_module = watched(&host.dir.path().join("libnss_probe.so.2"), "");
-        let has_read_hosts = watched(&host.dir.path().join("hosts"), "127.0.0.1 registry.test\n");
-        let configure = "for it in hosts services passwd group; do echo $it: probe files; done >nsswitch
+        let has_loaded_module = watch_opens(&host.dir.path().join("libnss_probe.so.2"), "");
+        let has_read_hosts =
+            watch_opens(&host.dir.path().join("hosts"), "127.0.0.1 registry.test\n");
+        // `libnss_probe.so.2` is the NSS module `probe`.
+        let configure = "printf '%s: probe files\\n' hosts services passwd group >nsswitch
             mount --bind nsswitch /etc/nsswitch.conf; mount --bind hosts /etc/hosts; echo a >password";
         assert_eq!(host.sh(configure), "");
         host.start_daemon("");
@@ -162,10 +171,7 @@ fn node_shows_the_version_of_its_program() {
     let version = host.sh("swarmd --version").replace("swarmd ", "");
     assert_eq!(version.split('+').next(), Some(env!("CARGO_PKG_VERSION")));
     assert_eq!(host.sh("swarmctl version -f {{.Server.Version}}"), version);
-    host.sh(
-        "ip link add eth0 type bridge; ip address add 10.0.0.1/24 dev eth0; ip link set eth0 up
-        swarmctl init --advertise-addr 10.0.0.1",
-    );
+    host.sh(INIT_SWARM);
     let is_listed = || Ok(host.sh("swarmctl node ls --format {{.EngineVersion}}") == version);
     wait_until("the version of the node", is_listed);
 }
@@ -176,24 +182,24 @@ fn unprivileged_node() -> Option<Host> {
     for map in ["uid_map", "gid_map"] {
         fs::write(format!("/proc/{}/{map}", host.init_pid), "0 100000 65536").unwrap();
     }
-    let mut delegate = String::new();
+    let mut delegation_script = String::new();
     for hierarchy in leftovers::cgroups("") {
         let cgroup = hierarchy.join(host.cgroup());
         let path = cgroup.display();
-        delegate += &format!("mkdir -p {path}/daemon; chown -R 100000:100000 {path}\n");
+        delegation_script += &format!("mkdir -p {path}/daemon; chown -R 100000:100000 {path}\n");
         if hierarchy.join("cgroup.controllers").exists() {
             // With version 2, only a process of a delegated cgroup can use it.
-            delegate += &format!("echo $$ >{path}/daemon/cgroup.procs\n");
+            delegation_script += &format!("echo $$ >{path}/daemon/cgroup.procs\n");
         }
     }
-    host.start_daemon(&delegate);
+    host.start_daemon(&delegation_script);
     Some(host)
 }
 
-/// Writes an image with a device, a directory with hard links, and a file of this user.
+/// Writes an image with the device 1:3 (`/dev/null`), a hard link, and a file of the user `owner`.
 fn write_image(path: &Path, owner: u64) {
     let base = busybox::archive(&[("old/a", "a"), ("data/a", "a")]).unwrap();
-    // An archive ends with two empty blocks.
+    // An archive ends with two empty blocks of 512 bytes.
     let mut archive = tar::Builder::new(base[..base.len() - 1024].to_vec());
     let mut header = tar::Header::new_gnu();
     header.set_size(0);
@@ -214,35 +220,39 @@ fn write_image(path: &Path, owner: u64) {
 fn node_works_in_a_user_namespace() {
     let Some(host) = unprivileged_node() else { return };
     write_image(&host.dir.path().join("base.tar"), 65534);
-    write_image(&host.dir.path().join("large.tar"), 70000); // An owner beyond the 65536 IDs.
-    // Scripts and their output. They test removals in layers, devices and hard links, the owner of
-    // a copy, an overlay network with a secret, and a published port.
+    write_image(&host.dir.path().join("unmapped.tar"), 70000); // An owner beyond the 65536 IDs.
+    // Each row is a script and its output.
     #[rustfmt::skip]
     let steps = [
+        // Files that a layer removes stay removed, so the pattern `/own*` matches nothing.
         ("swarmctl image import base.tar base >/dev/null; mkdir context
           printf 'FROM base\\nRUN rm -r /old /owned; mkdir /old; touch /old/b' >context/Dockerfile
           swarmctl build -q -t app context >/dev/null; swarmctl image save -o app.tar app
           swarmctl image rm app >/dev/null; swarmctl builder prune -af >/dev/null
           swarmctl image load -i app.tar >/dev/null
           swarmctl run --rm app sh -c 'echo /old/* /own*'", "/old/b /own*"),
+        // A device works, and the file in the volume keeps both of its hard links.
         ("swarmctl run --rm -u web -v data:/data --device /dev/zero:/dev/other --oom-score-adj -900 \
           --ulimit memlock=-1 app sh -c 'head -c 1 /dev/other >/dev/null && stat -c %h /data/b'", "2"),
+        // A copied file belongs to the root of the container.
         ("swarmctl run -d --name app app sleep 99 >/dev/null; swarmctl cp daemon.json app:/file
           swarmctl exec app stat -c %u /file", "0"),
-        ("ip link add eth0 type bridge; ip address add 10.0.0.1/24 dev eth0; ip link set eth0 up
-          swarmctl init --advertise-addr 10.0.0.1 >/dev/null
+        // An overlay network with a secret, and then a published port.
+        (&format!("{INIT_SWARM}
           swarmctl network create -d overlay --attachable net >/dev/null
           echo hello | swarmctl secret create s - >/dev/null
           swarmctl service create -d --name web --network net -p 81:80 --secret s app \
           nc -ll -p 80 -e cat /run/secrets/s >/dev/null 2>&1
-          timeout 30 swarmctl run --rm --network net app sh -c 'until nc web 80; do :; done 2>/dev/null'", "hello"),
+          timeout 30 swarmctl run --rm --network net app \
+          sh -c 'until nc web 80; do :; done 2>/dev/null'"), "hello"),
         ("timeout 30 sh -c 'until busybox nc 10.0.0.1 81; do :; done 2>/dev/null'", "hello"),
     ];
     for (script, expected) in steps {
         assert_eq!(host.sh(script), expected, "{script}\n{}", host.sh("cat log"));
     }
+    // These commands need IDs or privileges that the namespace lacks, and must say so.
     for command in [
-        "image import large.tar large",
+        "image import unmapped.tar large",
         "run --rm -u 70000 app true",
         "run --rm --group-add 70000 app true",
         "run --rm --storage-opt size=1g app true",

@@ -1,34 +1,38 @@
 //! Commands for the containers, images and volumes of other nodes.
 //!
-//! These checks share the swarm of [`super::exec`]: three managers, and the worker `n4` (node 3)
-//! with the service `web`. Commands go to the manager `n2` (node 1).
+//! These checks share the swarm of [`super::exec`]: three managers, and a worker that runs `web`.
 
 use harness::image::{ImageRecipe, write_archive};
 use harness::{Lab, Node, Signal, wait_until};
 
-use super::exec::{remote_client, run_command, wait_event};
+use super::exec::{assert_failed, finish, remote_client, wait_event};
 
-pub(super) fn check(lab: &Lab) {
-    check_volumes(lab.node(1), lab.node(3));
+/// The index of `n2`, which receives the commands.
+const MANAGER: usize = 1;
+/// The index of `n4`.
+const WORKER: usize = 3;
+
+/// Leaves the volume `twin` on the manager, for [`check_lost_node`].
+pub(super) fn check_commands(lab: &Lab) {
+    check_node_selection(lab.node(MANAGER), lab.node(WORKER));
     check_files_of_a_task(lab);
     check_remote_clients(lab);
 }
 
-/// A command changes the selected node, and no other one.
-fn check_volumes(manager: &Node, worker: &Node) {
+/// A command changes only the selected node. Both nodes have objects called `twin`.
+fn check_node_selection(manager: &Node, worker: &Node) {
     manager.run("volume create twin");
     manager.run("volume create --node n4 twin");
     let list = "volume ls --all-nodes --filter name=twin --format {{.Node}}";
     assert_eq!(manager.run(list), "n2\nn4\n");
     manager.run("volume --node n4 rm twin");
     assert_eq!(manager.run(list), "n2\n");
-    let removal = ["request=Remove", "name=twin", "on node n4"];
-    wait_event(manager, "type=audit", &removal);
+    wait_event(manager, "type=audit", &["request=Remove", "name=twin", "on node n4"]);
     worker.run("volume create spare");
     let pruned = manager.run("system prune --node n4 --force");
     assert!(pruned.contains("Total reclaimed space"), "{pruned}");
-    let pruned = manager.run("volume prune --node n4 --all --force");
-    assert!(pruned.contains("Deleted: spare"), "{pruned}");
+    let pruned_volumes = manager.run("volume prune --node n4 --all --force");
+    assert!(pruned_volumes.contains("Deleted: spare"), "{pruned_volumes}");
     assert_eq!(manager.run(list), "n2\n");
     for node in [manager, worker] {
         node.run("network create --driver bridge --scope local --label spare twin");
@@ -42,7 +46,7 @@ fn check_volumes(manager: &Node, worker: &Node) {
 }
 
 fn check_files_of_a_task(lab: &Lab) {
-    let manager = lab.node(1);
+    let manager = lab.node(MANAGER);
     let names = manager.run("ps --node n4 --format {{.Names}}");
     assert!(names.starts_with("web.1."), "{names}");
     manager.run("exec web.1 /bin/busybox touch /changed-file");
@@ -51,24 +55,23 @@ fn check_files_of_a_task(lab: &Lab) {
     assert_eq!(manager.run(list), "n4\n");
     manager.run("rmi --node n4 committed:1");
     assert_eq!(manager.run(list), "");
-    let archive = lab.dir().join("web.tar");
-    manager.run(&format!("export --output {} web.1", archive.display()));
-    let archive = std::fs::read(archive).unwrap();
-    assert!(String::from_utf8_lossy(&archive).contains("changed-file"));
+    let export = lab.dir().join("web.tar");
+    manager.run(&format!("export --output {} web.1", export.display()));
+    assert!(String::from_utf8_lossy(&std::fs::read(export).unwrap()).contains("changed-file"));
 }
 
 /// Operators ship images and manage nodes, but reach no files of local containers. Readers do
 /// neither.
 fn check_remote_clients(lab: &Lab) {
-    let manager = lab.node(1);
-    let archive = lab.dir().join("shipped.tar");
-    let context = lab.dir().join("context");
+    let manager = lab.node(MANAGER);
+    let archive_path = lab.dir().join("shipped.tar");
+    let context_dir = lab.dir().join("context");
     let recipe = ImageRecipe { name: "shipped:1", ..ImageRecipe::busybox() };
-    write_archive(&recipe, &archive).unwrap();
-    std::fs::create_dir(&context).unwrap();
-    std::fs::write(context.join("Dockerfile"), "FROM shipped:1\nCOPY Dockerfile /\n").unwrap();
-    let archive = archive.to_str().unwrap();
-    let context = context.to_str().unwrap();
+    write_archive(&recipe, &archive_path).unwrap();
+    std::fs::create_dir(&context_dir).unwrap();
+    std::fs::write(context_dir.join("Dockerfile"), "FROM shipped:1\nCOPY Dockerfile /\n").unwrap();
+    let archive = archive_path.to_str().unwrap();
+    let context = context_dir.to_str().unwrap();
     let operator = remote_client(lab, manager, "ci", "operator");
     let reader = remote_client(lab, manager, "viewer", "reader");
     for args in [
@@ -79,33 +82,32 @@ fn check_remote_clients(lab: &Lab) {
         &["system", "df", "--node", "n4"],
         &["commit", "web.1"],
     ] {
-        let (code, _, errors) = run_command(reader(args), "");
-        assert!(code == 1 && errors.contains("may not call"), "{args:?}: {errors}");
-        let (code, _, errors) = run_command(operator(args), "");
-        assert_eq!(code, 0, "{args:?}: {errors}");
+        assert_failed(&finish(reader(args)), "may not call");
+        let finished = finish(operator(args));
+        assert_eq!(finished.code, 0, "{args:?}: {finished:?}");
     }
     let list = "images --all-nodes --format {{.Node}}={{.Tag}} shipped";
+    // The build has made the tag 2, and the two loads the tag 1.
     assert_eq!(manager.run(list), "n2=2\nn2=1\nn4=1\n");
     wait_event(manager, "type=audit", &["request=Load", "user=client ci"]);
     manager.run("create --name private busybox:1");
-    let (code, _, errors) = run_command(operator(&["commit", "private"]), "");
-    assert!(code == 1 && errors.contains("No such container"), "{errors}");
-    let (code, _, errors) = run_command(operator(&["volume", "rm", "twin"]), "");
-    assert!(code == 2 && errors.contains("use --node"), "{errors}"); // 2 is invalid usage.
+    assert_failed(&finish(operator(&["commit", "private"])), "No such container");
+    // A remote client has no node of its own, so it must name one. The code 2 is invalid usage.
+    let unnamed = finish(operator(&["volume", "rm", "twin"]));
+    assert!(unnamed.code == 2 && unnamed.errors.contains("use --node"), "{unnamed:?}");
 }
 
 /// After the worker loses power, lists report it as missing, and `doctor` names the service that
 /// needs its volume.
 pub(super) fn check_lost_node(lab: &mut Lab) {
-    lab.node(1).run(
-        "service create --name lost --constraint node.hostname==n4 --volume data:/data busybox:1",
-    );
+    let flags = "--constraint node.hostname==n4 --volume data:/data";
+    lab.node(MANAGER).run(&format!("service create --name lost {flags} busybox:1"));
     // After a restart, the worker reports its volumes at once, so the managers know of `data`.
-    lab.node(3).stop_daemon(Signal::TERM).unwrap();
-    lab.node(3).start_daemon().unwrap();
-    lab.node(1).wait_output("volume ls --node n4", "data");
-    lab.node_mut(3).power_off();
-    let manager = lab.node(1);
+    lab.node(WORKER).stop_daemon(Signal::TERM).unwrap();
+    lab.node(WORKER).start_daemon().unwrap();
+    lab.node(MANAGER).wait_output("volume ls --node n4", "data");
+    lab.node_mut(WORKER).power_off();
+    let manager = lab.node(MANAGER);
     let listed = manager.refuses("volume ls --all-nodes", "the list lacks n4");
     assert!(listed.output.contains("twin"), "{listed:#?}");
     wait_until("the findings about the service", || {

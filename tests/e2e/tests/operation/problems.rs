@@ -12,10 +12,11 @@ use harness::{HostOptions, Lab, Node, Probe, Signal, run, wait_until};
 use serde_json::json;
 
 /// Creates a manager (node 0) and a worker (node 1) with the host names that the page uses.
-fn start(lab: &mut Lab) {
+fn start_two_machines(lab: &mut Lab) {
     lab.form_swarm(1, 1).unwrap();
     for (node, name) in lab.nodes().iter().zip(["machine-1", "machine-2"]) {
         run(node.command("hostname").unwrap().arg(name)).unwrap();
+        // The daemon reads the host name when it starts.
         node.stop_daemon(Signal::TERM).unwrap();
         node.start_daemon().unwrap();
     }
@@ -34,14 +35,13 @@ fn shell(lab: &Lab, node: &Node, script: &str) -> std::process::Output {
     command.output().unwrap()
 }
 
-/// Runs the commands of a page, and returns their output.
-fn follow_page(lab: &Lab, page: &str) -> String {
+/// Runs the commands of a section such as `FILE#Heading`, and returns their output.
+fn follow_page(lab: &Lab, section: &str) -> String {
     let mut transcript = String::new();
-    for Step { machine, command } in steps(page) {
+    for Step { machine, command } in steps(section) {
         let output = shell(lab, lab.node(machine), &command);
-        let [out, err] =
-            [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
-        transcript += &format!("machine-{}# {command}\n{out}{err}", machine + 1);
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        transcript += &format!("machine-{}# {command}\n{text}", machine + 1);
         // `doctor` fails if it finds problems, also those of the machine on which the test runs.
         let may_fail = command.starts_with("swarmctl doctor");
         assert!(output.status.success() || may_fail, "{transcript}");
@@ -51,24 +51,25 @@ fn follow_page(lab: &Lab, page: &str) -> String {
 }
 
 #[test]
-fn full_disk() {
+fn page_solves_a_full_disk() {
     const DISK_MIB: u32 = 256;
     let host = HostOptions { state_disk_mib: Some(DISK_MIB), ..HostOptions::default() };
     let Some(mut lab) = harness::lab_on(host, &[]) else { return };
-    start(&mut lab);
+    start_two_machines(&mut lab);
     let node = lab.node(1);
+    // The page names the default state directory, so mount the real one there. The tmpfs keeps the
+    // mount point off the host.
     let state = node.dir().join("state");
-    // The page names the default state directory, so mount the real one there.
-    let script = format!(
-        "mount -t tmpfs tmpfs /var/lib && mkdir /var/lib/swarmd && mount --bind {} /var/lib/swarmd \
-         && df --output=avail -B1 /var/lib/swarmd | tail -1",
+    let mount = format!(
+        "mount -t tmpfs tmpfs /var/lib && mkdir /var/lib/swarmd && mount --bind {} /var/lib/swarmd",
         state.display()
     );
-    let free = String::from_utf8(shell(&lab, node, &script).stdout).unwrap();
-    let free: usize = free.trim().parse().unwrap();
+    assert!(shell(&lab, node, &mount).status.success());
+    let df = shell(&lab, node, "df --output=avail -B1 /var/lib/swarmd | tail -1");
+    let free_bytes: usize = String::from_utf8(df.stdout).unwrap().trim().parse().unwrap();
     // An image that leaves 8 MiB of the worker's disk free.
     let mut files = LayerFiles::default();
-    files.add_file("data", 0o600, &vec![0; free - (8 << 20)]).unwrap();
+    files.add_file("data", 0o600, &vec![0; free_bytes - (8 << 20)]).unwrap();
     let archive = lab.dir().join("large.tar");
     write_image("large:1", &json!({}), &[&files.finish().unwrap()], &archive).unwrap();
     node.ctl(&["image", "load", archive.to_str().unwrap()]).unwrap();
@@ -83,9 +84,9 @@ fn full_disk() {
 }
 
 #[test]
-fn stuck_update() {
+fn page_solves_a_stuck_update() {
     let Some(mut lab) = harness::lab() else { return };
-    start(&mut lab);
+    start_two_machines(&mut lab);
     lab.node(0)
         .run("service create --name web --replicas 2 --update-monitor 1s --restart-delay 1s web:1");
     lab.node(0).run("service update -d --env-add PORT=none web"); // The new tasks fail.
@@ -98,53 +99,52 @@ fn stuck_update() {
 }
 
 #[test]
-fn flapping_node() {
+fn page_solves_a_flapping_node() {
     let Some(mut lab) = harness::lab() else { return };
-    start(&mut lab);
+    start_two_machines(&mut lab);
     lab.node(0).run("service create --name web --mode global web:1");
     lab.node(0).run("update --disconnect-grace 1s");
-    let nodes = "node ls --format {{.Hostname}}={{.Status}}";
+    let list_statuses = "node ls --format {{.Hostname}}={{.Status}}";
     lab.node(1).unplug().unwrap();
-    lab.node(0).wait_output(nodes, "machine-2=Down");
+    lab.node(0).wait_output(list_statuses, "machine-2=Down");
     lab.node(1).plug().unwrap();
-    lab.node(0).wait_output(nodes, "machine-2=Ready");
+    lab.node(0).wait_output(list_statuses, "machine-2=Ready");
     follow_page(&lab, "troubleshooting.md#Flapping node");
     lab.node(0).wait_output("node ls --format {{.Hostname}}={{.Availability}}", "machine-2=Active");
     lab.node(0).wait_output("service ls", "2/2");
-    // A short interruption no longer replaces tasks.
+    // The page has raised the grace periods, so a short interruption no longer replaces tasks.
     let tasks = lab.node(0).run("service ps -q web");
-    let losses = || lab.node(1).log_tail(1000).matches("session lost").count();
+    let losses = || lab.node(1).log_tail(usize::MAX).matches("session lost").count();
     let before = losses();
     lab.node(1).unplug().unwrap();
     wait_until("the interruption", || Ok(losses() > before));
     lab.node(1).plug().unwrap();
-    lab.node(0).wait_output("node ls --format {{.Hostname}}={{.Status}}", "machine-2=Ready");
+    lab.node(0).wait_output(list_statuses, "machine-2=Ready");
     assert_eq!(lab.node(0).run("service ps -q web"), tasks);
 }
 
 #[test]
-fn address_conflict() {
+fn page_solves_an_address_conflict() {
+    const OFFICE_SUBNET: &str = "10.50.0.0/24";
     const OFFICE: &str = "10.50.0.9:8000";
     let Some(mut lab) = harness::lab() else { return };
-    start(&mut lab);
+    start_two_machines(&mut lab);
     // The namespace outside the cluster plays a router, and a machine in an office behind it.
-    let router = lab.outside_addresses()[0].to_string();
-    let server = lab.stay_outside(|| {
+    let router = lab.outside_addresses()[0];
+    let server_thread = lab.stay_outside(|| {
         run(Command::new("ip").args(["link", "set", "lo", "up"]))?;
-        let mut add = Command::new("ip");
-        run(add.args(["address", "add", "10.50.0.9/32", "dev", "lo"]))?;
+        run(Command::new("ip").args(["address", "add", "10.50.0.9/32", "dev", "lo"]))?;
         Ok(TcpListener::bind(OFFICE)?)
     });
-    let _server = server.join().unwrap().unwrap(); // Listens until the test ends.
+    let _server = server_thread.join().unwrap().unwrap(); // Listens until the test ends.
     // The network comes first: once the nodes have a route to its subnet, managers refuse it.
-    lab.node(0).run("network create -d overlay --subnet 10.50.0.0/24 backend");
+    lab.node(0).run(&format!("network create -d overlay --subnet {OFFICE_SUBNET} backend"));
     for node in lab.nodes() {
-        let route = ["route", "add", "10.50.0.0/24", "via", &router];
-        run(Command::new("ip").args(["-n", node.namespace()]).args(route)).unwrap();
+        node.net().ip(&format!("route add {OFFICE_SUBNET} via {router}")).unwrap();
     }
     lab.node(0)
         .run("service create --name web --network backend --constraint node.role==worker web:1");
-    let reaches_office = || {
+    let task_reaches_office = || {
         let id = lab.node(0).run("service ps -q --no-trunc --filter desired-state=running web");
         let worker = 1;
         let probe = Probe::of_task(&lab, worker, id.trim(), "web.1").unwrap();
@@ -152,18 +152,19 @@ fn address_conflict() {
         let connect = || Ok(TcpStream::connect_timeout(&office, Duration::from_secs(2))?);
         probe.within(connect).is_ok()
     };
-    assert!(!reaches_office());
+    assert!(!task_reaches_office());
     let transcript = follow_page(&lab, "troubleshooting.md#Address conflict");
-    assert!(transcript.contains("10.50.0.0/24"), "{transcript}");
-    assert!(reaches_office());
+    assert!(transcript.contains(OFFICE_SUBNET), "{transcript}");
+    assert!(task_reaches_office());
 }
 
 /// Only checks that the commands run and report no skew: the nodes share one clock, which cannot be
 /// faked for static programs. `large_clock_differences_are_reported` tests the message.
 #[test]
-fn clock_skew() {
+fn page_finds_no_clock_skew() {
     let Some(mut lab) = harness::lab() else { return };
-    start(&mut lab);
+    start_two_machines(&mut lab);
     let transcript = follow_page(&lab, "troubleshooting.md#Wrong clock");
+    // A skew is reported as "the clock is 9 s behind that of the leader".
     assert!(!transcript.contains("that of the leader"), "{transcript}");
 }

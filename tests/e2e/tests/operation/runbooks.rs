@@ -1,7 +1,7 @@
 //! Executes the commands of the pages in `docs/howto` as written, after causing the failure that
 //! the page describes.
 //!
-//! `machine-N` is node N, and `192.0.2.N` its address. Paths are mapped to directories of the lab.
+//! `machine-N` is the node with index N - 1, and `192.0.2.N` its address. Paths lead into the lab.
 //! A token `SWMTKN-1-...` is the last one that a command has printed.
 
 use std::io::{Read as _, Write as _};
@@ -12,6 +12,8 @@ use anyhow::ensure;
 use harness::image::ImageRecipe;
 use harness::pages::{Step, steps};
 use harness::{Lab, Node, Signal, has_containers, wait_for, wait_ok, wait_until};
+
+use super::terminal::has_terminals;
 
 /// The size of the swarm in which the troubleshooting and backup pages run.
 const NODES: usize = 5;
@@ -32,19 +34,19 @@ impl<'a> Runner<'a> {
 
     /// Replaces names, addresses and paths of the documentation with those of the lab.
     fn translate(&self, step: &Step) -> String {
-        let node = self.lab.node(step.machine);
         let mut command = step.command.replace("SWMTKN-1-...", &self.token);
         for (index, node) in self.lab.nodes().iter().enumerate() {
             let number = index + 1;
             command = command.replace(&format!("machine-{number}"), node.name());
             command = command.replace(&format!("192.0.2.{number}"), &node.address().to_string());
         }
-        let text = |path: PathBuf| path.display().to_string();
+        let display = |path: PathBuf| path.display().to_string();
         command
-            .replace("/var/lib/swarmd", &text(node.dir().join("state")))
-            .replace("/root/", &format!("{}/", text(self.lab.dir().join("root"))))
+            .replace("/var/lib/swarmd", &display(self.lab.node(step.machine).dir().join("state")))
+            .replace("/root/", &format!("{}/", display(self.lab.dir().join("root"))))
     }
 
+    /// Runs a step and returns its output. The lab has no systemd, so its commands are imitated.
     fn run(&mut self, step: &Step) -> String {
         let node = self.lab.node(step.machine);
         if let Some(action) = step.command.strip_prefix("systemctl ") {
@@ -55,13 +57,13 @@ impl<'a> Runner<'a> {
                     node.stop_daemon(Signal::TERM).unwrap();
                     node.start_daemon().unwrap();
                 }
-                other => panic!("{other}"),
+                other => panic!("`systemctl {other}` is not imitated"),
             }
             return String::new();
         }
         let command = self.translate(step);
-        if let Some(service) = command.strip_prefix("systemd-run --unit swarm-backup ") {
-            return self.run_backup_unit(node, service);
+        if let Some(backup_command) = command.strip_prefix("systemd-run --unit swarm-backup ") {
+            return self.run_backup_unit(node, backup_command);
         }
         let output = shell(node, self.lab, &command);
         if let Some((_, rest)) = output.split_once("SWMTKN-1-") {
@@ -77,7 +79,7 @@ impl<'a> Runner<'a> {
             .args(["-c", &format!("exec {command}")])
             .spawn()
             .unwrap();
-        let written = wait_for("the first backup", || {
+        let backup_name = wait_for("the first backup", || {
             let files = std::fs::read_dir(self.lab.dir().join("root"))?.flatten();
             let mut names = files.filter_map(|file| file.file_name().into_string().ok());
             let name = names.find(|name| name.starts_with("daily-"));
@@ -85,22 +87,22 @@ impl<'a> Runner<'a> {
         });
         child.kill().unwrap();
         child.wait().unwrap();
-        written.unwrap()
+        backup_name.unwrap()
     }
 }
 
 /// A command that has `swarmctl` in its `PATH`, and the daemon of the node in `SWARM_HOST`.
 fn command_for(node: &Node, lab: &Lab, program: &str) -> Command {
-    let programs = lab.programs().swarmctl.parent().unwrap().to_owned();
+    let bin_dir = lab.programs().swarmctl.parent().unwrap().to_owned();
     let path = std::env::var("PATH").unwrap_or_default();
     let mut command = Command::new(program);
     command
-        .env("PATH", format!("{}:{path}", programs.display()))
+        .env("PATH", format!("{}:{path}", bin_dir.display()))
         .env("SWARM_HOST", format!("unix://{}", node.socket().display()));
     command
 }
 
-/// Runs a command on a terminal, and confirms its questions.
+/// Runs a command on a terminal, which the program `script` provides, and confirms its questions.
 fn shell(node: &Node, lab: &Lab, command: &str) -> String {
     let mut child = command_for(node, lab, "script")
         .args(["-qec", command, "/dev/null"])
@@ -119,13 +121,12 @@ fn shell(node: &Node, lab: &Lab, command: &str) -> String {
     output
 }
 
-/// Waits until this many nodes are ready, and this many managers reachable, without other members
-/// of the Raft group.
+/// Waits until this many nodes are ready, and this many managers reachable. No Raft member may lack
+/// a node, which `node ls` would show as `raft-member-ID`.
 fn wait_nodes(node: &Node, ready: usize, managers: usize) {
     wait_ok("the nodes", || {
         let format = "{{.Status}} {{.ManagerStatus}} {{.Hostname}}";
-        let list = ["node", "ls", "--format", format];
-        let nodes = node.ctl(&list)?;
+        let nodes = node.ctl(&["node", "ls", "--format", format])?;
         let count = |words: &[&str]| {
             let has_word = |line: &&str| words.iter().any(|word| line.contains(word));
             nodes.lines().filter(has_word).count()
@@ -153,14 +154,46 @@ fn lose_disk(lab: &mut Lab, node: usize) {
     lab.node(node).start_daemon().unwrap();
 }
 
+fn run_steps<'a>(lab: &Lab, steps: impl IntoIterator<Item = &'a Step>) {
+    let mut runner = Runner::new(lab);
+    for step in steps {
+        println!("{step:?}");
+        runner.run(step);
+    }
+}
+
+fn run_page(lab: &Lab, page: &str) {
+    run_steps(lab, &steps(page));
+}
+
+/// The page creates backups on the first machine, and restores them on the last two after all
+/// others were lost.
+fn run_backup_page(lab: &mut Lab) {
+    let sections = ["Create backups", "Restore a swarm", "Copy the state directory"];
+    let all = sections.iter().flat_map(|section| steps(&format!("backup.md#{section}")));
+    let (create, restore): (Vec<Step>, Vec<Step>) = all.partition(|step| step.machine == 0);
+    assert!(!create.is_empty());
+    run_steps(lab, &create);
+    for machine in [NODES - 2, NODES - 1] {
+        for node in 0..NODES {
+            lab.node_mut(node).power_off();
+        }
+        lose_disk(lab, machine);
+        let for_machine: Vec<_> = restore.iter().filter(|step| step.machine == machine).collect();
+        assert!(!for_machine.is_empty());
+        run_steps(lab, for_machine);
+        wait_nodes(lab.node(machine), 1, 1);
+    }
+}
+
 mod slow {
     use super::*;
 
     #[test]
     fn runbooks_work_as_written() {
+        // The daemons accept a validity of certificates of as little as one second.
         let Some(mut lab) = harness::lab_with(&["--cert-expiry-min", "1"]) else { return };
-        if Command::new("script").arg("--version").output().is_err() {
-            println!("missing: needs the script program (package bsdutils)");
+        if !has_terminals() {
             return;
         }
         lab.form_swarm(MANAGERS, NODES - MANAGERS).unwrap();
@@ -185,8 +218,8 @@ mod slow {
         wait_nodes(lab.node(0), NODES, MANAGERS);
 
         // A certificate that expires while the node is off.
-        lab.node(0).ctl(&["update", "--cert-expiry", "10s"]).unwrap();
-        lab.node(0).ctl(&["swarm", "ca", "--rotate"]).unwrap();
+        lab.node(0).run("update --cert-expiry 10s");
+        lab.node(0).run("swarm ca --rotate");
         lab.node(1).stop_daemon(Signal::TERM).unwrap();
         // Detecting the stopped node takes longer than the 10 s for which its certificate is valid.
         wait_down(lab.node(0));
@@ -196,8 +229,7 @@ mod slow {
         run_page(&lab, "troubleshooting.md#Expired certificate");
         run_page(&lab, "troubleshooting.md#Lost disk");
         // The node has left the Raft group and is a worker now.
-        let promote = ["node", "promote", lab.node(1).name()];
-        lab.node(0).ctl(&promote).unwrap();
+        lab.node(0).run(&format!("node promote {}", lab.node(1).name()));
         wait_nodes(lab.node(0), NODES, MANAGERS);
 
         // Two lost managers, of which one is replaced.
@@ -207,22 +239,18 @@ mod slow {
         run_page(&lab, "troubleshooting.md#Lost disk");
         wait_nodes(lab.node(0), NODES - 1, MANAGERS);
 
-        // Backups, and two new machines without the swarm.
+        // Backups, which are restored on two empty machines in turn.
         run_backup_page(&mut lab);
     }
 }
 
-/// The new machine has neither the built image nor the volume, and no other machine runs.
+/// After the loss of all machines, a new one without the built image or the volume takes over.
 #[test]
 fn application_returns_after_the_loss_of_all_machines() {
-    if !has_containers() {
+    if !has_containers() || !has_terminals() {
         return;
     }
     let Some(mut lab) = harness::lab() else { return };
-    if Command::new("script").arg("--version").output().is_err() {
-        println!("missing: needs the script program (package bsdutils)");
-        return;
-    }
     lab.form_swarm(1, 1).unwrap(); // One manager and one worker.
     lab.load_image(&ImageRecipe::busybox()).unwrap();
     let context = lab.dir().join("context");
@@ -236,78 +264,33 @@ fn application_returns_after_the_loss_of_all_machines() {
     let write = ["exec", "db.1", "/bin/busybox", "sh", "-c", "echo row > /data/rows"];
     manager.ctl(&write).unwrap();
 
-    let all = steps("backup.md#If all machines are lost");
+    // The page saves on the first machine, and restores on the new one.
     let (save, restore): (Vec<Step>, Vec<Step>) =
-        all.into_iter().partition(|step| step.machine == 0);
-    let mut runner = Runner::new(&lab);
-    // The first command of the page creates the key.
-    for step in steps("backup.md#Create backups").iter().take(1).chain(&save) {
-        runner.run(step);
-    }
+        steps("backup.md#If all machines are lost").into_iter().partition(|step| step.machine == 0);
+    // The first command of the page creates the key that encrypts backups.
+    run_steps(&lab, steps("backup.md#Create backups").iter().take(1).chain(&save));
     lab.node_mut(0).power_off();
     lab.node_mut(1).power_off();
     let new_node = lab.add_node().unwrap();
     lab.node(new_node).start_daemon().unwrap();
-    let mut runner = Runner::new(&lab);
-    for step in &restore {
-        runner.run(step);
-    }
+    run_steps(&lab, &restore);
     let files = wait_ok("the service", || {
         lab.node(new_node).try_run("exec db.1 /bin/busybox cat /built /data/rows")
     });
     assert_eq!(files, "image\nrow\n");
 }
 
-fn run_page(lab: &Lab, page: &str) {
-    let mut runner = Runner::new(lab);
-    for step in steps(page) {
-        println!("{page}: {step:?}");
-        runner.run(&step);
-    }
-}
-
-/// The page creates backups on the first machine, and restores them on the last two after all
-/// others were lost.
-fn run_backup_page(lab: &mut Lab) {
-    let page = "backup.md";
-    let sections = ["Create backups", "Restore a swarm", "Copy the state directory"];
-    let all = sections.iter().flat_map(|section| steps(&format!("{page}#{section}")));
-    let (create, restore): (Vec<Step>, Vec<Step>) = all.partition(|step| step.machine == 0);
-    let run = |lab: &Lab, steps: Vec<&Step>| {
-        assert!(!steps.is_empty());
-        let mut runner = Runner::new(lab);
-        for step in steps {
-            println!("{page}: {step:?}");
-            runner.run(step);
-        }
-    };
-    run(lab, create.iter().collect());
-    for machine in [NODES - 2, NODES - 1] {
-        for node in 0..NODES {
-            lab.node_mut(node).power_off();
-        }
-        std::fs::remove_dir_all(lab.node(machine).dir().join("state")).unwrap();
-        lab.node_mut(machine).power_on().unwrap();
-        lab.node(machine).start_daemon().unwrap();
-        let is_for_machine = |step: &&Step| step.machine == machine;
-        run(lab, restore.iter().filter(is_for_machine).collect());
-        wait_nodes(lab.node(machine), 1, 1);
-    }
-}
-
 #[test]
 fn release_strategies_and_scaling_work_as_written() {
     let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(1, 0).unwrap();
-    for version in ["1", "2"] {
-        lab.load_example(version).unwrap();
-    }
+    lab.load_examples().unwrap();
     let node = lab.node(0);
     let mut runner = Runner::new(&lab);
     node.run(
         "service create --name web --replicas 2 --update-monitor 0s --rollback-monitor 0s web:1",
     );
-    for (page, expected, version) in [
+    for (page, expected, running_image) in [
         ("releases.md#Rolling", "converged", "web:2"),
         ("releases.md#Recreate", "converged", "web:1"),
         ("releases.md#Canary", "5% to 1 new task", "web:1"),
@@ -318,6 +301,6 @@ fn release_strategies_and_scaling_work_as_written() {
         let output: String = steps(page).iter().map(|step| runner.run(step)).collect();
         assert!(output.contains(expected), "{page}: {output}");
         let images = node.run("service ps --filter desired-state=running --format {{.Image}} web");
-        assert_eq!(images.lines().collect::<Vec<_>>(), [version; 2], "{page}");
+        assert_eq!(images.lines().collect::<Vec<_>>(), [running_image; 2], "{page}");
     }
 }

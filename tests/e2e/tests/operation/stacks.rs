@@ -3,7 +3,7 @@
 use harness::{HostOptions, Lab};
 
 /// Has two errors: another service publishes port 8080, and the external secret does not exist.
-const INVALID: &str = "\
+const INVALID_FILE: &str = "\
 services:
   web:
     image: busybox:1
@@ -20,8 +20,8 @@ secrets:
   key: {external: true}
 ";
 
-/// A service that waits for a job, which runs the program in `$STEP`.
-const MIGRATED: &str = "\
+/// A service that waits for a job, which runs the busybox program in `$STEP`, such as `true`.
+const FILE_WITH_MIGRATION: &str = "\
 services:
   migrate:
     image: busybox:1
@@ -35,15 +35,15 @@ services:
     deploy: {update_config: {monitor: 100ms}, rollback_config: {monitor: 100ms}}
 ";
 
-/// Runs `swarmctl stack` with a compose file, and `step` in `$STEP`, which is empty where it does
-/// not matter. Returns whether it succeeded, and all output.
-fn stack(lab: &Lab, file: &str, step: &str, words: &str) -> (bool, String) {
-    std::fs::write(lab.dir().join("compose.yaml"), file).unwrap();
+/// Runs `swarmctl stack` with a compose file, and `program` in `$STEP`, which is empty where it
+/// does not matter. Returns all that it printed, as an error if it fails.
+fn stack(lab: &Lab, yaml: &str, program: &str, words: &str) -> Result<String, String> {
+    std::fs::write(lab.dir().join("compose.yaml"), yaml).unwrap();
     let mut command = lab.node(0).ctl_command(&["stack"]);
-    command.args(words.split(' ')).current_dir(lab.dir()).env("STEP", step);
+    command.args(words.split(' ')).current_dir(lab.dir()).env("STEP", program);
     let output = command.output().unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    (output.status.success(), text)
+    if output.status.success() { Ok(text) } else { Err(text) }
 }
 
 fn check_rejection(lab: &Lab) {
@@ -52,8 +52,7 @@ fn check_rejection(lab: &Lab) {
     let kinds = ["service", "network", "secret", "config"];
     let objects = || kinds.map(|kind| node.ctl(&[kind, "ls", "-q"]).unwrap());
     let before = objects();
-    let (is_success, text) = stack(lab, INVALID, "", "deploy shop");
-    assert!(!is_success, "{text}");
+    let text = stack(lab, INVALID_FILE, "", "deploy shop").unwrap_err();
     for part in [
         "compose.yaml:6:9: services.web.ports.1: ",
         "in use by service other",
@@ -65,32 +64,28 @@ fn check_rejection(lab: &Lab) {
 }
 
 fn check_rollback(lab: &Lab) {
-    let succeeds = |step, words| {
-        let (is_success, text) = stack(lab, MIGRATED, step, words);
-        assert!(is_success, "{words}: {text}");
-        text
-    };
+    let succeeds = |program, words| stack(lab, FILE_WITH_MIGRATION, program, words).unwrap();
+    let fails =
+        |program| stack(lab, FILE_WITH_MIGRATION, program, "deploy --wait shop").unwrap_err();
     // The second command has nothing to change, but something to wait for.
     succeeds("true", "deploy shop");
     succeeds("true", "deploy --wait shop");
-    let running = "ps --filter desired-state=running --format {{.CurrentState}} shop";
-    assert!(succeeds("", running).starts_with("Running"));
+    let list_running = "ps --filter desired-state=running --format {{.CurrentState}} shop";
+    assert!(succeeds("", list_running).starts_with("Running"));
 
-    // The job fails, so `web` can never start. Repeating the deployment fails too, as does another
-    // one with `test`, which exits with 1 without arguments.
+    // The job fails, so `web` can never start. Repeating the deployment fails too.
     for _ in 0..2 {
-        let (is_success, text) = stack(lab, MIGRATED, "false", "deploy --wait shop");
-        assert!(!is_success, "{text}");
+        let text = fails("false");
         for part in ["shop_migrate", "exit (1)", "`swarmctl stack rollback shop`"] {
             assert!(text.contains(part), "{part}: {text}");
         }
     }
-    let (is_success, text) = stack(lab, MIGRATED, "test", "deploy --wait shop");
-    assert!(!is_success, "{text}");
+    fails("test"); // The rollback must skip both failed deployments; `test` alone exits with 1.
     succeeds("", "rollback --wait shop");
     let history = succeeds("", "history --format {{.Result}}:{{.Summary}} shop");
     let lines: Vec<&str> = history.lines().collect();
-    // In a summary, `+` marks a created service and `~` a changed one.
+    // The deployments ran `true`, `false` and `test`, and the fourth is the rollback. In a summary,
+    // `+` marks a created service and `~` a changed one.
     assert!(lines[0].starts_with("succeeded:+shop_"), "{history}");
     assert!(lines[2].starts_with("failed:~shop_"), "{history}");
     assert!(lines[3].ends_with(":rollback to 1"), "{history}");
@@ -100,7 +95,7 @@ fn check_rollback(lab: &Lab) {
 }
 
 #[test]
-fn failed_deployments_name_the_cause_and_the_way_back() {
+fn invalid_deployments_change_nothing_and_failed_ones_are_rolled_back() {
     let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else { return };
     check_rejection(&lab);
     check_rollback(&lab);

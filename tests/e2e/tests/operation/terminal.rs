@@ -3,20 +3,25 @@
 use std::io::{Read as _, Write as _};
 use std::process::{Child, Command, Stdio};
 
-use harness::{Node, TIMEOUT, has_program, missing, wait_until};
+use harness::{Node, TIMEOUT, has_package, wait_until};
 
 /// Whether this machine can run programs in a terminal. Prints the reason if not.
 pub(super) fn has_terminals() -> bool {
-    let has_script = has_program("script");
-    if !has_script {
-        missing("needs `script` of the Debian package bsdutils");
-    }
-    has_script
+    has_package("script", "bsdutils")
 }
 
-/// A terminal with 33 rows and 44 columns.
+/// The initial size of a terminal.
+pub(super) const ROWS: u16 = 33;
+pub(super) const COLUMNS: u16 = 44;
+
+/// The program and arguments of a command, which must contain no spaces, as a line of the shell.
+pub(super) fn shell_line(command: &Command) -> String {
+    let words = [command.get_program()].into_iter().chain(command.get_args());
+    words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ")
+}
+
 pub(super) struct Terminal {
-    /// The program `script`, which provides the terminal and relays its input and output.
+    /// The program `script` under `timeout`. It provides the terminal, and relays input and output.
     script: Child,
     /// The path of the pseudo-terminal, such as `/dev/pts/3`.
     device: String,
@@ -25,32 +30,29 @@ pub(super) struct Terminal {
 impl Terminal {
     /// Runs `swarmctl` with arguments that contain no spaces.
     pub(super) fn open(node: &Node, args: &[&str]) -> Self {
-        let ctl = node.ctl_command(args);
-        let words: Vec<_> = [ctl.get_program()]
-            .into_iter()
-            .chain(ctl.get_args())
-            .map(|word| word.to_string_lossy())
-            .collect();
-        let command = format!("stty rows 33 cols 44; tty; exec {}", words.join(" "));
+        let ctl = shell_line(&node.ctl_command(args));
+        // `tty` prints the device as the first line.
+        let command = format!("stty rows {ROWS} cols {COLUMNS}; tty; exec {ctl}");
         // `timeout` ends `script`, so that a read of missing output fails instead of hanging.
         let script = Command::new("timeout")
             .arg(TIMEOUT.as_secs().to_string())
-            .args(["script", "-qec", &command, "/dev/null"])
+            .args(["script", "--quiet", "--return", "--command", &command, "/dev/null"])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            .spawn();
-        let mut terminal = Self { script: script.unwrap(), device: String::new() };
-        terminal.device = terminal.until("\n").trim().to_owned();
+            .spawn()
+            .unwrap();
+        let mut terminal = Self { script, device: String::new() };
+        terminal.device = terminal.read_until("\n").trim().to_owned();
         terminal
     }
 
     /// Reads the output up to a text, and returns it.
-    pub(super) fn until(&mut self, text: &str) -> String {
+    pub(super) fn read_until(&mut self, text: &str) -> String {
         let output = self.script.stdout.as_mut().unwrap();
         let mut read = String::new();
         let mut byte = [0];
         while !read.ends_with(text) {
-            assert_eq!(output.read(&mut byte).unwrap(), 1, "{text:?} in {read:?}");
+            assert_eq!(output.read(&mut byte).unwrap(), 1, "no {text:?} in {read:?}");
             read.push(char::from(byte[0]));
         }
         read
@@ -62,13 +64,13 @@ impl Terminal {
     }
 
     /// Changes the size, and waits until the shell at the other end has it.
-    pub(super) fn resize(&mut self, rows: &str, columns: &str) {
-        let stty = ["-F", &self.device, "rows", rows, "cols", columns];
-        harness::run(Command::new("stty").args(stty)).unwrap();
+    pub(super) fn resize(&mut self, rows: u16, columns: u16) {
+        let stty = format!("-F {} rows {rows} cols {columns}", self.device);
+        harness::run(Command::new("stty").args(harness::words(&stty))).unwrap();
         wait_until("the new size", || {
-            // The quotes keep `>!` out of the echo of the typed line, so only its output matches.
+            // The quotes around `!` keep `>!` out of the echoed line, so only its output matches.
             self.press("echo \"<$(busybox stty size)>\"'!'\n");
-            Ok(self.until(">!").ends_with(&format!("<{rows} {columns}>!")))
+            Ok(self.read_until(">!").ends_with(&format!("<{rows} {columns}>!")))
         });
     }
 

@@ -25,21 +25,25 @@ const SECRETS: [&str; 3] = ["hunter2-variable", "hunter2-label", "hunter2-argume
 const COMMAND: &str = "swarmctl service create";
 const REQUEST: &str = "swarm.control.v1.Control/CreateService";
 
-/// The spans of the trace as (node, name, name of the parent). Node 0 is the leader, 1 the manager
-/// that receives the request, 2 the worker, and `None` the client. The root has no parent: "".
+const LEADER: usize = 0;
+/// The manager that receives the requests.
+const FOLLOWER: usize = 1;
+const WORKER: usize = 2;
+
+/// The spans as (node or `None` for the client, name, name of the parent or "" for the root).
 const EXPECTED: [(Option<usize>, &str, &str); 12] = [
     (None, COMMAND, ""),
-    (Some(1), REQUEST, COMMAND),
-    (Some(1), "Raft write", REQUEST),
-    (Some(0), "orchestrator", REQUEST),
-    (Some(0), "allocator", REQUEST),
-    (Some(0), "scheduler", REQUEST),
-    (Some(0), "dispatcher", REQUEST),
-    (Some(2), "prepare container", "dispatcher"),
-    (Some(2), "pull image", "prepare container"),
-    (Some(2), "create container", "prepare container"),
-    (Some(2), "attach networks", "prepare container"),
-    (Some(2), "start container", "dispatcher"),
+    (Some(FOLLOWER), REQUEST, COMMAND),
+    (Some(FOLLOWER), "Raft write", REQUEST),
+    (Some(LEADER), "orchestrator", REQUEST),
+    (Some(LEADER), "allocator", REQUEST),
+    (Some(LEADER), "scheduler", REQUEST),
+    (Some(LEADER), "dispatcher", REQUEST),
+    (Some(WORKER), "prepare container", "dispatcher"),
+    (Some(WORKER), "pull image", "prepare container"),
+    (Some(WORKER), "create container", "prepare container"),
+    (Some(WORKER), "attach networks", "prepare container"),
+    (Some(WORKER), "start container", "dispatcher"),
 ];
 
 /// An OTLP collector that sends all spans that it receives to the test.
@@ -52,7 +56,7 @@ impl TraceService for Collector {
         request: Request<ExportTraceServiceRequest>,
     ) -> Result<Response<ExportTraceServiceResponse>, Status> {
         for spans in request.into_inner().resource_spans {
-            // The test may have ended.
+            // The test may have ended, or have stopped reading.
             drop(self.0.try_send(spans));
         }
         Ok(Response::new(ExportTraceServiceResponse::default()))
@@ -65,12 +69,10 @@ impl Collector {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(async {
             let incoming = TcpIncoming::from(tokio::net::TcpListener::from_std(listener)?);
-            let stopped = async { drop(stop.await) };
-            let service = TraceServiceServer::new(self);
-            let serving = Server::builder().add_service(service);
+            let router = Server::builder().add_service(TraceServiceServer::new(self));
             tokio::select! {
-                served = serving.serve_with_incoming(incoming) => Ok(served?),
-                () = stopped => Ok(()),
+                served = router.serve_with_incoming(incoming) => Ok(served?),
+                _ = stop => Ok(()),
             }
         })
     }
@@ -87,7 +89,7 @@ struct Span {
 /// Spans by ID.
 type Trace = BTreeMap<Vec<u8>, Span>;
 
-/// Receives spans until a trace contains all expected ones.
+/// Receives spans until a trace contains all expected ones. Asserts that none has a secret.
 fn receive(collected: &Receiver<ResourceSpans>) -> Trace {
     let mut traces: BTreeMap<Vec<u8>, Trace> = BTreeMap::new();
     let is_complete = |trace: &Trace| {
@@ -99,13 +101,12 @@ fn receive(collected: &Receiver<ResourceSpans>) -> Trace {
             .recv_timeout(TIMEOUT)
             .unwrap_or_else(|_| panic!("no trace is complete: {traces:#?}"));
         let text = format!("{spans:?}");
-        for secret in SECRETS {
-            assert!(!text.contains(secret), "{text}");
-        }
+        assert!(!SECRETS.iter().any(|secret| text.contains(secret)), "{text}");
         let resource = spans.resource.unwrap();
-        let host = resource.attributes.iter().find(|attribute| attribute.key == "host.name");
-        let host = match host.and_then(|host| host.value.clone()?.value) {
-            Some(Value::StringValue(host)) => host,
+        let attribute =
+            resource.attributes.into_iter().find(|attribute| attribute.key == "host.name");
+        let host = match attribute.and_then(|attribute| attribute.value?.value) {
+            Some(Value::StringValue(name)) => name,
             other => panic!("the host is {other:?}"),
         };
         for span in spans.scope_spans.into_iter().flat_map(|scope| scope.spans) {
@@ -115,9 +116,8 @@ fn receive(collected: &Receiver<ResourceSpans>) -> Trace {
                 Span { host: host.clone(), parent_id: span.parent_span_id, name: span.name };
             trace.insert(span.span_id, received);
         }
-        if let Some((id, _)) = traces.iter().find(|(_, trace)| is_complete(trace)) {
-            let id = id.clone();
-            return traces.remove(&id).unwrap();
+        if let Some(trace) = traces.values_mut().find(|trace| is_complete(trace)) {
+            return std::mem::take(trace);
         }
     }
 }
@@ -130,17 +130,15 @@ fn trace_connects_a_command_with_the_start_of_its_container() {
     let endpoint = format!("http://{address}");
     let environment = [
         ("OTEL_EXPORTER_OTLP_ENDPOINT", &*endpoint),
-        ("OTEL_EXPORTER_OTLP_TIMEOUT", "1000"),
+        ("OTEL_EXPORTER_OTLP_TIMEOUT", "1000"), // Both short times are in milliseconds.
         ("OTEL_BSP_SCHEDULE_DELAY", "100"),
     ];
-    let programs = harness::with_environment(lab.programs(), lab.dir(), &environment).unwrap();
-    lab.install(programs);
+    lab.install(harness::with_environment(lab.programs(), lab.dir(), &environment).unwrap());
     lab.form_swarm(2, 1).unwrap(); // Two managers and one worker.
     lab.wait_nodes_ready(3);
     lab.load_examples().unwrap();
 
-    // A manager that is not the leader receives the requests.
-    let command = |line: &str| lab.node(1).ctl_command(&harness::words(line));
+    let command = |line: &str| lab.node(FOLLOWER).ctl_command(&harness::words(line));
     let create = |name: &str| {
         let [variable, label, argument] = SECRETS;
         command(&format!(
@@ -149,16 +147,16 @@ fn trace_connects_a_command_with_the_start_of_its_container() {
         ))
     };
     // Tracing is on for a client that has the address of the collector.
-    let run_traced = |mut command: std::process::Command| {
-        command.env("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint);
-        lab.outside(|| run(&mut command))
+    let run_traced = |mut client: std::process::Command| {
+        client.env("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint);
+        lab.outside(|| run(&mut client))
     };
     run(&mut command("network create shop")).unwrap();
     // The collector accepts connections but does not respond yet, which must not delay anything.
     run(&mut create("untraced")).unwrap();
     run_traced(command("service ls")).unwrap();
 
-    let (sender, collected) = sync_channel(10_000);
+    let (sender, collected) = sync_channel(10_000); // This is room for all spans of the test.
     let (stop_collector, stopped) = oneshot::channel();
     let collector = lab.stay_outside(move || Collector(sender).serve(listener, stopped));
     run_traced(create("traced")).unwrap();
@@ -180,13 +178,11 @@ fn trace_connects_a_command_with_the_start_of_its_container() {
     let output = wrong.env("OTEL_EXPORTER_OTLP_ENDPOINT", "localhost:4317").output().unwrap();
     let warning = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{warning}");
-    assert!(
-        warning.contains("OTEL_EXPORTER_OTLP_ENDPOINT is \"localhost:4317\": it must be"),
-        "{warning}"
-    );
+    let expected = "OTEL_EXPORTER_OTLP_ENDPOINT is \"localhost:4317\": it must be";
+    assert!(warning.contains(expected), "{warning}");
 }
 
-/// A collector is optional, so the daemon starts, and its log also says what to do next.
+/// A collector is optional, so the daemon starts, and logs its usual hint at `init` and `join`.
 #[test]
 fn daemon_starts_without_a_supported_collector() {
     let Some(mut lab) = harness::lab() else { return };
@@ -194,11 +190,10 @@ fn daemon_starts_without_a_supported_collector() {
         ("OTEL_EXPORTER_OTLP_ENDPOINT", "http://collector:4318"),
         ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf"),
     ];
-    let programs = harness::with_environment(lab.programs(), lab.dir(), &environment).unwrap();
-    lab.install(programs);
-    let node = lab.add_node().unwrap();
-    lab.node(node).start_daemon().unwrap();
-    let client = format!("swarmctl --host unix://{}", lab.node(node).socket().display());
+    lab.install(harness::with_environment(lab.programs(), lab.dir(), &environment).unwrap());
+    let index = lab.add_node().unwrap();
+    lab.node(index).start_daemon().unwrap();
+    let client = format!("swarmctl --host unix://{}", lab.node(index).socket().display());
     let expected = [
         "traces are off error=OTEL_EXPORTER_OTLP_PROTOCOL is \"http/protobuf\": only grpc",
         &format!(
@@ -206,7 +201,7 @@ fn daemon_starts_without_a_supported_collector() {
         ),
     ];
     wait_ok("the log", || {
-        let log = lab.node(node).log_tail(20);
+        let log = lab.node(index).log_tail(usize::MAX);
         ensure!(expected.iter().all(|text| log.contains(text)), log);
         Ok(())
     });

@@ -12,7 +12,7 @@ use harness::{Lab, Node, Signal, has_containers, wait_ok};
 /// Flags with which a task whose health check fails stays in the state Starting for an hour.
 const LONG_START_PERIOD: &str = "--health-start-period 1h --health-start-interval 200ms";
 
-/// Names for more services than a node starts at the same time.
+/// Names for more services than a node starts at the same time, which depends on its CPUs.
 fn waiting_services() -> Vec<String> {
     let cpus = std::thread::available_parallelism().unwrap().get();
     (0..cpus * 3).map(|number| format!("wait{number}")).collect()
@@ -20,9 +20,10 @@ fn waiting_services() -> Vec<String> {
 
 /// Waits until the tasks of all services are in this state.
 fn wait_state(node: &Node, services: &[String], state: &str) {
-    let ps = "service ps --no-trunc --filter desired-state=running --format {{.CurrentState}}:{{.Error}}";
+    let list_states = "service ps --no-trunc --filter desired-state=running \
+        --format {{.CurrentState}}:{{.Error}}";
     wait_ok(state, || {
-        let tasks = node.run(&format!("{ps} {}", services.join(" ")));
+        let tasks = node.run(&format!("{list_states} {}", services.join(" ")));
         let count = tasks.lines().filter(|task| task.starts_with(state)).count();
         ensure!(count == services.len(), tasks);
         Ok(())
@@ -50,7 +51,7 @@ fn check_other_service_works(node: &Node) {
     });
 }
 
-/// Writes an image of a program with a health check.
+/// Writes an image of a program. An empty `check` stands for no health check.
 fn write_image(lab: &Lab, name: &str, program: &Path, check: &[&str]) -> PathBuf {
     let archive = lab.dir().join(format!("{name}.tar"));
     let recipe = ImageRecipe {
@@ -69,26 +70,19 @@ fn load_with_health_check(lab: &Lab, name: &str, check: &[&str]) {
     lab.node(0).run(&format!("image load -i {}", archive.display()));
 }
 
-/// Adds `slow/NUMBER:1` to the registry, with a random layer that no node has.
+/// Adds `slow/NUMBER:1` to the registry, with a layer of 64 KiB that no node has. It never runs.
 fn add_image(lab: &Lab, registry: &LabRegistry, number: usize) {
     let mut content = vec![0; 64 << 10];
-    let mut random = std::fs::File::open("/dev/urandom").unwrap();
-    random.read_exact(&mut content).unwrap();
+    std::fs::File::open("/dev/urandom").unwrap().read_exact(&mut content).unwrap();
     let program = lab.dir().join("program");
     std::fs::write(&program, content).unwrap();
     let archive = write_image(lab, "slow", &program, &[]);
     registry.add(&format!("slow/{number}:1"), &archive).unwrap();
 }
 
-/// A node with the image of a web server.
+/// One manager with the image `web:1`, or `None` if the test is skipped.
 fn lab() -> Option<Lab> {
-    if !has_containers() {
-        return None;
-    }
-    let mut lab = harness::lab()?;
-    lab.form_swarm(1, 0).unwrap();
-    lab.load_example("1").unwrap();
-    Some(lab)
+    if has_containers() { harness::swarm(1, 0) } else { None }
 }
 
 #[test]
@@ -105,22 +99,17 @@ fn waiting_tasks_stop_no_others() {
     registry.inner().add_fault("stall=5000 repo=slow/*");
     registry.inner().add_fault("hang repo=silent/*");
     let host = registry.host();
-    // The reason to wait, flags, the image with N for the service's number, and the task state.
-    let kinds = [
-        ("slow download", "", format!("{host}/slow/N:1"), "Preparing"),
-        (
-            "registry that does not respond",
-            "--no-resolve-image",
-            format!("{host}/silent/N:1"),
-            "Preparing",
-        ),
-        ("failing health check", LONG_START_PERIOD, "failing:1".to_owned(), "Starting"),
-    ];
-    for (kind, options, image, state) in kinds {
-        println!("{kind}");
+    let slow_image = format!("{host}/slow/NUMBER:1");
+    let silent_image = format!("{host}/silent/NUMBER:1");
+    for (reason, flags, image_pattern, state) in [
+        ("slow download", "", slow_image.as_str(), "Preparing"),
+        ("silent registry", "--no-resolve-image", silent_image.as_str(), "Preparing"),
+        ("failing health check", LONG_START_PERIOD, "failing:1", "Starting"),
+    ] {
+        println!("{reason}");
         for (number, service) in waiting.iter().enumerate() {
-            let image = image.replace('N', &number.to_string());
-            node.run(&format!("service create -d --name {service} {options} {image}"));
+            let image = image_pattern.replace("NUMBER", &number.to_string());
+            node.run(&format!("service create -d --name {service} {flags} {image}"));
         }
         wait_state(node, &waiting, state);
         check_other_service_works(node);
@@ -144,9 +133,9 @@ fn applications_start_before_their_database() {
     }
     wait_state(node, &waiting, "Starting");
     // The reason is visible while the containers run.
-    let ps = "service ps --no-trunc --format {{.Error}}";
+    let list_errors = "service ps --no-trunc --format {{.Error}}";
     wait_ok("the output of a check", || {
-        let error = node.run(&format!("{ps} {}", waiting[0]));
+        let error = node.run(&format!("{list_errors} {}", waiting[0]));
         ensure!(error.contains("health check failed: exit code 1: wget:"), error);
         Ok(())
     });

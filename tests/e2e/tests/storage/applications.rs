@@ -13,17 +13,16 @@ use harness::docker_registry::{DockerRegistry, HOST};
 use harness::image::{WEB_PORT, write_example_image};
 use harness::{Lab, applications, run, wait_ok};
 
-/// Downloads packages, or prints why the test is skipped.
+/// Downloads packages. If that fails or skopeo is missing, prints why the test is skipped.
 fn download<T>(packages: impl FnOnce(&Debian) -> Result<T>) -> Option<T> {
-    if let Err(error) = Command::new("skopeo").arg("--version").output() {
-        println!("missing: needs skopeo: {error}");
+    if !harness::has_package("skopeo", "skopeo") {
         return None;
     }
     applications::download(Path::new(env!("CARGO_TARGET_TMPDIR")), packages)
 }
 
-/// Runs skopeo on a node, with the credentials that `swarmctl login` has stored.
-fn skopeo(lab: &Lab, from: &str, to: &str) {
+/// Copies an image on the first node, with the credentials that `swarmctl login` has stored.
+fn skopeo_copy(lab: &Lab, from: &str, to: &str) {
     let mut skopeo = lab.node(0).command("skopeo").unwrap();
     let auth = docker_config(lab).join("config.json");
     skopeo.args(["--insecure-policy", "copy", "--authfile"]);
@@ -37,17 +36,14 @@ fn docker_config(lab: &Lab) -> PathBuf {
 /// Starts the registry, and logs in the nodes of the swarm and a user of the first node.
 fn start_registry(lab: &mut Lab, package: &Path) -> DockerRegistry {
     let registry = DockerRegistry::start(lab, package).unwrap();
-    let mut login = lab.node(0).ctl_command(&["registry", "login"]);
-    registry.login(&mut login).unwrap();
-    let mut login = lab.node(0).command(&lab.programs().swarmctl).unwrap();
-    login.arg("login").env("DOCKER_CONFIG", docker_config(lab));
-    registry.login(&mut login).unwrap();
+    registry.login(&mut lab.node(0).ctl_command(&["registry", "login"])).unwrap();
+    let mut user_login = lab.node(0).command(&lab.programs().swarmctl).unwrap();
+    registry.login(user_login.arg("login").env("DOCKER_CONFIG", docker_config(lab))).unwrap();
     registry
 }
 
-/// Waits until a page has a text, and returns what follows it.
-fn wait_page(lab: &Lab, url: (IpAddr, u16, &str), text: &str) -> String {
-    let (address, port, path) = url;
+/// Waits until a page contains `text`, and returns what follows it.
+fn wait_page(lab: &Lab, address: IpAddr, port: u16, path: &str, text: &str) -> String {
     wait_ok(text, || {
         let page = lab.fetch(address, port, path)?;
         let (_, rest) = page.split_once(text).with_context(|| page.clone())?;
@@ -58,9 +54,9 @@ fn wait_page(lab: &Lab, url: (IpAddr, u16, &str), text: &str) -> String {
 /// The digests of the manifest, the configuration and the layers in an OCI layout archive. Skopeo
 /// computes and verifies them.
 fn digests(archive: &Path) -> BTreeSet<String> {
-    let mut list = Command::new("tar");
-    let list = run(list.arg("--list").arg("--file").arg(archive)).unwrap();
+    let list = run(Command::new("tar").args(["--list", "--file"]).arg(archive)).unwrap();
     let blobs = list.lines().filter_map(|path| path.strip_prefix("blobs/sha256/"));
+    // The entry of the directory itself has no digest.
     blobs.filter(|digest| !digest.is_empty()).map(str::to_owned).collect()
 }
 
@@ -80,30 +76,29 @@ fn skopeo_and_swarm_exchange_identical_images() {
     lab.node(0).run(&format!("image load {}", ours.display()));
     let image = format!("{HOST}/team/web");
     lab.node(0).run(&format!("image tag web:1 {image}:1"));
-    let push = ["image", "push", &format!("{image}:1")];
-    let mut push = lab.node(0).ctl_command(&push);
+    let mut push = lab.node(0).ctl_command(&["image", "push", &format!("{image}:1")]);
     run(push.env("DOCKER_CONFIG", docker_config(&lab))).unwrap();
     let to_archive = |path: &Path| format!("oci-archive:{}", path.display());
-    skopeo(&lab, &format!("docker://{image}:1"), &to_archive(&pushed));
+    skopeo_copy(&lab, &format!("docker://{image}:1"), &to_archive(&pushed));
     assert_eq!(digests(&pushed), digests(&ours));
 
-    let path = saved.display();
-    lab.node(0).run(&format!("image save --output {path} web:1"));
-    skopeo(&lab, &to_archive(&saved), &to_archive(&copied));
+    let saved_path = saved.display();
+    lab.node(0).run(&format!("image save --output {saved_path} web:1"));
+    skopeo_copy(&lab, &to_archive(&saved), &to_archive(&copied));
     assert_eq!(digests(&copied), digests(&ours));
     // The archive is also in Docker's legacy format, from which skopeo makes a new manifest. Only
     // some digests stay equal, such as that of the configuration, which identifies the layers.
-    let legacy_copy = lab.dir().join("copied");
+    let legacy_copy = lab.dir().join("legacy");
     let to_dir = format!("dir:{}", legacy_copy.display());
-    skopeo(&lab, &format!("docker-archive:{path}"), &to_dir);
+    skopeo_copy(&lab, &format!("docker-archive:{saved_path}"), &to_dir);
     let mut originals = digests(&ours).into_iter();
     assert!(originals.any(|digest| legacy_copy.join(digest).exists()));
 
-    skopeo(&lab, &to_archive(&theirs), &format!("docker://{image}:2"));
+    skopeo_copy(&lab, &to_archive(&theirs), &format!("docker://{image}:2"));
     let create = "service create --detach --mode global --network host --name web";
     lab.node(0).run(&format!("{create} {image}:2"));
-    // The third node is not in the swarm: it runs the registry.
+    // `start_registry` has added a third node, which is not in the swarm.
     for node in &lab.nodes()[..2] {
-        wait_page(&lab, (node.address(), WEB_PORT, "/"), "version 2");
+        wait_page(&lab, node.address(), WEB_PORT, "/", "version 2");
     }
 }

@@ -1,4 +1,5 @@
-//! `exec`, `top`, `stats`, `cp` and `port-forward` work through a follower during an election.
+//! `exec`, `top`, `stats`, `cp` and `port-forward` work through a follower during an election. The
+//! test in `applications/slow.rs` deploys the services, and calls these checks.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -6,23 +7,26 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use harness::{Lab, Node, Signal, uninterrupted, wait_ok};
+use harness::{Lab, Node, Signal, uninterrupted, wait_ok, wait_until};
 
-/// How to look into the task of a service.
+/// A service, with a request and a script that show that its task works.
 struct Application {
     service: &'static str,
     port: u16,
-    /// A request to the port, and the start of its response.
-    exchange: (&'static [u8], &'static str),
-    /// A script, and a part of its output.
-    script: (&'static str, &'static str),
+    exchange: Exchange,
+    script: &'static str,
+    /// A part of the output of the script.
+    script_output: &'static str,
     /// A part of the output of `top`.
     process: &'static str,
 }
 
+/// A request, and the start of its response, which is empty if any response is accepted.
+type Exchange = (&'static [u8], &'static str);
+
 /// The first nodes of the caller's lab are managers, and the others are workers.
 const MANAGERS: usize = 3;
-const HTTP: (&[u8], &str) = (b"GET /missing HTTP/1.0\r\n\r\n", "HTTP/1.");
+const HTTP_EXCHANGE: Exchange = (b"GET /missing HTTP/1.0\r\n\r\n", "HTTP/1.");
 /// PostgreSQL's `GSSENCRequest`: length 8 and code 80877104. The server answers with one letter.
 const GSS_ENC_REQUEST: &[u8] = &[0, 0, 0, 8, 4, 210, 22, 48];
 
@@ -31,32 +35,34 @@ const APPLICATIONS: [Application; 4] = [
         service: "redis",
         port: 6379,
         exchange: (b"PING\r\n", "+PONG"),
-        script: ("redis-cli PING", "PONG"),
+        script: "redis-cli PING",
+        script_output: "PONG",
         process: "redis-server",
     },
     Application {
         service: "postgres",
         port: 5432,
         exchange: (GSS_ENC_REQUEST, ""),
-        script: (
-            "PGPASSWORD='correct horse' /usr/lib/postgresql/*/bin/psql -h 127.0.0.1 -U postgres \
-             -Atc 'select 6 * 7'",
-            "42",
-        ),
+        // The password is that of the secret which the caller has created.
+        script: "PGPASSWORD='correct horse' /usr/lib/postgresql/*/bin/psql -h 127.0.0.1 \
+                 -U postgres -Atc 'select 6 * 7'",
+        script_output: "42",
         process: "checkpointer",
     },
     Application {
         service: "visits",
         port: 8000,
-        exchange: HTTP,
-        script: ("python3 -c 'print(6 * 7)'", "42"),
+        exchange: HTTP_EXCHANGE,
+        script: "python3 -c 'print(6 * 7)'",
+        script_output: "42",
         process: "flask",
     },
     Application {
         service: "nginx",
         port: 80,
-        exchange: HTTP,
-        script: ("nginx -t 2>&1", "successful"),
+        exchange: HTTP_EXCHANGE,
+        script: "nginx -t 2>&1",
+        script_output: "successful",
         process: "nginx",
     },
 ];
@@ -74,45 +80,40 @@ pub(super) fn debug_applications(lab: &Lab) {
         .collect();
     // Two sessions to Redis, the first application, must survive the loss of the leader.
     let mut connection = TcpStream::connect(forwards[0].address).unwrap();
-    exchange(&mut connection, APPLICATIONS[0].exchange).unwrap();
+    check_exchange(&mut connection, APPLICATIONS[0].exchange).unwrap();
     let mut console = Console::open(follower, &["exec", "-i", "redis", "redis-cli"]);
     assert_eq!(console.request("PING"), "PONG");
 
     lab.node(leader).stop_daemon(Signal::KILL).unwrap();
     assert_eq!(console.request("PING"), "PONG");
-    exchange(&mut connection, APPLICATIONS[0].exchange).unwrap();
+    check_exchange(&mut connection, APPLICATIONS[0].exchange).unwrap();
     for ((application, task), forward) in APPLICATIONS.iter().zip(&tasks).zip(&forwards) {
         // New sessions need the leader's permission, so they are repeated until one is elected.
+        let output_of = |args: &[&str]| wait_ok(&args.join(" "), || follower.ctl(args));
         let wait_output = |args: &[&str], text: &str| {
-            let what = format!("{text:?} from {args:?}");
-            wait_ok(&what, || {
-                let output = follower.ctl(args)?;
-                ensure!(output.contains(text), output);
-                Ok(())
+            wait_until(&format!("{text:?} from {args:?}"), || {
+                Ok(follower.ctl(args)?.contains(text))
             });
         };
-        let (script, output) = application.script;
-        wait_output(&["exec", task, "sh", "-c", script], output);
+        wait_output(&["exec", task, "sh", "-c", application.script], application.script_output);
         wait_output(&["top", task], application.process);
-        let stats = ["stats", "--no-stream", "--format", "{{.Name}}", task];
-        wait_output(&stats, application.service);
-        let [sent, received] = ["sent", "received"].map(|name| lab.dir().join(name));
+        wait_output(&["stats", "--no-stream", "--format", "{{.Name}}", task], application.service);
+        let sent = lab.dir().join("sent");
+        let received = lab.dir().join("received");
         std::fs::write(&sent, task).unwrap();
-        let copy = format!("{task}:/copied");
-        wait_output(&["cp", sent.to_str().unwrap(), &copy], "");
-        wait_output(&["cp", &copy, received.to_str().unwrap()], "");
+        let in_container = format!("{task}:/copied");
+        output_of(&["cp", sent.to_str().unwrap(), &in_container]);
+        output_of(&["cp", &in_container, received.to_str().unwrap()]);
         assert_eq!(std::fs::read_to_string(received).unwrap(), *task);
         wait_ok("a forwarded response", || {
-            let mut connection = TcpStream::connect(forward.address)?;
-            exchange(&mut connection, application.exchange)
+            check_exchange(&mut TcpStream::connect(forward.address)?, application.exchange)
         });
     }
     assert_eq!(console.request("PING"), "PONG");
     console.end();
 
     lab.node(leader).start_daemon().unwrap();
-    let nginx = ["service", "exec", "--all", "nginx", "--", "nginx", "-t"];
-    wait_ok("a command on every node", || follower.ctl(&nginx));
+    wait_ok("a command on every node", || follower.try_run("service exec --all nginx -- nginx -t"));
 }
 
 /// The ID of a running task of a service on a worker.
@@ -125,12 +126,12 @@ fn task_on_a_worker(lab: &Lab, service: &str) -> String {
     })
 }
 
-fn exchange(connection: &mut TcpStream, (request, expected): (&[u8], &str)) -> Result<()> {
+fn check_exchange(connection: &mut TcpStream, (request, expected): Exchange) -> Result<()> {
     connection.set_read_timeout(Some(Duration::from_secs(60)))?;
     connection.write_all(request)?;
-    let mut response = [0; 1024];
-    let length = uninterrupted(|| connection.read(&mut response))?;
-    let response = String::from_utf8_lossy(&response[..length]);
+    let mut buffer = [0; 1024];
+    let length = uninterrupted(|| connection.read(&mut buffer))?;
+    let response = String::from_utf8_lossy(&buffer[..length]);
     ensure!(length > 0 && response.starts_with(expected), "{response:?}");
     Ok(())
 }
@@ -143,11 +144,11 @@ struct Forward {
 
 impl Forward {
     fn open(node: &Node, task: &str, port: u16) -> Self {
-        let port = format!(":{port}");
-        let forward = ["port-forward", "--address", "127.0.0.1", task, &port];
+        let any_local_port = format!(":{port}");
+        let forward = ["port-forward", "--address", "127.0.0.1", task, &any_local_port];
         let mut console = Console::open(node, &forward);
         // The first line is "Forwarding from ADDRESS -> PORT".
-        let address = console.line().split(' ').nth(2).unwrap().parse().unwrap();
+        let address = console.read_line().split(' ').nth(2).unwrap().parse().unwrap();
         Self { console, address }
     }
 }
@@ -174,16 +175,15 @@ impl Console {
         Self { child, output }
     }
 
-    fn line(&mut self) -> String {
+    fn read_line(&mut self) -> String {
         let mut line = String::new();
         self.output.read_line(&mut line).unwrap();
         line.trim_end().to_owned()
     }
 
     fn request(&mut self, text: &str) -> String {
-        let input = self.child.stdin.as_mut().unwrap();
-        writeln!(input, "{text}").unwrap();
-        self.line()
+        writeln!(self.child.stdin.as_mut().unwrap(), "{text}").unwrap();
+        self.read_line()
     }
 
     /// Closes the input, which ends the program.

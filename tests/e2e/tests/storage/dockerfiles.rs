@@ -1,4 +1,4 @@
-//! A developer's cycle of editing, building and updating a service loses no request.
+//! Builds of Dockerfiles: a developer's cycle of edits and updates, and projects in real languages.
 
 mod slow;
 
@@ -8,8 +8,9 @@ use anyhow::ensure;
 use harness::calls::whoami;
 use harness::image::{ImageRecipe, WEB_PORT};
 use harness::load::Load;
-use harness::{Node, short_or_long, wait_ok, wait_until};
+use harness::{short_or_long, wait_ok, wait_until};
 
+/// Puts the content of the file `version` into the variable that `/whoami` reports.
 const DOCKERFILE: &str = r#"
 FROM busybox:1
 SHELL ["/bin/busybox", "sh", "-c"]
@@ -29,41 +30,38 @@ fn edits_builds_and_updates_lose_no_request() {
     std::fs::create_dir(&context).unwrap();
     std::fs::write(context.join("Dockerfile"), DOCKERFILE).unwrap();
     std::fs::copy(&lab.programs().web, context.join("web")).unwrap();
-    // Only the content of `version` reveals an edit: the tag and, mostly, the file size stay equal.
+    // Builds and updates must notice new content, although the tag and mostly the size stay equal.
     let edit_and_build = |version: u32| {
         std::fs::write(context.join("version"), format!("{version}\n")).unwrap();
         manager.run(&format!("build -t shop:dev {}", context.display()));
     };
-    let addresses = lab.nodes().iter().map(Node::address);
-    let endpoints: Vec<_> = addresses.map(|address| SocketAddr::new(address, WEB_PORT)).collect();
+    let published: Vec<_> =
+        lab.nodes().iter().map(|node| SocketAddr::new(node.address(), WEB_PORT)).collect();
     let wait_for_version = |version: u32| {
         wait_ok(&format!("version {version}"), || {
-            let mut answers = Vec::new();
+            let mut versions = Vec::new();
             // Each node forwards to the two tasks in turn, so two requests per node reach both.
-            for address in endpoints.iter().chain(&endpoints) {
-                answers.push(lab.outside(|| whoami(*address))?.version);
+            for address in published.iter().chain(&published) {
+                versions.push(lab.outside(|| whoami(*address))?.version);
             }
-            let is_new = answers.iter().all(|answer| *answer == version.to_string());
-            ensure!(is_new, "{answers:?}");
+            ensure!(versions.iter().all(|found| *found == version.to_string()), "{versions:?}");
             Ok(())
         });
     };
     edit_and_build(0);
-    manager.run(
-        "service create --name shop --replicas 2 --publish 8080:8080 --update-order \
-                  start-first --update-parallelism 0 --update-monitor 1ms shop:dev",
-    );
+    let fast_update = "--update-order start-first --update-parallelism 0 --update-monitor 1ms";
+    let flags = format!("--name shop --replicas 2 --publish {WEB_PORT}:{WEB_PORT} {fast_update}");
+    manager.run(&format!("service create {flags} shop:dev"));
     wait_for_version(0);
 
-    let load = Load::start(&lab, &endpoints); // Sends requests until `stop`.
+    let load = Load::start(&lab, &published); // Sends requests until `stop`.
     for version in 1..=short_or_long(3, 20) {
-        let before = load.responses();
+        let responses_before = load.responses();
         edit_and_build(version);
         manager.run("service update -d --image shop:dev shop");
         wait_for_version(version);
-        wait_until("more responses", || Ok(load.responses() > before));
+        wait_until("more responses", || Ok(load.responses() > responses_before));
     }
     let outcome = load.stop().unwrap();
-    println!("{} responses in {:.1?}", outcome.responses, outcome.lasted);
     assert!(outcome.lost.is_empty(), "{:#?}", outcome.lost);
 }

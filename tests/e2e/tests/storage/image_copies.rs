@@ -8,27 +8,23 @@ use harness::{Lab, Node, wait_ok, wait_until};
 
 /// Builds `localhost/web:1`, which no registry has, on the node with this index. Returns its ID.
 /// Its server responds with `version`.
-fn build(lab: &Lab, node: usize, version: &str) -> String {
+fn build_web(lab: &Lab, node: usize, version: &str) -> String {
     let context = lab.dir().join("context");
-    let id = lab.dir().join("id");
+    let id_file = lab.dir().join("id");
     std::fs::create_dir_all(&context).unwrap();
     std::fs::copy(&lab.programs().web, context.join("web")).unwrap();
-    let text = format!(
-        "FROM scratch\nCOPY web /\nENV PORT={WEB_PORT} VERSION={version}\nENTRYPOINT [\"/web\"]\n"
-    );
-    std::fs::write(context.join("Dockerfile"), text).unwrap();
-    let file = id.display();
-    let path = context.display();
-    lab.node(node).run(&format!("build -t localhost/web:1 --iidfile {file} {path}"));
-    std::fs::read_to_string(&id).unwrap().trim().to_owned()
+    let environment = format!("ENV PORT={WEB_PORT} VERSION={version}");
+    let dockerfile = format!("FROM scratch\nCOPY web /\n{environment}\nENTRYPOINT [\"/web\"]\n");
+    std::fs::write(context.join("Dockerfile"), dockerfile).unwrap();
+    let paths = format!("--iidfile {} {}", id_file.display(), context.display());
+    lab.node(node).run(&format!("build -t localhost/web:1 {paths}"));
+    std::fs::read_to_string(&id_file).unwrap().trim().to_owned()
 }
 
 /// Creates the service `web`, and waits for its task and the second copy of its image.
-fn create(manager: &Node, options: &str) {
-    manager.run(&format!(
-        "service create --name web --network host --update-monitor 0s --restart-delay 0s {options} \
-         localhost/web:1"
-    ));
+fn create_web(manager: &Node, options: &str) {
+    let common = "--name web --network host --update-monitor 0s --restart-delay 0s";
+    manager.run(&format!("service create {common} {options} localhost/web:1"));
 }
 
 fn has_image(node: &Node, id: &str) -> bool {
@@ -36,21 +32,17 @@ fn has_image(node: &Node, id: &str) -> bool {
 }
 
 /// Waits until at least `count` running nodes have an image.
-fn wait_copies(lab: &Lab, id: &str, count: usize) {
+fn wait_for_copies(lab: &Lab, id: &str, count: usize) {
     wait_ok(&format!("{count} copies of {id}"), || {
-        let holders: Vec<&str> = lab
-            .nodes()
-            .iter()
-            .filter(|node| node.is_on() && has_image(node, id))
-            .map(Node::name)
-            .collect();
-        ensure!(holders.len() >= count, holders.join(", "));
+        let holders = lab.nodes().iter().filter(|node| node.is_on() && has_image(node, id));
+        let names: Vec<&str> = holders.map(Node::name).collect();
+        ensure!(names.len() >= count, names.join(", "));
         Ok(())
     });
 }
 
 /// Waits until a running node serves this version.
-fn wait_version(lab: &Lab, version: &str) {
+fn wait_for_served_version(lab: &Lab, version: &str) {
     let expected = format!("version {version}");
     wait_ok(&expected, || {
         let running = lab.nodes().iter().filter(|node| node.is_on());
@@ -66,27 +58,27 @@ fn built_service_runs_again_after_its_node_loses_power() {
     let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(1, 3).unwrap(); // One manager and three workers.
     let builder = 3; // The last worker.
-    let first_id = build(&lab, builder, "1");
+    let first_id = build_web(&lab, builder, "1");
     let constraint = format!("node.hostname=={}", lab.node(builder).name());
-    create(lab.node(0), &format!("--constraint {constraint}"));
+    create_web(lab.node(0), &format!("--constraint {constraint}"));
     let mut others = lab.nodes()[..builder].iter();
     assert!(others.any(|node| has_image(node, &first_id)), "the command waits for the second copy");
-    wait_copies(&lab, &first_id, 3);
+    wait_for_copies(&lab, &first_id, 3);
     assert!(has_image(lab.node(0), &first_id), "managers come first");
     lab.node(0).run("image prune --all --force");
     assert!(has_image(lab.node(0), &first_id), "prune keeps the copy");
 
     // Copies have no tag, so the name resolves to the new build, not to the manager's old copy.
-    let second_id = build(&lab, builder, "2");
+    let second_id = build_web(&lab, builder, "2");
     wait_until("the new image to be reported and copied", || {
         lab.node(0).try_run("service update --image localhost/web:1 web")?;
         Ok(has_image(lab.node(0), &second_id))
     });
-    wait_version(&lab, "2");
+    wait_for_served_version(&lab, "2");
     lab.node(0).run(&format!("service update --detach --constraint-rm {constraint} web"));
     lab.node_mut(builder).power_off();
-    wait_version(&lab, "2");
+    wait_for_served_version(&lab, "2");
     for id in [&first_id, &second_id] {
-        wait_copies(&lab, id, 3);
+        wait_for_copies(&lab, id, 3);
     }
 }

@@ -13,9 +13,9 @@ fn example_archive(lab: &Lab, version: &str) -> PathBuf {
     archive
 }
 
-fn create(lab: &Lab, options: &str, image: &str) {
-    let create = format!("service create --detach --network host {options} {image}");
-    lab.node(0).run(&create);
+/// Creates a service on the network of the host, so that it answers without a published port.
+fn create_service(lab: &Lab, options: &str, image: &str) {
+    lab.node(0).run(&format!("service create --detach --network host {options} {image}"));
 }
 
 fn blob_downloads(registry: &LabRegistry) -> usize {
@@ -31,13 +31,12 @@ fn image_is_downloaded_once_per_cluster() {
     lab.form_swarm(1, 2).unwrap(); // One manager and two workers.
     let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
     let image = registry.add("team/web:1", &example_archive(&lab, "1")).unwrap();
-    create(&lab, "--name web --mode global", &image);
+    create_service(&lab, "--name web --mode global", &image);
     lab.wait_running("web", 3);
-    // The manager reads the image's configuration. One node downloads it again, and the layer.
+    // The configuration is downloaded by the manager and by one node, and the layer by that node.
     assert_eq!(blob_downloads(&registry), 3);
-    let inspect =
-        ["service", "inspect", "web", "--format", "{{.Spec.TaskTemplate.ContainerSpec.Image}}"];
-    let pinned = lab.node(0).ctl(&inspect).unwrap();
+    let pinned =
+        lab.node(0).run("service inspect web --format {{.Spec.TaskTemplate.ContainerSpec.Image}}");
     assert!(pinned.starts_with(&format!("{image}@sha256:")), "{pinned}");
 
     drop(registry); // A new node must now get the image from the other nodes.
@@ -45,7 +44,7 @@ fn image_is_downloaded_once_per_cluster() {
     lab.node(new_node).start_daemon().unwrap();
     lab.join(new_node, "worker").unwrap();
     lab.wait_running("web", 4);
-    // Published ports follow a moment after the task.
+    // The program listens a moment after its task runs.
     let address = lab.node(new_node).address();
     let page = wait_ok("a response", || lab.fetch(address, WEB_PORT, "/"));
     assert!(page.contains("version 1"), "{page}");
@@ -55,10 +54,9 @@ fn image_is_downloaded_once_per_cluster() {
 fn image_of_one_node_runs_on_every_node() {
     let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(1, 2).unwrap();
-    let archive = example_archive(&lab, "1");
-    let load = ["image", "load", &archive.to_string_lossy()];
-    lab.node(2).ctl(&load).unwrap();
-    create(&lab, "--name web --mode global", "web:1");
+    let worker = lab.node(2);
+    worker.run(&format!("image load {}", example_archive(&lab, "1").display()));
+    create_service(&lab, "--name web --mode global", "web:1");
     lab.wait_running("web", 3);
 }
 
@@ -71,9 +69,9 @@ fn pushed_layers_are_mounted_from_other_repositories() {
     let node = lab.node(0);
     let push = |repository: &str| {
         let name = format!("{}/{repository}:1", registry.host());
-        node.ctl(&["image", "tag", "web:1", &name]).unwrap();
-        let pushed = node.ctl_command(&["image", "push", &name]).output();
-        String::from_utf8(pushed.unwrap().stderr).unwrap()
+        node.run(&format!("image tag web:1 {name}"));
+        // The progress is printed on the standard error.
+        node.finish(&format!("image push {name}"), "").errors
     };
     let first = push("team/web");
     assert!(first.contains("Pushed"), "{first}");
@@ -87,11 +85,8 @@ fn unknown_image_is_reported_before_service_creation() {
     lab.form_swarm(1, 0).unwrap();
     let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
     let image = format!("{}/nope:1", registry.host());
-    let error = lab.node(0).ctl(&["service", "create", &image]).unwrap_err();
-    let error = format!("{error:#}");
-    assert!(error.contains(&format!("No such image: {image}")), "{error}");
-    let services = lab.node(0).ctl(&["service", "ls", "--quiet"]).unwrap();
-    assert_eq!(services, "");
+    lab.node(0).refuses(&format!("service create {image}"), &format!("No such image: {image}"));
+    assert_eq!(lab.node(0).run("service ls --quiet"), "");
 }
 
 #[test]
@@ -100,37 +95,31 @@ fn nodes_use_the_credentials_of_the_cluster_and_of_services() {
     lab.form_swarm(1, 1).unwrap();
     let settings = Settings { auth: Auth::Bearer, ..Settings::default() };
     let registry = LabRegistry::start(&lab, settings).unwrap();
-    let image = registry.add("team/web:1", &example_archive(&lab, "1")).unwrap();
-    let image_2 = registry.add("team/web:2", &example_archive(&lab, "2")).unwrap();
-    let denied = lab.node(0).ctl(&["service", "create", &image]).unwrap_err();
-    assert!(format!("{denied:#}").contains("denied"), "{denied:#}");
+    let version_1 = registry.add("team/web:1", &example_archive(&lab, "1")).unwrap();
+    let version_2 = registry.add("team/web:2", &example_archive(&lab, "2")).unwrap();
+    lab.node(0).refuses(&format!("service create {version_1}"), "denied");
 
-    let login = format!(
-        "printf secret | {} -H unix://{} registry login -u alice --password-stdin {}",
-        lab.programs().swarmctl.display(),
-        lab.node(0).socket().display(),
-        registry.host(),
-    );
-    let login = lab
-        .outside(|| Ok(std::process::Command::new("sh").args(["-c", &login]).output()?))
-        .unwrap();
-    assert!(login.status.success(), "{login:?}");
-    create(&lab, "--name web --mode global", &image);
+    // The only account of the registry is `alice` with the password `secret`.
+    let login = format!("registry login -u alice --password-stdin {}", registry.host());
+    let finished = lab.outside(|| Ok(lab.node(0).finish(&login, "secret"))).unwrap();
+    assert_eq!(finished.code, 0, "{finished:?}");
+    create_service(&lab, "--name web --mode global", &version_1);
     lab.wait_running("web", 2);
     lab.node(0).ctl(&["registry", "logout", &registry.host()]).unwrap();
 
     // The cluster has no credentials now, so the update must carry those of the user.
-    let docker = lab.dir().join("docker");
-    std::fs::create_dir(&docker).unwrap();
+    let config_dir = lab.dir().join("docker");
+    std::fs::create_dir(&config_dir).unwrap();
     // The base64 encoding of `alice:secret`.
     let config = format!(r#"{{"auths":{{"{}":{{"auth":"YWxpY2U6c2VjcmV0"}}}}}}"#, registry.host());
-    std::fs::write(docker.join("config.json"), config).unwrap();
-    let words = ["service", "update", "-d", "--with-registry-auth", "--image", &image_2, "web"];
-    let update = lab.node(0).ctl_command(&words).env("DOCKER_CONFIG", &docker).output().unwrap();
+    std::fs::write(config_dir.join("config.json"), config).unwrap();
+    let words = ["service", "update", "-d", "--with-registry-auth", "--image", &version_2, "web"];
+    let update =
+        lab.node(0).ctl_command(&words).env("DOCKER_CONFIG", &config_dir).output().unwrap();
     assert!(update.status.success(), "{update:?}");
     for node in lab.nodes() {
         wait_ok("version 2", || {
-            let page = lab.fetch(node.address(), WEB_PORT, "/").unwrap_or_default();
+            let page = lab.fetch(node.address(), WEB_PORT, "/")?;
             ensure!(page.contains("version 2"), page);
             Ok(())
         });

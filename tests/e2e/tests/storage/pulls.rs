@@ -1,5 +1,5 @@
 //! Downloads of images continue after killed managers, lost nodes and full disks, and leave no
-//! files.
+//! files. A full disk also makes a node remove unused images.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -12,14 +12,16 @@ use harness::registry::{Endpoint, LabRegistry, Settings};
 use harness::{HostOptions, Lab, Node, Signal, wait_ok, wait_until};
 use serde_json::{Value, json};
 
+/// The number of layers in the image of [`add_image`].
+const LAYERS: usize = 2;
+
 /// Adds an image of two layers to the registry: `bytes` of random data, and a program. Returns its
 /// name and the digest of the random layer.
 fn add_image(lab: &Lab, registry: &LabRegistry, bytes: usize) -> (String, String) {
-    let mut content = vec![0; bytes];
-    let mut random = std::fs::File::open("/dev/urandom").unwrap();
-    random.read_exact(&mut content).unwrap();
+    let mut random_data = vec![0; bytes];
+    std::fs::File::open("/dev/urandom").unwrap().read_exact(&mut random_data).unwrap();
     let program = std::fs::read(&lab.programs().web).unwrap();
-    let layers = [("data", content), ("web", program)].map(|(name, content)| {
+    let layers = [("data", random_data), ("web", program)].map(|(name, content)| {
         let mut files = LayerFiles::default();
         files.add_file(name, 0o755, &content).unwrap();
         files.finish().unwrap()
@@ -28,42 +30,40 @@ fn add_image(lab: &Lab, registry: &LabRegistry, bytes: usize) -> (String, String
     let settings = json!({ "Cmd": ["/web"] });
     write_image("large:1", &settings, &[&layers[0], &layers[1]], &archive).unwrap();
     let name = registry.add("team/large:1", &archive).unwrap();
-    let (_, manifest) = registry.inner().manifest("team/large", "1").unwrap();
-    let manifest: Value = serde_json::from_slice(&manifest).unwrap();
-    let layer = manifest["layers"][0]["digest"].as_str().unwrap();
-    (name, layer.to_owned())
+    let (_, json) = registry.inner().manifest("team/large", "1").unwrap();
+    let manifest: Value = serde_json::from_slice(&json).unwrap();
+    (name, manifest["layers"][0]["digest"].as_str().unwrap().to_owned())
 }
 
-/// Waits until another node than `previous` downloads a layer from the registry. Returns its index.
-fn wait_downloader(
+/// Waits until a node other than `previous` downloads a layer of the registry. Returns its index.
+fn wait_for_downloader(
     lab: &Lab,
     registry: &LabRegistry,
     layer: &str,
     previous: Option<usize>,
 ) -> usize {
     wait_ok("a download from the registry", || {
-        let requests = registry.inner().requests().into_iter();
-        let mut downloads = requests
-            .filter(|request| request.endpoint == Endpoint::Blob && request.reference == layer);
-        let found = downloads.find_map(|request| {
-            let is_client = |node: &Node| node.address() == request.client.ip();
-            let index = lab.nodes().iter().position(is_client);
-            index.filter(|index| Some(*index) != previous)
-        });
-        found.context("no node has started")
+        let requests = registry.inner().requests();
+        let mut downloaders = requests
+            .iter()
+            .filter(|request| request.endpoint == Endpoint::Blob && request.reference == layer)
+            .filter_map(|request| {
+                lab.nodes().iter().position(|node| node.address() == request.client.ip())
+            });
+        downloaders.find(|index| Some(*index) != previous).context("no node has started")
     })
 }
 
-fn create(node: &Node, options: &str, image: &str) {
+fn create_service(node: &Node, options: &str, image: &str) {
     node.run(&format!("service create -d --network host {options} {image}"));
 }
 
 /// Waits until the image store of a node has no temporary files, and these numbers of layers and
-/// documents. Each image has two documents in `blobs`: its manifest and its configuration.
-pub(super) fn wait_files(node: &Node, layers: usize, documents: usize) {
+/// images. Each image has two documents in `blobs`: its manifest and its configuration.
+pub(super) fn wait_for_image_files(node: &Node, layers: usize, image_count: usize) {
     let images = node.state_dir().join("images");
     let count = |dir: &Path| std::fs::read_dir(dir).map(Iterator::count);
-    let expected = [("tmp", 0), ("partial", 0), ("layers", layers), ("blobs", documents)];
+    let expected = [("tmp", 0), ("partial", 0), ("layers", layers), ("blobs", 2 * image_count)];
     wait_ok("no other files", || {
         let mut found = Vec::new();
         for (dir, _) in expected {
@@ -80,11 +80,46 @@ fn free_bytes(node: &Node) -> u64 {
 }
 
 /// Leaves this space on the disk of a node. Returns the file that uses the rest.
-pub(super) fn fill(node: &Node, free: u64) -> PathBuf {
+pub(super) fn fill_disk(node: &Node, free_bytes_left: u64) -> PathBuf {
     let filler = node.state_dir().join("filler");
-    let bytes = free_bytes(node) - free;
+    let bytes = free_bytes(node) - free_bytes_left;
     std::fs::write(&filler, vec![1; usize::try_from(bytes).unwrap()]).unwrap();
     filler
+}
+
+#[test]
+fn full_disk_keeps_the_image_for_a_rollback() {
+    /// Less than the 5 % of the disk that a node needs free to accept new tasks.
+    const FREE_BYTES: u64 = 8 << 20;
+    let host = HostOptions { state_disk_mib: Some(256), ..HostOptions::default() };
+    let Some(mut lab) = harness::lab_on(host, &[]) else { return };
+    lab.form_swarm(1, 0).unwrap();
+    let node = lab.node(0);
+    for version in ["1", "2", "3"] {
+        lab.load_example(version).unwrap();
+    }
+    create_service(node, "--name large", "web:1");
+    node.wait_running("large", 1);
+    node.ctl(&["service", "update", "--image", "web:2", "large"]).unwrap();
+    // Backdate all images by two hours, so that none is protected as recently used.
+    let documents = node.state_dir().join("images/blobs");
+    for document in documents.read_dir().unwrap() {
+        let document = std::fs::File::open(document.unwrap().path()).unwrap();
+        let modified = document.metadata().unwrap().modified().unwrap();
+        document.set_modified(modified - Duration::from_hours(2)).unwrap();
+    }
+    let filler = fill_disk(node, FREE_BYTES);
+    create_service(node, "--name other", "web:2");
+    // For that new task, the node removes the unused `web:3`, but keeps `web:1` for the rollback.
+    wait_ok("one image less", || {
+        let list = node.try_run("image ls --format {{.Repository}}:{{.Tag}}")?;
+        let mut images: Vec<&str> = list.lines().collect();
+        images.sort_unstable();
+        ensure!(images == ["web:1", "web:2"], "{images:?}");
+        Ok(())
+    });
+    std::fs::remove_file(filler).unwrap();
+    node.ctl(&["service", "rollback", "large"]).unwrap();
 }
 
 mod slow {
@@ -98,10 +133,10 @@ mod slow {
         let Some(mut lab) = harness::lab_on(host, &[]) else { return };
         lab.form_swarm(1, 0).unwrap(); // One manager and no workers.
         let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
-        let (image, _) = add_image(&lab, &registry, 32 << 20);
+        let (image, _layer) = add_image(&lab, &registry, 32 << 20);
         let node = lab.node(0);
-        let filler = fill(node, FREE_BYTES);
-        create(node, "--name large", &image);
+        let filler = fill_disk(node, FREE_BYTES);
+        create_service(node, "--name large", &image);
         node.wait_task_error("large", "no space left for images");
         // A failed attempt removes its files, so the space is free again until the next attempt.
         wait_until("free space", || {
@@ -114,7 +149,7 @@ mod slow {
         });
         std::fs::remove_file(filler).unwrap();
         node.wait_running("large", 1);
-        wait_files(node, 2, 2);
+        wait_for_image_files(node, LAYERS, 1);
     }
 
     #[test]
@@ -124,60 +159,24 @@ mod slow {
         let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
         let (image, layer) = add_image(&lab, &registry, 8 << 20);
         // The registry sends the large layer at 1 MB/s, so that its download can be interrupted.
-        let slow = format!("slow=1000000 on=blob ref={layer}");
-        registry.inner().add_fault(&slow);
-        create(lab.node(0), "--name large --mode global", &image);
+        registry.inner().add_fault(&format!("slow=1000000 on=blob ref={layer}"));
+        create_service(lab.node(0), "--name large --mode global", &image);
 
-        let killed = wait_downloader(&lab, &registry, &layer, None);
+        let killed = wait_for_downloader(&lab, &registry, &layer, None);
         lab.node(killed).stop_daemon(Signal::KILL).unwrap();
         // A second node takes over the download, and is then disconnected from the network.
-        let lost = wait_downloader(&lab, &registry, &layer, Some(killed));
+        let lost = wait_for_downloader(&lab, &registry, &layer, Some(killed));
         lab.node(killed).start_daemon().unwrap();
         lab.node(lost).unplug().unwrap();
         registry.inner().clear_faults();
         let unharmed = (0..3).find(|index| ![killed, lost].contains(index)).unwrap();
         for index in [killed, unharmed] {
-            wait_files(lab.node(index), 2, 2);
+            wait_for_image_files(lab.node(index), LAYERS, 1);
         }
         lab.node(lost).plug().unwrap();
         lab.node(unharmed).wait_running("large", 3);
         for node in lab.nodes() {
-            wait_files(node, 2, 2);
+            wait_for_image_files(node, LAYERS, 1);
         }
     }
-}
-
-#[test]
-fn full_disk_costs_no_image_of_a_rollback() {
-    /// Less than the 5 % of the disk that a node needs free to accept new tasks.
-    const FREE_BYTES: u64 = 8 << 20;
-    let host = HostOptions { state_disk_mib: Some(256), ..HostOptions::default() };
-    let Some(mut lab) = harness::lab_on(host, &[]) else { return };
-    lab.form_swarm(1, 0).unwrap();
-    let node = lab.node(0);
-    for version in ["1", "2", "3"] {
-        lab.load_example(version).unwrap();
-    }
-    create(node, "--name large", "web:1");
-    node.wait_running("large", 1);
-    node.ctl(&["service", "update", "--image", "web:2", "large"]).unwrap();
-    // Backdate all images by two hours, so that none is protected as recently used.
-    let documents = node.state_dir().join("images/blobs");
-    for document in documents.read_dir().unwrap() {
-        let document = std::fs::File::open(document.unwrap().path()).unwrap();
-        let modified = document.metadata().unwrap().modified().unwrap();
-        document.set_modified(modified - Duration::from_secs(7200)).unwrap();
-    }
-    let filler = fill(node, FREE_BYTES);
-    create(node, "--name other", "web:2");
-    // The node removes the unused `web:3` to make room, but keeps `web:1` for the rollback.
-    wait_ok("one image less", || {
-        let images = node.ctl(&["image", "ls", "--format", "{{.Repository}}:{{.Tag}}"])?;
-        let mut images: Vec<&str> = images.lines().collect();
-        images.sort_unstable();
-        ensure!(images == ["web:1", "web:2"], "{images:?}");
-        Ok(())
-    });
-    std::fs::remove_file(filler).unwrap();
-    node.ctl(&["service", "rollback", "large"]).unwrap();
 }

@@ -1,4 +1,4 @@
-//! Under trusted keys, nodes only run signed images.
+//! If the swarm has trusted keys, nodes only run signed images.
 
 mod slow;
 
@@ -6,7 +6,7 @@ use std::fs::File;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use harness::image::write_example_image;
 use harness::registry::{Auth, LabRegistry, Settings};
 use harness::{Lab, Signal, run, wait_ok};
@@ -17,10 +17,9 @@ const WORKER: usize = 1;
 /// The directory with the key pairs `cosign` and `openssl`, whose password is `secret`.
 pub(super) const KEYS: &str = "../../base/image/signature/src/tests";
 
-/// A command that finds the keys, their password and the credentials of the user.
+/// A command that finds the keys, their password and the `config.json` of [`private_registry`].
 fn command(lab: &Lab, node: usize, line: &str) -> Command {
-    let words: Vec<&str> = line.split_whitespace().collect();
-    let mut command = lab.node(node).ctl_command(&words);
+    let mut command = lab.node(node).ctl_command(&harness::words(line));
     command
         .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(KEYS))
         .env("COSIGN_PASSWORD", "secret")
@@ -39,15 +38,15 @@ fn fails(lab: &Lab, line: &str, reason: &str) {
 }
 
 /// Loads a version of the example image on the manager, and gives it a name.
-fn load(lab: &Lab, version: &str, name: &str) {
+fn load_image(lab: &Lab, version: &str, name: &str) {
     let archive = lab.dir().join("web.tar");
     write_example_image(&lab.programs().web, version, &archive).unwrap();
     ctl(lab, MANAGER, &format!("image load {}", archive.display())).unwrap();
     ctl(lab, MANAGER, &format!("image tag web:{version} {name}")).unwrap();
 }
 
-/// Creates a service whose task runs on the last node.
-fn create(lab: &Lab, name: &str, arguments: &str) {
+/// Creates a service whose task runs on the last node, which is the worker if there is one.
+fn create_service(lab: &Lab, name: &str, arguments: &str) {
     let node = lab.nodes().last().unwrap().name();
     let options = format!("--constraint node.hostname=={node} --restart-delay 300ms");
     let create = format!("service create --detach --name {name} {options} {arguments}");
@@ -56,10 +55,9 @@ fn create(lab: &Lab, name: &str, arguments: &str) {
 
 /// Waits until `service ps` shows a text, and returns its whole output.
 fn wait_tasks(lab: &Lab, service: &str, text: &str) -> String {
-    let ps =
-        format!("service ps --no-trunc --format {{{{.CurrentState}}}}:{{{{.Error}}}} {service}");
+    let list_states = "service ps --no-trunc --format {{.CurrentState}}:{{.Error}}";
     wait_ok(&format!("{text:?} for {service}"), || {
-        let tasks = ctl(lab, MANAGER, &ps)?;
+        let tasks = ctl(lab, MANAGER, &format!("{list_states} {service}"))?;
         ensure!(tasks.contains(text), tasks);
         Ok(tasks)
     })
@@ -71,7 +69,7 @@ fn expect_refusal(lab: &Lab, service: &str, reason: &str) {
     assert!(tasks.contains("Rejected") && !tasks.contains("Running"), "{tasks}");
 }
 
-/// Starts a registry that requires a login, and stores `alice:secret` in Docker's `config.json`.
+/// Starts a registry with a login, and stores `alice:secret` as Base64 in Docker's `config.json`.
 fn private_registry(lab: &Lab) -> LabRegistry {
     let settings = Settings { auth: Auth::Bearer, ..Settings::default() };
     let registry = LabRegistry::start(lab, settings).unwrap();
@@ -92,14 +90,14 @@ fn nodes_run_only_signed_images() {
     let login = format!("registry login -u alice --password-stdin {host}");
     run(command(&lab, MANAGER, &login).stdin(File::open(password).unwrap())).unwrap();
 
-    let trusted =
-        ctl(&lab, MANAGER, &format!("update --trusted-key {host}/team=cosign.pub")).unwrap();
-    let line = trusted.lines().last().unwrap();
-    let line = line.strip_prefix("Trusted key ").unwrap();
-    let (key_id, scope) = line.split_once(" for ").unwrap();
+    let update = format!("update --trusted-key {host}/team=cosign.pub");
+    let printed = ctl(&lab, MANAGER, &update).unwrap();
+    // The output ends with `Trusted key ID for SCOPE`.
+    let key_and_scope = printed.lines().last().unwrap().strip_prefix("Trusted key ").unwrap();
+    let (key_id, scope) = key_and_scope.split_once(" for ").unwrap();
     assert_eq!(scope, format!("images of {host}/team"));
-    ctl(&lab, MANAGER, "update --task-history-limit 4").unwrap(); // Keeps other settings.
-    assert!(ctl(&lab, MANAGER, "info").unwrap().contains(line));
+    ctl(&lab, MANAGER, "update --task-history-limit 4").unwrap(); // This must keep the key.
+    assert!(ctl(&lab, MANAGER, "info").unwrap().contains(key_and_scope));
     wrong_requests_are_refused(&lab);
 
     signatures_come_from_registries(&lab, &registry, key_id);
@@ -108,14 +106,14 @@ fn nodes_run_only_signed_images() {
     // `teams` is outside the key's scope `team`, and needs no signature. A mount from `team` does.
     let out_of_scope = format!("{host}/teams/web:3");
     let unsigned = format!("{host}/team/web:4");
-    load(&lab, "3", &out_of_scope);
-    create(&lab, "free", &out_of_scope);
+    load_image(&lab, "3", &out_of_scope);
+    create_service(&lab, "free", &out_of_scope);
     wait_tasks(&lab, "free", "Running");
-    load(&lab, "4", &unsigned);
+    load_image(&lab, "4", &unsigned);
     ctl(&lab, MANAGER, &format!("image push {unsigned}")).unwrap();
     ctl(&lab, WORKER, &format!("image pull {unsigned}")).unwrap();
     let mount = format!("--mount type=image,source={unsigned},target=/data {out_of_scope}");
-    create(&lab, "mounting", &mount);
+    create_service(&lab, "mounting", &mount);
     expect_refusal(&lab, "mounting", &format!("image is not signed: {unsigned}"));
     ctl(&lab, MANAGER, &format!("update --trusted-key-rm {key_id}")).unwrap();
     wait_tasks(&lab, "mounting", "Running");
@@ -124,7 +122,7 @@ fn nodes_run_only_signed_images() {
     ctl(&lab, MANAGER, "update --trusted-key cosign.pub").unwrap();
     let image =
         ctl(&lab, WORKER, &format!("image inspect --format {{{{.Id}}}} {unsigned}")).unwrap();
-    create(&lab, "nameless", &format!("--no-resolve-image {image}"));
+    create_service(&lab, "nameless", &format!("--no-resolve-image {image}"));
     expect_refusal(&lab, "nameless", "image is not signed: sha256:");
     wait_tasks(&lab, "free", "Running");
 }
@@ -144,10 +142,10 @@ fn wrong_requests_are_refused(lab: &Lab) {
 
 fn signatures_come_from_registries(lab: &Lab, registry: &LabRegistry, key_id: &str) {
     let image = format!("{}/team/web:1", registry.host());
-    load(lab, "1", &image);
+    load_image(lab, "1", &image);
     ctl(lab, MANAGER, &format!("image push {image}")).unwrap();
     fails(lab, &format!("image verify {image}"), "is not signed");
-    create(lab, "pushed", &image);
+    create_service(lab, "pushed", &image);
     expect_refusal(lab, "pushed", &format!("image is not signed: {image}@sha256:"));
     expect_refusal(lab, "pushed", &format!("needs a signature of key {key_id}"));
     ctl(lab, MANAGER, &format!("image push --sign-by openssl.key {image}")).unwrap();
@@ -156,6 +154,7 @@ fn signatures_come_from_registries(lab: &Lab, registry: &LabRegistry, key_id: &s
 
     let push = format!("image push --quiet --sign-by cosign.key {image}");
     let digest = ctl(lab, MANAGER, &push).unwrap();
+    // Cosign stores the signatures of an image under the tag `sha256-HEX.sig`.
     let tag = format!("{}.sig", digest.trim().replace(':', "-"));
     let signatures = || registry.inner().manifest("team/web", &tag).unwrap();
     let before = signatures();
@@ -166,7 +165,7 @@ fn signatures_come_from_registries(lab: &Lab, registry: &LabRegistry, key_id: &s
     ctl(lab, MANAGER, &format!("image rm web:1 {image}")).unwrap();
     let verified = ctl(lab, MANAGER, &format!("image verify {image}")).unwrap();
     assert_eq!(verified.trim(), format!("{image}@{} is signed by key {key_id}", digest.trim()));
-    create(lab, "signed", &image);
+    create_service(lab, "signed", &image);
     wait_tasks(lab, "signed", "Running");
 
     // The node has stored the signature.
@@ -177,8 +176,8 @@ fn signatures_come_from_registries(lab: &Lab, registry: &LabRegistry, key_id: &s
 
 fn signatures_come_from_other_nodes(lab: &Lab, host: &str) {
     let image = format!("{host}/team/never-pushed:2");
-    load(lab, "2", &image);
-    create(lab, "loaded", &image);
+    load_image(lab, "2", &image);
+    create_service(lab, "loaded", &image);
     expect_refusal(lab, "loaded", "image is not signed: ");
     ctl(lab, MANAGER, &format!("image sign --key cosign.key {image}")).unwrap();
     wait_tasks(lab, "loaded", "Running");
@@ -191,13 +190,15 @@ fn keys_can_apply_to_local_containers_and_builds() {
     lab.form_swarm(1, 1).unwrap();
     let registry = private_registry(&lab);
     let host = registry.host();
-    let [unsigned, signed, base] = ["1", "2", "3"].map(|version| {
+    let push = |version: &str, flags: &str| {
         let image = format!("{host}/team/web:{version}");
-        load(&lab, version, &image);
-        let sign = if version == "1" { "" } else { "--sign-by cosign.key" };
-        ctl(&lab, MANAGER, &format!("image push {sign} {image}")).unwrap();
+        load_image(&lab, version, &image);
+        ctl(&lab, MANAGER, &format!("image push {flags} {image}")).unwrap();
         image
-    });
+    };
+    let unsigned = push("1", "");
+    let signed = push("2", "--sign-by cosign.key");
+    let base = push("3", "--sign-by cosign.key"); // Only builds use this image.
     let context = lab.dir().join("context");
     std::fs::create_dir(&context).unwrap();
     let build = |dockerfile: String| {
@@ -205,18 +206,17 @@ fn keys_can_apply_to_local_containers_and_builds() {
         ctl(&lab, WORKER, &format!("build {}", context.display()))
     };
     let create_container = |options: &str| ctl(&lab, WORKER, &format!("create {options}"));
-    let ensure_unsigned = |result: Result<String>| {
-        let error = result.map_or_else(|error| format!("{error:#}"), |_| String::new());
-        ensure!(error.contains("image is not signed"), error);
-        Ok(())
+    let ensure_refused = |result: Result<String>| match result {
+        Err(error) if format!("{error:#}").contains("image is not signed") => Ok(()),
+        other => bail!("{other:?}"),
     };
     ctl(&lab, MANAGER, &format!("update --trusted-key {host}/team=cosign.pub")).unwrap();
-    create_container(&unsigned).unwrap();
+    create_container(&unsigned).unwrap(); // By default, local containers are not checked.
 
     ctl(&lab, MANAGER, "update --verify-local-images").unwrap();
-    ctl(&lab, MANAGER, "update --task-history-limit 4").unwrap(); // Keeps other settings.
+    ctl(&lab, MANAGER, "update --task-history-limit 4").unwrap(); // This must keep the setting.
     assert!(ctl(&lab, MANAGER, "info").unwrap().contains("Verify Local Images: true"));
-    wait_ok("the setting", || ensure_unsigned(create_container(&unsigned)));
+    wait_ok("the setting", || ensure_refused(create_container(&unsigned)));
     create_container(&signed).unwrap();
     build(format!("FROM {base}")).unwrap();
     for result in [
@@ -224,7 +224,7 @@ fn keys_can_apply_to_local_containers_and_builds() {
         build(format!("FROM {unsigned}")),
         build(format!("FROM {base}\nCOPY --from={unsigned} / /copy")),
     ] {
-        ensure_unsigned(result).unwrap();
+        ensure_refused(result).unwrap();
     }
 
     // The worker enforces the keys even without a manager, and forgets them when it leaves.
@@ -232,7 +232,7 @@ fn keys_can_apply_to_local_containers_and_builds() {
         node.stop_daemon(Signal::TERM).unwrap();
     }
     lab.node(WORKER).start_daemon().unwrap();
-    ensure_unsigned(create_container(&unsigned)).unwrap();
+    ensure_refused(create_container(&unsigned)).unwrap();
     create_container(&signed).unwrap();
     ctl(&lab, WORKER, "leave").unwrap();
     create_container(&unsigned).unwrap();

@@ -1,5 +1,7 @@
 //! The state that older daemons have stored opens completely. `tests/e2e/stored` has archives of a
-//! small swarm, one per storage format. In each, `expected` has the output of the old commands.
+//! small swarm, one per storage format. Each has directories for its nodes (`manager`, `worker`,
+//! `locked`) and a client (`config`), and the old output of commands in `expected`. The literal
+//! names and texts below are those of that swarm. The modules check later feature levels.
 
 mod level4;
 mod level5;
@@ -10,14 +12,19 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use harness::{Lab, run, short_or_long, wait_ok};
 use serde_json::Value;
 
-/// The image of all services. No registry has this address.
+/// The image of all services. No registry has this address, so only the stored copy can run.
 const IMAGE: &str = "10.97.0.9:5000/hello:1";
+/// The last bytes of the addresses of the stored nodes.
+const MANAGER_OCTET: u8 = 1;
+const WORKER_OCTET: u8 = 2;
+/// The passphrase with which the stored backups were made.
+const PASSPHRASE: &str = "testtest";
 /// Fields that change while a swarm runs, or describe the machine.
-const VOLATILE: [&str; 12] = [
+const VOLATILE_FIELDS: [&str; 12] = [
     "Version",
     "UpdatedAt",
     "Mountpoint",
@@ -32,7 +39,7 @@ const VOLATILE: [&str; 12] = [
     "Free",
 ];
 /// Words in the log of a daemon that could not read a file.
-const PROBLEMS: [&str; 6] =
+const PROBLEM_WORDS: [&str; 6] =
     ["unreadable", "cannot read", "damaged", "corrupt", "unknown format", "failed to decode"];
 
 /// An unpacked archive, and the lab in which its nodes run.
@@ -46,28 +53,28 @@ impl Stored {
         let dir = lab.dir().join("stored");
         std::fs::create_dir(&dir)?;
         stored::unpack(archive, &[], &dir)?;
-        // The hub, which connects the nodes, is a client and needs an address in their subnet.
+        // Requests come from the hub, the lab's last namespace, which needs an address here.
         let hub = lab.namespaces().pop().context("the lab has a hub")?;
         let ip = ["-n", &hub, "address", "add", "10.97.0.254/24", "dev", "br0"];
         run(Command::new("ip").args(ip))?;
         Ok(Self { lab, dir })
     }
 
-    /// Starts a node at `10.97.0.NUMBER`, and returns its index. `state` names its directory in the
+    /// Starts a node at `10.97.0.OCTET`, and returns its index. `state` names its directory in the
     /// archive, and is `None` for a new node.
-    fn start_node(&mut self, number: u8, state: Option<&str>) -> Result<usize> {
+    fn start_node(&mut self, octet: u8, state: Option<&str>) -> Result<usize> {
         let index = self.lab.add_node()?;
         let node = self.lab.node(index);
-        let address = format!("10.97.0.{number}/24");
+        let address = format!("10.97.0.{octet}/24");
         // The lab's usual addresses must go, because they overlap with networks in the archives.
         run(node.command("ip")?.args(["-4", "address", "flush", "dev", "eth0"]))?;
         run(node.command("ip")?.args(["address", "add", &address, "dev", "eth0"]))?;
         let resolver = "[ ! -e /etc/resolv.conf ] || echo nameserver 10.97.0.254 >/etc/resolv.conf";
         run(node.command("sh")?.args(["-c", resolver]))?;
         if let Some(state) = state {
-            let stored = self.dir.join(state);
-            std::fs::rename(stored.join("state"), node.dir().join("state"))?;
-            let run_dir = format!("{}/.", stored.join("run").display());
+            let node_dir = self.dir.join(state);
+            std::fs::rename(node_dir.join("state"), node.dir().join("state"))?;
+            let run_dir = format!("{}/.", node_dir.join("run").display());
             run(node.command("cp")?.args(["-a", &run_dir, "/run/swarm"]))?;
         }
         node.start_daemon()?;
@@ -92,6 +99,7 @@ impl Stored {
         self.compare_without(node, kind, file, &[])
     }
 
+    /// Like [`Self::compare`], but also ignores these fields.
     fn compare_without(&self, node: usize, kind: &str, file: &str, ignored: &[&str]) -> Result<()> {
         let Ok(text) = std::fs::read_to_string(self.expected(file)) else { return Ok(()) };
         let objects: Vec<Value> = serde_json::from_str(&text)?;
@@ -101,18 +109,17 @@ impl Stored {
                 .find_map(|key| object[key].as_str())
                 .context("each object has an ID or a name")?;
             let found = self.lab.node(node).ctl_json(&[kind, "inspect", id])?;
-            let lost = stored::lost_fields(&object, &found[0], &[&VOLATILE, ignored].concat());
-            if !lost.is_empty() {
-                bail!("{file}: {kind} {id}: {}", lost.join("\n"));
-            }
+            let lost =
+                stored::lost_fields(&object, &found[0], &[&VOLATILE_FIELDS, ignored].concat());
+            ensure!(lost.is_empty(), "{file}: {kind} {id}: {}", lost.join("\n"));
         }
         Ok(())
     }
 
-    /// Waits until `10.97.0.NUMBER:PORT` responds with `expected`. The test program responds with
+    /// Waits until `10.97.0.OCTET:PORT` responds with `expected`. The test program responds with
     /// the concatenated files of its image, volume, secret and config.
-    fn wait_for_response(&self, number: u8, port: u16, expected: &str) {
-        let address = IpAddr::from([10, 97, 0, number]);
+    fn wait_for_response(&self, octet: u8, port: u16, expected: &str) {
+        let address = IpAddr::from([10, 97, 0, octet]);
         let fetch = || self.lab.fetch(address, port, "/");
         wait_for_text(&format!("the files at port {port}"), expected, fetch);
     }
@@ -132,10 +139,11 @@ fn swarm_continues(stored: &Stored, manager: usize, worker: usize) {
         let nodes = stored.ctl(manager, "node ls --format {{.Status}}")?;
         let services = stored.ctl(manager, "service ls --format {{.Name}}:{{.Replicas}}")?;
         let is_ready = nodes.lines().eq(["Ready"; 2]);
-        let runs = |line: &str| {
+        // The scheduled job `nightly` has no running task.
+        let is_running = |line: &str| {
             line.contains(":1/1") || line.contains(":2/2") || line.starts_with("nightly:")
         };
-        ensure!(is_ready && services.lines().all(runs), "{nodes}{services}");
+        ensure!(is_ready && services.lines().all(is_running), "{nodes}{services}");
         Ok(())
     });
     for (kind, file) in [
@@ -152,43 +160,38 @@ fn swarm_continues(stored: &Stored, manager: usize, worker: usize) {
     stored.compare(worker, "volume", "volume2.json").unwrap();
     stored.compare(worker, "image", "image2.json").unwrap();
     assert_eq!(stored.ctl(manager, "swarm ca").unwrap(), stored.expected_text("ca.pem"));
-    let token = stored.expected_text("join-token-worker");
-    for (command, expected) in [
-        ("join-token -q worker", token.as_str()),
-        ("token ls --format {{.Name}}:{{.Uses}}", "token1:0 of 5\n"),
-    ] {
-        let found = stored.ctl(manager, command).unwrap();
-        assert_eq!(found, expected, "{command}");
-    }
+    let token = stored.ctl(manager, "join-token -q worker").unwrap();
+    assert_eq!(token, stored.expected_text("join-token-worker"));
+    let tokens = stored.ctl(manager, "token ls --format {{.Name}}:{{.Uses}}").unwrap();
+    assert_eq!(tokens, "token1:0 of 5\n");
     let clients = stored.ctl(manager, "client ls --format {{.Name}}:{{.Role}}");
     assert!(clients.unwrap().starts_with("client1:operator\n"));
     let has_volumes = stored.expected("volume1.json").exists();
-    for number in [1, 2] {
-        let volume = if has_volumes { format!("volume {number}\n") } else { String::new() };
+    for octet in [MANAGER_OCTET, WORKER_OCTET] {
+        let volume = if has_volumes { format!("volume {octet}\n") } else { String::new() };
         let expected = format!("image-file\n{volume}secret oneconfig one");
-        stored.wait_for_response(number, 8080 + u16::from(number), &expected);
+        stored.wait_for_response(octet, 8080 + u16::from(octet), &expected);
     }
     let logs = stored.ctl(manager, "service logs on-worker").unwrap();
     assert!(logs.contains("hello started"), "{logs}");
     // A new service uses the stored image.
-    let create = format!("service create -q --name again {IMAGE}");
-    stored.ctl(manager, &create).unwrap();
+    stored.ctl(manager, &format!("service create -q --name again {IMAGE}")).unwrap();
     stored.ctl(manager, "service rm again").unwrap();
 }
 
 /// Contexts, join tokens and backups, which users keep outside of the nodes, still work.
 fn clients_continue(stored: &mut Stored, manager: usize) {
     let new_node = stored.start_node(3, None).unwrap();
-    let config = stored.dir.join("config");
-    if config.exists() {
-        let remote = |words: &[&str]| {
+    let client_home = stored.dir.join("config");
+    if client_home.exists() {
+        let remote_ctl = |words: &[&str]| {
             let mut command = stored.lab.node(new_node).command(&stored.lab.programs().swarmctl)?;
-            command.env("HOME", &config).env("XDG_CONFIG_HOME", &config);
+            command.env("HOME", &client_home).env("XDG_CONFIG_HOME", &client_home);
             run(command.env_remove("SWARM_HOST").args(words))
         };
-        let contexts = remote(&["context", "ls", "--format", "{{.Name}}"]).unwrap();
+        let contexts = remote_ctl(&["context", "ls", "--format", "{{.Name}}"]).unwrap();
         assert!(contexts.contains("prod"), "{contexts}");
-        let services = remote(&["service", "ls", "-q"]).unwrap();
+        let services = remote_ctl(&["service", "ls", "-q"]).unwrap();
         assert_eq!(services, stored.ctl(manager, "service ls -q").unwrap());
     }
     let token = stored.expected_text("join-token-worker");
@@ -198,16 +201,17 @@ fn clients_continue(stored: &mut Stored, manager: usize) {
         return;
     }
     let key = stored.dir.join("key");
-    std::fs::write(&key, "testtest").unwrap();
-    let file = format!("--key-file {} {}", key.display(), backup.display());
-    stored.ctl(manager, &format!("backup verify {file}")).unwrap();
+    std::fs::write(&key, PASSPHRASE).unwrap();
+    let backup_args = format!("--key-file {} {}", key.display(), backup.display());
+    stored.ctl(manager, &format!("backup verify {backup_args}")).unwrap();
     // The previous manager is lost.
     stored.lab.node_mut(manager).power_off();
     let restored = stored.start_node(5, None).unwrap();
-    stored.ctl(restored, &format!("restore {file}")).unwrap();
+    stored.ctl(restored, &format!("restore {backup_args}")).unwrap();
     wait_ok("the services of the backup", || stored.compare(restored, "service", "services.json"));
 }
 
+/// A second stored swarm has one locked manager, which may also have a route with a certificate.
 fn locked_manager_continues(stored: &mut Stored) {
     if !stored.dir.join("locked").exists() {
         return;
@@ -223,13 +227,8 @@ fn locked_manager_continues(stored: &mut Stored) {
             stored.ctl(locked, "route ls --format {{.Route}}={{.Expires}}")
         });
         // The proxy only redirects to HTTPS (308) if it can use the key of the stored certificate.
-        let request = || {
-            harness::site::Site::http("shop.example.com").request(
-                [10, 97, 0, 4].into(),
-                "GET /",
-                &[],
-            )
-        };
+        let site = harness::site::Site::http("shop.example.com");
+        let request = || site.request([10, 97, 0, 4].into(), "GET /", &[]);
         wait_for_text("its key", "308", || Ok(stored.lab.outside(request)?.status.to_string()));
     }
 }
@@ -248,9 +247,10 @@ fn stored_state_of_earlier_versions_opens() {
         let Some(lab) = harness::lab() else { return };
         println!("{}", archive.display());
         let mut stored = Stored::unpack(lab, &archive).unwrap();
-        let manager = stored.start_node(1, Some("manager")).unwrap();
-        let worker = stored.start_node(2, Some("worker")).unwrap();
+        let manager = stored.start_node(MANAGER_OCTET, Some("manager")).unwrap();
+        let worker = stored.start_node(WORKER_OCTET, Some("worker")).unwrap();
         swarm_continues(&stored, manager, worker);
+        // Only the archives of a feature level, and of later ones, have these files.
         if stored.expected("stack-history.jsonl").exists() {
             level5::histories_remain(&stored, manager);
             level5::moved_volume_is_used(&stored, manager);
@@ -266,9 +266,9 @@ fn stored_state_of_earlier_versions_opens() {
         clients_continue(&mut stored, manager);
         let mut problems = BTreeSet::new();
         for node in stored.lab.nodes() {
-            let log = std::fs::read_to_string(node.dir().join("swarmd.log")).unwrap();
-            let lines = log.lines().filter(|line| PROBLEMS.iter().any(|word| line.contains(word)));
-            problems.extend(lines.map(str::to_owned));
+            let log = node.log_tail(usize::MAX);
+            let is_problem = |line: &&str| PROBLEM_WORDS.iter().any(|word| line.contains(word));
+            problems.extend(log.lines().filter(is_problem).map(str::to_owned));
         }
         assert!(problems.is_empty(), "{problems:#?}");
     }

@@ -5,21 +5,22 @@ mod slow;
 
 use anyhow::{Context as _, ensure};
 use harness::image::ImageRecipe;
-use harness::{Lab, Signal, has_containers, wait_ok, words};
+use harness::{Lab, Node, Signal, has_containers, wait_ok, words};
 
 /// Waits until the task of a service runs, and returns the index of its node.
 fn node_of(lab: &Lab, service: &str) -> usize {
-    let list = "service ps --filter desired-state=running --format {{.Node}}:{{.CurrentState}}";
+    let list_states =
+        "service ps --filter desired-state=running --format {{.Node}}:{{.CurrentState}}";
     wait_ok("a running task", || {
-        let tasks = lab.node(0).run(&format!("{list} {service}"));
-        let mut nodes = lab.nodes().iter();
-        let running = |name: &str| tasks.starts_with(&format!("{name}:Running"));
-        nodes.position(|node| running(node.name())).context(tasks)
+        let tasks = lab.node(0).run(&format!("{list_states} {service}"));
+        let runs_task = |node: &Node| tasks.starts_with(&format!("{}:Running", node.name()));
+        let index = lab.nodes().iter().position(runs_task);
+        index.context(tasks)
     })
 }
 
 /// Waits until a service reports that `home`, the node with its volume `db`, is down.
-fn wait_for_volume(lab: &Lab, service: &str, home: usize) {
+fn wait_until_task_lacks_volume(lab: &Lab, service: &str, home: usize) {
     let name = lab.node(home).name();
     let expected = format!("waiting for volume db on node {name}, which is down");
     lab.node(0).wait_task_error(service, &expected);
@@ -35,19 +36,15 @@ fn wait_for_starts(lab: &Lab, count: usize) {
 }
 
 /// Restarts a node without its volumes, and waits until the task of `db` and `doctor` say so.
-fn lose_disk(lab: &mut Lab, node: usize) {
-    lab.node_mut(node).power_off();
-    std::fs::remove_dir_all(lab.node(node).state_dir().join("volumes")).unwrap();
-    lab.node_mut(node).power_on().unwrap();
-    lab.node(node).start_daemon().unwrap();
-    let name = lab.node(node).name();
-    for (command, expected) in [
-        ("service ps --no-trunc db", format!("node {name} no longer has")),
-        ("doctor", "without volume db".to_owned()),
-    ] {
-        lab.node(0).wait_printed(command, &expected);
-    }
-    assert_eq!(lab.node(node).run("volume ls -q"), "");
+fn lose_disk(lab: &mut Lab, index: usize) {
+    lab.node_mut(index).power_off();
+    std::fs::remove_dir_all(lab.node(index).state_dir().join("volumes")).unwrap();
+    lab.node_mut(index).power_on().unwrap();
+    lab.node(index).start_daemon().unwrap();
+    let name = lab.node(index).name();
+    lab.node(0).wait_printed("service ps --no-trunc db", &format!("node {name} no longer has"));
+    lab.node(0).wait_printed("doctor", "without volume db");
+    assert_eq!(lab.node(index).run("volume ls -q"), "");
 }
 
 #[test]
@@ -61,8 +58,7 @@ fn task_returns_to_its_volume() {
     let create = "service create --name db --restart-delay 0s --constraint node.role==worker \
                   --mount source=db,target=/data busybox:1 /bin/busybox sh -c";
     let script = "echo started >>/data/log; exec /bin/busybox sleep 1000";
-    let create = [words(create), vec![script]].concat();
-    lab.node(0).ctl(&create).unwrap();
+    lab.node(0).ctl(&[words(create), vec![script]].concat()).unwrap();
     wait_for_starts(&lab, 1);
     let home = node_of(&lab, "db");
 
@@ -72,14 +68,16 @@ fn task_returns_to_its_volume() {
     wait_for_starts(&lab, 2);
     assert_eq!(node_of(&lab, "db"), home, "after a kill");
 
+    // With a short grace period, the node soon counts as down.
     lab.node(0).run("update --disconnect-grace 1500ms");
     lab.node_mut(home).power_off();
-    wait_for_volume(&lab, "db", home);
+    wait_until_task_lacks_volume(&lab, "db", home);
     lab.node_mut(home).power_on().unwrap();
     lab.node(home).start_daemon().unwrap();
     wait_for_starts(&lab, 3);
     assert_eq!(node_of(&lab, "db"), home, "after a power loss");
 
+    // An export serves as the backup for a lost disk.
     let archive = lab.dir().join("db.tar").display().to_string();
     lab.node(home).run(&format!("volume export db --output {archive}"));
     lose_disk(&mut lab, home);
@@ -88,11 +86,11 @@ fn task_returns_to_its_volume() {
     wait_for_starts(&lab, 4);
     assert_eq!(node_of(&lab, "db"), other_worker, "after a restore");
     lose_disk(&mut lab, other_worker);
-    // Once the lost volume is abandoned, the task starts with an empty one.
+    // Once the lost volume is abandoned, the task starts again.
     lab.node(0).run(&format!("node abandon {} db", lab.node(other_worker).name()));
     wait_for_starts(&lab, 1);
 
-    // The cases of `moves` reuse the swarm. No node is meant to count as down in them.
+    // The cases of `moves` reuse the swarm for a service that writes. No node may count as down.
     lab.node(0).run("service rm db");
     lab.node(0).run("update --disconnect-grace 30s");
     let writer = moves::Writer::create(&lab);

@@ -12,15 +12,43 @@ use harness::{Lab, Probe, Programs, Signal, busybox, calls, released, skip, wait
 
 const MANAGERS: usize = 3;
 const WORKERS: usize = 1;
+/// Index of the manager that runs the commands, unless a step needs a particular one.
+const MANAGER: usize = 0;
 /// Index of the worker, which follows the managers.
 const WORKER: usize = MANAGERS;
 const PORT: u16 = 8080;
 
-/// Replaces the programs of a node and restarts its daemon.
-fn install(lab: &mut Lab, node: usize, programs: &Programs) {
+/// Forms a swarm with the programs of the last release. Returns it with the old and the new
+/// programs, or `None` if the test is skipped.
+fn old_swarm() -> Option<(Lab, Programs, Programs)> {
+    if let Some(reason) = released::unavailable() {
+        skip(&reason);
+        return None;
+    }
+    let mut lab = harness::lab()?;
+    let new = lab.programs().clone();
+    let old = released::programs(&new, Path::new(env!("CARGO_TARGET_TMPDIR"))).unwrap();
+    lab.install(old.clone());
+    lab.form_swarm(MANAGERS, WORKERS).unwrap();
+    lab.load_example("1").unwrap(); // The image `web:1`.
+    Some((lab, old, new))
+}
+
+fn restart_with(lab: &mut Lab, node: usize, programs: &Programs) {
     lab.node(node).stop_daemon(Signal::TERM).unwrap();
     lab.node_mut(node).install(programs.clone());
     lab.node(node).start_daemon().unwrap();
+}
+
+/// The task of the global service `web` on a node.
+fn web_task_on(lab: &Lab, node: usize) -> Probe {
+    let tasks = Probe::of_service(lab, MANAGER, "web", MANAGERS + WORKERS).unwrap();
+    tasks.into_iter().find(|task| task.node == node).unwrap()
+}
+
+/// Replaces the programs of a node, and waits until all nodes are ready again.
+fn install(lab: &mut Lab, node: usize, programs: &Programs) {
+    restart_with(lab, node, programs);
     let ready = ["Ready"; MANAGERS + WORKERS];
     wait_ok("all nodes to be ready", || {
         // The daemon of this node may still have no connection to the leader.
@@ -34,14 +62,11 @@ fn install(lab: &mut Lab, node: usize, programs: &Programs) {
 /// Replaces the programs of a worker while all managers are off. Its containers still find services
 /// by name.
 fn install_without_managers(lab: &mut Lab, node: usize, programs: &Programs) {
-    let tasks = Probe::of_service(lab, 0, "web", MANAGERS + WORKERS).unwrap();
-    let task = tasks.into_iter().find(|task| task.node == node).unwrap();
+    let task = web_task_on(lab, node);
     for manager in 0..MANAGERS {
         lab.node(manager).stop_daemon(Signal::TERM).unwrap();
     }
-    lab.node(node).stop_daemon(Signal::TERM).unwrap();
-    lab.node_mut(node).install(programs.clone());
-    lab.node(node).start_daemon().unwrap();
+    restart_with(lab, node, programs);
     wait_ok("the name of the service", || {
         let addresses = task.addresses_of("web")?;
         ensure!(!addresses.is_empty(), "no address");
@@ -53,11 +78,11 @@ fn install_without_managers(lab: &mut Lab, node: usize, programs: &Programs) {
 }
 
 fn container_pids(lab: &Lab) -> BTreeMap<String, Vec<u32>> {
-    let pids = |node: &harness::Node| {
+    let name_and_pids = |node: &harness::Node| {
         let pids = ["web", "busybox"].map(|program| node.pids_of(program).unwrap());
         (node.name().to_owned(), pids.concat())
     };
-    lab.nodes().iter().map(pids).collect()
+    lab.nodes().iter().map(name_and_pids).collect()
 }
 
 /// Runs `exec` in two containers of the worker: in the task `db.1` through `manager`, and in the
@@ -77,19 +102,17 @@ fn check_exec(lab: &Lab, manager: usize) {
 /// The addresses at which the service `web` reaches the service `other`. There must be none,
 /// because they share only the ingress network, which isolates its tasks.
 fn reachable_addresses_of_other(lab: &Lab) -> Vec<SocketAddr> {
-    let clients = Probe::of_service(lab, 0, "web", MANAGERS + WORKERS).unwrap();
-    let client = clients.iter().find(|task| task.node == WORKER).unwrap();
-    let server = &Probe::of_service(lab, 0, "other", 1).unwrap()[0];
+    let client = web_task_on(lab, WORKER);
+    let server = &Probe::of_service(lab, MANAGER, "other", 1).unwrap()[0];
     let addresses = server.addresses().unwrap().into_iter();
     addresses
-        .map(|(_, address, _)| SocketAddr::new(address, PORT))
+        .map(|(_interface, address, _prefix_length)| SocketAddr::new(address, PORT))
         .filter(|address| client.connect(*address).is_ok())
         .collect()
 }
 
 /// Starts `web` on all nodes, and two tasks and a local container on the worker.
 fn deploy(lab: &Lab) {
-    lab.load_example("1").unwrap();
     lab.load_image(&ImageRecipe::busybox()).unwrap();
     let sleep = format!("busybox:1 {} sleep 100000", busybox::PROGRAM);
     let on_worker = format!("--constraint node.hostname=={}", lab.node(WORKER).name());
@@ -99,7 +122,7 @@ fn deploy(lab: &Lab) {
         &format!("service create --name other --publish 8081:8080 {on_worker} web:1"),
         &format!("service create --name db {on_worker} {sleep}"),
     ] {
-        lab.node(0).run(line);
+        lab.node(MANAGER).run(line);
     }
     let run = format!("run -d --name local --restart always --network front {sleep}");
     lab.node(WORKER).run(&run);
@@ -107,24 +130,18 @@ fn deploy(lab: &Lab) {
 
 #[test]
 fn running_swarm_is_upgraded_and_downgraded() {
-    if let Some(reason) = released::unavailable() {
-        return skip(&reason);
-    }
-    let Some(mut lab) = harness::lab() else { return };
-    let new = lab.programs().clone();
-    let old = released::programs(&new, Path::new(env!("CARGO_TARGET_TMPDIR"))).unwrap();
-    lab.install(old.clone());
-    lab.form_swarm(MANAGERS, WORKERS).unwrap();
+    let Some((mut lab, old, new)) = old_swarm() else { return };
     deploy(&lab);
-    let nodes = lab.nodes().iter();
-    let addresses: Vec<_> = nodes.map(|node| SocketAddr::new(node.address(), PORT)).collect();
+    let addresses: Vec<_> =
+        lab.nodes().iter().map(|node| SocketAddr::new(node.address(), PORT)).collect();
     for address in &addresses {
         wait_ok("an answer", || lab.outside(|| calls::whoami(*address)));
     }
     let before = container_pids(&lab);
     let load = Load::start(&lab, &addresses);
 
-    // A part of the swarm is upgraded and goes back, while the others keep the release.
+    // Two managers are upgraded and downgraded in turn. After each step, a write through the
+    // changed manager must succeed.
     for (node, programs) in [(0, &new), (1, &new), (1, &old), (0, &old)] {
         install(&mut lab, node, programs);
         lab.node(node).run("service update -d --label-add a=b web");
@@ -134,13 +151,13 @@ fn running_swarm_is_upgraded_and_downgraded() {
         check_exec(&lab, node);
     }
     install_without_managers(&mut lab, WORKER, &new);
-    check_exec(&lab, 0);
+    check_exec(&lab, MANAGER);
     assert_eq!(reachable_addresses_of_other(&lab), []);
     // Nothing has used a new feature, so all nodes can be downgraded and upgraded again.
     for programs in [&old, &new] {
         for node in (0..MANAGERS + WORKERS).rev() {
             install(&mut lab, node, programs);
-            check_exec(&lab, 0);
+            check_exec(&lab, MANAGER);
         }
     }
 
@@ -149,13 +166,13 @@ fn running_swarm_is_upgraded_and_downgraded() {
     println!("{} requests were answered", outcome.responses);
     assert_eq!(container_pids(&lab), before, "no container is replaced");
     // The upgraded swarm can still replace the tasks.
-    lab.node(2).run("service update --env-add A=B web");
+    lab.node(MANAGERS - 1).run("service update --env-add A=B web");
 }
 
 fn wait_update_state(lab: &Lab, name: &str, expected: &str) {
     let inspect = format!("service inspect --format {{{{.UpdateStatus.State}}}} {name}");
     wait_ok(expected, || {
-        let state = lab.node(0).try_run(&inspect)?;
+        let state = lab.node(MANAGER).try_run(&inspect)?;
         ensure!(state.trim() == expected, state);
         Ok(())
     });
@@ -163,36 +180,28 @@ fn wait_update_state(lab: &Lab, name: &str, expected: &str) {
 
 #[test]
 fn deployments_of_the_release_continue_after_the_upgrade() {
-    if let Some(reason) = released::unavailable() {
-        return skip(&reason);
-    }
-    let Some(mut lab) = harness::lab() else { return };
-    let new = lab.programs().clone();
-    let old = released::programs(&new, Path::new(env!("CARGO_TARGET_TMPDIR"))).unwrap();
-    lab.install(old);
-    lab.form_swarm(MANAGERS, WORKERS).unwrap();
-    lab.load_example("1").unwrap();
+    let Some((mut lab, _old, new)) = old_swarm() else { return };
     let create = "service create -q --replicas 2 --update-order start-first --update-monitor 1s";
-    // Three updates stay incomplete: `tried` at its first step, `rolling` in its delay of an hour,
+    // Three updates stay incomplete: `canary` at its first step, `rolling` in its delay of an hour,
     // and `paused` after a failed task.
     for line in [
-        &format!("{create} --name tried --route service,port=8080,tls=off web:1"),
+        &format!("{create} --name canary --route service,port=8080,tls=off web:1"),
         &format!("{create} --name rolling --publish 8080:8080 web:1"),
         &format!("{create} --name paused web:1"),
-        "service update -q --env-add VERSION=2 --update-steps 50%,100% tried",
+        "service update -q --env-add VERSION=2 --update-steps 50%,100% canary",
         "service update -d --env-add VERSION=2 --update-delay 1h rolling",
         "service update -d --entrypoint /missing paused",
     ] {
-        lab.node(0).run(line);
+        lab.node(MANAGER).run(line);
     }
     wait_update_state(&lab, "paused", "paused");
-    // Port 80 serves the route of `tried`, and `PORT` is published by `rolling`.
-    let addresses = [80, PORT].map(|port| SocketAddr::new(lab.node(0).address(), port));
+    // Port 80 serves the route of `canary`, and `PORT` is published by `rolling`.
+    let addresses = [80, PORT].map(|port| SocketAddr::new(lab.node(MANAGER).address(), port));
     let load = Load::start(&lab, &addresses);
     for node in 0..MANAGERS + WORKERS {
         install(&mut lab, node, &new);
     }
-    for (name, status) in [("tried", "updating"), ("rolling", "updating"), ("paused", "paused")] {
+    for (name, status) in [("canary", "updating"), ("rolling", "updating"), ("paused", "paused")] {
         wait_update_state(&lab, name, status);
     }
 
@@ -203,20 +212,23 @@ fn deployments_of_the_release_continue_after_the_upgrade() {
         "service rollback -q paused",
         "service scale -d rolling=3",
         "service update -q --update-delay 0s rolling",
-        "service promote -q tried",
-        "service update -q --env-add VERSION=3 tried",
-        "service rollback -q tried",
+        "service promote -q canary",
+        "service update -q --env-add VERSION=3 canary",
+        "service rollback -q canary",
     ] {
-        lab.node(0).run(line);
+        lab.node(MANAGER).run(line);
     }
+    // Each result belongs to one deployment of the service, the oldest being its creation.
     for (name, results) in [
-        ("paused", "succeeded failed succeeded"),
-        ("rolling", "succeeded succeeded"),
-        ("tried", "succeeded succeeded rolled back succeeded"),
+        ("paused", &["succeeded", "failed", "succeeded"][..]),
+        ("rolling", &["succeeded", "succeeded"]),
+        ("canary", &["succeeded", "succeeded", "rolled back", "succeeded"]),
     ] {
-        let history = lab.node(0).run(&format!("service history --format {{{{.Result}}}} {name}"));
-        assert_eq!(history.lines().collect::<Vec<_>>().join(" "), results, "{name}");
+        let history =
+            lab.node(MANAGER).run(&format!("service history --format {{{{.Result}}}} {name}"));
+        assert_eq!(history.lines().collect::<Vec<_>>(), results, "{name}");
     }
-    assert!(lab.node(0).run("service inspect tried").contains("VERSION=2"));
-    assert_eq!(load.stop().unwrap().lost, [""; 0]);
+    assert!(lab.node(MANAGER).run("service inspect canary").contains("VERSION=2"));
+    let lost = load.stop().unwrap().lost;
+    assert!(lost.is_empty(), "{lost:#?}");
 }

@@ -14,15 +14,16 @@ use harness::Node;
 use harness::docker::Docker;
 use serde_json::Value;
 
-pub(super) fn directory() -> PathBuf {
+pub(super) fn cases_directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../builds")
 }
 
 /// Builds a case, and describes all differences.
 pub(super) fn differences(docker: &Docker, node: &Node, name: &str) -> Vec<String> {
-    let case = directory().join(name);
+    let case = cases_directory().join(name);
     let context = docker.dir().join(name);
     let read = |file: &str| std::fs::read_to_string(case.join(file)).ok();
+    // A case without this script needs no preparation.
     let run_script =
         |file| docker.sh(&format!("cd {name}; {}", read(file).unwrap_or_default())).unwrap();
     let copy = format!(
@@ -31,14 +32,15 @@ pub(super) fn differences(docker: &Docker, node: &Node, name: &str) -> Vec<Strin
     );
     docker.sh(&copy).unwrap();
     run_script("setup");
+    let id_file = docker.dir().join("id");
     // Returns the output of a client, and the image ID, which is empty after a failure.
     let build = |mut command: Command, args: &str| {
         let env = read("env").unwrap_or_default();
         command.envs(env.lines().filter_map(|line| line.split_once('=')));
-        command.args(["build", "--iidfile", "../id"]).args(args.lines()).arg(".");
-        std::fs::write(docker.dir().join("id"), "").unwrap();
+        command.args(["build", "--iidfile"]).arg(&id_file).args(args.lines()).arg(".");
+        std::fs::write(&id_file, "").unwrap();
         let output = command.current_dir(&context).output().unwrap();
-        (output, std::fs::read_to_string(docker.dir().join("id")).unwrap_or_default())
+        (output, std::fs::read_to_string(&id_file).unwrap_or_default())
     };
     let mut args = read("args").unwrap_or_default();
     if read("again").is_some() {
@@ -49,21 +51,25 @@ pub(super) fn differences(docker: &Docker, node: &Node, name: &str) -> Vec<Strin
     }
     let (output, id) = build(docker.command(&[]), &args);
     // `swarmctl` must reuse the cached steps of Docker's build to get the same image ID.
-    let (ctl_output, ctl_id) = build(node.ctl_command(&[]), &args.replace("--no-cache\n", ""));
+    let cached_args = args.replace("--no-cache\n", "");
+    let (ctl_output, ctl_id) = build(node.ctl_command(&[]), &cached_args);
     let text = printed(&output);
     let ctl_text = printed(&ctl_output);
-    let expected: Value = serde_json::from_str(&read("expected.json").unwrap()).unwrap();
+    // Docker ends with a line such as `ERROR: failed to build: failed to solve: ERROR_TEXT`.
     let error = text.rsplit_once("failed to solve: ").map(|(_, error)| error.trim());
     let mut problems = vec![];
     let has_same_status = output.status.success() == ctl_output.status.success();
-    if !has_same_status || id != ctl_id || error.is_some_and(|error| !ctl_text.contains(error)) {
-        problems.push("another result".to_owned());
+    let has_same_error = error.is_none_or(|error| ctl_text.contains(error));
+    if !has_same_status || id != ctl_id || !has_same_error {
+        problems.push("the clients differ in status, image ID or error".to_owned());
     }
     // For a repeated parser directive, our error marks another line, so the recording is ignored.
-    let expected = if name == "directive-twice" { Value::Null } else { expected };
-    let missing =
-        required_output(&expected, error).into_iter().filter(|words| !text.contains(words));
-    problems.extend(missing.map(|words| format!("{words:?} is missing")));
+    if name != "directive-twice" {
+        let recording: Value = serde_json::from_str(&read("expected.json").unwrap()).unwrap();
+        let missing =
+            required_output(&recording, error).into_iter().filter(|part| !text.contains(part));
+        problems.extend(missing.map(|part| format!("{part:?} is missing")));
+    }
     let describe =
         |what| format!("{name}: {what}\ndocker: {id}\n{text}swarmctl: {ctl_id}\n{ctl_text}");
     problems.into_iter().map(describe).collect()
@@ -71,17 +77,20 @@ pub(super) fn differences(docker: &Docker, node: &Node, name: &str) -> Vec<Strin
 
 /// The parts of a recording that the client must print, given the `error` of this build. An error
 /// that differs from the recorded one is accepted: the tests of the builder check those.
-fn required_output<'a>(expected: &'a Value, error: Option<&str>) -> Vec<&'a str> {
-    let mut parts = Vec::from_iter(expected["output"].as_str());
-    match expected["error"].as_str().and_then(|text| text.rsplit_once("ERROR: ")) {
+fn required_output<'a>(recording: &'a Value, error: Option<&str>) -> Vec<&'a str> {
+    let mut parts = Vec::from_iter(recording["output"].as_str());
+    // A recorded error is an excerpt of the Dockerfile, then `ERROR: ` and the message.
+    match recording["error"].as_str().and_then(|text| text.rsplit_once("ERROR: ")) {
         // The same error must quote the same lines of the Dockerfile, which `>>>` marks.
         Some((excerpt, recorded)) if error.is_some_and(|error| recorded.ends_with(error)) => {
             parts.extend(excerpt.lines().filter(|line| line.contains("| >>>")));
         }
+        // Both builds succeeded, so they must print the same warnings.
         None if error.is_none() => {
-            let warnings = expected["warnings"].as_array().into_iter().flatten();
+            let warnings = recording["warnings"].as_array().into_iter().flatten();
             parts.extend(warnings.filter_map(|warning| warning["text"].as_str()));
         }
+        // Only one build failed, or the errors differ.
         Some(_) | None => {}
     }
     parts

@@ -7,6 +7,9 @@ use harness::clients::{self, Client};
 use harness::docker::Docker;
 use harness::{HostOptions, missing, run};
 
+/// The directory with the programs that use the libraries, relative to this crate.
+const PROGRAMS_DIR: &str = "tests/docker/slow/programs";
+
 fn crate_path(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
 }
@@ -26,16 +29,13 @@ fn python() -> PathBuf {
     path.unwrap().trim().into()
 }
 
-/// Runs a Python script of the directory `programs` with these libraries.
+/// Runs a Python script with these libraries. If one is missing, `install` reports a skipped test.
 fn run_script(name: &str, libraries: &[Client]) {
-    let Some(paths) =
-        libraries.iter().map(|library| library.install()).collect::<Option<Vec<PathBuf>>>()
-    else {
-        return;
-    };
+    let installed: Option<Vec<_>> = libraries.iter().map(|library| library.install()).collect();
+    let Some(paths) = installed else { return };
     run_in_swarm(&python(), |command| {
         command.env("PYTHONPATH", std::env::join_paths(paths).unwrap());
-        command.arg(crate_path("tests/docker/slow/programs").join(name));
+        command.arg(crate_path(PROGRAMS_DIR).join(name));
     });
 }
 
@@ -44,6 +44,7 @@ fn docker_py_manages_services() {
     run_script("docker_py.py", &[Client::DockerPy]);
 }
 
+/// The script creates a container from the inspection of another, as Watchtower and Portainer do.
 #[test]
 fn replaced_container_has_an_equal_inspection() {
     run_script("replace.py", &[Client::DockerPy]);
@@ -63,7 +64,7 @@ fn testcontainers_connects_containers_and_copies_files() {
 fn dockerode_manages_services() {
     let Some(library) = Client::Dockerode.install() else { return };
     run_in_swarm(Path::new("node"), |command| {
-        let script = crate_path("tests/docker/slow/programs/dockerode.js");
+        let script = crate_path(PROGRAMS_DIR).join("dockerode.js");
         command.env("NODE_PATH", library).arg(script);
     });
 }
@@ -79,8 +80,8 @@ fn bollard_decodes_services() {
         return missing(&format!("cannot download bollard: {error:#}"));
     }
     // The client is a crate outside of the workspace, which is built next to the other clients.
-    let dir = clients::directory().unwrap().join("bollard");
+    let install_dir = clients::directory().unwrap().join("bollard");
     let mut install = cargo("install --locked --debug --force --path . --root");
-    run(install.arg(&dir).arg("--target-dir").arg(&dir)).unwrap();
-    run_in_swarm(&dir.join("bin/bollard-client"), |_| ());
+    run(install.arg(&install_dir).arg("--target-dir").arg(&install_dir)).unwrap();
+    run_in_swarm(&install_dir.join("bin/bollard-client"), |_| ());
 }

@@ -10,6 +10,7 @@ use serde_json::Value;
 /// Names of compose files; `+` joins files that are deployed together. The sample `wide` is
 /// omitted: its network attachment has an unknown driver option, which the daemon refuses.
 const SAMPLES: [&str; 5] = ["shop", "edge", "monitor", "batch", "base+production"];
+/// The images that the samples name, each as `example/NAME:1`.
 const IMAGES: [&str; 8] =
     ["agent", "app", "cart", "collector", "postgres", "proxy", "redis", "web"];
 
@@ -28,29 +29,35 @@ fn docker_stack_deploys_the_samples() {
         let recipe = ImageRecipe { name, command: &command, ..ImageRecipe::busybox() };
         lab.load_image(&recipe).unwrap();
     }
+    // The sample `edge` declares this network and this secret as external.
     let external =
         "docker network create -d overlay edge; echo key | docker secret create edge_tls_key -";
     docker.sh(external).unwrap();
+    let dir = samples_dir();
     for sample in SAMPLES {
-        let files =
-            sample.split('+').map(|name| format!("-c {name}.yml")).collect::<Vec<_>>().join(" ");
-        let dir = samples_dir();
+        let file_flags: Vec<_> = sample.split('+').map(|name| format!("-c {name}.yml")).collect();
+        let files = file_flags.join(" ");
+        // The specs in `expected` were recorded with these variables.
+        let variables = "TAG=7 MODE=production";
         let deploy = format!(
-            "cd {}; TAG=7 MODE=production docker stack deploy -d --resolve-image never {files} demo",
+            "cd {}; {variables} docker stack deploy -d --resolve-image never {files} demo",
             dir.display()
         );
         docker.sh(&deploy).unwrap();
         // This file records the specs that Docker's CLI sends for the sample.
-        let sent = std::fs::read_to_string(dir.join(format!("expected/{sample}.json"))).unwrap();
-        let sent: Value = serde_json::from_str(&sent).unwrap();
+        let recording = std::fs::read(dir.join(format!("expected/{sample}.json"))).unwrap();
+        let sent: Value = serde_json::from_slice(&recording).unwrap();
         for spec in sent["services"].as_array().unwrap() {
             let name = spec["Name"].as_str().unwrap();
-            let stored =
-                docker.json(&format!("docker service inspect -f '{{{{json .Spec}}}}' {name}"));
-            assert_contains(&stored.unwrap()[0], spec, name);
+            let inspect = format!("docker service inspect -f '{{{{json .Spec}}}}' {name}");
+            let stored_spec = docker.json(&inspect).unwrap().remove(0);
+            assert_contains(&stored_spec, spec, name);
         }
-        for list in ["ls", "services demo", "ps demo"] {
-            wait_ok(list, || docker.json(&format!("docker stack {list} --format json")));
+        // These lists only have to be valid JSON.
+        for subcommand in ["ls", "services demo", "ps demo"] {
+            wait_ok(subcommand, || {
+                docker.json(&format!("docker stack {subcommand} --format json"))
+            });
         }
         if sample == "edge" {
             assert_redeployment_keeps_tasks(&docker, &deploy);
@@ -62,7 +69,7 @@ fn docker_stack_deploys_the_samples() {
     }
 }
 
-/// The tasks of the stack run, and a second deployment does not replace them.
+/// The three tasks of the sample `edge` run, and a second deployment does not replace them.
 fn assert_redeployment_keeps_tasks(docker: &Docker, deploy: &str) {
     let deploy_and_wait = deploy.replace(" -d ", " --detach=false --prune ");
     docker.sh(&deploy_and_wait).unwrap();
@@ -92,6 +99,7 @@ fn assert_contains(stored: &Value, sent: &Value, path: &str) {
         Value::String(text) if text.starts_with("ID of ") || text.starts_with("DIR") => {}
         // The name of a network is stored as its ID.
         Value::String(_) if path.ends_with("Networks.Target") => {}
+        // A null is a setting that was not made.
         Value::Null => {}
         // Empty texts are not compared, and the daemon may omit a zero or `false`.
         _ if *sent == "" || (stored.is_null() && (*sent == 0 || *sent == false)) => {}

@@ -1,20 +1,21 @@
-//! Options that restrict the networks and ports of a container.
+//! Options for the networks of a container: address families, names, `none` and sysctls.
 
 use harness::{Lab, Node, wait_ok};
 
 use super::{BUSYBOX, SLEEP, probe, run_container};
 
+/// A shell script that serves a page at port 80.
 const SERVE: &str = "echo hello > index.html; exec busybox httpd -f -p 80";
 
 /// `0.0.0.0` publishes only on IPv4, and `::` only on IPv6: for containers, services and compose.
 pub(super) fn unspecified_address_publishes_one_family(lab: &Lab) {
     let node = lab.node(0);
+    // Ports 80xx belong to the container, 81xx to the service, and 82xx to compose. The last digits
+    // name the families on which a port is open: 4, 6 or both.
     let ports = "-p 0.0.0.0:8004:80 -p [::]:8006:80 -p 0.0.0.0:8046:80 -p [::]:8046:80";
     run_container(node, &format!("--name families {ports}"), SERVE);
-    let service = "service create -d --name meshed -p 0.0.0.0:8104:80 busybox:1";
-    let service: Vec<&str> = service.split(' ').collect();
-    let command = [BUSYBOX, "sh", "-c", SERVE];
-    node.ctl(&[&service[..], &command].concat()).unwrap();
+    let create = harness::words("service create -d --name meshed -p 0.0.0.0:8104:80 busybox:1");
+    node.ctl(&[create, vec![BUSYBOX, "sh", "-c", SERVE]].concat()).unwrap();
     let file = node.dir().join("families.yaml");
     let project = format!(
         "services: {{web: {{image: 'busybox:1', command: [{BUSYBOX}, sh, -c, '{SERVE}'], ports: \
@@ -24,8 +25,6 @@ pub(super) fn unspecified_address_publishes_one_family(lab: &Lab) {
     node.run(&format!("compose -p app -f {} up -d", file.display()));
     let ipv4 = node.address();
     let ipv6 = node.address_v6();
-    // Ports 80xx belong to the container, 81xx to the service, and 82xx to compose. The last digits
-    // name the families on which a port is open: 4, 6 or both.
     for (address, port) in [
         (ipv4, 8004),
         (ipv6, 8006),
@@ -41,12 +40,10 @@ pub(super) fn unspecified_address_publishes_one_family(lab: &Lab) {
         let page = lab.fetch(address, port, "/");
         assert!(page.is_err(), "port {port} of {address}: {page:?}");
     }
-    let inspected = node.ctl_json(&["container", "inspect", "families"]);
-    let inspected = &inspected.unwrap()[0];
-    for bindings in ["/HostConfig/PortBindings", "/NetworkSettings/Ports"] {
-        let bindings = &inspected.pointer(bindings).unwrap()["80/tcp"];
-        let bindings = bindings.as_array().unwrap().iter();
-        let addresses: Vec<_> = bindings.map(|binding| &binding["HostIp"]).collect();
+    let inspected = &node.ctl_json(&["container", "inspect", "families"]).unwrap()[0];
+    for pointer in ["/HostConfig/PortBindings", "/NetworkSettings/Ports"] {
+        let bindings = inspected.pointer(pointer).unwrap()["80/tcp"].as_array().unwrap();
+        let addresses: Vec<_> = bindings.iter().map(|binding| &binding["HostIp"]).collect();
         assert_eq!(addresses, ["0.0.0.0", "::", "0.0.0.0", "::"]);
     }
 }
@@ -57,34 +54,35 @@ pub(super) fn names_have_only_the_families_of_their_network(lab: &Lab) {
     let node = lab.node(0);
     for (name, flag, family_count) in [("single", "", 1), ("dual", "--ipv6", 2)] {
         node.run(&format!("network create --scope local {flag} {name}"));
-        let options = format!("--name {name} --hostname own --network {name} -p 80");
+        let options = format!("--name {name} --hostname myself --network {name} -p 80");
         run_container(node, &options, SLEEP);
         let addresses = probe(lab, name).addresses_of(name).unwrap();
         assert_eq!(addresses.len(), family_count, "{name}: {addresses:?}");
-        let hosts = node.run(&format!("exec {name} {BUSYBOX} grep own /etc/hosts"));
+        let hosts = node.run(&format!("exec {name} {BUSYBOX} grep myself /etc/hosts"));
         assert_eq!(hosts.lines().count(), family_count, "{name}: {hosts}");
     }
 }
 
 pub(super) fn network_none_excludes_other_networks(node: &Node) {
     run_container(node, "--name alone --network none", SLEEP);
-    let connect = "network connect bridge alone";
-    node.refuses(connect, "disconnect it from network none first");
-    // A container that has left its last network can join another one.
+    let connect_bridge = "network connect bridge alone";
+    node.refuses(connect_bridge, "disconnect it from network none first");
+    // A container that has left its last network, first `none` and then `bridge`, can join another.
     for network in ["none", "bridge"] {
         node.run(&format!("network disconnect {network} alone"));
-        node.run(connect);
+        node.run(connect_bridge);
     }
 }
 
-/// The daemon sets this sysctl to 0 by default, but never overwrites a requested value. Needs the
-/// network `dual` that [`names_have_only_the_families_of_their_network`] creates.
+/// The daemon lets all users bind low ports by default, but never overwrites a requested value.
+/// Needs the network `dual` that [`names_have_only_the_families_of_their_network`] creates.
 pub(super) fn requested_sysctls_are_kept(node: &Node) {
     const SYSCTL: &str = "net.ipv4.ip_unprivileged_port_start";
     let read = format!("{BUSYBOX} sysctl -n {SYSCTL}");
     run_container(node, &format!("--name strict --sysctl {SYSCTL}=1024"), SLEEP);
     node.run("network connect dual strict");
     assert_eq!(node.run(&format!("exec strict {read}")).trim(), "1024");
+    // The value is the default, inherited with the network namespace, or overridden there.
     for (options, expected) in [
         (String::new(), "0"),
         ("--network container:strict".to_owned(), "1024"),

@@ -1,4 +1,4 @@
-//! The networks that `swarmctl` and Docker's API select, and those that they keep.
+//! Removing and pruning networks: those that `swarmctl` and Docker's API select, and those kept.
 
 use std::collections::BTreeSet;
 
@@ -30,17 +30,15 @@ fn assert_api_status(node: &Node, call: &str, body: &str, status: u16) {
 
 /// Returns the ID of the new network.
 fn create_network(node: &Node, options: &str) -> String {
-    let id = node.run(&format!("network create {options}"));
-    id.trim().to_owned()
+    node.run(&format!("network create {options}")).trim().to_owned()
 }
 
-/// The node has had the network `early` since before it was in a swarm.
+/// The caller has created the local network `early` before the node was in a swarm.
 pub(super) fn names_of_both_scopes_are_not_confused(node: &Node) {
     let service = "service create -d --name lost --network early busybox:1";
     node.refuses(service, "cannot use networks of a single node");
     node.refuses("network create early", "already exists on this node");
-    let local = "network create --scope local ingress";
-    node.refuses(local, "already exists in the swarm");
+    node.refuses("network create --scope local ingress", "already exists in the swarm");
 
     // A stack does not know local networks, so it can create a network with the same name.
     create_network(node, "--scope local twin_default");
@@ -48,13 +46,11 @@ pub(super) fn names_of_both_scopes_are_not_confused(node: &Node) {
     let stack = "services: {idle: {image: 'busybox:1', deploy: {replicas: 0}}}";
     std::fs::write(&file, stack).unwrap();
     node.run(&format!("stack deploy -d -c {} twin", file.display()));
-    for words in
-        ["run --rm --network twin_default busybox:1 /bin/busybox true", "network rm twin_default"]
-    {
-        node.refuses(words, "exists on this node and in the swarm");
-    }
-    let container = r#"{"Image": "busybox:1", "HostConfig": {"NetworkMode": "twin_default"}}"#;
-    assert_api_status(node, "POST /containers/create", container, 400);
+    let ambiguity = "exists on this node and in the swarm";
+    node.refuses("run --rm --network twin_default busybox:1 /bin/busybox true", ambiguity);
+    node.refuses("network rm twin_default", ambiguity);
+    let body = r#"{"Image": "busybox:1", "HostConfig": {"NetworkMode": "twin_default"}}"#;
+    assert_api_status(node, "POST /containers/create", body, 400);
     assert_api_status(node, "DELETE /networks/twin_default", "", 400);
     node.run("stack rm twin");
     assert_removes(node, &["early", "twin_default"], || {
@@ -68,19 +64,19 @@ pub(super) fn network_rm_keeps_other_and_used_networks(node: &Node) {
     let front_ends: [&dyn Fn(&str); 2] = [&by_ctl, &by_api];
     for remove in front_ends {
         for scope in ["local", "swarm"] {
-            // The second network is named after the ID of the first. The ID takes precedence.
-            let id = create_network(node, &format!("--scope {scope} meant"));
+            // The second network is named after the ID of the first, and only matches after it.
+            let id = create_network(node, &format!("--scope {scope} by-id"));
             create_network(node, &format!("--scope local {id}"));
-            assert_removes(node, &["meant"], || remove(&id));
+            assert_removes(node, &["by-id"], || remove(&id));
             assert_removes(node, &[&id], || remove(&id));
         }
     }
     create_network(node, "--scope local of-container");
     run_container(node, "--name user --network of-container", SLEEP);
     create_network(node, "of-service");
-    let service = "service create -d --name user --replicas 0 --network of-service busybox:1";
-    node.run(service);
+    node.run("service create -d --name user --replicas 0 --network of-service busybox:1");
     assert_removes(node, &[], || {
+        // The status depends on the scope of the network. A prefix of a name selects nothing.
         for (name, reason, status) in [
             ("of-container", "in use", 403),
             ("of-service", "in use", 400),
@@ -97,8 +93,8 @@ pub(super) fn network_rm_keeps_other_and_used_networks(node: &Node) {
 /// [`network_rm_keeps_other_and_used_networks`] has left in use.
 pub(super) fn network_prune_keeps_used_and_unselected_networks(node: &Node) {
     let prune_by_api = |filters: &str| {
-        let filters = filters.replace('"', "%22");
-        let call = format!("POST /networks/prune?filters=%7B{filters}%7D");
+        let json = harness::docker::http::escape(&format!("{{{filters}}}"));
+        let call = format!("POST /networks/prune?filters={json}");
         assert_api_status(node, &call, "", 200);
     };
     for scope in ["local", "swarm"] {
@@ -110,10 +106,11 @@ pub(super) fn network_prune_keeps_used_and_unselected_networks(node: &Node) {
     assert_removes(node, &["local-a", "swarm-a"], || {
         node.run("network prune --force --filter label=stage=a");
     });
+    // All networks are newer than an hour, and all unused ones have the label.
     assert_removes(node, &[], || prune_by_api(r#""until":["1h"]"#));
     assert_removes(node, &[], || prune_by_api(r#""label!":["stage"]"#));
-    assert_removes(node, &["local-b"], || prune_by_api(r#""label":["stage=b"]"#));
     // As in Docker, the API keeps the networks of the swarm.
+    assert_removes(node, &["local-b"], || prune_by_api(r#""label":["stage=b"]"#));
     assert_removes(node, &["local-c"], || prune_by_api(""));
     assert_removes(node, &["swarm-b", "swarm-c"], || {
         node.run("network prune --force");

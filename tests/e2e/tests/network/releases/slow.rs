@@ -1,5 +1,5 @@
 //! Trials under load, also while leaders are killed. In a trial, a new version (the *candidate*)
-//! runs beside the *stable* one. `wait_share` waits until version 2 gets that percentage.
+//! runs beside the *stable* one.
 
 use std::path::Path;
 
@@ -14,8 +14,9 @@ fn trials_divide_connections_and_lose_no_request() {
     let Some(lab) = swarm(1, 2) else { return };
     let manager = lab.node(0);
     manager.run("network create -d overlay back");
-    manager.run(&format!("{CREATE} --replicas 3 --network back web:1"));
+    manager.run(&format!("{CREATE_WEB} --replicas 3 --network back web:1"));
     let clients = Probe::of_service(&lab, 0, "web", 3).unwrap();
+    // A failed query counts as no address, so that the waits try again.
     let resolve =
         |name: &str| BTreeSet::from_iter(clients[0].addresses_of(name).unwrap_or_default());
     wait_until("the names", || Ok(resolve("tasks.web").len() == 3));
@@ -28,10 +29,9 @@ fn trials_divide_connections_and_lose_no_request() {
     for version in [2, 3] {
         manager.run(&format!("service update --env-add VERSION={version} --update-steps 0% web"));
         wait_until("the name of the candidate", || {
-            let next = resolve("next.web").first().map(|address| SocketAddr::new(*address, 8080));
-            Ok(next.is_some_and(|at| {
-                clients[0].whoami(at).is_ok_and(|answer| answer["version"] == version.to_string())
-            }))
+            let Some(address) = resolve("next.web").pop_first() else { return Ok(false) };
+            let answer = clients[0].whoami(SocketAddr::new(address, PORT))?;
+            Ok(answer["version"] == version.to_string())
         });
         assert_eq!(resolve("tasks.web"), stable_addresses);
     }
@@ -49,6 +49,7 @@ fn trials_divide_connections_and_lose_no_request() {
     wait_share(&lab, 0);
     assert_eq!(running_task_ids(&lab, "web"), stable);
     assert_no_loss(load);
+    // Without the load, the exact shares of a canary can be counted.
     check_canary(&lab, &clients);
 }
 
@@ -56,12 +57,12 @@ fn trials_divide_connections_and_lose_no_request() {
 fn replace_leader(lab: &mut Lab) {
     let leader = lab.leader();
     lab.node(leader).stop_daemon(Signal::KILL).unwrap();
-    let other = lab.node((leader + 1) % 3);
+    let other = lab.node((leader + 1) % lab.nodes().len());
     wait_until("a write", || Ok(other.try_run("node update --label-add a=b n1").is_ok()));
     // The outage is longer than the time for which a stopping task continues to serve.
     std::thread::sleep(std::time::Duration::from_secs(2));
     lab.node(leader).start_daemon().unwrap();
-    lab.wait_nodes_ready(3);
+    lab.wait_nodes_ready(lab.nodes().len());
 }
 
 #[test]
@@ -71,7 +72,7 @@ fn nginx_loses_no_request_if_the_leader_is_killed_at_each_step() {
     let Some(packages) = download(cache, |debian| Packages::download(debian, &["nginx"])) else {
         return;
     };
-    let (_, archive) = packages.write_images(lab.dir()).unwrap().remove(0);
+    let (_name, archive) = packages.write_images(lab.dir()).unwrap().remove(0);
     for node in lab.nodes() {
         node.run(&format!("image load -i {}", archive.display()));
     }
@@ -86,8 +87,9 @@ fn nginx_loses_no_request_if_the_leader_is_killed_at_each_step() {
         std::fs::write(&file, text).unwrap();
         lab.node(0).run(&format!("config create v{version} {}", file.display()));
     }
-    let target = "target=/etc/nginx/conf.d/default.conf";
-    lab.node(0).run(&format!("{CREATE} --replicas 3 --config source=v1,{target} nginx:1"));
+    let target_option = "target=/etc/nginx/conf.d/default.conf";
+    lab.node(0)
+        .run(&format!("{CREATE_WEB} --replicas 3 --config source=v1,{target_option} nginx:1"));
     wait_share(&lab, 0);
     let load = Load::start(&lab, &published_addresses(&lab));
     // Each row updates from the config `old` to `new`, promotes, and runs the final command.
@@ -100,15 +102,15 @@ fn nginx_loses_no_request_if_the_leader_is_killed_at_each_step() {
     ] {
         let stable = running_task_ids(&lab, "web");
         let update = format!(
-            "update --config-rm v{old} --config-add source=v{new},{target} --update-steps {steps}"
+            "update --config-rm v{old} --config-add source=v{new},{target_option} \
+             --update-steps {steps}"
         );
         for (command, share) in [&update, "promote", final_command].into_iter().zip(shares) {
             lab.node(0).run(&format!("service {command} --detach web"));
             replace_leader(&mut lab);
             wait_until(command, || {
-                let message = lab
-                    .node(0)
-                    .try_run("service inspect --format {{.UpdateStatus.Message}} web")?;
+                let inspect = "service inspect --format {{.UpdateStatus.Message}} web";
+                let message = lab.node(0).try_run(inspect)?;
                 // A trial that waits at a step tells the user to run `service promote web`.
                 Ok(message.trim().ends_with("promote web`") || message.contains("completed"))
             });
@@ -117,6 +119,5 @@ fn nginx_loses_no_request_if_the_leader_is_killed_at_each_step() {
         let kept = running_task_ids(&lab, "web").intersection(&stable).count();
         assert_eq!(kept, if final_command == "rollback" { 3 } else { 0 });
     }
-    println!("{} responses", load.responses());
     assert_no_loss(load);
 }

@@ -22,23 +22,26 @@ struct Visit {
 impl Visit {
     /// Deploys the application, and checks that HTTP redirects to HTTPS. `None` skips the test.
     fn begin(application: &str) -> Option<Self> {
+        // The image is built from cached Debian packages.
         let packages = download(env!("CARGO_TARGET_TMPDIR").as_ref(), |debian| {
             Packages::download(debian, &[application])
         })?;
         let lab = swarm(1, 1)?;
-        let (_, archive) = packages.write_images(lab.dir()).unwrap().remove(0);
-        lab.node(1).run(&format!("image load -i {}", archive.display()));
-        let root = self_signed(lab.dir(), "own", &format!("DNS:{HOST}")).unwrap();
+        let (_name, image_archive) = packages.write_images(lab.dir()).unwrap().remove(0);
+        let worker = lab.node(1);
+        worker.run(&format!("image load -i {}", image_archive.display()));
+        let root_certificate = self_signed(lab.dir(), "site", &format!("DNS:{HOST}")).unwrap();
         let manager = lab.node(0);
-        manager.run(&format!("secret create own {}/own.pem", lab.dir().display()));
-        manager.run(&format!(
-            "{CREATE} -d --name app --constraint node.role==worker --route {HOST},port=8080,tls=secret:own {application}:1"
-        ));
-        let site = Site::https(HOST, &root).unwrap();
-        let plain = || Site::http(HOST).request(manager.address(), "GET /a?b", &[]);
-        let secure = || site.request(manager.address(), "GET /", &[]);
-        lab.outside(|| eventually(application, || Ok(secure()?.status < 500))).unwrap();
-        assert_eq!(location(&lab.outside(plain).unwrap()), format!("https://{HOST}/a?b"));
+        manager.run(&format!("secret create site {}/site.pem", lab.dir().display()));
+        let flags =
+            format!("--constraint node.role==worker --route {HOST},port=8080,tls=secret:site");
+        manager.run(&format!("{CREATE} -d --name app {flags} {application}:1"));
+        let site = Site::https(HOST, &root_certificate).unwrap();
+        // The proxy answers with a server error until the application has started.
+        let is_ready = || Ok(site.request(manager.address(), "GET /", &[])?.status < 500);
+        lab.outside(|| eventually(application, is_ready)).unwrap();
+        let redirect = lab.outside(|| Site::http(HOST).request(manager.address(), "GET /a?b", &[]));
+        assert_eq!(location(&redirect.unwrap()), format!("https://{HOST}/a?b"));
         Some(Self { lab, site })
     }
 
@@ -77,15 +80,17 @@ fn cookies(response: &Response) -> String {
             assert!(cookie.to_lowercase().contains("; secure"), "{cookie}");
             cookie.split(';').next().unwrap()
         })
-        .filter(|pair| !pair.ends_with("=deleted"))
+        .filter(|pair| !pair.ends_with("=deleted")) // PHP expires a cookie with this value.
         .collect();
     assert!(!pairs.is_empty(), "{}", response.head);
     format!("Cookie: {}", pairs.join("; "))
 }
 
-/// A ZIP archive without files, and with a comment of 60,000 bytes.
-fn archive() -> Vec<u8> {
-    [&b"PK\x05\x06"[..], &[0; 16], &60_000_u16.to_le_bytes(), &vec![b'x'; 60_000]].concat()
+/// A large upload: a ZIP archive with only the "end of central directory" record and its comment.
+fn zip_archive() -> Vec<u8> {
+    let comment_bytes: u16 = 60_000;
+    let comment = vec![b'x'; usize::from(comment_bytes)];
+    [&b"PK\x05\x06"[..], &[0; 16], &comment_bytes.to_le_bytes(), &comment].concat()
 }
 
 #[test]
@@ -103,9 +108,9 @@ fn dokuwiki_works_behind_a_route() {
     let token = &rest[..32];
     let upload = format!("POST /lib/exe/ajax.php?call=mediaupload&qqfile=a.zip&sectok={token}");
     let headers = [&session, "Content-Type: application/octet-stream"];
-    visit.send(&upload, &headers, &archive(), 200);
+    visit.send(&upload, &headers, &zip_archive(), 200);
     let stored = visit.send("GET /lib/exe/fetch.php?media=a.zip", &[], b"", 200);
-    assert!(stored.body == archive());
+    assert!(stored.body == zip_archive(), "the download, too long to print, differs");
     visit.wait_logged("/var/lib/dokuwiki/data/meta/_media.changes", "a.zip");
 }
 
@@ -118,7 +123,7 @@ fn tomcat_works_behind_a_route() {
     let session = cookies(&visit.send("GET /manager/html", &[LOGIN], b"", 200));
     visit.send("GET /manager/html", &[LOGIN, &session], b"", 200);
 
-    let deployed = visit.send("PUT /manager/text/deploy?path=/shop", &[LOGIN], &archive(), 200);
+    let deployed = visit.send("PUT /manager/text/deploy?path=/shop", &[LOGIN], &zip_archive(), 200);
     assert!(deployed.text().starts_with("OK"), "{}", deployed.text());
     visit.wait_logged("/var/log/tomcat10/*.txt", "path=/shop");
 }

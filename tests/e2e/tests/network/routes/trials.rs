@@ -1,4 +1,4 @@
-//! Trials of routed services, and autoscaling by requests. In a trial, a new version (*candidate*)
+//! Trials, autoscaling and port changes of routed services. In a trial, a new version (*candidate*)
 //! runs beside the *stable* one; these are the two *sides*. A visitor reaches the candidate if the
 //! number in the cookie `swarm-trial` is below its share in percent. A *shadow* only gets copies of
 //! requests. With `FAULT=error` the example service answers 500, and with `FAULT=hang` not at all.
@@ -23,36 +23,41 @@ fn visitors_keep_their_side_on_all_nodes_and_never_see_a_shadow() {
     manager.run(SERVE_ON_ALL_NODES);
     manager.run(&format!("{CREATE} --name web {PLAIN_ROUTE} --update-match header:X-Beta=1 web:1"));
     let is_new = |node: usize, header: &str| {
-        lab.outside(|| site.get(nodes[node % 3], "/", &[header])).unwrap().contains("version 2")
+        lab.outside(|| site.get(nodes[node % nodes.len()], "/", &[header]))
+            .unwrap()
+            .contains("version 2")
     };
-    let wait_new = |header| wait_until(header, || Ok((0..3).all(|node| is_new(node, header))));
+    let wait_new =
+        |header| wait_until(header, || Ok((0..nodes.len()).all(|node| is_new(node, header))));
 
-    let load = start_load(&lab, 3);
+    let load = start_load(&lab, nodes.len());
+    // The second shadow replaces the first.
     for version in [3, 2] {
         manager.run(&format!(
             "service update -q --env-add VERSION={version} --update-steps shadow-50%,0% web"
         ));
         let tasks = manager.run("service ps --filter desired-state=running web");
-        let candidate = tasks.lines().find(|line| line.contains("candidate")).unwrap();
-        // The row starts with the short ID of the task, whose log must show the copied requests.
-        manager.wait_printed(&format!("service logs --tail 1 {}", &candidate[..12]), "GET /whoami");
+        let candidate_row = tasks.lines().find(|line| line.contains("candidate")).unwrap();
+        let (task_id, _) = candidate_row.split_once(' ').unwrap();
+        // The log of the shadow must show the copied requests.
+        manager.wait_printed(&format!("service logs --tail 1 {task_id}"), "GET /whoami");
     }
+    // At the next step, 0 %, only requests with the header reach the candidate.
     manager.run("service promote web");
     wait_new("X-Beta: 1");
     manager.run("service rollback web");
     assert_eq!(load.versions(), ["1".to_owned()].into());
-    assert_eq!(load.stop().unwrap().lost, [""; 0]);
+    assert_no_loss(load);
 
     manager.run("service update -q --env-add VERSION=2 --update-steps 10%,50% web");
+    // The cookies 9 and, later, 49 have the highest numbers below the shares.
     wait_new("Cookie: swarm-trial=9");
     let visitors: Vec<_> = (0..short_or_long(300, 1000))
         .map(|number| {
-            let response = lab.outside(|| site.request(nodes[number % 3], "GET /", &[])).unwrap();
-            let cookie = response
-                .head
-                .split([' ', ';'])
-                .find(|part| part.starts_with("swarm-trial="))
-                .unwrap();
+            let response =
+                lab.outside(|| site.request(nodes[number % nodes.len()], "GET /", &[])).unwrap();
+            let mut parts = response.head.split([' ', ';']);
+            let cookie = parts.find(|part| part.starts_with("swarm-trial=")).unwrap();
             (number, format!("Cookie: {cookie}"), response.text().contains("version 2"))
         })
         .collect();
@@ -63,25 +68,24 @@ fn visitors_keep_their_side_on_all_nodes_and_never_see_a_shadow() {
     manager.run("service promote web");
     wait_new("Cookie: swarm-trial=49");
     // As the share grows, visitors move from the stable side to the candidate, but never back.
-    let moves =
-        visitors.iter().map(|(number, cookie, was_new)| (*was_new, is_new(number + 2, cookie)));
-    assert_eq!(
-        moves.collect::<BTreeSet<_>>(),
-        [(false, false), (false, true), (true, true)].into()
-    );
+    let was_and_is_new: BTreeSet<_> = visitors
+        .iter()
+        .map(|(number, cookie, was_new)| (*was_new, is_new(number + 2, cookie)))
+        .collect();
+    assert_eq!(was_and_is_new, [(false, false), (false, true), (true, true)].into());
 }
 
 #[test]
 fn only_errors_above_the_stable_rate_roll_back() {
     let Some(lab) = swarm(1, 0) else { return };
     let manager = lab.node(0);
-    let proxy = [SocketAddr::new(lab.node(0).address(), 80)];
+    let proxies = [SocketAddr::new(manager.address(), 80)];
     manager
         .run(&format!("{CREATE} --name web {PLAIN_ROUTE} --update-failure-action rollback web:1"));
     let trial = "service update -d --update-steps 50%:1s --update-max-error-rate 2%";
     manager.run(&format!("{trial} --env-add FAULT=error web"));
     manager.wait_printed(INSPECT, "waiting for 100 requests");
-    let load = Load::start(&lab, &proxy);
+    let load = Load::start(&lab, &proxies);
     manager.wait_printed(INSPECT, "rollback_completed");
     manager.wait_printed(INSPECT, "errors in 100.0%");
 
@@ -102,8 +106,9 @@ fn late_failures_of_a_withdrawn_shadow_do_not_count_against_the_next_trial() {
     ));
     manager.run("service update -q --env-add FAULT=hang --update-steps shadow-100% web");
     let load = start_load(&lab, 1);
-    wait_responses(&load);
+    wait_for_100_responses(&load);
     load.stop().unwrap();
+    // The hanging copies fail when the shadow stops. Only the stable task and the candidate remain.
     manager.run("service update -q --env-add FAULT=error --update-steps 50% web");
     wait_until("the end of the shadow", || Ok(manager.pids_of("web")?.len() == 2));
     for _ in 0..100 {
@@ -112,33 +117,33 @@ fn late_failures_of_a_withdrawn_shadow_do_not_count_against_the_next_trial() {
         });
         assert_eq!(response.unwrap().status, 500);
     }
-    manager.wait_printed(INSPECT, "of 100 requests");
+    manager.wait_printed(INSPECT, "of 100 requests"); // No hanging copy was counted.
 }
 
 #[test]
 fn replicas_follow_the_requests() {
     let Some(lab) = swarm(1, 1) else { return };
-    lab.node(0).run(SERVE_ON_ALL_NODES);
-    lab.node(0).run(&format!(
+    let manager = lab.node(0);
+    manager.run(SERVE_ON_ALL_NODES);
+    manager.run(&format!(
         "{CREATE} --name web {PLAIN_ROUTE} --autoscale max=3,rps=5,cooldown=0s web:1"
     ));
     let load = start_load(&lab, 2);
-    lab.node(0).wait_printed("route ls", "3/3"); // Three of three replicas.
-    assert_eq!(load.stop().unwrap().lost, [""; 0]);
-    lab.node(0).wait_printed("route ls", "1/1");
+    manager.wait_printed("route ls", "3/3"); // Three of three replicas.
+    assert_no_loss(load);
+    manager.wait_printed("route ls", "1/1");
 }
 
 #[test]
 fn chromium_uses_http2_and_keeps_its_websocket_and_side() {
-    let Some(lab) =
-        (Authority::is_installed() && Browser::is_installed()).then(|| swarm(1, 0)).flatten()
-    else {
+    if !Authority::is_installed() || !Browser::is_installed() {
         return;
-    };
+    }
+    let Some(lab) = swarm(1, 0) else { return };
     let manager = lab.node(0);
     let hosts = ["web.example.com", "chat.example.com"];
     let authority = Authority::start(&lab, &hosts, manager.address()).unwrap();
-    manager.run(&authority.consent);
+    manager.run(&authority.consent); // This makes the swarm order its certificates there.
     for (name, host) in ["web", "chat"].into_iter().zip(hosts) {
         manager.run(&format!("{CREATE} --name {name} --route {host},port=8080 web:1"));
         Site::https(host, &authority.root).unwrap().wait(&lab, [0]).unwrap();
@@ -154,12 +159,9 @@ fn chromium_uses_http2_and_keeps_its_websocket_and_side() {
     );
     manager.run("service update -q --env-add VERSION=2 web");
     manager.run("service update -q --env-add VERSION=3 --update-steps 50% web");
-    assert_eq!(
-        evaluate(
-            "new Promise(done => { chat.onmessage = event => done(event.data); chat.send('open') })"
-        ),
-        "open"
-    );
+    let echo =
+        "new Promise(done => { chat.onmessage = event => done(event.data); chat.send('open') })";
+    assert_eq!(evaluate(echo), "open");
 
     let visit = "fetch('/', {cache: 'no-store'}).then(response => response.text())";
     // The browser drops its cookie until it gets this version, and then keeps that side.
@@ -170,6 +172,7 @@ fn chromium_uses_http2_and_keeps_its_websocket_and_side() {
             ensure!(page.contains(version), page);
             Ok(page)
         });
+        // With a random side for each request, twelve equal pages would be very unlikely.
         for _ in 0..12 {
             assert_eq!(evaluate(visit).to_string(), page);
         }
@@ -181,8 +184,8 @@ fn update_that_changes_the_port_of_a_route_loses_no_request() {
     let Some(lab) = swarm(1, 0) else { return };
     let manager = lab.node(0);
     manager.run(&format!(
-        "{CREATE} --name web {PLAIN_ROUTE} --no-healthcheck --update-order start-first --update-failure-action rollback \
-         --update-listen-timeout 2s --rollback-monitor 0s web:1"
+        "{CREATE} --name web {PLAIN_ROUTE} --no-healthcheck --update-order start-first \
+         --update-failure-action rollback --update-listen-timeout 2s --rollback-monitor 0s web:1"
     ));
     let load = start_load(&lab, 1);
     let route = "--route-add service,port=8081,tls=off";
@@ -192,9 +195,8 @@ fn update_that_changes_the_port_of_a_route_loses_no_request() {
         assert!(error.to_string().contains("rolled back"), "{error}");
     }
     assert!(manager.run("service ps --no-trunc web").contains("listens on port 8081/tcp after 2s"));
-    manager.run(&format!(
-        "service update -q --env-add PORT=8081 --env-add START_SECONDS=1 --update-listen-timeout 1m {route} web"
-    ));
-    wait_responses(&load);
-    assert_eq!(load.stop().unwrap().lost, [""; 0]);
+    let new_port = "--env-add PORT=8081 --env-add START_SECONDS=1 --update-listen-timeout 1m";
+    manager.run(&format!("service update -q {new_port} {route} web"));
+    wait_for_100_responses(&load);
+    assert_no_loss(load);
 }

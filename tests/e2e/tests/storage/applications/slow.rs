@@ -10,38 +10,38 @@ use harness::debian::Debian;
 use harness::docker_registry::{DockerRegistry, HOST};
 use harness::{Lab, Node, wait_ok};
 
-use super::{download, skopeo, start_registry, wait_page};
+use super::{download, skopeo_copy, start_registry, wait_page};
 use crate::storage::debugging::debug_applications;
 
+/// `visits` is a Python application that uses Redis and PostgreSQL.
 const APPLICATIONS: [&str; 4] = ["redis", "postgres", "visits", "nginx"];
 /// The tasks of all applications once they are constrained to one node: `visits` has two replicas.
 const TASKS: usize = 5;
+const REDIS_PORT: u16 = 6379;
+const NGINX_PORT: u16 = 8080;
 
 /// Creates the services of the applications, with a network, a password and published ports.
 fn create_services(lab: &Lab) {
     let password = lab.dir().join("database-password");
     std::fs::write(&password, "correct horse").unwrap();
-    let password = password.display();
-    lab.node(0).run(&format!("secret create database-password {password}"));
+    lab.node(0).run(&format!("secret create database-password {}", password.display()));
     lab.node(0).run("network create --driver overlay back");
-    let services = [
-        "--name redis --publish 6379:6379 --constraint node.role==worker",
-        "--name postgres --secret database-password --constraint node.role==worker \
-         --env POSTGRES_PASSWORD_FILE=/run/secrets/database-password",
-        "--name visits --secret database-password --constraint node.role==worker --replicas 2",
-        "--name nginx --publish 8080:80 --mode global",
-    ];
-    for options in services {
-        let name = options.split(' ').nth(1).unwrap();
-        let create = "service create --detach --network back";
-        lab.node(0).run(&format!("{create} {options} {HOST}/{name}:1"));
-    }
+    let create = |name: &str, flags: &str| {
+        let image = format!("{HOST}/{name}:1");
+        lab.node(0).run(&format!("service create -d --network back --name {name} {flags} {image}"));
+    };
+    create("redis", &format!("--publish {REDIS_PORT}:{REDIS_PORT} --constraint node.role==worker"));
+    let with_password = "--secret database-password --constraint node.role==worker";
+    let password_file = "POSTGRES_PASSWORD_FILE=/run/secrets/database-password";
+    create("postgres", &format!("{with_password} --env {password_file}"));
+    create("visits", &format!("{with_password} --replicas 2"));
+    create("nginx", &format!("--publish {NGINX_PORT}:80 --mode global"));
 }
 
-/// Sends commands to Redis and returns the responses.
-fn redis(lab: &Lab, address: IpAddr, commands: &[&str]) -> Result<Vec<String>> {
+/// Sends commands to Redis and returns the lines of the responses. `$N` is the length of a value.
+fn query_redis(lab: &Lab, address: IpAddr, commands: &[&str]) -> Result<Vec<String>> {
     lab.outside(|| {
-        let mut stream = TcpStream::connect((address, 6379))?;
+        let mut stream = TcpStream::connect((address, REDIS_PORT))?;
         stream.set_read_timeout(Some(Duration::from_secs(2)))?;
         stream.write_all(format!("{}\r\n", commands.join("\r\n")).as_bytes())?;
         stream.shutdown(std::net::Shutdown::Write)?;
@@ -52,16 +52,16 @@ fn redis(lab: &Lab, address: IpAddr, commands: &[&str]) -> Result<Vec<String>> {
 /// Sends real requests to all applications, through this node.
 fn use_applications(lab: &Lab, node: &Node) {
     let address = node.address();
-    wait_page(lab, (address, 8080, "/"), "Welcome to nginx!");
+    wait_page(lab, address, NGINX_PORT, "/", "Welcome to nginx!");
     wait_ok("Redis", || {
-        let responses = redis(lab, address, &["PING", "SET color blue", "GET color"])?;
+        let responses = query_redis(lab, address, &["PING", "SET color blue", "GET color"])?;
         ensure!(responses == ["+PONG", "+OK", "$4", "blue"], "{responses:?}");
         Ok(())
     });
-    // nginx forwards this request to the Python application, which uses Redis and PostgreSQL.
+    // nginx forwards this request to `visits`.
     let visits = || -> u64 {
-        let rest = wait_page(lab, (address, 8080, "/visits"), "visits: ");
-        rest.split_whitespace().next().unwrap().parse().unwrap()
+        let after_label = wait_page(lab, address, NGINX_PORT, "/visits", "visits: ");
+        after_label.split_whitespace().next().unwrap().parse().unwrap()
     };
     let before = visits();
     assert!(visits() > before);
@@ -73,8 +73,8 @@ fn wait_moved(lab: &Lab, node: &Node) {
     let expected = format!("{}:Running", node.name());
     wait_ok(&expected, || {
         let tasks = lab.node(0).run(&format!("{list} {}", APPLICATIONS.join(" ")));
-        let moved = tasks.lines().filter(|task| task.starts_with(&expected));
-        ensure!((moved.count(), tasks.lines().count()) == (TASKS, TASKS), tasks);
+        ensure!(tasks.lines().count() == TASKS, tasks);
+        ensure!(tasks.lines().all(|task| task.starts_with(&expected)), tasks);
         Ok(())
     });
 }
@@ -91,22 +91,22 @@ fn applications_of_private_registry_move_to_new_node() {
     lab.form_swarm(3, 2).unwrap(); // Three managers and two workers.
     let registry = start_registry(&mut lab, &registry_package);
     for (name, archive) in images {
-        let archive = format!("oci-archive:{}", archive.display());
-        skopeo(&lab, &archive, &format!("docker://{HOST}/{name}:1"));
+        let source = format!("oci-archive:{}", archive.display());
+        skopeo_copy(&lab, &source, &format!("docker://{HOST}/{name}:1"));
     }
 
     create_services(&lab);
-    use_applications(&lab, lab.node(4)); // A worker.
-    debug_applications(&lab);
+    let worker = lab.node(4);
+    use_applications(&lab, worker);
+    debug_applications(&lab); // These checks share the swarm, whose start is slow.
 
     registry.stop(&mut lab); // A new node must now get the images from the other nodes.
     let new_node = lab.add_node().unwrap();
     lab.node(new_node).start_daemon().unwrap();
     lab.join(new_node, "worker").unwrap();
+    let constraint = format!("node.hostname=={}", lab.node(new_node).name());
     for name in APPLICATIONS {
-        let constraint = format!("node.hostname=={}", lab.node(new_node).name());
-        let update = "service update --detach --constraint-add";
-        lab.node(0).run(&format!("{update} {constraint} {name}"));
+        lab.node(0).run(&format!("service update --detach --constraint-add {constraint} {name}"));
     }
     wait_moved(&lab, lab.node(new_node));
     use_applications(&lab, lab.node(new_node));

@@ -1,6 +1,5 @@
-//! The projects in `tests/e2e/projects` are built, run and answer. Their base images are made of
-//! Debian packages: `NAME-runtime:1` runs programs of a language, and `NAME-sdk:1` also has its
-//! tools.
+//! Builds and runs the projects in `tests/e2e/projects`. Their base images are made of Debian
+//! packages: `NAME-runtime:1` runs programs of a language, and `NAME-sdk:1` also has its tools.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
@@ -11,9 +10,9 @@ use anyhow::{Context as _, Result};
 use harness::image::{WEB_PORT, write_image};
 use harness::layer::{Layer, LayerFiles};
 use harness::{Lab, applications, run, wait_ok};
-use serde_json::json;
+use serde_json::{Value, json};
 
-const PATH: &str = "PATH=/usr/local/bin:/usr/bin:/usr/sbin:/usr/lib/jvm/default-java/bin";
+const PATH_VARIABLE: &str = "PATH=/usr/local/bin:/usr/bin:/usr/sbin:/usr/lib/jvm/default-java/bin";
 
 /// Two nodes with the base images of a language.
 struct Swarm {
@@ -25,23 +24,25 @@ impl Swarm {
     /// `runtime` and `tools` are names of Debian packages. Returns `None` if the test is skipped.
     fn new(language: &'static str, runtime: &[&str], tools: &[&str]) -> Option<Self> {
         let mut lab = harness::lab()?;
-        let packages = applications::download(Path::new(env!("CARGO_TARGET_TMPDIR")), |debian| {
-            let runtime = match runtime {
-                [] => vec![],
-                names => debian.packages(names)?,
-            };
-            Ok((debian.base()?, runtime, debian.packages(tools)?))
-        });
-        let (base, runtime, mut tools) = packages?;
+        let cache = Path::new(env!("CARGO_TARGET_TMPDIR"));
+        let (base_files, runtime_files, mut tool_files) =
+            applications::download(cache, |debian| {
+                let runtime_files =
+                    if runtime.is_empty() { vec![] } else { debian.packages(runtime)? };
+                Ok((debian.base()?, runtime_files, debian.packages(tools)?))
+            })?;
         // The tools' layer lies on the runtime's layer, so it omits the runtime's packages.
-        tools.retain(|tool| runtime.iter().all(|file| file.file_name() != tool.file_name()));
+        tool_files
+            .retain(|tool| runtime_files.iter().all(|file| file.file_name() != tool.file_name()));
         lab.form_swarm(1, 1).unwrap(); // One manager and one worker.
-        let base = applications::base(&base).unwrap();
-        let layers = [&base, &layer(&runtime).unwrap(), &layer(&tools).unwrap()];
+        let base = applications::base(&base_files).unwrap();
+        let runtime_layer = layer_of_packages(&runtime_files).unwrap();
+        let tool_layer = layer_of_packages(&tool_files).unwrap();
         let archive = lab.dir().join("base.tar");
-        for (kind, layers) in [("runtime", &layers[..2]), ("sdk", &layers[..])] {
+        let sdk_layers = [&base, &runtime_layer, &tool_layer];
+        for (kind, layers) in [("runtime", &[&base, &runtime_layer][..]), ("sdk", &sdk_layers)] {
             let name = format!("{language}-{kind}:1");
-            write_image(&name, &json!({"Env": [PATH]}), layers, &archive).unwrap();
+            write_image(&name, &json!({"Env": [PATH_VARIABLE]}), layers, &archive).unwrap();
             for node in lab.nodes() {
                 node.run(&format!("image load {}", archive.display()));
             }
@@ -49,21 +50,21 @@ impl Swarm {
         Some(Self { lab, language })
     }
 
-    /// Builds a new copy of the project on the node with this index, with further `options` of
-    /// `swarmctl build`. Returns the digest of the image.
-    fn build(&self, node: usize, options: &str) -> String {
-        let node = self.lab.node(node);
+    /// Builds the project on a node, with further `options` of `swarmctl build`. Returns the digest
+    /// of the image, which must not depend on the file times of this new copy.
+    fn build(&self, node_index: usize, options: &str) -> String {
+        let node = self.lab.node(node_index);
         let language = self.language;
-        let project = Path::new(env!("CARGO_MANIFEST_DIR")).join("projects");
+        let projects = Path::new(env!("CARGO_MANIFEST_DIR")).join("projects");
         let dir = tempfile::tempdir_in(self.lab.dir()).unwrap();
         let context = dir.path().join("context");
-        run(Command::new("cp").arg("-r").args([&project.join(language), &context])).unwrap();
-        let metadata = dir.path().join("metadata.json");
-        let files = format!("--metadata-file {} {}", metadata.display(), context.display());
-        let epoch = "--build-arg SOURCE_DATE_EPOCH=1700000000";
-        node.run(&format!("build -t {language}-shop:1 {epoch} {options} {files}"));
-        let metadata = std::fs::read(metadata).unwrap();
-        let metadata: serde_json::Value = serde_json::from_slice(&metadata).unwrap();
+        run(Command::new("cp").arg("-r").args([&projects.join(language), &context])).unwrap();
+        let metadata_file = dir.path().join("metadata.json");
+        let paths = format!("--metadata-file {} {}", metadata_file.display(), context.display());
+        let epoch_flag = "--build-arg SOURCE_DATE_EPOCH=1700000000";
+        node.run(&format!("build -t {language}-shop:1 {epoch_flag} {options} {paths}"));
+        let metadata: Value =
+            serde_json::from_slice(&std::fs::read(metadata_file).unwrap()).unwrap();
         metadata["containerimage.digest"].as_str().unwrap().to_owned()
     }
 
@@ -81,14 +82,15 @@ impl Swarm {
             assert_eq!(page.trim(), format!("hello from {language}"));
         }
     }
-
-    fn assert_reproducible_and_serves(&self) {
-        assert_eq!(self.build(0, ""), self.build(1, ""));
-        self.assert_serves();
-    }
 }
 
-fn layer(packages: &[PathBuf]) -> Result<Layer> {
+fn check_project(language: &'static str, runtime: &[&str], tools: &[&str]) {
+    let Some(swarm) = Swarm::new(language, runtime, tools) else { return };
+    assert_eq!(swarm.build(0, ""), swarm.build(1, ""), "both nodes must build the same image");
+    swarm.assert_serves();
+}
+
+fn layer_of_packages(packages: &[PathBuf]) -> Result<Layer> {
     let mut files = LayerFiles::default();
     for package in packages {
         files.add_package(package)?;
@@ -100,37 +102,27 @@ fn layer(packages: &[PathBuf]) -> Result<Layer> {
 
 #[test]
 fn c_with_make() {
-    if let Some(swarm) = Swarm::new("c", &[], &["gcc", "libc6-dev", "make"]) {
-        swarm.assert_reproducible_and_serves();
-    }
+    check_project("c", &[], &["gcc", "libc6-dev", "make"]);
 }
 
 #[test]
 fn go_with_vendored_modules() {
-    if let Some(swarm) = Swarm::new("go", &[], &["golang-go"]) {
-        swarm.assert_reproducible_and_serves();
-    }
+    check_project("go", &[], &["golang-go"]);
 }
 
 #[test]
 fn java_with_a_jar() {
-    if let Some(swarm) = Swarm::new("java", &["default-jre-headless"], &["default-jdk-headless"]) {
-        swarm.assert_reproducible_and_serves();
-    }
+    check_project("java", &["default-jre-headless"], &["default-jdk-headless"]);
 }
 
 #[test]
 fn node_with_npm() {
-    if let Some(swarm) = Swarm::new("node", &["nodejs"], &["npm"]) {
-        swarm.assert_reproducible_and_serves();
-    }
+    check_project("node", &["nodejs"], &["npm"]);
 }
 
 #[test]
 fn rust_with_vendored_crates() {
-    if let Some(swarm) = Swarm::new("rust", &[], &["cargo"]) {
-        swarm.assert_reproducible_and_serves();
-    }
+    check_project("rust", &[], &["cargo"]);
 }
 
 #[test]
@@ -141,12 +133,13 @@ fn python_with_a_package_from_a_server() {
     let lab = &swarm.lab;
     let name = "greeting-1.0-py3-none-any.whl";
     let wheels = lab.dir().join("wheels");
+    // The project's own stage `wheels` builds the package that the test then serves.
     swarm.build(1, &format!("--target wheels --output {}", wheels.display()));
     let wheel = std::fs::read(wheels.join(name)).unwrap();
     let [address, _ipv6] = lab.outside_addresses();
     let listener = lab.outside(|| Ok(TcpListener::bind((address, 0))?)).unwrap();
     let url = format!("http://{}/{name}", listener.local_addr().unwrap());
-    // Serves the wheel for one request.
+    // This thread answers one request with the wheel, after it has skipped the head of the request.
     let server = std::thread::spawn(move || -> Result<()> {
         let (mut client, _) = listener.accept()?;
         let mut head = BufReader::new(&client).lines();

@@ -7,16 +7,17 @@ use std::process::Command;
 
 use harness::docker::Docker;
 use harness::docker::http::request;
-use harness::{Finished, Node, Signal, has_program, missing, wait_until};
+use harness::{Finished, Node, Signal, has_package, wait_until};
 use serde_json::json;
 
 use super::{Publisher, has_leftovers, start_writer};
 
+const TLS_PORT: u16 = 2376;
+
 #[test]
 fn docker_manages_plugins_and_readers_only_see_them() {
-    let Some((lab, publisher)) = Publisher::with_swarm(0, &["--docker-listen=0.0.0.0:2376"]) else {
-        return;
-    };
+    let listen = format!("--docker-listen=0.0.0.0:{TLS_PORT}");
+    let Some((lab, publisher)) = Publisher::with_swarm(0, &[&listen]) else { return };
     let node = lab.node(0);
     let Some(docker) = Docker::new(node) else { return };
     let name = publisher.name("team/rclone");
@@ -25,10 +26,10 @@ fn docker_manages_plugins_and_readers_only_see_them() {
         assert!(error.contains(expected), "{line}: {error}");
     };
     refuses(&format!("echo n | docker plugin install {name}"), "denied");
-    // The plugin needs more privileges than this one.
+    // The plugin needs more privileges than the one that this request grants.
     let granted = json!([{"Name": "network", "Value": ["host"]}]).to_string();
     let pulled = request(node, &format!("POST /plugins/pull?remote={name}"), granted).unwrap();
-    assert!(pulled.status == 400 && pulled.text().contains("was not granted"));
+    assert!(pulled.status == 400 && pulled.text().contains("was not granted"), "{}", pulled.text());
     assert!(!has_leftovers(node));
 
     let install = format!("echo y | docker plugin install {name} TOKEN=hunter2");
@@ -36,7 +37,7 @@ fn docker_manages_plugins_and_readers_only_see_them() {
     assert!(prompt.contains("capabilities: [CAP_SYS_ADMIN]"), "{prompt}");
     refuses(&install, "already exists");
     let list = docker.sh("docker plugin ls -f enabled=true -f capability=volumedriver").unwrap();
-    assert!(list.contains(&name) && !list.contains('\x1b'), "{list}");
+    assert!(list.contains(&name) && !list.contains('\x1b'), "no escapes expected: {list}");
     assert_eq!(docker.sh("docker plugin ls -qf enabled=false").unwrap(), "");
     let script = format!(
         "docker volume create -d {name} -o remote=/remote media
@@ -46,7 +47,7 @@ fn docker_manages_plugins_and_readers_only_see_them() {
     publisher.wait_for_lines(1);
     refuses(&format!("docker plugin push {name}"), "only installed");
 
-    let [reader, operator] = ["reader", "operator"].map(|role| client(node, &docker, role));
+    let [reader, operator] = ["reader", "operator"].map(|role| docker_as(node, &docker, role));
     for (client, sees_settings) in [(&reader, false), (&operator, true)] {
         let shown = docker.sh(&format!("{client} plugin inspect {name}")).unwrap();
         assert_eq!(shown.contains("hunter2"), sees_settings, "{shown}");
@@ -55,6 +56,7 @@ fn docker_manages_plugins_and_readers_only_see_them() {
         refuses(&format!("{reader} plugin {command} {name}"), "may not call");
     }
     refuses(&format!("{reader} plugin set {name} TOKEN=1"), "may not call");
+    // The plugin is reconfigured by its ID, and then removed by the remote operator.
     let script = format!(
         "id=$(docker plugin ls -q); docker plugin disable $id; docker plugin set $id TOKEN=2
          docker plugin enable $id; docker inspect -f '{{{{.Settings.Env}}}}' $id | grep TOKEN=2
@@ -63,14 +65,14 @@ fn docker_manages_plugins_and_readers_only_see_them() {
     docker.sh(&script).unwrap();
     assert!(!has_leftovers(node));
     let audit = node.run("events -f type=audit --since=1h --until=0s");
-    assert!(audit.contains("POST /plugins/pull") && !audit.contains("hunter2"));
+    assert!(audit.contains("POST /plugins/pull") && !audit.contains("hunter2"), "{audit}");
 }
 
 /// Creates a remote client with this role. Returns `docker` with the variables that select it.
-fn client(node: &Node, docker: &Docker, role: &str) -> String {
+fn docker_as(node: &Node, docker: &Docker, role: &str) -> String {
     let dir = docker.dir().join(role).display().to_string();
     node.run(&format!("client create {role} --role {role} --docker-certs {dir}"));
-    let host = format!("DOCKER_HOST=tcp://{}:2376", node.address());
+    let host = format!("DOCKER_HOST=tcp://{}:{TLS_PORT}", node.address());
     format!("{host} DOCKER_TLS_VERIFY=1 DOCKER_CERT_PATH={dir} docker")
 }
 
@@ -79,27 +81,20 @@ fn service_uses_the_plugin_of_another_node() {
     let Some((mut lab, publisher)) = Publisher::with_swarm(1, &[]) else { return };
     let manager = lab.node(0);
     let name = publisher.name("team/rclone");
-    let options =
-        "volume-opt=remote=/remote,volume-opt=vfs-cache-mode=writes,volume-opt=vfs-write-back=0s";
-    start_writer(
-        manager,
-        &format!(
-            "service create --detach --name web --restart-delay 1s --stop-grace-period 0s \
-         --constraint node.role==worker --mount source=media,target=/data,volume-driver={name},{options}"
-        ),
-    );
-    wait_until("the reason", || {
-        let errors = manager.run("service ps --no-trunc --format {{.Error}} web");
-        Ok(errors.contains("missing plugin on 2 nodes"))
-    });
-    let install = format!("plugin install --node n2 --grant-all-permissions {name}");
-    manager.run(&install);
+    // With these options, rclone accepts appends, and writes them to the remote at once.
+    let cache = "volume-opt=vfs-cache-mode=writes,volume-opt=vfs-write-back=0s";
+    let mount = format!("source=media,target=/data,volume-driver={name},volume-opt=remote=/remote");
+    let flags = "--restart-delay 1s --stop-grace-period 0s --constraint node.role==worker";
+    let create = format!("service create --detach --name web {flags} --mount {mount},{cache}");
+    start_writer(manager, &create);
+    manager.wait_task_error("web", "missing plugin on 2 nodes");
+    manager.run(&format!("plugin install --node n2 --grant-all-permissions {name}"));
     publisher.wait_for_lines(1);
     let list = manager.run("plugin ls --all-nodes --format {{.Node}},{{.Enabled}}");
     assert_eq!(list, "n2,true\n");
-    let disable = format!("plugin disable --node n2 {name}");
-    manager.refuses(&disable, "in use by task web.1");
+    manager.refuses(&format!("plugin disable --node n2 {name}"), "in use by task web.1");
 
+    // The plugin returns after a reboot, and stays when its node leaves the swarm.
     lab.node_mut(1).power_off();
     lab.node_mut(1).power_on().unwrap();
     lab.node(1).start_daemon().unwrap();
@@ -131,6 +126,7 @@ fn failures_of_a_plugin_are_reported_until_it_recovers() {
     node.run("plugin set nas args=");
     node.run("plugin enable nas");
 
+    // Without the directory that it serves, the killed plugin cannot restart.
     let remote = &publisher.remote;
     let moved_remote = lab.dir().join("away");
     std::fs::rename(remote, &moved_remote).unwrap();
@@ -154,8 +150,8 @@ fn failures_of_a_plugin_are_reported_until_it_recovers() {
 
 #[test]
 fn only_the_answer_yes_grants_privileges() {
-    if !has_program("script") {
-        return missing("needs `script` of the Debian package bsdutils");
+    if !has_package("script", "bsdutils") {
+        return;
     }
     let Some((lab, publisher)) = Publisher::with_swarm(0, &[]) else { return };
     let node = lab.node(0);
@@ -163,10 +159,11 @@ fn only_the_answer_yes_grants_privileges() {
     let ctl = node.ctl_command(&["plugin", "install", &name]);
     let words = [ctl.get_program()].into_iter().chain(ctl.get_args());
     let install = words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ");
-    for (answer, code, list) in [("\n", 1, ""), ("y\n", 0, "true\n")] {
+    for (answer, code, expected_list) in [("\n", 1, ""), ("y\n", 0, "true\n")] {
+        // `script` runs the command in a terminal, and returns its exit code.
         let mut terminal = Command::new("script");
-        let prompt = Finished::run(terminal.args(["-qec", &install, "/dev/null"]), answer);
-        assert!(prompt.code == code && prompt.output.contains("[y/N]"), "{prompt:?}");
-        assert_eq!(node.run("plugin ls --format {{.Enabled}}"), list);
+        let finished = Finished::run(terminal.args(["-qec", &install, "/dev/null"]), answer);
+        assert!(finished.code == code && finished.output.contains("[y/N]"), "{finished:?}");
+        assert_eq!(node.run("plugin ls --format {{.Enabled}}"), expected_list);
     }
 }

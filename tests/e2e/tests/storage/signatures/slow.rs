@@ -7,16 +7,17 @@ use anyhow::Result;
 use harness::registry::{LabRegistry, Settings};
 use harness::{Lab, missing, run};
 
-use super::{MANAGER, create, ctl, fails, load, wait_tasks};
+use super::{MANAGER, create_service, ctl, fails, load_image, wait_tasks};
 
 /// Installs a version of cosign from conda-forge, or prints why the test is skipped.
 fn install(version: &str) -> Option<PathBuf> {
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("cosign-{version}"));
     let program = dir.join("bin/cosign");
-    let mut create = Command::new("micromamba");
-    create.args(["create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix"]);
+    let mut micromamba = Command::new("micromamba");
+    micromamba.args(["create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix"]);
+    micromamba.arg(&dir).arg(format!("cosign={version}"));
     if !program.exists()
-        && let Err(error) = run(create.arg(&dir).arg(format!("cosign={version}")))
+        && let Err(error) = run(&mut micromamba)
     {
         missing(&format!("cannot install cosign {version} with micromamba: {error:#}"));
         return None;
@@ -42,52 +43,49 @@ fn cosign_and_swarm_verify_each_other() {
     lab.form_swarm(1, 0).unwrap(); // One manager and no workers.
     let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
     cosign(&lab, &cosign_3, "generate-key-pair").unwrap();
-    let keys = lab.dir().display();
-    ctl(&lab, MANAGER, &format!("update --trusted-key {keys}/cosign.pub")).unwrap();
-    let push = |name: &str, options: &str| {
+    let key_dir = lab.dir().display();
+    ctl(&lab, MANAGER, &format!("update --trusted-key {key_dir}/cosign.pub")).unwrap();
+    let push = |name: &str, push_flags: &str| {
         let image = format!("{}/{name}:1", registry.host());
-        load(&lab, name, &image);
-        ctl(&lab, MANAGER, &format!("image push {options} {image}")).unwrap();
+        load_image(&lab, name, &image); // The name also serves as the version of the image.
+        ctl(&lab, MANAGER, &format!("image push {push_flags} {image}")).unwrap();
         image
     };
 
-    let image = push("own", &format!("--sign-by {keys}/cosign.key"));
+    // Cosign accepts our signature. Tests never use Sigstore's public transparency log (`tlog`).
+    let image = push("own", &format!("--sign-by {key_dir}/cosign.key"));
     let verify = "verify --key cosign.pub --insecure-ignore-tlog --allow-http-registry";
     for program in [&cosign_2, &cosign_3] {
         cosign(&lab, program, &format!("{verify} {image}")).unwrap();
     }
 
-    let options = "--yes --key cosign.key --tlog-upload=false --allow-http-registry";
-    let offline = format!("{options} --use-signing-config=false");
+    let flags_v2 = "--yes --tlog-upload=false --allow-http-registry";
+    let flags_v3 = &format!("{flags_v2} --use-signing-config=false");
     // The signature of `swarmctl` stays valid when cosign adds one with another key.
     cosign(&lab, &cosign_3, "generate-key-pair --output-key-prefix other").unwrap();
-    let sign = format!("sign {offline} {image}").replace("cosign.key", "other.key");
-    cosign(&lab, &cosign_3, &sign).unwrap();
+    cosign(&lab, &cosign_3, &format!("sign --key other.key {flags_v3} {image}")).unwrap();
     cosign(&lab, &cosign_3, &format!("{verify} {image}")).unwrap();
 
     // An attestation by the trusted key does not count as a signature.
     let image = push("attested", "");
     std::fs::write(lab.dir().join("scan.json"), "{}").unwrap();
-    let attest =
-        format!("attest {offline} --type https://example.com/scan --predicate scan.json {image}");
+    let predicate = "--type https://example.com/scan --predicate scan.json";
+    let attest = format!("attest --key cosign.key {flags_v3} {predicate} {image}");
     cosign(&lab, &cosign_3, &attest).unwrap();
     fails(&lab, &format!("image verify {image}"), "is not signed");
 
     // Cosign 2 stores a signature under a tag, and cosign 3 as a bundle that refers to the image.
-    for (name, program, options) in [
-        ("tag", &cosign_2, options),
-        ("bundle", &cosign_3, &offline),
-        ("without-referrers", &cosign_3, &offline),
-    ] {
-        if name == "without-referrers" {
-            // The registry now lacks the API that lists the bundles of an image.
-            registry.inner().add_fault("missing on=referrers");
-        }
+    let check_signed_by = |name: &str, program: &Path, flags: &str| {
         let image = push(name, "");
         fails(&lab, &format!("image verify {image}"), "is not signed");
-        cosign(&lab, program, &format!("sign {options} {image}")).unwrap();
+        cosign(&lab, program, &format!("sign --key cosign.key {flags} {image}")).unwrap();
         ctl(&lab, MANAGER, &format!("image verify --remote {image}")).unwrap();
-        create(&lab, name, &image);
+        create_service(&lab, name, &image);
         wait_tasks(&lab, name, "Running");
-    }
+    };
+    check_signed_by("tag", &cosign_2, flags_v2);
+    check_signed_by("bundle", &cosign_3, flags_v3);
+    // The registry now lacks the API that lists the bundles of an image.
+    registry.inner().add_fault("missing on=referrers");
+    check_signed_by("without-referrers", &cosign_3, flags_v3);
 }

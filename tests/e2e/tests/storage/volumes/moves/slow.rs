@@ -1,5 +1,8 @@
 //! Moves and imports that are interrupted. The task of [`Writer`] appends its host name to `log` in
 //! the volumes `rows` and `wal`. A large file `ballast` makes a transfer last long enough.
+//!
+//! A move copies the files, stops the task, and switches after it has sent the last changes. The
+//! task creates `stopping` on its stop signal, and does not end while the file `hold` exists.
 
 mod postgres;
 
@@ -12,7 +15,7 @@ use harness::image::ImageRecipe;
 use harness::{HostOptions, Lab, Node, Signal, has_containers, wait_ok, wait_until, words};
 
 use super::super::node_of;
-use super::{VOLUMES, Writer, file, wait_for_holder};
+use super::{VOLUMES, Writer, volume_file, wait_until_settled_on};
 
 fn swarm(host: HostOptions, managers: usize, workers: usize) -> Option<Lab> {
     if !has_containers() {
@@ -26,8 +29,7 @@ fn swarm(host: HostOptions, managers: usize, workers: usize) -> Option<Lab> {
 
 fn spawn(node: &Node, line: &str) -> Child {
     let mut command = node.ctl_command(&words(line));
-    command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
-    command.spawn().unwrap()
+    command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap()
 }
 
 fn wait_for_file(path: &Path) {
@@ -45,15 +47,15 @@ fn held_move(lab: &Lab, source: &Node, target: &Node) -> Child {
 
 /// Keeps the task from ending. Returns the file that it creates after its stop signal.
 fn hold(source: &Node) -> PathBuf {
-    let stopping = file(source, "rows", "stopping");
+    let stopping = volume_file(source, "rows", "stopping");
     // A previous move may have left the file.
     drop(std::fs::remove_file(&stopping));
-    std::fs::write(file(source, "rows", "hold"), "").unwrap();
+    std::fs::write(volume_file(source, "rows", "hold"), "").unwrap();
     stopping
 }
 
 fn release(source: &Node) {
-    std::fs::remove_file(file(source, "rows", "hold")).unwrap();
+    std::fs::remove_file(volume_file(source, "rows", "hold")).unwrap();
 }
 
 /// Waits for a client that must fail, and returns its errors.
@@ -65,12 +67,13 @@ fn wait_failure(client: Child) -> String {
 
 /// Checks that a new task continues the log on the source, and that the target has no copy.
 fn assert_stayed(source: &Node, target: &Node) {
-    let read = || std::fs::read_to_string(file(source, "rows", "log"));
+    let read = || std::fs::read_to_string(volume_file(source, "rows", "log"));
     let before = read().unwrap();
+    let old_host = before.lines().next();
     wait_ok("a write of the next task", || {
-        let now = read()?;
-        assert!(now.starts_with(&before));
-        ensure!(now.lines().last() != before.lines().next() && now != before, now);
+        let after = read()?;
+        assert!(after.starts_with(&before));
+        ensure!(after.lines().last() != old_host && after != before, after);
         Ok(())
     });
     wait_ok("the removal of the copy", || {
@@ -80,7 +83,7 @@ fn assert_stayed(source: &Node, target: &Node) {
     });
 }
 
-/// Fills the disk of a node except for some bytes, and returns the file that does this.
+/// Fills the disk of a node except for `free_bytes`, and returns the file that does this.
 fn fill(node: &Node, free_bytes: u64) -> PathBuf {
     let path = node.state_dir().join("filler");
     let mut filler = std::fs::File::create(&path).unwrap();
@@ -91,16 +94,26 @@ fn fill(node: &Node, free_bytes: u64) -> PathBuf {
     path
 }
 
-fn restart(node: &Node) {
+fn kill_and_restart(node: &Node) {
     node.stop_daemon(Signal::KILL).unwrap();
     node.start_daemon().unwrap();
+}
+
+/// Kills a client, and first the daemon of a node, if one is given.
+fn interrupt(mut client: Child, daemon: Option<&Node>) {
+    if let Some(node) = daemon {
+        kill_and_restart(node);
+    }
+    client.kill().unwrap();
+    client.wait().unwrap();
 }
 
 #[test]
 fn move_survives_a_kill_of_each_party_in_each_phase() {
     let Some(lab) = swarm(HostOptions::default(), 3, 2) else { return };
     let writer = Writer::create(&lab);
-    std::fs::write(file(writer.task_node(), "rows", "ballast"), vec![1_u8; 64 << 20]).unwrap();
+    std::fs::write(volume_file(writer.task_node(), "rows", "ballast"), vec![1_u8; 64 << 20])
+        .unwrap();
     for phase in ["copying", "stopping", "switching"] {
         for party in ["source", "target", "leader", "client"] {
             println!("killing the {party} while {phase}");
@@ -109,18 +122,21 @@ fn move_survives_a_kill_of_each_party_in_each_phase() {
             let stopping = hold(source);
             let line = format!("volume move rows --to {}", target.name());
             let mut client = spawn(lab.node(0), &line);
-            let copied = file(target, "rows", "ballast");
-            wait_for_file(if phase == "copying" { &copied } else { &stopping });
+            let ballast_copy = volume_file(target, "rows", "ballast");
+            wait_for_file(if phase == "copying" { &ballast_copy } else { &stopping });
             if phase == "switching" {
                 release(source);
                 // The final transfer of changes also removes the copy of `hold`.
-                wait_until("the last pass", || Ok(!file(target, "rows", "hold").exists()));
+                wait_until("the final transfer", || {
+                    Ok(!volume_file(target, "rows", "hold").exists())
+                });
             }
             match party {
-                "source" => restart(source),
-                "target" => restart(target),
-                "leader" => restart(leader),
-                _ => client.kill().unwrap(),
+                "source" => kill_and_restart(source),
+                "target" => kill_and_restart(target),
+                "leader" => kill_and_restart(leader),
+                "client" => client.kill().unwrap(),
+                other => unreachable!("{other}"),
             }
             if phase != "switching" {
                 release(source);
@@ -135,7 +151,7 @@ fn move_survives_a_kill_of_each_party_in_each_phase() {
                 Ok(())
             });
             writer.assert_moved(source, target);
-            wait_for_holder(&lab, "rows", target);
+            wait_until_settled_on(&lab, "rows", target);
         }
     }
 }
@@ -146,17 +162,17 @@ fn full_target_leaves_the_task_on_the_source() {
     let Some(lab) = swarm(host, 1, 2) else { return };
     let writer = Writer::create(&lab);
     let (source, target) = writer.source_and_target();
-    std::fs::write(file(source, "rows", "ballast"), vec![1_u8; 256 << 20]).unwrap();
+    std::fs::write(volume_file(source, "rows", "ballast"), vec![1_u8; 256 << 20]).unwrap();
     let filler = fill(target, 128 << 20);
     let line = format!("volume move rows --to {}", target.name());
     lab.node(0).refuses(&line, "but the target has only");
-    assert!(!file(source, "rows", "stopping").exists());
+    assert!(!volume_file(source, "rows", "stopping").exists());
     std::fs::remove_file(filler).unwrap();
 
     // The disk fills after the first copy, before the changes since then are sent.
     let client = held_move(&lab, source, target);
     let filler = fill(target, 0);
-    std::fs::write(file(source, "rows", "more"), vec![2_u8; 64 << 20]).unwrap();
+    std::fs::write(volume_file(source, "rows", "more"), vec![2_u8; 64 << 20]).unwrap();
     release(source);
     let errors = wait_failure(client);
     assert!(errors.contains("No space left"), "{errors}");
@@ -187,28 +203,27 @@ fn only_one_of_two_moves_of_a_task_begins() {
     let writer = Writer::create(&lab);
     let source = writer.task_node();
     source.run("volume create other");
-    std::fs::write(file(source, "other", "text"), "kept").unwrap();
-    wait_for_holder(&lab, "other", source);
+    std::fs::write(volume_file(source, "other", "text"), "kept").unwrap();
+    wait_until_settled_on(&lab, "other", source);
     let stopping = hold(source);
-    let workers = lab.nodes()[1..].iter();
-    let targets = workers.filter(|node| node.name() != source.name());
+    let workers = &lab.nodes()[1..];
+    let targets: Vec<&Node> = workers.iter().filter(|node| node.name() != source.name()).collect();
     let start = |(target, volume): (&Node, &str)| {
         spawn(lab.node(0), &format!("volume move {volume} --to {}", target.name()))
     };
-    let targets: Vec<&Node> = targets.collect();
     let mut clients: Vec<Child> = targets.iter().copied().zip(VOLUMES).map(start).collect();
-    let refused = wait_ok("the refusal", || {
+    let refused_index = wait_ok("the refusal", || {
         let has_ended = |client: &mut Child| client.try_wait().unwrap().is_some();
         clients.iter_mut().position(has_ended).context("all clients still run")
     });
-    let errors = wait_failure(clients.remove(refused));
+    let errors = wait_failure(clients.remove(refused_index));
     assert!(errors.contains("has not ended"), "{errors}");
 
     // A volume of no task moves between the same nodes in the meantime.
-    let target = targets[1 - refused]; // That of the accepted move.
+    let target = targets[1 - refused_index]; // That of the accepted move.
     wait_for_file(&stopping);
     lab.node(0).run(&format!("volume move other --to {}", target.name()));
-    assert_eq!(std::fs::read(file(target, "other", "text")).unwrap(), b"kept");
+    assert_eq!(std::fs::read(volume_file(target, "other", "text")).unwrap(), b"kept");
     release(source);
     assert!(clients[0].wait().unwrap().success());
     writer.assert_moved(source, target);
@@ -229,12 +244,12 @@ fn node_that_returns_after_an_import_gives_up_its_copy() {
     manager.wait_task_error("writer", "which is down");
     for volume in VOLUMES {
         target.run(&format!("volume import {volume} {}", path(volume)));
-        restart(lab.node(lab.leader()));
+        kill_and_restart(lab.node(lab.leader()));
     }
     wait_until("the task on the import", || Ok(writer.task_node().name() == target.name()));
 
     source.plug().unwrap();
-    wait_ok("the other names of the old copies", || {
+    wait_ok("the renaming of the old copies", || {
         let names = source.try_run("volume ls --quiet")?;
         let are_old = names.lines().all(|name| name.contains(".moved-"));
         ensure!(are_old && names.lines().count() == 2, names);
@@ -249,28 +264,24 @@ fn node_that_returns_after_an_import_gives_up_its_copy() {
 fn interrupted_export_and_import_leave_nothing() {
     let Some(lab) = swarm(HostOptions::default(), 1, 2) else { return };
     let node = Writer::create(&lab).task_node();
-    std::fs::write(file(node, "rows", "ballast"), vec![1_u8; 64 << 20]).unwrap();
+    std::fs::write(volume_file(node, "rows", "ballast"), vec![1_u8; 64 << 20]).unwrap();
     let path = lab.dir().join("rows.tar");
     node.run(&format!("volume export rows --output {}", path.display()));
     let archive = std::fs::read(path).unwrap();
-    for kills_daemon in [false, true] {
-        let kill = |mut client: Child| {
-            if kills_daemon {
-                restart(node);
-            }
-            client.kill().unwrap();
-            client.wait().unwrap();
-        };
+    for killed_daemon in [None, Some(node)] {
+        // The client stops reading, so the export is still running when it is interrupted.
         let mut command = node.ctl_command(&words("volume export rows"));
         let mut client = command.stdout(Stdio::piped()).spawn().unwrap();
         std::io::Read::read_exact(client.stdout.as_mut().unwrap(), &mut [0; 512]).unwrap();
-        let paused = file(node, "rows", "log").metadata().unwrap().len();
-        kill(client);
-        wait_until("the next write", || Ok(file(node, "rows", "log").metadata()?.len() > paused));
+        let log_length = volume_file(node, "rows", "log").metadata().unwrap().len();
+        interrupt(client, killed_daemon);
+        wait_until("the next write", || {
+            Ok(volume_file(node, "rows", "log").metadata()?.len() > log_length)
+        });
 
         let mut client = spawn(node, "volume import copy -");
         client.stdin.as_mut().unwrap().write_all(&archive[..32 << 20]).unwrap();
-        kill(client);
+        interrupt(client, killed_daemon);
         wait_until("the removal of the partial import", || {
             Ok(!node.state_dir().join("volumes/.imports/copy").exists())
         });
@@ -285,37 +296,33 @@ fn killed_import_leaves_the_old_files_or_the_new_ones() {
     let path = lab.dir().join("new.tar");
     let ballast = vec![1_u8; 32 << 20];
     node.run("volume create new");
-    std::fs::write(file(node, "new", "ballast"), &ballast).unwrap();
+    std::fs::write(volume_file(node, "new", "ballast"), &ballast).unwrap();
     node.run(&format!("volume export new --output {}", path.display()));
     let archive = std::fs::read(path).unwrap();
-    for step in ["extracting", "waiting for the end", "committing"] {
-        for kills_daemon in [false, true] {
-            let name = format!("{}-{kills_daemon}", &step[..4]);
+    for step in ["extracting", "waiting", "committing"] {
+        for (party, killed_daemon) in [("client", None), ("daemon", Some(node))] {
+            let name = format!("{step}-{party}");
             node.run(&format!("volume create {name}"));
-            std::fs::write(file(node, &name, "old"), "").unwrap();
+            std::fs::write(volume_file(node, &name, "old"), "").unwrap();
             let mut client = spawn(node, &format!("volume import --replace {name} -"));
-            let length = archive.len() / if step == "extracting" { 2 } else { 1 };
+            let length = if step == "extracting" { archive.len() / 2 } else { archive.len() };
             let mut input = client.stdin.take().unwrap();
             input.write_all(&archive[..length]).unwrap();
             // Closing the input lets the import commit. In the other steps, it stays open.
             let may_be_new = step == "committing";
-            let mut input = Some(input);
-            if may_be_new {
-                drop(input.take());
-            }
-            if kills_daemon {
-                restart(node);
-            }
-            client.kill().unwrap();
-            client.wait().unwrap();
-            drop(input);
+            let open_input = (!may_be_new).then_some(input);
+            interrupt(client, killed_daemon);
+            drop(open_input);
             // An export is refused until the import has ended.
             let export =
-                format!("volume export {name} --output {}", lab.dir().join("now").display());
+                format!("volume export {name} --output {}", lab.dir().join("x.tar").display());
             wait_ok("the end of the import", || node.try_run(&export));
-            let new = std::fs::read(file(node, &name, "ballast")).ok();
-            assert_ne!(file(node, &name, "old").exists(), new.is_some(), "{name}");
-            assert!(new.is_none_or(|new| may_be_new && new == ballast), "{name}");
+            // The volume has either the old file, or the complete new one.
+            let has_old_file = volume_file(node, &name, "old").exists();
+            match std::fs::read(volume_file(node, &name, "ballast")) {
+                Ok(content) => assert!(may_be_new && !has_old_file && content == ballast, "{name}"),
+                Err(_) => assert!(has_old_file, "{name}"),
+            }
         }
     }
 }

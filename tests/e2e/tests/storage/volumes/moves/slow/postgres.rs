@@ -3,11 +3,10 @@
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
 use harness::applications::{self, Packages};
-use harness::{HostOptions, Lab, wait_ok, wait_until};
+use harness::{Finished, HostOptions, Lab, wait_ok, wait_until};
 
 use super::{node_of, swarm};
 
@@ -32,36 +31,34 @@ volumes:
   data:
 ";
 
-/// Runs a client program of PostgreSQL. Returns whether it succeeded, and all its output.
-fn postgres(lab: &Lab, line: &str) -> (bool, String) {
-    let script = format!("/usr/lib/postgresql/*/bin/{line} 2>&1");
-    let mut command = lab.node(0).ctl_command(&["exec", "shop_client.1", "sh", "-c", &script]);
-    let output = command.output().unwrap();
-    (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned())
+/// Runs a client program of PostgreSQL, with its errors in its output.
+fn run_client(lab: &Lab, command: &str) -> Finished {
+    let script = format!("/usr/lib/postgresql/*/bin/{command} 2>&1");
+    Finished::run(&mut lab.node(0).ctl_command(&["exec", "shop_client.1", "sh", "-c", &script]), "")
 }
 
 /// Repeats a client program until it succeeds, and returns its output.
-fn query(lab: &Lab, line: &str) -> String {
+fn run_until_success(lab: &Lab, command: &str) -> String {
     wait_ok("the database", || {
-        let (has_succeeded, output) = postgres(lab, line);
-        ensure!(has_succeeded, output);
-        Ok(output)
+        let finished = run_client(lab, command);
+        ensure!(finished.code == 0, finished.output);
+        Ok(finished.output)
     })
 }
 
 /// Runs pgbench for two seconds. Returns the number of transactions that the server has confirmed,
 /// even if the run is aborted.
 fn pgbench(lab: &Lab) -> u64 {
-    let (_, output) = postgres(lab, "pgbench --no-vacuum --client 2 --time 2");
-    let count = output
-        .lines()
-        .find_map(|line| line.strip_prefix("number of transactions actually processed: "));
+    let output = run_client(lab, "pgbench --no-vacuum --client 2 --time 2").output;
+    let label = "number of transactions actually processed: ";
+    let count = output.lines().find_map(|line| line.strip_prefix(label));
     count.map_or(0, |count| count.trim().parse().unwrap())
 }
 
 fn deploy(lab: &Lab) {
     let dir = lab.dir().join("shop");
     std::fs::create_dir(&dir).unwrap();
+    // The stack file in the image is only a marker. The password must be that of the client above.
     let dockerfile =
         "FROM busybox:1\nCOPY stack.yaml /\nCMD [\"/bin/busybox\", \"sleep\", \"1000\"]\n";
     for (name, text) in [("Dockerfile", dockerfile), ("stack.yaml", STACK), ("password", "horse")] {
@@ -70,7 +67,7 @@ fn deploy(lab: &Lab) {
     let dir = dir.display();
     lab.node(0).run(&format!("build --tag web:1 {dir}"));
     lab.node(0).run(&format!("stack deploy --wait --compose-file {dir}/stack.yaml shop"));
-    query(lab, "pgbench --initialize");
+    run_until_success(lab, "pgbench --initialize");
 }
 
 /// Sets the flag that ends the pgbench thread, so that a panic does not leave its scope waiting.
@@ -91,7 +88,7 @@ fn postgres_keeps_every_committed_row_when_its_node_is_emptied() {
         return;
     };
     let Some(mut lab) = swarm(HostOptions::default(), 1, 3) else { return };
-    for (_, archive) in packages.write_images(lab.dir()).unwrap() {
+    for (_name, archive) in packages.write_images(lab.dir()).unwrap() {
         lab.node(0).run(&format!("image load {}", archive.display()));
     }
     deploy(&lab);
@@ -110,15 +107,16 @@ fn postgres_keeps_every_committed_row_when_its_node_is_emptied() {
             }
         });
         wait_for_commits();
-        lab.node(0).run(&format!(
-            "node update --availability drain --move-volumes --wait {}",
-            drained.name()
-        ));
+        let drain = "node update --availability drain --move-volumes --wait";
+        lab.node(0).run(&format!("{drain} {}", drained.name()));
         drained.run("leave");
         wait_ok("the removal", || lab.node(0).try_run(&format!("node rm {}", drained.name())));
         wait_for_commits();
     });
-    let count = query(&lab, "psql --tuples-only --command 'select count(*) from pgbench_history'");
+    let count = run_until_success(
+        &lab,
+        "psql --tuples-only --command 'select count(*) from pgbench_history'",
+    );
     let rows: u64 = count.trim().parse().unwrap();
     let transactions = committed.into_inner();
     assert!(rows >= transactions, "{rows} rows after {transactions} transactions");
@@ -126,17 +124,14 @@ fn postgres_keeps_every_committed_row_when_its_node_is_emptied() {
 }
 
 fn built_service_survives_its_node(lab: &mut Lab) {
-    let lost = node_of(lab, "shop_web");
-    let start = Instant::now();
-    lab.node_mut(lost).power_off();
-    let lost_name = lab.node(lost).name();
+    let lost_index = node_of(lab, "shop_web");
+    lab.node_mut(lost_index).power_off();
+    let lost_name = lab.node(lost_index).name();
     let task = wait_ok("the built service on another node", || {
         let tasks = lab.node(0).tasks("shop_web")?;
         let task = tasks.iter().find(|task| task.is_running() && task.node != lost_name);
         Ok(task.with_context(|| format!("{tasks:#?}"))?.id.clone())
     });
-    let seconds = start.elapsed().as_secs_f64();
-    println!("the built service runs again {seconds:.1} s after the loss of power");
-    let built = lab.node(0).run(&format!("exec {task} /bin/busybox cat /stack.yaml"));
-    assert_eq!(built.trim(), STACK.trim());
+    let marker = lab.node(0).run(&format!("exec {task} /bin/busybox cat /stack.yaml"));
+    assert_eq!(marker.trim(), STACK.trim());
 }

@@ -1,74 +1,81 @@
-//! Networks of a service, and secrets and configs that it uses.
+//! The networks, secrets and configs that a service uses.
 
 use std::net::IpAddr;
 
 use types::Labels;
 use types::secret::FileTarget;
 
-use crate::fields::{Fields, Item};
-use crate::mounts::mode;
-use crate::source::Dialect;
+use crate::fields::{Fields, Item, parse_ip};
+use crate::local::Local;
+use crate::mounts::file_mode;
 
 /// The network of services that name none.
 pub(crate) const DEFAULT_NETWORK: &str = "default";
 
+/// The settings of a service on one of its networks.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Attachment {
     /// Key in the top-level `networks`.
     pub(crate) network: String,
     pub(crate) aliases: Vec<String>,
-    /// The `container_name` of the service, which is another alias in a stack; empty if not set.
-    pub(crate) container_name: String,
+    /// The `container_name` of a service in a stack, which the module `service` adds as an alias.
+    pub(crate) container_name_alias: Option<String>,
     pub(crate) ips: Vec<IpAddr>,
     pub(crate) link_local_ips: Vec<IpAddr>,
-    /// Empty if the files set none.
+    /// Empty if the files set none, as in the spec of a container.
     pub(crate) mac_address: String,
     pub(crate) driver_options: Labels,
     /// The network with the highest priority has the default route of a local container.
     pub(crate) priority: i64,
 }
 
-/// Reads the networks of a service. `has_networks` is false if `network_mode` replaces them.
-pub(crate) fn networks(fields: &mut Fields, has_networks: bool) -> Vec<Attachment> {
+impl Attachment {
+    fn named(network: &str) -> Self {
+        Self { network: network.to_owned(), ..Self::default() }
+    }
+}
+
+/// Reads the networks of a service. It has none if the `network_mode` in `local` replaces them.
+pub(crate) fn read_networks(fields: &mut Fields, local: &Local) -> Vec<Attachment> {
     let item = fields.get("networks");
-    if !has_networks {
+    if !local.uses_project_networks() {
         if let Some(item) = item {
             item.error("\"networks\" and \"network_mode\" exclude each other");
         }
         return vec![];
     }
-    let named = |name: &str| Attachment { network: name.to_owned(), ..Attachment::default() };
     let attachments: Vec<Attachment> = match item {
         None => vec![],
-        Some(item) if item.node.map().is_some() => {
-            let entries = item.entries().into_iter();
-            entries.map(|(name, item)| attachment(name, &item)).collect()
+        Some(map) if map.is_map() => {
+            map.entries().iter().map(|(name, settings)| read_attachment(name, settings)).collect()
         }
-        Some(item) => item.items().iter().filter_map(Item::text).map(named).collect(),
+        Some(list) => list.items().iter().filter_map(Item::text).map(Attachment::named).collect(),
     };
-    if attachments.is_empty() { vec![named(DEFAULT_NETWORK)] } else { attachments }
+    if attachments.is_empty() { vec![Attachment::named(DEFAULT_NETWORK)] } else { attachments }
 }
 
 /// Reads an entry of the long syntax, in which `networks` is a map from names to settings.
-fn attachment(name: &str, item: &Item) -> Attachment {
-    let mut attachment = Attachment { network: name.to_owned(), ..Attachment::default() };
+fn read_attachment(name: &str, item: &Item) -> Attachment {
+    let mut attachment = Attachment::named(name);
     let Some(mut fields) = item.fields() else { return attachment };
     attachment.aliases = fields.texts("aliases");
-    let address = |text: &str| text.parse().map_err(|_| "it must be an IP address");
-    let ips = ["ipv4_address", "ipv6_address"].map(|key| fields.parse(key, address));
+    let ips = ["ipv4_address", "ipv6_address"].map(|key| fields.parse(key, parse_ip));
     attachment.ips = ips.into_iter().flatten().collect();
-    if item.context.input.dialect == Dialect::Compose {
-        let items = fields.items("link_local_ips");
-        attachment.link_local_ips = items.iter().filter_map(|item| item.parse(address)).collect();
+    // Tasks have no link-local addresses. In a stack, the key stays unread, and counts as unknown.
+    if item.context.is_local() {
+        let items = fields.items_or_text("link_local_ips");
+        attachment.link_local_ips = items.iter().filter_map(|ip| ip.parse(parse_ip)).collect();
     }
     attachment.mac_address = fields.text("mac_address");
     attachment.driver_options = fields.labels("driver_opts");
+    // Both keys decide the order of the networks, whose first one has the default route.
     let [gateway_priority, priority] = ["gw_priority", "priority"].map(|key| fields.number(key));
     attachment.priority = gateway_priority.or(priority).unwrap_or_default();
-    fields.finish();
+    fields.report_unknown_keys();
     attachment
 }
 
+/// The use of a secret or config by a service or a build.
 #[derive(Clone, Debug)]
 pub(crate) struct ContentUse {
     /// Key in the top-level `secrets` or `configs`.
@@ -78,29 +85,32 @@ pub(crate) struct ContentUse {
     pub(crate) has_owner_or_mode: bool,
 }
 
-pub(crate) fn contents(fields: &mut Fields, key: &'static str) -> Vec<ContentUse> {
-    let items = fields.get(key).map_or_else(Vec::new, |item| item.items());
-    items.iter().filter_map(content).collect()
+/// Reads the list at `key`, which is `secrets` or `configs`.
+pub(crate) fn read_content_uses(fields: &mut Fields, key: &'static str) -> Vec<ContentUse> {
+    fields.list(key).iter().filter_map(read_content_use).collect()
 }
 
-fn content(item: &Item) -> Option<ContentUse> {
+fn read_content_use(item: &Item) -> Option<ContentUse> {
+    // As in Docker, the file belongs to root by default, and all users can read it.
     let default_file =
         |name: String| FileTarget { name, uid: "0".to_owned(), gid: "0".to_owned(), mode: 0o444 };
-    if item.node.map().is_none() {
+    if !item.is_map() {
         let source = item.text()?.to_owned();
         let file = default_file(source.clone());
         return Some(ContentUse { file, source, has_owner_or_mode: false });
     }
     let mut fields = item.fields()?;
     let source = fields.required("source")?.text()?.to_owned();
-    let target = fields.text("target");
-    let mut file = default_file(if target.is_empty() { source.clone() } else { target });
+    let default = default_file(fields.optional_text("target").unwrap_or_else(|| source.clone()));
     let [uid, gid] = ["uid", "gid"].map(|key| fields.number::<u32>(key));
-    let mode = fields.get("mode").and_then(|item| mode(&item));
-    fields.finish();
-    file.uid = uid.map_or(file.uid, |uid| uid.to_string());
-    file.gid = gid.map_or(file.gid, |gid| gid.to_string());
-    file.mode = mode.unwrap_or(file.mode);
+    let mode = fields.get("mode").as_ref().and_then(file_mode);
+    fields.report_unknown_keys();
+    let file = FileTarget {
+        name: default.name,
+        uid: uid.map_or(default.uid, |uid| uid.to_string()),
+        gid: gid.map_or(default.gid, |gid| gid.to_string()),
+        mode: mode.unwrap_or(default.mode),
+    };
     let has_owner_or_mode = uid.is_some() || gid.is_some() || mode.is_some();
     Some(ContentUse { source, file, has_owner_or_mode })
 }

@@ -1,4 +1,5 @@
-//! The container of a service: program, environment and restrictions.
+//! The container of a service: program, environment and restrictions. The accessors of [`Fields`]
+//! report an invalid value and treat it as absent, so that the user gets all errors at once.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -11,22 +12,22 @@ use types::container_spec::{
 use types::text::{Text, Value};
 
 use crate::environment;
-use crate::fields::{Fields, Item};
+use crate::fields::{Fields, Item, parse_ip};
 use crate::mounts;
-use crate::source::Dialect;
 
-pub(crate) fn container(fields: &mut Fields) -> ContainerSpec {
+pub(crate) fn read(fields: &mut Fields) -> ContainerSpec {
     let mut spec = ContainerSpec {
-        image: fields.valid("image"),
+        image: fields.valid_text("image"),
+        // As in Docker's API, the key `entrypoint` is the command, and `command` its arguments.
         command: entrypoint(fields),
-        args: command(fields, "command").unwrap_or_default(),
+        args: words(fields, "command").unwrap_or_default(),
         hostname: fields.text("hostname"),
         env: environment::environment(fields),
         labels: environment::labels(fields),
-        dir: fields.valid("working_dir"),
+        dir: fields.valid_text("working_dir"),
         user: fields.text("user"),
         groups: fields.texts("group_add"),
-        stop_signal: fields.valid("stop_signal"),
+        stop_signal: fields.valid_text("stop_signal"),
         stop_grace_period: fields.duration("stop_grace_period"),
         mounts: mounts::mounts(fields),
         read_only: fields.flag("read_only").unwrap_or_default(),
@@ -51,53 +52,42 @@ pub(crate) fn container(fields: &mut Fields) -> ContainerSpec {
         // Compose files have no key for it.
         stop_delay: None,
     };
-    // A capability that is both added and dropped counts as added.
+    // As in Docker, a capability that is both added and dropped counts as added.
     spec.capability_drop.retain(|dropped| !spec.capability_add.contains(dropped));
     spec
 }
 
-/// The items of a list that are a valid `T`. The others are reported as errors.
+/// The items of a list that parse as a `T`, still as texts. The others are reported as errors.
 fn valid_items<T: Value<Err: Display>>(
     fields: &mut Fields,
     key: &'static str,
 ) -> impl Iterator<Item = Text<T>> {
-    fields.items(key).into_iter().filter_map(|item| item.valid())
+    fields.items_or_text(key).into_iter().filter_map(|item| item.valid_text())
 }
 
 /// Splits a text like a shell, and returns a list as it is. `None` if there is no value.
-fn command(fields: &mut Fields, key: &'static str) -> Option<Vec<String>> {
+fn words(fields: &mut Fields, key: &'static str) -> Option<Vec<String>> {
     let item = fields.get(key)?;
-    if item.node.text().is_some() {
-        return item.parse(syntax::words::words);
-    }
-    let items = item.items();
-    Some(items.iter().filter_map(Item::text).map(str::to_owned).collect())
+    if item.node.text().is_some() { item.parse(syntax::words::words) } else { Some(texts(&item)) }
+}
+
+fn texts(list: &Item) -> Vec<String> {
+    list.items().iter().filter_map(Item::text).map(str::to_owned).collect()
 }
 
 /// An empty entrypoint removes the image's entrypoint. A spec expresses this with one empty word.
 fn entrypoint(fields: &mut Fields) -> Vec<String> {
-    match command(fields, "entrypoint") {
+    match words(fields, "entrypoint") {
         Some(words) if words.is_empty() => vec![String::new()],
         words => words.unwrap_or_default(),
     }
 }
 
-fn healthcheck(fields: &mut Fields) -> Option<Healthcheck> {
-    let mut fields = fields.get("healthcheck")?.fields()?;
-    let test = fields.get("test").map(|item| match item.node.text() {
-        Some(text) => vec!["CMD-SHELL".to_owned(), text.to_owned()],
-        None => {
-            let items = item.items();
-            let words: Vec<String> =
-                items.iter().filter_map(Item::text).map(str::to_owned).collect();
-            let kind = words.first().map(String::as_str);
-            if !matches!(kind, None | Some("NONE" | "CMD" | "CMD-SHELL")) {
-                item.error("the list must start with CMD, CMD-SHELL or NONE");
-            }
-            words
-        }
-    });
-    // With `disable`, a later file turns off the test of an earlier one, so it wins over `test`.
+/// Returns `None` if the files change nothing, so that the health check of the image applies.
+fn healthcheck(service: &mut Fields) -> Option<Healthcheck> {
+    let mut fields = service.section("healthcheck")?;
+    let test = fields.get("test").as_ref().map(health_test);
+    // `disable` wins, so that a file can turn off the `test` of an earlier file that it overrides.
     let is_disabled = fields.flag("disable").unwrap_or_default();
     let check = Healthcheck {
         test: if is_disabled { vec!["NONE".to_owned()] } else { test.unwrap_or_default() },
@@ -107,112 +97,117 @@ fn healthcheck(fields: &mut Fields) -> Option<Healthcheck> {
         start_interval: fields.duration("start_interval").unwrap_or_default(),
         retries: fields.number("retries").unwrap_or_default(),
     };
-    fields.finish();
+    fields.report_unknown_keys();
     (check != Healthcheck::default()).then_some(check)
+}
+
+/// Reads a command for the shell, or a list whose first word is the kind of the test.
+fn health_test(item: &Item) -> Vec<String> {
+    if let Some(text) = item.node.text() {
+        return vec!["CMD-SHELL".to_owned(), text.to_owned()];
+    }
+    let test = texts(item);
+    if !matches!(test.first().map(String::as_str), None | Some("NONE" | "CMD" | "CMD-SHELL")) {
+        item.error("the list must start with CMD, CMD-SHELL or NONE");
+    }
+    test
 }
 
 /// Reads the keys `devices` and `gpus`; a GPU is a device too.
 fn devices(fields: &mut Fields) -> Vec<Device> {
-    let mut devices = vec![];
-    for item in fields.items("devices") {
-        devices.extend(match item.node.map() {
-            None => item.parse(syntax::device::device),
-            Some(_) => item.fields().map(|mut fields| {
-                let device = Device {
-                    path_on_host: fields.text("source"),
-                    path_in_container: fields.text("target"),
-                    cgroup_permissions: fields.text("permissions"),
-                };
-                fields.finish();
-                device
-            }),
-        });
-    }
+    let mut devices: Vec<Device> =
+        fields.items_or_text("devices").iter().filter_map(device).collect();
     let Some(item) = fields.get("gpus") else { return devices };
     match item.node.text() {
         Some(_) => devices.extend(item.parse(syntax::device::gpus).unwrap_or_default()),
-        None => devices.extend(item.items().iter().flat_map(gpus)),
+        None => devices.extend(item.items().iter().flat_map(requested_gpus)),
     }
     devices
 }
 
+fn device(item: &Item) -> Option<Device> {
+    if !item.is_map() {
+        return item.parse(syntax::device::device);
+    }
+    let mut fields = item.fields()?;
+    let path_on_host = fields.text("source");
+    let path_in_container = fields.text("target");
+    let cgroup_permissions = fields.text("permissions");
+    fields.report_unknown_keys();
+    Some(Device { path_on_host, path_in_container, cgroup_permissions })
+}
+
 /// Reads an item of `gpus` or of `deploy.resources.reservations.devices`, which requests GPUs.
-pub(crate) fn gpus(item: &Item) -> Vec<Device> {
+pub(crate) fn requested_gpus(item: &Item) -> Vec<Device> {
     let Some(mut fields) = item.fields() else { return vec![] };
+    // There is only one driver, so the key is only validated.
     fields.choice("driver", &["nvidia"]);
     let capabilities = fields.texts("capabilities");
     if !capabilities.is_empty() && !capabilities.iter().any(|capability| capability == "gpu") {
         item.error("only GPUs can be requested by capability: use \"devices\" for other devices");
     }
     let ids = fields.texts("device_ids");
-    let count = fields.text("count");
-    fields.unsupported("options", &[], "GPUs have no options: remove it");
-    fields.finish();
-    let request = match (ids.is_empty(), count.as_str()) {
-        (false, _) => format!("device={}", ids.join(",")),
-        // As in Docker, a missing count or -1 requests all GPUs.
-        (true, "" | "-1") => "all".to_owned(),
-        (true, count) => count.to_owned(),
+    // As in Docker, a missing count or -1 requests all GPUs.
+    let count = fields.optional_text("count").filter(|count| count != "-1");
+    fields.reject_if_set("options", "GPUs have no options: remove it");
+    fields.report_unknown_keys();
+    let request = if ids.is_empty() {
+        count.unwrap_or_else(|| "all".to_owned())
+    } else {
+        format!("device={}", ids.join(","))
     };
-    item.check(&request, syntax::device::gpus(&request)).unwrap_or_default()
+    item.ok_or_report(&request, syntax::device::gpus(&request)).unwrap_or_default()
 }
 
+/// The limits are sorted, so that another order in the files does not change the spec.
 fn ulimits(fields: &mut Fields) -> Vec<Ulimit> {
-    let entries = fields.get("ulimits").map_or_else(Vec::new, |item| item.entries());
-    let mut limits: Vec<Ulimit> = entries
-        .into_iter()
-        .filter_map(|(name, item)| {
-            let (soft, hard) = match item.node.map() {
-                None => {
-                    let value = item.parse(str::parse::<i64>)?;
-                    (value, value)
-                }
-                Some(_) => {
-                    let mut fields = item.fields()?;
-                    let [soft, hard] =
-                        ["soft", "hard"].map(|key| fields.required(key)?.parse(str::parse::<i64>));
-                    fields.finish();
-                    (soft?, hard?)
-                }
-            };
-            let name = Text::from(name);
-            let limit = Ulimit { name, soft, hard };
-            if let Err(error) = limit.name.value() {
-                item.error(error);
-            } else if let Err(error) = limit.limits() {
-                item.error(error);
-            }
-            Some(limit)
-        })
-        .collect();
-    limits.sort_by(|a, b| a.name.cmp(&b.name));
+    let mut limits: Vec<Ulimit> =
+        fields.entries("ulimits").iter().filter_map(|(name, item)| ulimit(name, item)).collect();
+    limits.sort_by(|left, right| left.name.cmp(&right.name));
     limits
 }
 
-/// Entries for `/etc/hosts`: a list of `NAME:IP`, or a map with one or more addresses for each name.
+/// Reads a map with `soft` and `hard`, or a single number for both.
+fn ulimit(name: &str, item: &Item) -> Option<Ulimit> {
+    let (soft, hard) = if item.is_map() {
+        let mut fields = item.fields()?;
+        let soft = fields.required("soft").and_then(|limit| limit.parse(str::parse::<i64>));
+        let hard = fields.required("hard").and_then(|limit| limit.parse(str::parse::<i64>));
+        fields.report_unknown_keys();
+        soft.zip(hard)?
+    } else {
+        let both = item.parse(str::parse::<i64>)?;
+        (both, both)
+    };
+    let limit = Ulimit { name: Text::from(name), soft, hard };
+    // The spec stores the name and the numbers unchecked. These calls only validate them.
+    if let Err(error) = limit.name.value() {
+        item.error(error);
+    } else if let Err(error) = limit.limits() {
+        item.error(error);
+    }
+    Some(limit)
+}
+
+/// Entries for `/etc/hosts`: a list of `NAME:IP`, or a map with one or more addresses per name.
 fn hosts(fields: &mut Fields) -> Vec<HostAlias> {
     let Some(item) = fields.get("extra_hosts") else { return vec![] };
-    if item.node.map().is_none() {
-        let items = item.items();
-        return items.iter().filter_map(|item| item.parse(syntax::host::host)).collect();
+    if !item.is_map() {
+        return item.items().iter().filter_map(|entry| entry.parse(syntax::host::host)).collect();
     }
-    let entries = item.entries().into_iter();
-    let hosts = entries.flat_map(|(name, item)| {
-        let addresses = item.items_or_text();
-        let hosts = addresses.iter().filter_map(|item| {
-            item.parse(|address| syntax::host::host(&format!("{name}={address}")))
-        });
-        hosts.collect::<Vec<_>>()
-    });
-    hosts.collect()
+    let mut aliases = vec![];
+    for (name, addresses) in item.entries() {
+        for address in addresses.items_or_text() {
+            aliases.extend(address.parse(|ip| syntax::host::host(&format!("{name}={ip}"))));
+        }
+    }
+    aliases
 }
 
 fn dns_config(fields: &mut Fields) -> DnsConfig {
-    let servers = fields.items("dns");
-    let address =
-        |item: &Item| item.parse(|text| text.parse().map_err(|_| "it must be an IP address"));
+    let servers = fields.items_or_text("dns");
     DnsConfig {
-        nameservers: servers.iter().filter_map(address).collect(),
+        nameservers: servers.iter().filter_map(|server| server.parse(parse_ip)).collect(),
         search: fields.texts("dns_search"),
         options: fields.texts("dns_opt"),
     }
@@ -229,8 +224,8 @@ fn sysctls(fields: &mut Fields) -> BTreeMap<Text<Sysctl>, String> {
             sysctls.insert(name, value.unwrap_or_default());
         }
     }
-    let domain = fields.text("domainname");
-    if !domain.is_empty() {
+    // A spec has no field for the domain name, and stores it as a sysctl.
+    if let Some(domain) = fields.optional_text("domainname") {
         sysctls.insert(DOMAIN_NAME.into(), domain);
     }
     sysctls
@@ -238,17 +233,15 @@ fn sysctls(fields: &mut Fields) -> BTreeMap<Text<Sysctl>, String> {
 
 fn privileges(fields: &mut Fields) -> Privileges {
     let mut privileges = Privileges::default();
-    for item in fields.items("security_opt") {
-        let read_profile = |path: &str| {
-            let path = item.context.resolve(&item.node.position.file, path);
+    for item in fields.items_or_text("security_opt") {
+        let read_profile = |name: &str| {
+            let path = item.resolve_path(name);
             let text = item.context.read_text(&path);
             text.map_err(|error| format!("{}: {error}", path.display()))
         };
         let option = item.parse(|text| match text {
             // Only a local container can expose the masked paths of `/proc` and `/sys`.
-            UNCONFINED_PATHS if item.context.input.dialect == Dialect::Compose => {
-                Ok(SecurityOption::UnconfinedPaths)
-            }
+            UNCONFINED_PATHS if item.context.is_local() => Ok(SecurityOption::UnconfinedPaths),
             text => security_option(text, read_profile),
         });
         if let Some(option) = option {

@@ -7,10 +7,9 @@ use types::dependency::DependencyCondition;
 use types::local::{IpcMode, LocalSpec, NetworkEndpoint, NetworkMode, PidMode};
 use types::network::NetworkDriver;
 use types::secret::{FileTarget, SECRETS_DIR};
-use types::{ContainerSpec, Labels, NetworkSpec, SecretBytes};
+use types::{Labels, NetworkSpec, SecretBytes};
 
-use crate::attachments::{ContentUse, DEFAULT_NETWORK};
-use crate::objects::{Content, Object, Volume};
+use crate::objects::{Network, Object, Volume};
 use crate::project::Project;
 use crate::service::Service;
 
@@ -51,37 +50,26 @@ pub struct ContainerFile {
 impl Project {
     /// Networks that services use, each with `true` if it is external, so that it must exist.
     pub fn local_networks(&self) -> Vec<(NetworkSpec, bool)> {
-        let attachments = || self.services.iter().flat_map(|service| &service.networks);
-        let is_used = |key: &str| attachments().any(|attachment| attachment.network == key);
-        let is_defined = self.networks.iter().any(|network| network.key == DEFAULT_NETWORK);
-        let default = (is_used(DEFAULT_NETWORK) && !is_defined).then(|| {
-            let spec = NetworkSpec {
-                name: self.full_name(DEFAULT_NETWORK),
-                labels: self.network_labels(DEFAULT_NETWORK, &Labels::new()),
-                driver: NetworkDriver::Bridge,
-                ..NetworkSpec::default()
-            };
-            (spec, false)
-        });
-        let used = self.networks.iter().filter(|network| is_used(&network.key)).map(|network| {
-            let name = self.name_in(&self.networks, &network.key);
-            let Some(defined) = &network.spec else {
-                let spec = NetworkSpec { name, ..NetworkSpec::default() };
-                return (spec, true);
-            };
-            // An overlay on a single node is a bridge.
-            let driver = defined.driver.filter(|driver| *driver != NetworkDriver::Overlay);
-            let spec = NetworkSpec {
-                name,
-                labels: self.network_labels(&network.key, &defined.spec.labels),
-                driver: driver.unwrap_or(NetworkDriver::Bridge),
-                encrypted: false,
-                attachable: false,
-                ..defined.spec.clone()
-            };
-            (spec, false)
-        });
-        default.into_iter().chain(used).collect()
+        let networks = self.used_networks();
+        networks.iter().map(|used| (self.local_network(used), used.is_external())).collect()
+    }
+
+    /// An external network has no definition, so its spec only has a name.
+    fn local_network(&self, network: &Object<Network>) -> NetworkSpec {
+        let name = self.object_name(&self.networks, &network.key);
+        let Some(definition) = &network.spec else {
+            return NetworkSpec { name, ..NetworkSpec::default() };
+        };
+        // An overlay on a single node is a bridge, so the settings of overlays are cleared.
+        let driver = definition.driver.filter(|driver| *driver != NetworkDriver::Overlay);
+        NetworkSpec {
+            name,
+            labels: self.network_labels(&network.key, &definition.spec.labels),
+            driver: driver.unwrap_or(NetworkDriver::Bridge),
+            encrypted: false,
+            attachable: false,
+            ..definition.spec.clone()
+        }
     }
 
     /// Names of the volumes that services use, each with `true` if it is external and must exist.
@@ -89,40 +77,35 @@ impl Project {
         let services = || self.services.iter();
         let mounts = || services().flat_map(|service| &service.spec.task.container.mounts);
         let is_used = |key: &str| mounts().any(|mount| mount.source == key);
-        let name = |volume: &Object<Volume>| self.name_in(&self.volumes, &volume.key);
-        // An external volume has no spec. If two keys name the same volume, one external suffices.
+        let name = |volume: &Object<Volume>| self.object_name(&self.volumes, &volume.key);
+        // Two keys can name the same volume. It is external if one of them says so.
         let external: Vec<String> =
-            self.volumes.iter().filter(|volume| volume.spec.is_none()).map(name).collect();
+            self.volumes.iter().filter(|volume| volume.is_external()).map(name).collect();
         let used = self.volumes.iter().filter(|volume| is_used(&volume.key));
         used.map(|volume| (name(volume), external.contains(&name(volume)))).collect()
     }
 
     /// A container of a service. Numbers start at 1.
     pub fn container(&self, service: &Service, number: u64) -> Container {
-        let name = match service.container_name.as_str() {
-            "" => self.container_name(&service.name, number),
-            name => name.to_owned(),
-        };
+        let explicit_name = service.container_name.clone();
+        let name = explicit_name.unwrap_or_else(|| self.generated_name(&service.name, number));
         let local = &service.local;
         let mut spec = local.spec.clone();
         let mut task = (*service.spec.task).clone();
         let (binds, files) = self.contents(service);
         let container = &mut task.container;
         container.mounts.extend(binds);
-        self.resolve_volumes(container, |own| self.with_project_label(own));
         for mount in &mut container.mounts {
+            self.resolve_volume(mount, |labels| self.with_project_label(labels));
+            // An anonymous volume has no definition, and gets the `volume_driver` of the service.
             if mount.kind == MountKind::Volume && mount.source.is_empty() {
                 mount.volume.driver_config.name.clone_from(&local.volume_driver);
             }
         }
         container.labels = self.with_project_label(&container.labels);
-        let labels = [
-            (SERVICE_LABEL, service.name.clone()),
-            (NUMBER_LABEL, number.to_string()),
-            (ONE_OFF_LABEL, "False".to_owned()),
-        ]
-        .map(|(label, value)| (label.to_owned(), value));
-        container.labels.extend(labels);
+        container.labels.insert(SERVICE_LABEL.to_owned(), service.name.clone());
+        container.labels.insert(NUMBER_LABEL.to_owned(), number.to_string());
+        container.labels.insert(ONE_OFF_LABEL.to_owned(), "False".to_owned());
         spec.task = Arc::new(task);
         spec.networks.extend(self.endpoints(service));
         // To share a namespace of another service means to join that of its first container.
@@ -131,15 +114,15 @@ impl Project {
             owner(&local.network_of).map_or(spec.network_mode, NetworkMode::Container);
         spec.pid_mode = owner(&local.pid_of).map_or(spec.pid_mode, PidMode::Container);
         spec.ipc_mode = owner(&local.ipc_of).map_or(spec.ipc_mode, IpcMode::Container);
-        for volumes in &mut spec.volumes_from {
-            *volumes = match volumes.strip_prefix("container:") {
-                Some(container) => container.to_owned(),
-                None => self.service_to_container(volumes, None),
+        for source in &mut spec.volumes_from {
+            *source = match source.strip_prefix("container:") {
+                Some(container_and_mode) => container_and_mode.to_owned(),
+                None => self.service_to_container(source, None),
             };
         }
         for link in &mut spec.links {
-            let default_alias = link.clone();
-            *link = self.service_to_container(link, Some(&default_alias));
+            // A link without `:ALIAS` is only the name of a service, which is then the alias too.
+            *link = self.service_to_container(link, Some(link.as_str()));
         }
         spec.links.extend_from_slice(&local.external_links);
         Container { name, spec, files }
@@ -164,11 +147,10 @@ impl Project {
         ];
         let spec = &mut Arc::make_mut(&mut container.spec.task).container;
         spec.labels.extend(labels.map(|(label, value)| (label.to_owned(), value)));
-        for volume in self.volumes.iter().filter(|volume| volume.spec.is_some()) {
-            let name = self.name_in(&self.volumes, &volume.key);
+        for volume in self.volumes.iter().filter(|volume| !volume.is_external()) {
+            let name = self.object_name(&self.volumes, &volume.key);
             for mount in spec.mounts.iter_mut().filter(|mount| mount.source == name) {
-                let labels = &mut mount.volume.labels;
-                labels.insert(VOLUME_LABEL.to_owned(), volume.key.clone());
+                mount.volume.labels.insert(VOLUME_LABEL.to_owned(), volume.key.clone());
             }
         }
     }
@@ -176,40 +158,36 @@ impl Project {
     /// Adds a mount, which replaces any mount with the same target. A source that is a key of the
     /// top-level `volumes` refers to that volume of the project.
     pub fn add_mount(&self, container: &mut Container, mut mount: Mount) {
+        // As with `docker run -v`, the missing source of a bind mount is created.
         mount.bind.create_mountpoint = mount.kind == MountKind::Bind;
         let spec = &mut Arc::make_mut(&mut container.spec.task).container;
         spec.mounts.retain(|other| other.target != mount.target);
-        let is_defined = self.volumes.iter().any(|volume| volume.key == mount.source);
-        let mut added = ContainerSpec { mounts: vec![mount], ..ContainerSpec::default() };
-        if is_defined {
-            self.resolve_volumes(&mut added, |own| self.with_project_label(own));
+        if self.volumes.iter().any(|volume| volume.key == mount.source) {
+            self.resolve_volume(&mut mount, |labels| self.with_project_label(labels));
         }
-        spec.mounts.extend(added.mounts);
+        spec.mounts.push(mount);
     }
 
-    fn network_labels(&self, key: &str, own: &Labels) -> Labels {
-        let mut labels = self.with_project_label(own);
+    fn network_labels(&self, key: &str, user_labels: &Labels) -> Labels {
+        let mut labels = self.with_project_label(user_labels);
         labels.insert(NETWORK_LABEL.to_owned(), key.to_owned());
         labels
     }
 
-    fn with_project_label(&self, own: &Labels) -> Labels {
-        let mut labels = own.clone();
+    fn with_project_label(&self, user_labels: &Labels) -> Labels {
+        let mut labels = user_labels.clone();
         labels.insert(PROJECT_LABEL.to_owned(), self.name.clone());
         labels
     }
 
-    fn container_name(&self, service: &str, number: u64) -> String {
+    fn generated_name(&self, service: &str, number: u64) -> String {
         format!("{}-{service}-{number}", self.name)
     }
 
     fn first_container(&self, name: &str) -> String {
         let service = self.services.iter().find(|service| service.name == name);
-        let explicit_name = service.map_or("", |service| &service.container_name);
-        match explicit_name {
-            "" => self.container_name(name, 1),
-            explicit_name => explicit_name.to_owned(),
-        }
+        let explicit_name = service.and_then(|service| service.container_name.clone());
+        explicit_name.unwrap_or_else(|| self.generated_name(name, 1))
     }
 
     /// Turns `SERVICE[:SUFFIX]` into `CONTAINER[:SUFFIX]`, with the first container of the service.
@@ -228,7 +206,7 @@ impl Project {
             aliases.extend(attachment.aliases.iter().cloned());
             aliases.dedup();
             NetworkEndpoint {
-                network: self.name_in(&self.networks, &attachment.network),
+                network: self.object_name(&self.networks, &attachment.network),
                 aliases,
                 ips: attachment.ips.clone(),
                 mac_address: attachment.mac_address.clone(),
@@ -245,45 +223,35 @@ impl Project {
     fn contents(&self, service: &Service) -> (Vec<Mount>, Vec<ContainerFile>) {
         let mut mounts = vec![];
         let mut files = vec![];
-        // A relative target starts at the directory: for configs, that is the root.
-        let directories =
+        // A relative target is below `SECRETS_DIR` for a secret, and below the root for a config.
+        let sections =
             [(&service.secrets, &self.secrets, SECRETS_DIR), (&service.configs, &self.configs, "")];
-        for (uses, objects, directory) in directories {
-            for content in uses {
-                let path = match content.file.name.as_str() {
+        for (usages, objects, directory) in sections {
+            for usage in usages {
+                let path = match usage.file.name.as_str() {
                     name if name.starts_with('/') => name.to_owned(),
                     name => format!("{directory}/{name}"),
                 };
-                match path_and_data(content, objects) {
-                    // A bind mount cannot set owner or mode, but a directory can only be mounted.
-                    Some((Some(source), data)) if !content.has_owner_or_mode || data.is_none() => {
-                        mounts.push(Mount {
-                            kind: MountKind::Bind,
-                            source: source.to_owned(),
-                            target: path.into(),
-                            read_only: true,
-                            ..Mount::default()
-                        })
-                    }
-                    Some((_, Some(data))) => files.push(ContainerFile {
-                        path,
-                        target: content.file.clone(),
-                        data: data.clone(),
-                    }),
-                    Some((_, None)) | None => {}
+                // Loading the project has already rejected undefined and external objects.
+                let object = objects.iter().find(|object| object.key == usage.source);
+                let Some(Object { spec: Some(content), .. }) = object else { continue };
+                // A file that needs an owner or a mode is copied, because a mount cannot set them.
+                // A directory has no data, so it is always mounted.
+                if let Some(source) = &content.path
+                    && (!usage.has_owner_or_mode || content.data.is_none())
+                {
+                    mounts.push(Mount {
+                        kind: MountKind::Bind,
+                        source: source.clone(),
+                        target: path.into(),
+                        read_only: true,
+                        ..Mount::default()
+                    });
+                } else if let Some(data) = content.data.clone() {
+                    files.push(ContainerFile { path, target: usage.file.clone(), data });
                 }
             }
         }
         (mounts, files)
     }
-}
-
-/// The file of a secret or config on the host, if any, and its data, which a directory lacks.
-fn path_and_data<'o>(
-    content: &ContentUse,
-    objects: &'o [Object<Content>],
-) -> Option<(Option<&'o str>, Option<&'o SecretBytes>)> {
-    let object = objects.iter().find(|object| object.key == content.source)?;
-    let spec = object.spec.as_ref()?;
-    Some((spec.path.as_deref(), spec.data.as_ref()))
 }

@@ -1,20 +1,19 @@
-//! Access to files and variables while an application is read, and the problems that were found.
+//! Access to files and variables while a project is read, and the problems that were found.
 
 use std::collections::HashMap;
 use std::fmt::Display;
 use std::io;
 use std::path::{Component, Path, PathBuf};
-use std::sync::Arc;
 
 use types::text_file::decode;
 
 use crate::dotenv;
 use crate::node::Map;
-use crate::problem::{File, Position, Problems};
+use crate::problem::{NO_KEY_PATH, Position, Problems, SourceFile};
 use crate::source::{Dialect, Input, Source};
 use crate::yaml::Budget;
 
-/// Maximum size of a file with text in bytes. Real applications have some kilobytes.
+/// Maximum size of a file with text in bytes. Real projects have some kilobytes.
 const TEXT_BYTES_MAX: usize = 2 << 20;
 
 /// Maximum number of files with text, because a file can include or extend others.
@@ -23,7 +22,7 @@ const FILES_MAX: usize = 1000;
 /// Name of the variable with the name of the project, which files can use.
 pub(crate) const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
 
-/// The state that all steps share while they read the compose files of one application.
+/// The state that all steps share while they read the compose files of one project.
 pub(crate) struct Context<'a> {
     pub(crate) input: &'a Input,
     pub(crate) problems: Problems,
@@ -32,7 +31,7 @@ pub(crate) struct Context<'a> {
     /// Variables of `.env`, and the name of the project.
     pub(crate) variables: Variables,
     /// An empty map, which stands in for a key that has no value where a map is expected.
-    pub(crate) no_keys: Map,
+    pub(crate) empty_map: Map,
     source: &'a dyn Source,
     text_files_read: std::cell::Cell<usize>,
 }
@@ -48,9 +47,14 @@ impl<'a> Context<'a> {
             problems: Problems::new(&input.ignored),
             budget: Budget::new(),
             variables: Variables::new(),
-            no_keys: Map::new(),
+            empty_map: Map::new(),
             text_files_read: std::cell::Cell::new(0),
         }
+    }
+
+    /// Whether the files are read for local containers (`compose up`), and not for a stack.
+    pub(crate) fn is_local(&self) -> bool {
+        self.input.dialect == Dialect::Compose
     }
 
     pub(crate) fn set_project_name(&mut self, name: &str) {
@@ -59,27 +63,24 @@ impl<'a> Context<'a> {
 
     /// The value of a variable of the user, or of `.env`.
     pub(crate) fn variable(&self, name: &str) -> Option<String> {
-        self.variable_or(name, &self.variables)
+        self.lookup_variable(name, &self.variables)
     }
 
     /// Looks in the environment, then in `variables`. The project name only comes from `variables`,
     /// because a flag can override the name in the environment.
-    pub(crate) fn variable_or(&self, name: &str, variables: &Variables) -> Option<String> {
+    pub(crate) fn lookup_variable(&self, name: &str, variables: &Variables) -> Option<String> {
         let from_environment = if name == PROJECT_NAME { None } else { self.source.variable(name) };
         from_environment.or_else(|| variables.get(name).cloned())
     }
 
-    /// The name of the project in the environment, or else in `.env`.
+    /// The name of the project in the environment, or else in `.env`. An empty one counts as none.
     pub(crate) fn given_project_name(&self) -> Option<String> {
-        let name = self
-            .source
-            .variable(PROJECT_NAME)
-            .or_else(|| self.variables.get(PROJECT_NAME).cloned());
-        name.filter(|name| !name.is_empty())
+        let from_dotenv = || self.variables.get(PROJECT_NAME).cloned();
+        self.source.variable(PROJECT_NAME).or_else(from_dotenv).filter(|name| !name.is_empty())
     }
 
     /// Makes `path` absolute: it starts at the directory of `file`, or with `~` at the user's home.
-    pub(crate) fn resolve(&self, file: &File, path: &str) -> PathBuf {
+    pub(crate) fn resolve(&self, file: &SourceFile, path: &str) -> PathBuf {
         let home = path
             .strip_prefix('~')
             .filter(|rest| rest.is_empty() || rest.starts_with('/'))
@@ -87,6 +88,7 @@ impl<'a> Context<'a> {
         normalize(&file.directory.join(home.as_deref().unwrap_or(path)))
     }
 
+    /// Probes a file by reading one byte. A file that cannot be read counts as missing.
     pub(crate) fn has_file(&self, path: &Path) -> bool {
         self.source.read(path, 1).is_ok()
     }
@@ -95,16 +97,16 @@ impl<'a> Context<'a> {
     pub(crate) fn read(&self, path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
         let bytes = self.source.read(path, bytes_max + 1)?;
         if bytes.len() > bytes_max {
-            Err(io::Error::other(format!("it has more than {bytes_max} bytes")))
-        } else {
-            Ok(bytes)
+            return Err(io::Error::other(format!("it has more than {bytes_max} bytes")));
         }
+        Ok(bytes)
     }
 
     pub(crate) fn read_text(&self, path: &Path) -> io::Result<String> {
         decode(&self.read_counted(path)?).map_err(io::Error::other)
     }
 
+    /// Reads a file with text, and counts it against [`FILES_MAX`].
     fn read_counted(&self, path: &Path) -> io::Result<Vec<u8>> {
         self.text_files_read.set(self.text_files_read.get() + 1);
         if self.text_files_read.get() > FILES_MAX {
@@ -122,6 +124,7 @@ impl<'a> Context<'a> {
         parse: impl Fn(&str) -> Result<dotenv::Values, String>,
     ) -> io::Result<dotenv::Values> {
         let bytes = self.read_counted(path)?;
+        // A file that is not valid Unicode is parsed anyway, with its invalid bytes replaced.
         let decoded = decode(&bytes);
         let lossy = String::from_utf8_lossy(&bytes);
         let text = types::text_file::without_mark(decoded.as_deref().unwrap_or(&lossy));
@@ -137,22 +140,22 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Adds the variables of environment files, except for those that are already there. A later file replaces
-    /// the values of an earlier one. Returns the files that cannot be read.
+    /// Adds the variables of environment files, unless `variables` has their names. Among the
+    /// files, a later one wins. Returns the path and the error of each one that cannot be read.
     pub(crate) fn add_variables(
         &self,
         variables: &mut Variables,
         paths: &[PathBuf],
     ) -> Vec<(String, io::Error)> {
-        // `variable_or` skips the project name in the environment, which is the last resort here.
+        // The project may have no name yet, so these files can also use that of the environment.
         let from_environment = |name: &str| self.source.variable(name);
         let lookup =
-            |name: &str| self.variable_or(name, variables).or_else(|| from_environment(name));
+            |name: &str| self.lookup_variable(name, variables).or_else(|| from_environment(name));
         let mut added = dotenv::Values::new();
         let mut errors = vec![];
         for path in paths {
-            let read = self.read_variables(path, |text| dotenv::parse(text, &lookup, &added));
-            match read {
+            let parsed = self.read_variables(path, |text| dotenv::parse(text, &lookup, &added));
+            match parsed {
                 Ok(values) => added.extend(values.into_iter().filter(|(_, value)| value.is_some())),
                 Err(error) => errors.push((path.display().to_string(), error)),
             }
@@ -164,14 +167,13 @@ impl<'a> Context<'a> {
     }
 
     /// The `.env` in a directory, if it has one.
-    pub(crate) fn env_files_in(&self, directory: &Path) -> Vec<PathBuf> {
-        let mut paths = vec![directory.join(".env")];
-        paths.retain(|path| self.has_file(path));
-        paths
+    pub(crate) fn dotenv_in(&self, directory: &Path) -> Option<PathBuf> {
+        Some(directory.join(".env")).filter(|path| self.has_file(path))
     }
 
-    /// Adds the variables of environment files to those of the application.
+    /// Adds the variables of environment files to those of the project.
     pub(crate) fn add_env_files(&mut self, paths: &[PathBuf]) {
+        // This is a copy, because `add_variables` borrows all of `self`.
         let mut variables = self.variables.clone();
         for (name, error) in self.add_variables(&mut variables, paths) {
             self.file_error(&name, error);
@@ -180,8 +182,8 @@ impl<'a> Context<'a> {
     }
 
     /// Splits a variable such as `COMPOSE_FILE`. Empty for a stack, which ignores these variables.
-    pub(crate) fn compose_list(&self, name: &str, separator: &str) -> Vec<String> {
-        if self.input.dialect == Dialect::Stack {
+    pub(crate) fn list_variable(&self, name: &str, separator: &str) -> Vec<String> {
+        if !self.is_local() {
             return vec![];
         }
         let list = self.variable(name).unwrap_or_default();
@@ -189,11 +191,9 @@ impl<'a> Context<'a> {
         items.map(str::to_owned).collect()
     }
 
-    /// Reports an error about a whole file, which line 0 and an empty path of keys stand for.
+    /// Reports an error about a whole file.
     pub(crate) fn file_error(&self, name: &str, message: impl Display) {
-        let file = File { name: name.to_owned(), directory: PathBuf::new() };
-        let position = Position { file: Arc::new(file), line: 0, column: 0 };
-        self.problems.error(&position, "", message);
+        self.problems.error(&Position::whole_file(name), NO_KEY_PATH, message);
     }
 }
 

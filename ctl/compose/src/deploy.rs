@@ -13,9 +13,9 @@ use crate::fields::{Fields, Item};
 use crate::limits;
 use crate::source::Dialect;
 
-/// Reads `deploy` and the keys with the same meaning outside of it. Returns the restart policy for a
-/// local container.
-pub(crate) fn deploy(
+/// Reads `deploy`, and the keys with the same meaning outside of it, into `spec` and `task`.
+/// Returns the restart policy for a local container.
+pub(crate) fn read_into(
     fields: &mut Fields,
     spec: &mut ServiceSpec,
     task: &mut TaskSpec,
@@ -24,9 +24,9 @@ pub(crate) fn deploy(
     let restart = fields.parse("restart", syntax::restart::restart_policy);
     let mut service_restart = None;
     let mut local_restart = None;
-    if let Some(mut deploy) = fields.get("deploy").and_then(|item| item.fields()) {
+    if let Some(mut deploy) = fields.section("deploy") {
         spec.labels = deploy.labels("labels");
-        crate::own_labels::check_service(&deploy.item, &spec.labels);
+        crate::own_labels::check_deploy_labels(&deploy.item, &spec.labels);
         spec.mode = mode(&mut deploy, scale);
         if deploy.choice("endpoint_mode", &["vip", "dnsrr"]) == Some("dnsrr") {
             spec.endpoint.mode = EndpointMode::Dnsrr;
@@ -37,32 +37,31 @@ pub(crate) fn deploy(
         {
             update.error("a job has no updates: every change starts it again");
         }
-        spec.update_config = update.and_then(|item| update_config(&item)).unwrap_or_default();
-        let rollback = deploy.get("rollback_config");
-        spec.rollback_config = rollback.and_then(|item| update_config(&item)).unwrap_or_default();
-        let (resources, devices) = limits::of_deploy(&mut deploy);
+        spec.update_config = update.as_ref().and_then(update_config).unwrap_or_default();
+        spec.rollback_config =
+            deploy.get("rollback_config").as_ref().and_then(update_config).unwrap_or_default();
+        let (resources, devices) = limits::read_deploy_resources(&mut deploy);
         task.resources = resources;
         task.container.devices.extend(devices);
-        let item = deploy.get("restart_policy");
-        (service_restart, local_restart) = item.and_then(|item| restart_policy(&item)).unzip();
+        let policy = deploy.get("restart_policy");
+        (service_restart, local_restart) = policy.as_ref().and_then(restart_policy).unzip();
         // A policy without a condition only sets delays, so local containers prefer `restart`.
-        let section = deploy.item.node.get("restart_policy");
-        let has_condition = section.is_some_and(|node| node.get("condition").is_some());
+        let has_condition = policy.is_some_and(|item| item.node.get("condition").is_some());
         if !has_condition && restart.is_some() {
             local_restart = None;
         }
-        let placement = deploy.get("placement");
-        task.placement = placement.and_then(|item| placement_of(&item)).unwrap_or_default();
-        deploy.finish();
+        task.placement = deploy.section("placement").map(placement).unwrap_or_default();
+        deploy.report_unknown_keys();
     } else {
         spec.mode = ServiceMode::Replicated { replicas: scale.unwrap_or(1) };
     }
-    limits::of_container(fields, &mut task.resources);
+    limits::apply_container_keys(fields, &mut task.resources);
     let platform = fields.get("platform");
     // An empty platform is ignored, because it usually comes from a variable that is not set.
     if let Some(item) = platform.filter(|item| item.node.text() != Some("")) {
         select_platform(&item, &mut task.placement);
     }
+    // `deploy.restart_policy` takes precedence over `restart`.
     task.restart_policy =
         service_restart.or_else(|| restart.as_ref().map(service_policy)).unwrap_or_default();
     local_restart.or(restart).unwrap_or_default()
@@ -79,21 +78,18 @@ fn mode(deploy: &mut Fields, scale: Option<u64>) -> ServiceMode {
     }
     let explicit_count = replicas.or(scale);
     let count = explicit_count.unwrap_or(1);
+    if let Some(global @ ("global" | "global-job")) = mode
+        && explicit_count.is_some()
+    {
+        let message = format!("a {global} service runs once on each node: remove \"replicas\"");
+        deploy.item.error(message);
+    }
     match mode {
         Some("replicated-job") => {
             ServiceMode::ReplicatedJob { max_concurrent: count, total_completions: count }
         }
-        Some(global @ ("global" | "global-job")) => {
-            if explicit_count.is_some() {
-                let message =
-                    format!("a {global} service runs once on each node: remove \"replicas\"");
-                deploy.item.error(message);
-            }
-            match global {
-                "global" => ServiceMode::Global {},
-                _ => ServiceMode::GlobalJob {},
-            }
-        }
+        Some("global") => ServiceMode::Global {},
+        Some("global-job") => ServiceMode::GlobalJob {},
         _ => ServiceMode::Replicated { replicas: count },
     }
 }
@@ -109,6 +105,7 @@ fn update_config(item: &Item) -> Option<UpdateConfig> {
             Some("rollback") => FailureAction::Rollback,
             _ => FailureAction::Pause,
         },
+        // As in Docker, zero selects the default, which for `monitor` is not zero.
         monitor: fields
             .duration("monitor")
             .filter(|time| !time.is_zero())
@@ -119,7 +116,7 @@ fn update_config(item: &Item) -> Option<UpdateConfig> {
             _ => UpdateOrder::StopFirst,
         },
     };
-    fields.finish();
+    fields.report_unknown_keys();
     Some(config)
 }
 
@@ -148,7 +145,7 @@ fn restart_policy(item: &Item) -> Option<(RestartPolicy, local::RestartPolicy)> 
         max_attempts: fields.number("max_attempts").unwrap_or_default(),
         window: fields.duration("window").unwrap_or_default(),
     };
-    fields.finish();
+    fields.report_unknown_keys();
     let mut local = local_policy(&policy);
     if condition == Some("unless-stopped") {
         local.condition = local::RestartCondition::UnlessStopped;
@@ -184,28 +181,30 @@ fn service_policy(policy: &local::RestartPolicy) -> RestartPolicy {
     }
 }
 
-fn placement_of(item: &Item) -> Option<Placement> {
-    let mut fields = item.fields()?;
-    let constraints = fields.items("constraints");
-    let preferences = fields.items("preferences").into_iter().filter_map(|item| {
-        let mut fields = item.fields()?;
-        let spread = fields.required("spread")?;
-        fields.finish();
-        let label = Preference::from(spread.text()?);
-        if let Err(error) = label.value() {
-            spread.ignored(format_args!("it has no effect: {error}"));
-            return None;
-        }
-        Some(label)
-    });
+fn placement(mut fields: Fields) -> Placement {
+    let constraints = fields.items_or_text("constraints");
+    let preferences = fields.items_or_text("preferences");
     let placement = Placement {
-        constraints: constraints.iter().filter_map(Item::valid).collect(),
-        preferences: preferences.collect(),
+        constraints: constraints.iter().filter_map(Item::valid_text).collect(),
+        preferences: preferences.iter().filter_map(spread_preference).collect(),
         max_replicas: fields.number("max_replicas_per_node").unwrap_or_default(),
         platforms: vec![],
     };
-    fields.finish();
-    Some(placement)
+    fields.report_unknown_keys();
+    placement
+}
+
+/// Reads `spread: LABEL`. It is dropped with a warning if it does not name a label of nodes.
+fn spread_preference(item: &Item) -> Option<Preference> {
+    let mut fields = item.fields()?;
+    let spread = fields.required("spread")?;
+    fields.report_unknown_keys();
+    let preference = Preference::from(spread.text()?);
+    if let Err(error) = preference.value() {
+        spread.warn_ineffective(format_args!("it has no effect: {error}"));
+        return None;
+    }
+    Some(preference)
 }
 
 /// Applies the key `platform`. A stack gets constraints, because managers overwrite the platforms
@@ -219,7 +218,7 @@ fn select_platform(item: &Item, placement: &mut Placement) {
             format!("node.platform.arch=={architecture}").into(),
         ]);
     } else if os != host.os || !same_architecture(&architecture, &host.architecture) {
-        item.unsupported(format_args!(
+        item.reject_unsupported(format_args!(
             "this machine runs images for {}/{}: remove it",
             host.os, host.architecture
         ));

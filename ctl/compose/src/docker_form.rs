@@ -11,44 +11,47 @@ use types::container_spec::{Mount, MountKind, plain_path};
 use types::local::{LocalSpec, PortRange};
 use types::secret::SECRETS_DIR;
 
-use self::Form::{Always, Custom, Kept, List, Named, Object, Scalar};
+use self::Rule::{AlwaysPresent, Custom, KeptIfZero, List, Object, Scalar, SortedMap};
 use crate::node::{self, Node};
 use crate::project::Project;
 use crate::service::Service;
 
 /// How a value of the compose files, whose numbers and booleans are texts, becomes Docker's JSON.
 /// A conversion returns `None` if the JSON is not known, and `Null` to omit the key.
-enum Form {
+enum Rule {
+    /// Converts a single text.
     Scalar(fn(&str) -> Option<Value>),
+    /// Converts a value that has several syntaxes.
     Custom(fn(&Value) -> Option<Value>),
     /// A single text is a list with one item.
-    List(&'static Form),
+    List(&'static Rule),
     /// A map or a list of `NAME[=VALUE]`, which becomes a sorted map.
-    Named(&'static Form),
+    SortedMap(&'static Rule),
     /// Known keys in this order, without those that are false, zero or empty.
-    Object(&'static [(&'static str, Form)]),
+    Object(&'static [(&'static str, Rule)]),
     /// A key of an object that remains even if it is false, zero or empty.
-    Kept(&'static Form),
+    KeptIfZero(&'static Rule),
     /// A key that appears even if the files lack it.
-    Always(&'static Form),
+    AlwaysPresent(&'static Rule),
 }
 
-const TEXT: Form = Scalar(|text| Some(text.into()));
-const TEXTS: Form = List(&TEXT);
-const PAIRS: Form = Named(&TEXT);
-const FLAG: Form = Scalar(|text| crate::fields::flag(text).ok().map(Value::Bool));
-const INTEGER: Form = Scalar(|text| text.parse::<i64>().ok().map(Value::from));
-const FRACTION: Form = Scalar(fraction);
-const BYTES: Form = Scalar(bytes);
-const DURATION: Form = Scalar(duration);
-const COMMAND: Form = Always(&Custom(command));
+const TEXT: Rule = Scalar(|text| Some(text.into()));
+const TEXTS: Rule = List(&TEXT);
+const PAIRS: Rule = SortedMap(&TEXT);
+const FLAG: Rule = Scalar(|text| crate::fields::parse_flag(text).ok().map(Value::Bool));
+const INTEGER: Rule = Scalar(|text| text.parse::<i64>().ok().map(Value::from));
+const FRACTION: Rule = Scalar(convert_fraction);
+const TRUE_BY_DEFAULT: Rule = KeptIfZero(&Scalar(only_if_false));
+const BYTES: Rule = Scalar(convert_bytes);
+const DURATION: Rule = Scalar(convert_duration);
+const COMMAND: Rule = AlwaysPresent(&Custom(convert_command));
 /// A key that does not change a container, or whose values are part of another key (`env_file`).
-const SKIPPED: Form = Custom(|_| Some(Value::Null));
+const SKIPPED: Rule = Custom(|_| Some(Value::Null));
 
-const SERVICE: Form = Object(&[
+const SERVICE: Rule = Object(&[
     ("profiles", SKIPPED),
     ("annotations", PAIRS),
-    ("attach", Kept(&FLAG)),
+    ("attach", KeptIfZero(&FLAG)),
     ("build", SKIPPED),
     ("cap_add", TEXTS),
     ("cap_drop", TEXTS),
@@ -60,12 +63,12 @@ const SERVICE: Form = Object(&[
     ("cpuset", TEXT),
     ("cpu_shares", INTEGER),
     ("command", COMMAND),
-    ("configs", List(&Custom(config))),
+    ("configs", List(&Custom(convert_content))),
     ("container_name", TEXT),
     ("depends_on", SKIPPED),
     ("deploy", DEPLOY),
     ("device_cgroup_rules", TEXTS),
-    ("devices", List(&Custom(device))),
+    ("devices", List(&Custom(convert_device))),
     ("dns", TEXTS),
     ("dns_opt", TEXTS),
     ("dns_search", TEXTS),
@@ -80,7 +83,7 @@ const SERVICE: Form = Object(&[
     ("hostname", TEXT),
     ("healthcheck", HEALTH_CHECK),
     ("image", TEXT),
-    ("init", Kept(&FLAG)),
+    ("init", KeptIfZero(&FLAG)),
     ("ipc", TEXT),
     ("labels", PAIRS),
     ("links", TEXTS),
@@ -88,21 +91,21 @@ const SERVICE: Form = Object(&[
     ("mem_limit", BYTES),
     ("mem_reservation", BYTES),
     ("memswap_limit", BYTES),
-    ("mem_swappiness", BYTES),
+    ("mem_swappiness", BYTES), // Docker Compose stores this percentage in its type for sizes.
     ("mac_address", TEXT),
     ("network_mode", TEXT),
-    ("networks", Named(&NETWORK)),
+    ("networks", SortedMap(&NETWORK)),
     ("oom_score_adj", INTEGER),
     ("pid", TEXT),
     ("pids_limit", INTEGER),
     ("platform", TEXT),
-    ("ports", Custom(ports)),
+    ("ports", Custom(convert_ports)),
     ("privileged", FLAG),
     ("pull_policy", SKIPPED),
     ("read_only", FLAG),
     ("restart", TEXT),
     ("scale", SKIPPED),
-    ("secrets", List(&Custom(secret))),
+    ("secrets", List(&Custom(convert_secret))),
     ("security_opt", TEXTS),
     ("shm_size", BYTES),
     ("stdin_open", FLAG),
@@ -112,7 +115,7 @@ const SERVICE: Form = Object(&[
     ("sysctls", PAIRS),
     ("tmpfs", TEXTS),
     ("tty", FLAG),
-    ("ulimits", Named(&Custom(ulimit))),
+    ("ulimits", SortedMap(&Custom(convert_ulimit))),
     ("user", TEXT),
     ("userns_mode", TEXT),
     ("uts", TEXT),
@@ -121,35 +124,35 @@ const SERVICE: Form = Object(&[
     ("working_dir", TEXT),
 ]);
 
-const DEPLOY: Form = Object(&[
+const DEPLOY: Rule = Object(&[
     ("mode", TEXT),
     ("replicas", SKIPPED),
     ("labels", PAIRS),
-    ("resources", Always(&Object(&[("limits", AMOUNTS), ("reservations", AMOUNTS)]))),
+    ("resources", AlwaysPresent(&Object(&[("limits", AMOUNTS), ("reservations", AMOUNTS)]))),
     ("restart_policy", RESTART_POLICY),
-    ("placement", Always(&Object(&[("constraints", TEXTS)]))),
+    ("placement", AlwaysPresent(&Object(&[("constraints", TEXTS)]))),
 ]);
 
-const AMOUNTS: Form = Object(&[("cpus", FRACTION), ("memory", BYTES), ("pids", INTEGER)]);
+const AMOUNTS: Rule = Object(&[("cpus", FRACTION), ("memory", BYTES), ("pids", INTEGER)]);
 
-const RESTART_POLICY: Form = Object(&[
+const RESTART_POLICY: Rule = Object(&[
     ("condition", TEXT),
     ("delay", DURATION),
-    ("max_attempts", Kept(&INTEGER)),
+    ("max_attempts", KeptIfZero(&INTEGER)),
     ("window", DURATION),
 ]);
 
-const HEALTH_CHECK: Form = Object(&[
-    ("test", Custom(health_test)),
+const HEALTH_CHECK: Rule = Object(&[
+    ("test", Custom(convert_health_test)),
     ("timeout", DURATION),
     ("interval", DURATION),
-    ("retries", Kept(&INTEGER)),
+    ("retries", KeptIfZero(&INTEGER)),
     ("start_period", DURATION),
     ("start_interval", DURATION),
     ("disable", FLAG),
 ]);
 
-const NETWORK: Form = Object(&[
+const NETWORK: Rule = Object(&[
     ("aliases", TEXTS),
     ("driver_opts", PAIRS),
     ("gw_priority", INTEGER),
@@ -160,7 +163,7 @@ const NETWORK: Form = Object(&[
     ("priority", INTEGER),
 ]);
 
-const PORT: Form = Object(&[
+const PORT: Rule = Object(&[
     ("name", TEXT),
     ("mode", TEXT),
     ("host_ip", TEXT),
@@ -170,7 +173,7 @@ const PORT: Form = Object(&[
     ("app_protocol", TEXT),
 ]);
 
-const VOLUME: Form = Object(&[
+const VOLUME: Rule = Object(&[
     ("type", TEXT),
     ("source", TEXT),
     ("target", TEXT),
@@ -181,17 +184,18 @@ const VOLUME: Form = Object(&[
     ("tmpfs", Object(&[("size", BYTES)])),
 ]);
 
-const BIND: Form = Object(&[
+const BIND: Rule = Object(&[
     ("selinux", TEXT),
     ("propagation", TEXT),
-    ("create_host_path", Kept(&Scalar(only_if_false))),
+    ("create_host_path", TRUE_BY_DEFAULT),
     ("recursive", TEXT),
 ]);
 
-/// Owner and mode are missing on purpose: Docker Compose ignores them for a file.
-const CONTENT: Form = Object(&[("source", TEXT), ("target", TEXT)]);
-const DEVICE: Form = Object(&[("source", TEXT), ("target", TEXT), ("permissions", TEXT)]);
-const ULIMIT: Form = Object(&[("soft", INTEGER), ("hard", INTEGER)]);
+/// A secret or config. If it sets an owner or a mode, its service gets no JSON, on purpose: Docker
+/// Compose ignores them for a file, so its containers would lack them.
+const CONTENT: Rule = Object(&[("source", TEXT), ("target", TEXT)]);
+const DEVICE: Rule = Object(&[("source", TEXT), ("target", TEXT), ("permissions", TEXT)]);
+const ULIMIT: Rule = Object(&[("soft", INTEGER), ("hard", INTEGER)]);
 
 impl Project {
     /// The JSON of a service; `None` if the tables lack one of its keys. `spec` belongs to one of
@@ -202,11 +206,12 @@ impl Project {
         let mut hosts: Vec<_> =
             container.hosts.iter().map(|host| format!("{}={}", host.name, host.address)).collect();
         hosts.sort();
+        // Docker hashes these keys in their resolved form, which only the parsed specs have.
         tree["extra_hosts"] = json!(hosts);
         tree["environment"] = json!(container.env);
         tree["volumes_from"] = json!(spec.volumes_from);
         let local = &service.local;
-        // If it shares a namespace of another service, the JSON names that service's container.
+        // For a namespace that is shared with another service, the JSON names its container.
         for (key, owner, mode) in [
             ("network_mode", &local.network_of, spec.network_mode.to_string()),
             ("pid", &local.pid_of, spec.pid_mode.to_string()),
@@ -219,6 +224,7 @@ impl Project {
         if tree["network_mode"].is_null() && tree["networks"].is_null() {
             tree["networks"] = json!([crate::attachments::DEFAULT_NETWORK]);
         }
+        // The mounts start with the items of `volumes`, in the same order.
         let volumes = tree["volumes"].as_array_mut().into_iter().flatten();
         for (volume, mount) in volumes.zip(&container.mounts) {
             if let Some(text) = volume.as_str() {
@@ -236,29 +242,30 @@ impl Project {
     }
 }
 
-impl Form {
+impl Rule {
     fn convert(&self, value: &Value) -> Option<Value> {
         match (self, value) {
-            (Kept(form) | Always(form), _) => form.convert(value),
-            (Object(keys), Value::Object(fields)) => object(keys, fields),
-            (Object(keys), Value::Null) => object(keys, &Map::new()),
+            (KeptIfZero(rule) | AlwaysPresent(rule), _) => rule.convert(value),
+            (Object(keys), Value::Object(fields)) => convert_object(keys, fields),
+            (Object(keys), Value::Null) => convert_object(keys, &Map::new()),
             (_, Value::Null) => Some(Value::Null),
             (Custom(convert), _) => convert(value),
             (Scalar(convert), Value::String(text)) => convert(text),
-            (List(form), Value::Array(items)) => {
-                items.iter().map(|item| form.convert(item)).collect()
+            (List(rule), Value::Array(items)) => {
+                items.iter().map(|item| rule.convert(item)).collect()
             }
-            (List(form), Value::String(_)) => Some(json!([form.convert(value)?])),
-            (Named(form), _) => named(form, value),
+            (List(rule), Value::String(_)) => Some(json!([rule.convert(value)?])),
+            (SortedMap(rule), _) => convert_map(rule, value),
             (Scalar(_) | List(_) | Object(_), _) => None,
         }
     }
 
+    /// Whether the key of a value is left out, as by `omitempty` in Go, which keeps empty structs.
     fn omits(&self, converted: &Value) -> bool {
         match (self, converted) {
-            (Always(_), _) => false,
+            (AlwaysPresent(_), _) => false,
             (_, Value::Null) => true,
-            (Kept(_) | Object(_), _) => false,
+            (KeptIfZero(_) | Object(_), _) => false,
             (_, Value::Bool(is_set)) => !is_set,
             (_, Value::Number(number)) => number.as_i64() == Some(0),
             (_, Value::String(text)) => text.is_empty(),
@@ -268,35 +275,37 @@ impl Form {
     }
 }
 
-fn object(keys: &[(&str, Form)], fields: &Map<String, Value>) -> Option<Value> {
+/// Fails for a key that `keys` lacks, unless it is an extension (`x-…`).
+fn convert_object(keys: &[(&str, Rule)], fields: &Map<String, Value>) -> Option<Value> {
     let is_known =
         |name: &String| name.starts_with("x-") || keys.iter().any(|(key, _)| key == name);
     if !fields.keys().all(is_known) {
         return None;
     }
     let mut converted = Map::new();
-    for (key, form) in keys {
+    for (key, rule) in keys {
         let raw = fields.get(*key).unwrap_or(&Value::Null);
-        if raw.is_null() && !matches!(form, Always(_)) {
+        if raw.is_null() && !matches!(rule, AlwaysPresent(_)) {
             continue;
         }
-        let value = form.convert(raw)?;
-        if !form.omits(&value) {
+        let value = rule.convert(raw)?;
+        if !rule.omits(&value) {
             converted.insert((*key).to_owned(), value);
         }
     }
     Some(Value::Object(converted))
 }
 
-fn named(form: &Form, value: &Value) -> Option<Value> {
+/// `value` is either a map or a list of `NAME[=VALUE]`, so only one of them adds entries.
+fn convert_map(rule: &Rule, value: &Value) -> Option<Value> {
     let mut sorted = BTreeMap::new();
     sorted.extend(value.as_object().cloned().unwrap_or_default());
     for item in value.as_array().into_iter().flatten() {
-        let (name, text) = crate::fields::split(item.as_str()?);
+        let (name, text) = crate::fields::split_pair(item.as_str()?);
         sorted.insert(name, json!(text));
     }
-    for raw in sorted.values_mut().filter(|raw| !raw.is_null()) {
-        *raw = form.convert(raw)?;
+    for entry in sorted.values_mut().filter(|entry| !entry.is_null()) {
+        *entry = rule.convert(entry)?;
     }
     Some(sorted.into_iter().collect())
 }
@@ -313,13 +322,13 @@ fn to_json(node: &Node) -> Value {
 }
 
 /// Rounds to the 32 bits of Docker's field, and writes the shortest number with that value.
-fn fraction(text: &str) -> Option<Value> {
+fn convert_fraction(text: &str) -> Option<Value> {
     let shortest = text.parse::<f32>().ok()?.to_string();
     shortest.parse().ok().map(Value::Number)
 }
 
-fn bytes(text: &str) -> Option<Value> {
-    // -1 means unlimited.
+/// Docker writes a size as a text, and omits 0. The size -1 means unlimited.
+fn convert_bytes(text: &str) -> Option<Value> {
     if text == "-1" {
         return Some(json!(text));
     }
@@ -327,51 +336,52 @@ fn bytes(text: &str) -> Option<Value> {
     Some(json!((bytes > 0).then(|| bytes.to_string())))
 }
 
-fn duration(text: &str) -> Option<Value> {
+fn convert_duration(text: &str) -> Option<Value> {
     let duration = types::duration::parse(text).ok()?;
     Some(json!(syntax::duration::go_duration(duration)))
 }
 
 /// For a key that is true by default: the JSON omits it unless it is false.
 fn only_if_false(text: &str) -> Option<Value> {
-    let is_set = crate::fields::flag(text).ok()?;
-    Some(json!((!is_set).then_some(false)))
+    let is_set = crate::fields::parse_flag(text).ok()?;
+    Some(if is_set { Value::Null } else { Value::Bool(false) })
 }
 
-fn command(value: &Value) -> Option<Value> {
+fn convert_command(value: &Value) -> Option<Value> {
     match value.as_str() {
         Some(text) => syntax::words::words(text).ok().map(Value::from),
         None => TEXTS.convert(value),
     }
 }
 
-fn health_test(value: &Value) -> Option<Value> {
+fn convert_health_test(value: &Value) -> Option<Value> {
     match value.as_str() {
         Some(text) => Some(json!(["CMD-SHELL", text])),
         None => TEXTS.convert(value),
     }
 }
 
-fn ulimit(value: &Value) -> Option<Value> {
+/// A ulimit is a single number, or a map with `soft` and `hard`.
+fn convert_ulimit(value: &Value) -> Option<Value> {
     INTEGER.convert(value).or_else(|| ULIMIT.convert(value))
 }
 
-fn config(value: &Value) -> Option<Value> {
+fn convert_content(value: &Value) -> Option<Value> {
     match value.as_str() {
         Some(source) => Some(json!({"source": source})),
         None => CONTENT.convert(value),
     }
 }
 
-fn secret(value: &Value) -> Option<Value> {
-    let mut secret = config(value)?;
+fn convert_secret(value: &Value) -> Option<Value> {
+    let mut secret = convert_content(value)?;
     if secret["target"].is_null() {
         secret["target"] = json!(format!("{SECRETS_DIR}/{}", secret["source"].as_str()?));
     }
     Some(secret)
 }
 
-fn device(value: &Value) -> Option<Value> {
+fn convert_device(value: &Value) -> Option<Value> {
     let Some(text) = value.as_str() else { return DEVICE.convert(value) };
     let mut parts = text.split(':');
     let source = parts.next()?;
@@ -380,7 +390,8 @@ fn device(value: &Value) -> Option<Value> {
     Some(json!({"source": source, "target": target, "permissions": permissions}))
 }
 
-fn ports(value: &Value) -> Option<Value> {
+/// Rewrites the short syntax as the long one, with numbers as texts, and then applies [`PORT`].
+fn convert_ports(value: &Value) -> Option<Value> {
     let mut entries = vec![];
     for item in value.as_array()? {
         let Some(text) = item.as_str() else {
@@ -410,15 +421,17 @@ fn ports(value: &Value) -> Option<Value> {
     entries.into_iter().map(with_defaults).collect()
 }
 
-/// The long syntax of `[SOURCE:]TARGET[:OPTIONS]`, without the source.
+/// The long syntax of `[SOURCE:]TARGET[:OPTIONS]`, without the source. Booleans are texts, as in
+/// the files, because [`VOLUME`] converts the result.
 fn long_volume(text: &str, mount: &Mount) -> Option<Value> {
     let kind = mount.kind.to_string();
     let mut volume = json!({"type": kind, "target": plain_path(&mount.target)});
+    // Docker adds the section `bind` or `volume` for a mount with a source, even if it stays empty.
     if !mount.source.is_empty() {
         volume[kind.as_str()] = json!({});
     }
-    let options = text.splitn(3, ':').nth(2).into_iter();
-    for option in options.flat_map(|options| options.split(',')) {
+    let options = text.splitn(3, ':').nth(2);
+    for option in options.into_iter().flat_map(|list| list.split(',')) {
         match (option, mount.kind) {
             ("ro" | "rw", _) => {}
             ("nocopy", MountKind::Volume) => volume["volume"]["nocopy"] = json!("true"),

@@ -1,4 +1,4 @@
-//! Files with variables in the format of `docker compose`, such as `.env`: quotes, comments and variables.
+//! Environment files in the format of `docker compose`: quotes, comments and interpolation.
 
 use std::collections::BTreeMap;
 
@@ -17,9 +17,9 @@ pub(crate) fn parse(
     let mut variables = Values::new();
     let mut rest = text;
     while !rest.is_empty() {
-        let before = &text[..text.len() - rest.len()];
+        let consumed = &text[..text.len() - rest.len()];
         let with_line_number = |problem: String| {
-            let line = before.matches('\n').count() + 1;
+            let line = consumed.matches('\n').count() + 1;
             format!("line {line}: {problem}")
         };
         let (current_line, next_lines) = rest.split_once('\n').unwrap_or((rest, ""));
@@ -28,41 +28,45 @@ pub(crate) fn parse(
             rest = next_lines;
             continue;
         }
-        let (name, value) = match current_line.split_once(['=', ':']) {
-            Some((name, value)) => (without_export(name), Some(value.trim_start())),
+        // Docker Compose also accepts `NAME: value`.
+        let (name, raw) = match current_line.split_once(['=', ':']) {
+            Some((name, after)) => (without_export(name), Some(after.trim_start())),
             None => (without_export(current_line), None),
         };
         if name.is_empty() || name.contains(char::is_whitespace) {
             return Err(with_line_number(format!("{content:?} must be NAME=value")));
         }
-        let Some(value) = value else {
+        let Some(raw) = raw else {
             // A name alone takes the value from `lookup`, or else keeps that of an earlier line.
             let entry = variables.entry(name.to_owned()).or_default();
             *entry = lookup(name).or(entry.take());
             rest = next_lines;
             continue;
         };
-        let quote = value.chars().next().filter(|c| matches!(c, '"' | '\''));
-        let value = if let Some(quote) = quote {
-            // A quoted value can span several lines, so it is read from `rest`, after the quote.
-            let start = current_line.len() - value.len() + 1;
-            let (value, after) = quoted(&rest[start..], quote).map_err(with_line_number)?;
+        let quote = raw.chars().next().filter(|first| matches!(first, '"' | '\''));
+        let unquoted = if let Some(quote) = quote {
+            // A quoted value can span several lines, so it is read from `rest`. `raw` is the end
+            // of the first line of `rest`, which gives the offset of its quote.
+            let quote_offset = current_line.len() - raw.len();
+            let (inside, after) =
+                quoted(&rest[quote_offset + 1..], quote).map_err(with_line_number)?;
             rest = after;
-            value
+            inside
         } else {
             rest = next_lines;
-            let (value, _comment) = value.split_once(" #").unwrap_or((value, ""));
-            value.trim_end().to_owned()
+            let (without_comment, _) = raw.split_once(" #").unwrap_or((raw, ""));
+            without_comment.trim_end().to_owned()
         };
+        // As in a shell, single quotes prevent interpolation, and an unset variable is just empty.
         let value = if quote == Some('\'') {
-            value
+            unquoted
         } else {
             let resolve = |name: &str| {
                 let value_in = |values: &Values| values.get(name).cloned().flatten();
                 lookup(name).or_else(|| value_in(&variables)).or_else(|| value_in(earlier_files))
             };
             let ignore_missing = &mut |_: &str| {};
-            interpolate(&value, &resolve, ignore_missing).map_err(with_line_number)?
+            interpolate(&unquoted, &resolve, ignore_missing).map_err(with_line_number)?
         };
         variables.insert(name.to_owned(), Some(value));
     }
@@ -81,8 +85,8 @@ fn without_export(text: &str) -> &str {
 fn quoted(text: &str, quote: char) -> Result<(String, &str), String> {
     let mut value = String::new();
     let mut chars = text.char_indices();
-    while let Some((at, c)) = chars.next() {
-        if c == quote {
+    while let Some((at, character)) = chars.next() {
+        if character == quote {
             let after = &text[at + 1..];
             let (line, next_lines) = after.split_once('\n').unwrap_or((after, ""));
             let line = line.trim();
@@ -92,13 +96,14 @@ fn quoted(text: &str, quote: char) -> Result<(String, &str), String> {
                 Err(format!("unexpected text {line:?} after a quoted value"))
             };
         }
-        if c != '\\' {
-            value.push(c);
+        if character != '\\' {
+            value.push(character);
             continue;
         }
         let Some((_, escaped)) = chars.next() else { break };
         match escaped {
             _ if escaped == quote => value.push(quote),
+            // Within single quotes, only the quote itself can be escaped.
             _ if quote == '\'' => value.extend(['\\', escaped]),
             'n' => value.push('\n'),
             'r' => value.push('\r'),
@@ -125,6 +130,7 @@ mod tests {
 
     #[test]
     fn values_are_read_as_by_compose() {
+        // Each row has a file, and the value that it gives to the variable `P`.
         for (text, expected) in [
             ("# comment\r\nP=1 # one\r\n", Some("1")),
             ("export P = two words\n\n", Some("two words")),

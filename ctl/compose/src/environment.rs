@@ -1,112 +1,99 @@
 //! Variables and labels of a container, from files and from the keys of its service.
 
 use crate::dotenv;
-use crate::fields::{Fields, Item};
-use crate::source::Dialect;
+use crate::fields::{Fields, Item, join_pair, split_pair};
 
 /// The variables of a container as sorted `NAME=value`. `environment` overrides `env_file`.
 pub(crate) fn environment(fields: &mut Fields) -> Vec<String> {
     let mut variables = dotenv::Values::new();
-    for item in fields.items("env_file") {
-        variables.extend(read_env_file(&item, &variables));
+    for item in fields.items_or_text("env_file") {
+        variables.extend(read_env_file(&item, &variables).unwrap_or_default());
     }
-    let context = fields.item.context;
-    let pairs = fields.get("environment").map_or_else(Vec::new, |item| {
-        let pairs = item.pairs();
-        if pairs.iter().any(|(name, _)| name.is_empty()) {
-            item.error("a variable has no name: write NAME=value");
+    if let Some(item) = fields.get("environment") {
+        for (name, value) in item.pairs() {
+            if name.is_empty() {
+                item.error("a variable has no name: write NAME=value");
+            }
+            let resolved = value.or_else(|| item.context.variable(&name));
+            variables.insert(name, resolved);
         }
-        pairs
-    });
-    for (name, value) in pairs {
-        let value = value.or_else(|| context.variable(&name));
-        variables.insert(name, value);
     }
-    let variables = variables.into_iter().map(|(name, value)| match value {
-        Some(value) => format!("{name}={value}"),
-        // In a spec, a name without a value unsets the image's variable of that name.
-        None => name,
-    });
-    variables.collect()
+    // In a spec, a name without a value unsets the image's variable of that name.
+    variables.into_iter().map(|(name, value)| join_pair(name, value)).collect()
+}
+
+/// An entry of `env_file`.
+struct EnvFile<'a> {
+    path: &'a str,
+    is_required: bool,
+    /// Whether it has the format of [`parse_raw`].
+    is_raw: bool,
+}
+
+fn env_file_entry<'a>(item: &Item<'a>) -> Option<EnvFile<'a>> {
+    if !item.is_map() {
+        return Some(EnvFile { path: item.text()?, is_required: true, is_raw: false });
+    }
+    let mut fields = item.fields()?;
+    let path = fields.required("path").and_then(|path| path.text());
+    let is_required = fields.flag("required").unwrap_or(true);
+    let is_raw = fields.choice("format", &["raw"]).is_some();
+    fields.report_unknown_keys();
+    Some(EnvFile { path: path?, is_required, is_raw })
 }
 
 /// The variables of an entry of `env_file`. Its values can refer to those of `earlier` files.
-fn read_env_file(item: &Item, earlier: &dotenv::Values) -> dotenv::Values {
+fn read_env_file(item: &Item, earlier: &dotenv::Values) -> Option<dotenv::Values> {
     let context = item.context;
-    let (path, is_required, is_raw) = match item.node.map() {
-        None => (item.text().map(str::to_owned), true, false),
-        Some(_) => {
-            let Some(mut fields) = item.fields() else { return dotenv::Values::new() };
-            let path = fields.required("path").and_then(|path| path.text()).map(str::to_owned);
-            let is_required = fields.flag("required").unwrap_or(true);
-            let is_raw = fields.choice("format", &["raw"]).is_some();
-            fields.finish();
-            (path, is_required, is_raw)
-        }
-    };
-    let path = match path {
-        // Commands that create no containers skip the contents of such files.
-        Some(path) if !context.input.skips_contents => path,
-        _ => return dotenv::Values::new(),
-    };
-    let file = context.resolve(&item.node.position.file, &path);
-    let parsed = context
-        .read_variables(&file, |text| {
-            if is_raw || context.input.dialect == Dialect::Stack {
-                parse_raw(text, &|name| context.variable(name))
-            } else {
-                dotenv::parse(text, &|name| context.variable(name), earlier)
-            }
-        })
-        .unwrap_or_else(|error| {
-            if is_required || error.kind() != std::io::ErrorKind::NotFound {
-                item.error(format_args!("{}: {error}", file.display()));
-            }
-            dotenv::Values::new()
-        });
-    let values = parsed.into_iter().filter_map(|(name, value)| {
-        // A name without a value takes its value from the user's variables, or is dropped.
-        let value = value.or_else(|| context.variable(&name))?;
-        Some((name, Some(value)))
+    // Commands that create no containers read neither environment files nor label files.
+    let entry = env_file_entry(item).filter(|_| !context.input.skips_contents)?;
+    let file = item.resolve_path(entry.path);
+    let lookup = |name: &str| context.variable(name);
+    // `docker stack deploy` only knows the raw format.
+    let is_raw = entry.is_raw || !context.is_local();
+    let parsed = context.read_variables(&file, |text| {
+        if is_raw { parse_raw(text, &lookup) } else { dotenv::parse(text, &lookup, earlier) }
     });
-    values.collect()
+    if let Err(error) = &parsed
+        && (entry.is_required || error.kind() != std::io::ErrorKind::NotFound)
+    {
+        item.error(format_args!("{}: {error}", file.display()));
+    }
+    let values = parsed.ok()?.into_iter().filter_map(|(name, value)| {
+        // A name without a value takes its value from the user's variables, or is dropped.
+        let resolved = value.or_else(|| lookup(&name))?;
+        Some((name, Some(resolved)))
+    });
+    Some(values.collect())
 }
 
-/// Parses the format of `docker run --env-file`, in which quotes are part of the value.
+/// Parses the format of `docker run --env-file`, in which quotes are part of the value. A name
+/// without `=` gets its value from `lookup`, or else is dropped.
 fn parse_raw(
     text: &str,
     lookup: &dyn Fn(&str) -> Option<String>,
 ) -> Result<dotenv::Values, String> {
     let lines = syntax::env::lines(text, lookup)
         .map_err(|(line, problem)| format!("line {line}: {problem}"))?;
-    let pairs = lines.into_iter().filter_map(|line| {
-        let (name, value) = line.split_once('=')?;
-        Some((name.to_owned(), Some(value.to_owned())))
-    });
-    Ok(pairs.collect())
+    Ok(lines.iter().map(|line| split_pair(line)).collect())
 }
 
 /// The labels of a container: those of `label_file`, overridden by `labels`.
 pub(crate) fn labels(fields: &mut Fields) -> types::Labels {
     let mut labels = types::Labels::new();
     let context = fields.item.context;
-    for item in fields.items("label_file") {
-        let path = match item.text() {
-            Some(path) if !context.input.skips_contents => path,
-            _ => continue,
-        };
-        let file = context.resolve(&item.node.position.file, path);
+    for item in fields.items_or_text("label_file") {
+        let Some(path) = item.text().filter(|_| !context.input.skips_contents) else { continue };
+        let file = item.resolve_path(path);
         // A label without a value is empty, and does not come from the environment.
         match context.read_variables(&file, |text| parse_raw(text, &|_| Some(String::new()))) {
             Ok(pairs) => {
-                labels.extend(
-                    pairs.into_iter().map(|(name, value)| (name, value.unwrap_or_default())),
-                );
+                labels.extend(pairs.into_iter().filter_map(|(key, text)| Some((key, text?))));
             }
             Err(problem) => item.error(format_args!("{}: {problem}", file.display())),
         }
     }
     labels.extend(fields.labels("labels"));
-    crate::own_labels::check_container(&fields.item, &labels);
+    crate::own_labels::check_container_labels(&fields.item, &labels);
     labels
 }

@@ -15,12 +15,19 @@ use crate::source::Dialect;
 /// Services can extend each other in a chain of this length.
 const CHAIN_MAX: usize = 32;
 
-/// Replaces each service that has `extends` by the merge of its base and its own keys.
+/// Resolves `extends`, and reads each file with base services only once.
 pub(crate) struct Extends<'a> {
     context: &'a Context<'a>,
     variables: &'a Variables,
     /// Caches the services of other files: for each file, one map for each of its YAML documents.
     services_by_file: RefCell<HashMap<PathBuf, Rc<Vec<Map>>>>,
+}
+
+/// One `extends` on the way from a service to its last base. A repeated step is a cycle.
+#[derive(PartialEq)]
+struct Step {
+    position: String,
+    service: String,
 }
 
 /// The services among which a name is looked up, those of the last document first.
@@ -31,18 +38,15 @@ impl<'a> Extends<'a> {
         Self { context, variables, services_by_file: RefCell::default() }
     }
 
-    /// Resolves `extends` in all services of a document. A base can also be in the `earlier`
-    /// documents. Returns `None` after it has reported an error.
+    /// Merges each service of a document that has `extends` over its base. The base can also be in
+    /// `earlier`, the merge of the previous documents. Returns `None` after reporting an error.
     pub(crate) fn apply(&self, document: &mut Node, earlier: Option<&Node>) -> Option<()> {
         let Value::Map(map) = &mut document.value else { return Some(()) };
         let Some(Value::Map(services)) = map.get("services").map(|node| &node.value) else {
             return Some(());
         };
-        let scope: Scope =
-            [Some(services), earlier.and_then(|earlier| earlier.get("services")?.map())]
-                .into_iter()
-                .flatten()
-                .collect();
+        let earlier_services = earlier.and_then(|earlier| earlier.get("services")?.map());
+        let scope: Scope = std::iter::once(services).chain(earlier_services).collect();
         let mut resolved = vec![];
         for (name, service) in services {
             if service.get("extends").is_some() {
@@ -56,14 +60,13 @@ impl<'a> Extends<'a> {
         Some(())
     }
 
-    /// Merges a service over its base. `trail` has the position and service name of each `extends`
-    /// that led here, to detect cycles.
+    /// Merges a service over its base. `trail` has the steps that led here.
     fn resolve_service(
         &self,
         name: &str,
         service: &Node,
         scope: &Scope,
-        trail: &mut Vec<(String, String)>,
+        trail: &mut Vec<Step>,
     ) -> Option<Node> {
         let mut own = service.clone();
         let extends = match &mut own.value {
@@ -76,52 +79,46 @@ impl<'a> Extends<'a> {
             path: format!("services.{name}.extends"),
             context: self.context,
         };
-        let position = &extends.position;
-        let step = (position.to_string(), name.to_owned());
+        let step = Step { position: extends.position.to_string(), service: name.to_owned() };
+        // A chain that is too long gets the same error as a cycle.
         if trail.contains(&step) || trail.len() >= CHAIN_MAX {
-            let names: Vec<&str> = trail.iter().map(|(_, name)| name.as_str()).collect();
+            let names: Vec<&str> = trail.iter().map(|passed| passed.service.as_str()).collect();
             item.error(format_args!("services extend each other: {}", names.join(", ")));
             return None;
         }
         trail.push(step);
-        let (base, file) = match extends.map() {
-            None => (item.text()?.to_owned(), None),
-            Some(_) => {
-                let mut fields = item.fields()?;
-                let base = fields.required("service")?.text()?.to_owned();
-                let file = fields.get("file").and_then(|item| item.text());
-                fields.finish();
-                (base, file)
+        let (base_name, file) = parse_extends(&item)?;
+        let base_service = match file {
+            None => self.resolve_base(base_name, scope, trail),
+            Some(file) => {
+                let documents = self.services_of_file(&item, file)?;
+                self.resolve_base(base_name, &documents.iter().rev().collect(), trail)
             }
         };
-        let file_services = file.map(|file| self.services_of_file(&item, file));
-        let base_service = match &file_services {
-            None => self.find(&base, scope, trail),
-            Some(maps) => self.find(&base, &maps.as_deref()?.iter().rev().collect(), trail),
-        };
         let Some(base_service) = base_service else {
-            item.error(format_args!("service {base:?} does not exist or is invalid"));
+            item.error(format_args!("service {base_name:?} does not exist or is invalid"));
             return None;
         };
         // The copy of the base counts towards the limit on the number of YAML values.
-        if let Err(problem) = self.context.budget.spend(base_service.count()) {
+        if let Err(problem) = self.context.budget.spend(base_service.cost()) {
             item.error(problem);
             return None;
         }
-        let mut path = vec!["services".to_owned(), name.to_owned()];
-        let position = service.position.clone();
+        let mut key_path = vec!["services".to_owned(), name.to_owned()];
         // `extends` follows the merge rules of `docker compose`, also in a stack.
-        let merged = merge(base_service, own, &mut path, Dialect::Compose);
-        Some(Node { position, ..merged })
+        let merged = merge(base_service, own, &mut key_path, Dialect::Compose);
+        // Later errors about the service must point to it, and not to its base.
+        Some(Node { position: service.position.clone(), ..merged })
     }
 
-    fn find(&self, name: &str, scope: &Scope, trail: &mut Vec<(String, String)>) -> Option<Node> {
+    fn resolve_base(&self, name: &str, scope: &Scope, trail: &mut Vec<Step>) -> Option<Node> {
         let service = scope.iter().find_map(|services| services.get(name))?;
         self.resolve_service(name, service, scope, trail)
     }
 
+    /// Returns `None` after reporting that the file is missing or invalid.
     fn services_of_file(&self, item: &Item, file: &str) -> Option<Rc<Vec<Map>>> {
-        let path = self.context.resolve(&item.node.position.file, file);
+        let path = item.resolve_path(file);
         if let Some(cached) = self.services_by_file.borrow().get(&path) {
             return Some(cached.clone());
         }
@@ -130,4 +127,16 @@ impl<'a> Extends<'a> {
         self.services_by_file.borrow_mut().insert(path, services.clone());
         Some(services)
     }
+}
+
+/// Returns the name of the base service, and its file if that is another one.
+fn parse_extends<'a>(item: &Item<'a>) -> Option<(&'a str, Option<&'a str>)> {
+    if !item.is_map() {
+        return Some((item.text()?, None));
+    }
+    let mut fields = item.fields()?;
+    let base_name = fields.required("service")?.text()?;
+    let file = fields.get("file").and_then(|path| path.text());
+    fields.report_unknown_keys();
+    Some((base_name, file))
 }

@@ -1,16 +1,20 @@
-//! Typed access to the values of merged files. Each access reports a value that does not fit.
+//! Typed access to the values of merged files. An accessor reports a value of the wrong type as an
+//! error, and then returns `None` or an empty value, so that reading continues.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::net::IpAddr;
+use std::path::PathBuf;
 use std::str::FromStr;
 
 use types::Text;
 use types::service::labels;
-use types::text::Value as Parsed;
+use types::text::Value as TextValue;
 
 use crate::context::Context;
 use crate::node::{Map, Node, Value};
 
+/// Longer values are truncated in messages.
 const QUOTED_BYTES_MAX: usize = 100;
 
 /// Least similarity at which a known key is proposed for an unknown one.
@@ -26,26 +30,32 @@ pub(crate) struct Item<'a> {
 
 impl<'a> Item<'a> {
     pub(crate) fn error(&self, message: impl Display) {
-        let problems = &self.context.problems;
-        problems.error(&self.node.position, &self.path, message);
+        self.context.problems.error(&self.node.position, &self.path, message);
     }
 
-    /// Reports an error for a key without effect, unless the user has passed `--ignore` for it.
-    pub(crate) fn unsupported(&self, message: impl Display) {
-        let problems = &self.context.problems;
-        problems.unsupported(&self.node.position, &self.path, message);
+    /// Reports an error for a key that is not supported, unless the flag `--ignore` names the key.
+    pub(crate) fn reject_unsupported(&self, message: impl Display) {
+        self.context.problems.reject_key(&self.node.position, &self.path, message);
     }
 
-    /// Only warns of a key without effect, because Docker accepts it. `--ignore` silences this.
-    pub(crate) fn ignored(&self, message: impl Display) {
+    /// Like [`Self::reject_unsupported`], but only warns, because Docker runs files with this key.
+    pub(crate) fn warn_ineffective(&self, message: impl Display) {
         if !self.context.problems.is_ignored(&self.path) {
             self.warning(message);
         }
     }
 
     pub(crate) fn warning(&self, message: impl Display) {
-        let problems = &self.context.problems;
-        problems.warning(&self.node.position, &self.path, message);
+        self.context.problems.warning(&self.node.position, &self.path, message);
+    }
+
+    pub(crate) fn is_map(&self) -> bool {
+        self.node.map().is_some()
+    }
+
+    /// Makes a path absolute, from the directory of the file that contains this item.
+    pub(crate) fn resolve_path(&self, path: &str) -> PathBuf {
+        self.context.resolve(&self.node.position.file, path)
     }
 
     pub(crate) fn child(&self, name: impl Display, node: &'a Node) -> Item<'a> {
@@ -57,10 +67,8 @@ impl<'a> Item<'a> {
     pub(crate) fn text(&self) -> Option<&'a str> {
         let text = self.node.text();
         if text.is_none() {
-            self.error(match self.node.value {
-                Value::List(_) => "it must be a text, not a list",
-                _ => "it must be a text",
-            });
+            let is_list = matches!(self.node.value, Value::List(_));
+            self.error(if is_list { "it must be a text, not a list" } else { "it must be a text" });
         }
         text
     }
@@ -68,29 +76,23 @@ impl<'a> Item<'a> {
     /// Parses the text, and reports the error of `parse`, which should say what is valid.
     pub(crate) fn parse<T, E: Display>(&self, parse: impl Fn(&str) -> Result<T, E>) -> Option<T> {
         let text = self.text()?;
-        self.check(text, parse(text))
+        self.ok_or_report(text, parse(text))
     }
 
     /// Returns the value that was parsed from `text`, or else reports the error of the parser.
-    pub(crate) fn check<T, E: Display>(&self, text: &str, result: Result<T, E>) -> Option<T> {
+    pub(crate) fn ok_or_report<T>(&self, text: &str, result: Result<T, impl Display>) -> Option<T> {
         let report = |error| self.error(format_args!("invalid value {}: {error}", quoted(text)));
         result.map_err(report).ok()
     }
 
     /// Checks that the text is a valid `T`, for values that a spec stores as text.
-    pub(crate) fn valid<T: Parsed<Err: Display>>(&self) -> Option<Text<T>> {
+    pub(crate) fn valid_text<T: TextValue<Err: Display>>(&self) -> Option<Text<T>> {
         let text = Text::<T>::from(self.text()?);
-        match text.value() {
-            Ok(_) => Some(text),
-            Err(error) => {
-                self.error(error);
-                None
-            }
+        if let Err(error) = text.value() {
+            self.error(error);
+            return None;
         }
-    }
-
-    pub(crate) fn flag(&self) -> Option<bool> {
-        self.parse(flag)
+        Some(text)
     }
 
     pub(crate) fn items(&self) -> Vec<Item<'a>> {
@@ -122,7 +124,7 @@ impl<'a> Item<'a> {
     pub(crate) fn fields(&self) -> Option<Fields<'a>> {
         let map = match &self.node.value {
             Value::Map(map) => map,
-            Value::Null => &self.context.no_keys,
+            Value::Null => &self.context.empty_map,
             Value::Text(_) | Value::List(_) => {
                 self.error("it must be a map with keys and values");
                 return None;
@@ -134,9 +136,7 @@ impl<'a> Item<'a> {
     /// Key-value pairs as a map or as a list of `KEY=VALUE`. `None` for keys without a value.
     pub(crate) fn pairs(&self) -> Vec<(String, Option<String>)> {
         if let Value::List(_) = self.node.value {
-            let items = self.items();
-            let texts = items.iter().filter_map(Item::text);
-            return texts.map(split).collect();
+            return self.items().iter().filter_map(Item::text).map(split_pair).collect();
         }
         let pairs = self.entries().into_iter().filter_map(|(key, item)| match item.node.value {
             Value::Null => Some((key.to_owned(), None)),
@@ -146,7 +146,11 @@ impl<'a> Item<'a> {
     }
 }
 
-pub(crate) fn flag(text: &str) -> Result<bool, &'static str> {
+pub(crate) fn parse_ip(text: &str) -> Result<IpAddr, &'static str> {
+    text.parse().map_err(|_| "it must be an IP address")
+}
+
+pub(crate) fn parse_flag(text: &str) -> Result<bool, &'static str> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" | "y" => Ok(true),
         "false" | "no" | "off" | "n" => Ok(false),
@@ -155,11 +159,16 @@ pub(crate) fn flag(text: &str) -> Result<bool, &'static str> {
 }
 
 /// Splits `KEY[=VALUE]`.
-pub(crate) fn split(text: &str) -> (String, Option<String>) {
+pub(crate) fn split_pair(text: &str) -> (String, Option<String>) {
     match text.split_once('=') {
         Some((key, value)) => (key.to_owned(), Some(value.to_owned())),
         None => (text.to_owned(), None),
     }
+}
+
+/// The reverse of [`split_pair`].
+pub(crate) fn join_pair(key: String, value: Option<String>) -> String {
+    if let Some(value) = value { format!("{key}={value}") } else { key }
 }
 
 /// Quotes a value for a message, and truncates it if it is long.
@@ -171,7 +180,7 @@ fn quoted(text: &str) -> String {
     }
 }
 
-/// A map that remembers which keys were accessed. [`Fields::finish`] reports all others as unknown.
+/// A map that remembers which keys were accessed, so that all others can be reported as unknown.
 pub(crate) struct Fields<'a> {
     pub(crate) item: Item<'a>,
     map: &'a Map,
@@ -181,6 +190,7 @@ pub(crate) struct Fields<'a> {
 impl<'a> Fields<'a> {
     /// Marks a key as known, and returns its value; `None` if it is absent or null.
     pub(crate) fn get(&mut self, key: &'static str) -> Option<Item<'a>> {
+        // A test checks that the reference page has each key that is looked up.
         #[cfg(test)]
         crate::tests::reference::record(&self.item.path, key);
         self.known.push(key);
@@ -190,7 +200,7 @@ impl<'a> Fields<'a> {
     }
 
     /// The value of a key, unless it is empty or disables the feature.
-    pub(crate) fn requested(&mut self, key: &'static str) -> Option<Item<'a>> {
+    pub(crate) fn get_if_enabled(&mut self, key: &'static str) -> Option<Item<'a>> {
         self.get(key).filter(|item| match &item.node.value {
             Value::Null => false,
             Value::Text(text) => !matches!(text.as_str(), "" | "false" | "no" | "default"),
@@ -199,24 +209,32 @@ impl<'a> Fields<'a> {
         })
     }
 
-    /// Like [`Self::requested`], but also `None` for `usual` values, which mean the default anyway.
-    fn unusual(&mut self, key: &'static str, usual: &[&str]) -> Option<Item<'a>> {
-        let item = self.requested(key);
-        item.filter(|item| item.node.text().is_none_or(|text| !usual.contains(&text)))
+    /// Like [`Self::get_if_enabled`], but also `None` for `defaults`, which equal no value.
+    fn non_default(&mut self, key: &'static str, defaults: &[&str]) -> Option<Item<'a>> {
+        let item = self.get_if_enabled(key);
+        item.filter(|item| item.node.text().is_none_or(|text| !defaults.contains(&text)))
     }
 
-    /// Reports an error with the advice `instead` if the key has a value that is not `usual`.
-    pub(crate) fn unsupported(&mut self, key: &'static str, usual: &[&str], instead: &str) {
-        if let Some(item) = self.unusual(key, usual) {
-            item.unsupported(instead);
+    /// Reports an error with `advice` if the key has a value other than `defaults`.
+    pub(crate) fn reject_unless(&mut self, key: &'static str, defaults: &[&str], advice: &str) {
+        if let Some(item) = self.non_default(key, defaults) {
+            item.reject_unsupported(advice);
         }
     }
 
-    /// Like [`Self::unsupported`], but only warns, because Docker runs files with this key.
-    pub(crate) fn ignored(&mut self, key: &'static str, usual: &[&str], instead: &str) {
-        if let Some(item) = self.unusual(key, usual) {
-            item.ignored(format_args!("it has no effect: {instead}"));
+    pub(crate) fn reject_if_set(&mut self, key: &'static str, advice: &str) {
+        self.reject_unless(key, &[], advice);
+    }
+
+    /// Like [`Self::reject_unless`], but only warns, because Docker runs files with this key.
+    pub(crate) fn warn_unless(&mut self, key: &'static str, defaults: &[&str], advice: &str) {
+        if let Some(item) = self.non_default(key, defaults) {
+            item.warn_ineffective(format_args!("it has no effect: {advice}"));
         }
+    }
+
+    pub(crate) fn warn_if_set(&mut self, key: &'static str, advice: &str) {
+        self.warn_unless(key, &[], advice);
     }
 
     pub(crate) fn required(&mut self, key: &'static str) -> Option<Item<'a>> {
@@ -227,10 +245,18 @@ impl<'a> Fields<'a> {
         item
     }
 
-    /// The text of a key; empty if it is absent or invalid.
+    pub(crate) fn report_if_missing(&mut self, key: &'static str) {
+        self.required(key);
+    }
+
+    /// The text of a key; empty if it is absent or invalid, which is how specs express "not set".
     pub(crate) fn text(&mut self, key: &'static str) -> String {
-        let item = self.get(key);
-        item.and_then(|item| item.text()).unwrap_or_default().to_owned()
+        self.optional_text(key).unwrap_or_default()
+    }
+
+    /// The text of a key, unless it is absent, invalid or empty.
+    pub(crate) fn optional_text(&mut self, key: &'static str) -> Option<String> {
+        self.get(key)?.text().filter(|text| !text.is_empty()).map(str::to_owned)
     }
 
     pub(crate) fn parse<T, E: Display>(
@@ -253,12 +279,13 @@ impl<'a> Fields<'a> {
         self.parse(key, types::duration::parse)
     }
 
-    pub(crate) fn valid<T: Parsed<Err: Display>>(&mut self, key: &'static str) -> Text<T> {
-        self.get(key).and_then(|item| item.valid()).unwrap_or_default()
+    /// Like [`Item::valid_text`]; empty if the key is absent or invalid.
+    pub(crate) fn valid_text<T: TextValue<Err: Display>>(&mut self, key: &'static str) -> Text<T> {
+        self.get(key).and_then(|item| item.valid_text()).unwrap_or_default()
     }
 
     pub(crate) fn flag(&mut self, key: &'static str) -> Option<bool> {
-        self.get(key)?.flag()
+        self.parse(key, parse_flag)
     }
 
     /// One of `choices`, in any case. An exact match wins, because SELinux has both `z` and `Z`.
@@ -268,52 +295,65 @@ impl<'a> Fields<'a> {
         choices: &[&'static str],
     ) -> Option<&'static str> {
         self.parse(key, |text| {
-            let exact = choices.iter().copied().find(|choice| *choice == text);
-            let mut others = choices.iter().copied();
-            let found = exact.or_else(|| others.find(|other| other.eq_ignore_ascii_case(text)));
+            let all = || choices.iter().copied();
+            let exact = all().find(|choice| *choice == text);
+            let found = exact.or_else(|| all().find(|choice| choice.eq_ignore_ascii_case(text)));
             found.ok_or_else(|| format!("use {}", choices.join(", ")))
         })
     }
 
-    pub(crate) fn items(&mut self, key: &'static str) -> Vec<Item<'a>> {
+    pub(crate) fn list(&mut self, key: &'static str) -> Vec<Item<'a>> {
+        self.get(key).map_or_else(Vec::new, |item| item.items())
+    }
+
+    pub(crate) fn items_or_text(&mut self, key: &'static str) -> Vec<Item<'a>> {
         self.get(key).map_or_else(Vec::new, |item| item.items_or_text())
     }
 
+    pub(crate) fn entries(&mut self, key: &'static str) -> Vec<(&'a str, Item<'a>)> {
+        self.get(key).map_or_else(Vec::new, |item| item.entries())
+    }
+
+    pub(crate) fn section(&mut self, key: &'static str) -> Option<Fields<'a>> {
+        self.get(key)?.fields()
+    }
+
     pub(crate) fn texts(&mut self, key: &'static str) -> Vec<String> {
-        let items = self.items(key);
-        let texts = items.iter().filter_map(Item::text);
-        texts.map(str::to_owned).collect()
+        self.items_or_text(key).iter().filter_map(Item::text).map(str::to_owned).collect()
+    }
+
+    pub(crate) fn pairs(&mut self, key: &'static str) -> Vec<(String, Option<String>)> {
+        self.get(key).map_or_else(Vec::new, |item| item.pairs())
     }
 
     /// Labels or options. A key without a value has an empty one.
     pub(crate) fn labels(&mut self, key: &'static str) -> BTreeMap<String, String> {
-        let pairs = self.get(key).map_or_else(Vec::new, |item| item.pairs()).into_iter();
-        pairs.map(|(key, value)| (key, value.unwrap_or_default())).collect()
+        self.pairs(key).into_iter().map(|(name, value)| (name, value.unwrap_or_default())).collect()
     }
 
     /// Reports all keys that were not accessed, except for extensions, which start with `x-`.
-    pub(crate) fn finish(self) {
+    pub(crate) fn report_unknown_keys(self) {
         let unknown = self.map.iter().filter(|(key, _)| !self.known.contains(&key.as_str()));
         for (key, node) in unknown.filter(|(key, _)| !key.starts_with("x-")) {
-            let similar = |known: &&&str| strsim::jaro_winkler(known, key) >= SIMILARITY_MIN;
-            let by_similarity = |a: &&&str, b: &&&str| {
-                strsim::jaro_winkler(a, key).total_cmp(&strsim::jaro_winkler(b, key))
-            };
-            let closest = self.known.iter().filter(similar).max_by(by_similarity);
-            let hint = match (label_for(key), closest) {
+            let hint = match (label_for(key), closest_key(&self.known, key)) {
                 (Some(label), _) => format!(": use the label {label} in deploy.labels"),
                 (None, Some(known)) => format!(": did you mean {known:?}?"),
                 (None, None) => String::new(),
             };
-            let item = self.item.child(key, node);
-            item.unsupported(format_args!("unknown key{hint}"));
+            self.item.child(key, node).reject_unsupported(format_args!("unknown key{hint}"));
         }
     }
+}
+
+fn closest_key(known_keys: &[&'static str], key: &str) -> Option<&'static str> {
+    let scored = known_keys.iter().map(|known| (*known, strsim::jaro_winkler(known, key)));
+    let similar = scored.filter(|(_, similarity)| *similarity >= SIMILARITY_MIN);
+    similar.max_by(|(_, left), (_, right)| left.total_cmp(right)).map(|(known, _)| known)
 }
 
 /// The service label that a user probably means by an unknown key: `swarm.route` for `routes`.
 fn label_for(key: &str) -> Option<&'static str> {
     let name = format!("swarm.{}", key.replace('_', "-"));
-    let is_meant = |label: &&str| *label == name || name.strip_suffix('s') == Some(label);
-    labels::ALL.into_iter().find(is_meant)
+    let singular = name.strip_suffix('s');
+    labels::ALL.into_iter().find(|label| *label == name || singular == Some(*label))
 }

@@ -1,4 +1,5 @@
-//! Reads the files of an application and merges them into one document.
+//! Reads the files of a project and merges them into one document. A function that returns `None`
+//! has reported the error to the [`Context`].
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,12 +10,12 @@ use crate::fields::Item;
 use crate::interpolate::interpolate;
 use crate::merge::merge;
 use crate::node::{Map, Node, Tag, Value};
-use crate::problem::File;
-use crate::source::{Dialect, Input};
+use crate::problem::{NO_KEY_PATH, SourceFile};
+use crate::source::Input;
 use crate::yaml;
 
-/// Names of the file that describes the application of a directory, the preferred one first.
-const NAMES: [&str; 4] =
+/// Names of the file that describes the project of a directory, the preferred one first.
+const MAIN_NAMES: [&str; 4] =
     ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 
 /// Names of the override file, the preferred one first. Each goes with any name of the main file.
@@ -27,10 +28,11 @@ const OVERRIDE_NAMES: [&str; 4] = [
 
 const FILES_VARIABLE: &str = "COMPOSE_FILE";
 
+/// The file name that stands for standard input.
 const STDIN: &str = "-";
 
-/// Maximum depth of files that include other files.
-const INCLUDES_MAX: usize = 16;
+/// Maximum number of files, summed over all levels, that can lead to an `include`.
+const INCLUDING_FILES_MAX: usize = 16;
 
 /// The YAML documents of some files, in the order in which they are merged.
 pub(crate) struct Documents {
@@ -45,16 +47,16 @@ pub(crate) fn locate(context: &mut Context) -> Option<Vec<PathBuf>> {
     let input = context.input;
     let env_files = given_env_files(context);
     context.add_env_files(&env_files);
-    let start = project_directory(input).unwrap_or_else(|| input.directory.clone());
-    let dotenv_lists_files =
-        env_files.is_empty() && input.files.is_empty() && lists_files(context, &start);
-    if dotenv_lists_files {
-        let paths = context.env_files_in(&start);
-        context.add_env_files(&paths);
+    let search_start = project_directory(input).unwrap_or_else(|| input.directory.clone());
+    let dotenv_selects_files = env_files.is_empty()
+        && input.files.is_empty()
+        && dotenv_sets_compose_file(context, &search_start);
+    if dotenv_selects_files {
+        context.add_env_files(context.dotenv_in(&search_start).as_slice());
     }
     let names = if input.files.is_empty() {
         let separator = context.variable("COMPOSE_PATH_SEPARATOR").filter(|text| !text.is_empty());
-        context.compose_list(FILES_VARIABLE, separator.as_deref().unwrap_or(":"))
+        context.list_variable(FILES_VARIABLE, separator.as_deref().unwrap_or(":"))
     } else {
         input.files.clone()
     };
@@ -62,17 +64,20 @@ pub(crate) fn locate(context: &mut Context) -> Option<Vec<PathBuf>> {
         STDIN => PathBuf::from(STDIN),
         name => input.directory.join(name),
     };
-    let paths =
-        if names.is_empty() { search(context, &start)? } else { names.iter().map(path).collect() };
+    let paths = if names.is_empty() {
+        search(context, &search_start)?
+    } else {
+        names.iter().map(path).collect()
+    };
+    // The `.env` of the project directory applies too, unless it is the one that was loaded above.
     let first_file = paths.first().filter(|path| path.as_os_str() != STDIN);
     let directory = match first_file.and_then(|first_file| first_file.parent()) {
         Some(parent) if input.project_directory.is_none() => parent,
-        _ => start.as_path(),
+        _ => search_start.as_path(),
     };
-    let has_read_dotenv = dotenv_lists_files && directory == start;
+    let has_read_dotenv = dotenv_selects_files && directory == search_start;
     if env_files.is_empty() && !has_read_dotenv {
-        let paths = context.env_files_in(directory);
-        context.add_env_files(&paths);
+        context.add_env_files(context.dotenv_in(directory).as_slice());
     }
     Some(paths)
 }
@@ -86,49 +91,45 @@ pub(crate) fn project_directory(input: &Input) -> Option<PathBuf> {
 fn given_env_files(context: &Context) -> Vec<PathBuf> {
     let input = context.input;
     let names = if input.env_files.is_empty() {
-        context.compose_list("COMPOSE_ENV_FILES", ",")
+        context.list_variable("COMPOSE_ENV_FILES", ",")
     } else {
         input.env_files.clone()
     };
-    let paths = names.iter().map(|name| input.directory.join(name));
-    paths.collect()
+    names.iter().map(|name| input.directory.join(name)).collect()
 }
 
 /// Whether the `.env` in `directory` sets `COMPOSE_FILE`. If not, it must not be loaded yet: the
-/// application may be in a parent directory, and this `.env` may belong to another program.
-fn lists_files(context: &Context, directory: &Path) -> bool {
-    if context.input.dialect != Dialect::Compose {
+/// project may be in a parent directory, and this `.env` may belong to another program.
+fn dotenv_sets_compose_file(context: &Context, directory: &Path) -> bool {
+    if !context.is_local() {
         return false;
     }
-    // The file is not parsed here, because its errors only count if it belongs to the application.
+    // Syntax errors only count if the file belongs to the project, so this parser just looks for
+    // the name, and returns it as the only variable.
     let sets_files =
         |line: &&str| line.contains(FILES_VARIABLE) && !line.trim_start().starts_with('#');
-    let found = context.read_variables(&directory.join(".env"), |text| {
-        let lines = text.lines().filter(sets_files);
-        Ok(lines.map(|_| (FILES_VARIABLE.to_owned(), None)).collect())
+    let parsed = context.read_variables(&directory.join(".env"), |text| {
+        Ok(text.lines().filter(sets_files).map(|_| (FILES_VARIABLE.to_owned(), None)).collect())
     });
-    found.is_ok_and(|found| !found.is_empty())
+    parsed.is_ok_and(|variables| !variables.is_empty())
 }
 
 /// Finds the main file and its override file by their usual names, in `start` or above it.
 fn search(context: &Context, start: &Path) -> Option<Vec<PathBuf>> {
-    let input = context.input;
+    let is_local = context.is_local();
     // A stack only searches `start`, so that it never deploys a parent's files by accident.
-    let (levels, flag) = match input.dialect {
-        Dialect::Stack => (1, "-c"),
-        Dialect::Compose => (usize::MAX, "-f"),
-    };
+    let levels = if is_local { usize::MAX } else { 1 };
     for directory in start.ancestors().take(levels) {
-        let mut paths = NAMES.iter().map(|name| directory.join(name));
-        let Some(found) = paths.find(|path| context.has_file(path)) else { continue };
+        let mut paths = MAIN_NAMES.iter().map(|name| directory.join(name));
+        let Some(main_file) = paths.find(|path| context.has_file(path)) else { continue };
         let mut overrides = OVERRIDE_NAMES.iter().map(|name| directory.join(name));
         // Stacks skip the override file, whose settings are for the machine of a developer.
-        let is_local = input.dialect == Dialect::Compose;
         let override_file = overrides.find(|path| is_local && context.has_file(path));
-        return Some([found].into_iter().chain(override_file).collect());
+        return Some([main_file].into_iter().chain(override_file).collect());
     }
     let directory = start.display().to_string();
-    let message = format!("it has no {}: use {flag} FILE", NAMES[0]);
+    let flag = if is_local { "-f" } else { "-c" };
+    let message = format!("it has no {}: use {flag} FILE", MAIN_NAMES[0]);
     context.file_error(&directory, message);
     None
 }
@@ -141,13 +142,8 @@ pub(crate) fn parse(
 ) -> Option<Documents> {
     let first = paths.first()?;
     let working_directory = &context.input.directory;
-    let directory = directory.unwrap_or_else(|| {
-        if first.as_os_str() == STDIN {
-            working_directory.clone()
-        } else {
-            first.parent().unwrap_or(working_directory).to_owned()
-        }
-    });
+    let parent = first.parent().filter(|_| first.as_os_str() != STDIN);
+    let directory = directory.unwrap_or_else(|| parent.unwrap_or(working_directory).to_owned());
     let mut nodes = vec![];
     let mut are_all_valid = true;
     for path in paths {
@@ -161,15 +157,14 @@ pub(crate) fn parse(
                 continue;
             }
         };
-        let directory = directory.clone();
-        let file = Arc::new(File { name, directory });
-        let documents = yaml::documents(&text, &file, &context.budget, &context.problems);
-        are_all_valid &= documents.is_some();
-        let documents: Vec<Node> = documents
-            .unwrap_or_default()
-            .into_iter()
-            .filter(|document| !matches!(document.value, Value::Null))
-            .collect();
+        let file = Arc::new(SourceFile { name, directory: directory.clone() });
+        let Some(mut documents) = yaml::documents(&text, &file, &context.budget, &context.problems)
+        else {
+            are_all_valid = false;
+            continue;
+        };
+        documents.retain(|document| !matches!(document.value, Value::Null));
+        // An empty file is only reported if it is the first problem.
         if documents.is_empty() && are_all_valid {
             context.file_error(&file.name, "the file is empty: it must contain services");
             are_all_valid = false;
@@ -182,13 +177,13 @@ pub(crate) fn parse(
 impl Documents {
     /// The name of the project in the last file that has one.
     pub(crate) fn name(&self, context: &Context) -> Option<String> {
-        let mut names = self.nodes.iter().rev().filter_map(|node| node.get("name")?.text());
-        let lookup = |name: &str| context.variable(name);
-        // An error is dropped here, because `merge` interpolates the name again and reports it.
-        names.next().and_then(|name| interpolate(name, &lookup, &mut |_| {}).ok())
+        let name = self.nodes.iter().rev().find_map(|node| node.get("name")?.text())?;
+        // Problems are dropped here, because `merge` interpolates the name again and reports them.
+        let ignore_missing = &mut |_: &str| {};
+        interpolate(name, &|variable| context.variable(variable), ignore_missing).ok()
     }
 
-    /// The services of each document, with their variables replaced.
+    /// The services of each document, with their variables replaced but not merged, for `extends`.
     pub(crate) fn services(self, context: &Context, variables: &Variables) -> Vec<Map> {
         let services = self.nodes.into_iter().filter_map(|mut document| {
             replace_variables(context, variables, &mut document);
@@ -201,8 +196,8 @@ impl Documents {
         services.collect()
     }
 
-    /// Replaces variables, includes and extends, and merges all documents. `trail` has the files that
-    /// include these.
+    /// Resolves variables, `include` and `extends`, and merges all documents. `trail` has these
+    /// files and those that include them, to detect cycles.
     pub(crate) fn merge(
         self,
         context: &Context,
@@ -215,25 +210,27 @@ impl Documents {
             replace_variables(context, variables, &mut document);
             if document.map().is_none() {
                 let message = "it must be a map with keys such as \"services\"";
-                context.problems.error(&document.position, "", message);
+                context.problems.error(&document.position, NO_KEY_PATH, message);
                 return None;
             }
             include(context, variables, &mut document, trail)?;
             extends.apply(&mut document, merged.as_ref())?;
             let empty = Node::new(&document.position, Value::Map(Map::new()));
             let base = merged.unwrap_or(empty);
-            merged = Some(merge(base, document, &mut vec![], context.input.dialect));
+            let mut key_path = vec![];
+            merged = Some(merge(base, document, &mut key_path, context.input.dialect));
         }
         merged
     }
 }
 
 /// Replaces the variables in all values, except below the extension keys (`x-…`) of the top level.
+/// Their values only count where an alias repeats them.
 fn replace_variables(context: &Context, variables: &Variables, document: &mut Node) {
     if context.input.keeps_variables {
         return;
     }
-    let lookup = |name: &str| context.variable_or(name, variables);
+    let lookup = |name: &str| context.lookup_variable(name, variables);
     let Value::Map(map) = &mut document.value else { return };
     for (key, node) in map.iter_mut().filter(|(key, _)| !key.starts_with("x-")) {
         replace_in_node(context, &lookup, node, &mut vec![key.clone()]);
@@ -255,12 +252,13 @@ fn replace_in_node(
                 context.problems.warning(position, &path.join("."), message);
             };
             let replaced = interpolate(text, lookup, &mut missing).and_then(|replaced| {
-                let values = replaced.len() / yaml::TEXT_BYTES_PER_VALUE;
-                context.budget.spend(values).map(|()| replaced)
+                // Variables can expand a short text, so the result counts towards the size limit.
+                let cost = replaced.len() / yaml::TEXT_BYTES_PER_VALUE;
+                context.budget.spend(cost).map(|()| replaced)
             });
             match replaced {
                 Ok(replaced) => *text = replaced,
-                Err(problem) => context.problems.unresolved(position, &path.join("."), problem),
+                Err(error) => context.problems.report_unresolved(position, &path.join("."), error),
             }
         }
         Value::Null | Value::Text(_) => {}
@@ -291,21 +289,20 @@ fn include(
 ) -> Option<()> {
     let Value::Map(map) = &mut document.value else { return Some(()) };
     let Some(list) = map.shift_remove("include") else { return Some(()) };
-    let item = Item { node: &list, path: "include".to_owned(), context };
-    for item in item.items_or_text() {
-        let included = included(&item, variables, trail)?;
-        let Value::Map(sections) = included.value else { continue };
+    let entries = Item { node: &list, path: "include".to_owned(), context };
+    for entry in entries.items_or_text() {
+        let Value::Map(sections) = read_included(&entry, variables, trail)?.value else { continue };
         for (section, node) in sections {
-            // Values such as `name` are not sections, and only concern the included application.
+            // Values such as `name` are not sections, and only concern the included project.
             let Value::Map(objects) = node.value else { continue };
             let empty = Node::new(&node.position, Value::Map(Map::new()));
-            let own = map.entry(section.clone()).or_insert(empty);
-            if matches!(own.value, Value::Null) {
-                own.value = Value::Map(Map::new());
+            let own_section = map.entry(section.clone()).or_insert(empty);
+            if matches!(own_section.value, Value::Null) {
+                own_section.value = Value::Map(Map::new());
             }
-            let Value::Map(own) = &mut own.value else { continue };
+            let Value::Map(own_objects) = &mut own_section.value else { continue };
             for (name, object) in objects {
-                let merged = match own.get(&name) {
+                let merged = match own_objects.get(&name) {
                     // The same file, included twice.
                     Some(existing) if existing.position == object.position => continue,
                     // With `!reset` or `!override`, the document discards the included object.
@@ -316,7 +313,7 @@ fn include(
                     }
                     None => object,
                 };
-                own.insert(name, merged);
+                own_objects.insert(name, merged);
             }
         }
     }
@@ -324,43 +321,41 @@ fn include(
 }
 
 /// The merged files of an entry of `include`.
-fn included(item: &Item, variables: &Variables, trail: &mut Vec<PathBuf>) -> Option<Node> {
+fn read_included(item: &Item, variables: &Variables, trail: &mut Vec<PathBuf>) -> Option<Node> {
     let context = item.context;
-    let file = &item.node.position.file;
-    let resolve = |path: &str| context.resolve(file, path);
-    let (paths, directory, env_files) = if item.node.map().is_some() {
+    let mut directory = None;
+    let mut env_files = vec![];
+    let paths: Vec<PathBuf> = if item.is_map() {
         let mut fields = item.fields()?;
-        fields.required("path");
-        let paths = fields.texts("path");
-        let directory = fields.get("project_directory").and_then(|item| item.text());
-        let env_files = fields.texts("env_file");
-        fields.finish();
-        (paths, directory.map(resolve), env_files)
+        fields.report_if_missing("path");
+        let names = fields.texts("path");
+        let directory_name = fields.get("project_directory").and_then(|field| field.text());
+        directory = directory_name.map(|name| item.resolve_path(name));
+        env_files = fields.texts("env_file").iter().map(|name| item.resolve_path(name)).collect();
+        fields.report_unknown_keys();
+        names.iter().map(|name| item.resolve_path(name)).collect()
     } else {
-        (vec![item.text()?.to_owned()], None, vec![])
+        vec![item.resolve_path(item.text()?)]
     };
-    let paths: Vec<PathBuf> = paths.iter().map(|path| resolve(path)).collect();
     if let Some(repeated) = paths.iter().find(|path| trail.contains(path)) {
         item.error(format_args!("{} includes itself", repeated.display()));
         return None;
     }
-    if trail.len() > INCLUDES_MAX {
-        item.error(format_args!("files are included deeper than {INCLUDES_MAX} levels"));
+    if trail.len() > INCLUDING_FILES_MAX {
+        item.error(format_args!("files are included deeper than {INCLUDING_FILES_MAX} levels"));
         return None;
     }
     let documents = parse(context, &paths, directory)?;
     let mut variables = variables.clone();
-    let env_files = if env_files.is_empty() {
-        context.env_files_in(&documents.directory)
-    } else {
-        env_files.iter().map(|path| resolve(path)).collect()
-    };
+    if env_files.is_empty() {
+        env_files.extend(context.dotenv_in(&documents.directory));
+    }
     for (name, error) in context.add_variables(&mut variables, &env_files) {
         item.error(format_args!("{name}: {error}"));
     }
-    let length = trail.len();
+    let outer_len = trail.len();
     trail.extend(paths);
     let merged = documents.merge(context, &variables, trail);
-    trail.truncate(length);
+    trail.truncate(outer_len);
     merged
 }

@@ -1,4 +1,4 @@
-//! Variables in values: `$NAME`, `${NAME}`, `${NAME:-default}`, `${NAME:?error}` and `${NAME:+other}`.
+//! Variables in values: `$NAME`, `${NAME}`, `${NAME:-default}`, `${NAME:?error}`, `${NAME:+other}`.
 
 /// Maximum depth of defaults within defaults.
 const DEPTH_MAX: usize = 16;
@@ -6,27 +6,29 @@ const DEPTH_MAX: usize = 16;
 /// Maximum length of the result, in bytes. The largest config that a file can define inline fits.
 const BYTES_MAX: usize = 1 << 20;
 
-/// Replaces the variables of a text. `missing` receives the names of those without value and default.
+/// Replaces the variables of a text. `report_missing` receives each unset one that has no default.
 pub(crate) fn interpolate(
     text: &str,
     lookup: &dyn Fn(&str) -> Option<String>,
-    missing: &mut dyn FnMut(&str),
+    report_missing: &mut dyn FnMut(&str),
 ) -> Result<String, String> {
-    let mut template =
-        Template { rest: text, lookup, missing, output: String::with_capacity(text.len()) };
+    let output = String::with_capacity(text.len());
+    let mut expander = Expander { rest: text, lookup, report_missing, output };
     let is_used = true;
-    template.expand(is_used, 0)?;
-    Ok(template.output)
+    let depth = 0;
+    expander.expand(is_used, depth)?;
+    Ok(expander.output)
 }
 
-struct Template<'t> {
+struct Expander<'t> {
+    /// The input that is not parsed yet.
     rest: &'t str,
     lookup: &'t dyn Fn(&str) -> Option<String>,
-    missing: &'t mut dyn FnMut(&str),
+    report_missing: &'t mut dyn FnMut(&str),
     output: String,
 }
 
-impl<'t> Template<'t> {
+impl<'t> Expander<'t> {
     /// Processes the text up to its end or, in a default, up to the closing brace. `is_used` is
     /// false in a branch that is only parsed, such as the default of a variable that is set.
     fn expand(&mut self, is_used: bool, depth: usize) -> Result<(), String> {
@@ -36,7 +38,7 @@ impl<'t> Template<'t> {
         // Braces within a default, such as those of a Go template.
         let mut open_braces = 0_usize;
         loop {
-            let is_special = |c: char| c == '$' || (depth > 0 && matches!(c, '{' | '}'));
+            let is_special = |next: char| next == '$' || (depth > 0 && matches!(next, '{' | '}'));
             let Some(at) = self.rest.find(is_special) else {
                 self.push(self.rest, is_used)?;
                 self.rest = "";
@@ -55,6 +57,7 @@ impl<'t> Template<'t> {
                     open_braces -= 1;
                     self.push("}", is_used)?;
                 }
+                // The only other special character is `{`.
                 _ => {
                     open_braces += 1;
                     self.push("{", is_used)?;
@@ -65,56 +68,59 @@ impl<'t> Template<'t> {
 
     /// Processes a variable after its `$`.
     fn variable(&mut self, is_used: bool, depth: usize) -> Result<(), String> {
-        if let Some(rest) = self.rest.strip_prefix('$') {
-            self.rest = rest;
+        if self.skip('$') {
             return self.push("$", is_used);
         }
-        let Some(rest) = self.rest.strip_prefix('{') else {
+        if !self.skip('{') {
             return match self.take_name() {
                 Some(name) => self.push_variable(name, is_used),
                 // Regular expressions and password hashes have a plain `$`.
                 None => self.push("$", is_used),
             };
-        };
-        self.rest = rest;
+        }
         let problem = "${ must be followed by the name of a variable: write $$ for a plain $";
         let name = self.take_name().ok_or(problem)?;
-        if let Some(rest) = self.rest.strip_prefix('}') {
-            self.rest = rest;
+        if self.skip('}') {
             return self.push_variable(name, is_used);
         }
         // With a colon before the operator, an empty variable counts as unset.
-        let after_colon = self.rest.strip_prefix(':');
-        let operator = after_colon.unwrap_or(self.rest);
-        let value = if is_used { (self.lookup)(name) } else { None };
-        let value = value.filter(|value| after_colon.is_none() || !value.is_empty());
-        self.rest = operator.get(1..).unwrap_or_default();
-        match operator.as_bytes().first() {
-            Some(b'-') => {
-                self.expand(is_used && value.is_none(), depth + 1)?;
-                self.push(&value.unwrap_or_default(), is_used)
+        let has_colon = self.skip(':');
+        let found = if is_used { (self.lookup)(name) } else { None };
+        let value = found.filter(|text| !has_colon || !text.is_empty());
+        if self.skip('-') {
+            // Only one of the default and the value adds to the output.
+            self.expand(is_used && value.is_none(), depth + 1)?;
+            self.push(&value.unwrap_or_default(), is_used)
+        } else if self.skip('+') {
+            self.expand(is_used && value.is_some(), depth + 1)
+        } else if self.skip('?') {
+            // The reason can have variables, so it is expanded into the output and read back.
+            let start = self.output.len();
+            let is_missing = is_used && value.is_none();
+            self.expand(is_missing, depth + 1)?;
+            if is_missing {
+                let reason = &self.output[start..];
+                let separator = if reason.is_empty() { "" } else { ": " };
+                return Err(format!("variable {name} is required{separator}{reason}"));
             }
-            Some(b'+') => self.expand(is_used && value.is_some(), depth + 1),
-            Some(b'?') => {
-                let start = self.output.len();
-                let is_missing = is_used && value.is_none();
-                self.expand(is_missing, depth + 1)?;
-                if is_missing {
-                    let reason = &self.output[start..];
-                    let separator = if reason.is_empty() { "" } else { ": " };
-                    return Err(format!("variable {name} is required{separator}{reason}"));
-                }
-                self.push(&value.unwrap_or_default(), is_used)
-            }
-            _ => Err(format!("expected \"}}\", \":-\", \":?\" or \":+\" after ${{{name}")),
+            self.push(&value.unwrap_or_default(), is_used)
+        } else {
+            Err(format!("expected \"}}\", \":-\", \":?\" or \":+\" after ${{{name}"))
         }
     }
 
+    /// Consumes the next character if it is the expected one, and returns whether it was.
+    fn skip(&mut self, expected: char) -> bool {
+        let Some(rest) = self.rest.strip_prefix(expected) else { return false };
+        self.rest = rest;
+        true
+    }
+
     fn take_name(&mut self) -> Option<&'t str> {
-        let is_part = |c: char| c.is_ascii_alphanumeric() || c == '_';
-        let end = self.rest.find(|c| !is_part(c)).unwrap_or(self.rest.len());
+        let ends_name = |next: char| !next.is_ascii_alphanumeric() && next != '_';
+        let end = self.rest.find(ends_name).unwrap_or(self.rest.len());
         let (name, rest) = self.rest.split_at(end);
-        if name.is_empty() || name.starts_with(|c: char| c.is_ascii_digit()) {
+        if name.is_empty() || name.starts_with(|first: char| first.is_ascii_digit()) {
             return None;
         }
         self.rest = rest;
@@ -127,7 +133,7 @@ impl<'t> Template<'t> {
         }
         let value = (self.lookup)(name);
         if value.is_none() {
-            (self.missing)(name);
+            (self.report_missing)(name);
         }
         self.push(&value.unwrap_or_default(), is_used)
     }
@@ -156,9 +162,9 @@ mod tests {
             "EMPTY" => Some(String::new()),
             _ => None,
         };
-        let mut unset = String::new();
-        let result = interpolate(text, &lookup, &mut |name| unset.push_str(name))?;
-        Ok(result + &unset)
+        let mut missing = String::new();
+        let result = interpolate(text, &lookup, &mut |name| missing.push_str(name))?;
+        Ok(result + &missing)
     }
 
     #[test]
@@ -168,9 +174,9 @@ mod tests {
             ("$V ${V}", "1.2 1.2"),
             ("x:$V-alpine", "x:1.2-alpine"),
             ("$$V $$", "$V $"),
-            ("${V:-d}${V-d}${EMPTY:-d}${EMPTY-d}", "1.21.2d"),
+            ("<${V:-d}> <${V-d}> <${EMPTY:-d}> <${EMPTY-d}>", "<1.2> <1.2> <d> <>"),
             ("${NO:-a b}${NO-}", "a b"),
-            ("${V:+set}${NO:+set}${EMPTY+set}${EMPTY:+set}", "setset"),
+            ("<${V:+set}> <${NO:+set}> <${EMPTY+set}> <${EMPTY:+set}>", "<set> <> <set> <>"),
             ("${NO:-${EMPTY:-${V}}}", "1.2"),
             ("${V:-${NO:?never used}}", "1.2"),
             ("${V:?must}", "1.2"),

@@ -2,9 +2,10 @@
 //!
 //! The crate has no I/O: a [`Source`] gives it files and variables. A file passes these steps:
 //!
-//! 1. `yaml` parses it to nodes with positions, within limits.
+//! 1. `yaml` parses it to a tree of values with positions, and limits its size and depth.
 //! 2. `files` replaces variables, adds included and extended files, and merges all of them.
-//! 3. `project` reads the typed values. `fields` reports those that do not fit, and unknown keys.
+//! 3. `project` reads the typed values: `container` those of any container, `local` those that only
+//!    apply without a swarm. `fields` reports values of the wrong type, and unknown keys.
 //! 4. `stack` converts the project to objects of a cluster, `containers` to those of one machine.
 
 mod attachments;

@@ -9,10 +9,10 @@ use types::container_spec::SystemPaths;
 use types::local::{
     CPU_PERIODS, HostMode, IpcMode, LocalSpec, NetworkEndpoint, NetworkMode, PidMode, RestartPolicy,
 };
+use types::volume::LOCAL_DRIVER;
 
-use crate::fields::{Fields, Item};
+use crate::fields::Fields;
 use crate::ports;
-use crate::source::Dialect;
 
 /// Settings of a local container, in addition to those of the task.
 #[derive(Clone, Debug, Default)]
@@ -20,26 +20,29 @@ pub(crate) struct Local {
     /// Lacks the task and the networks of the project, which `Project::container` adds. Its `links`
     /// and `volumes_from` still name services, not containers.
     pub(crate) spec: LocalSpec,
-    /// The service in `network_mode: service:NAME`; the next two fields are for `pid` and `ipc`.
+    /// The service in `network_mode: service:NAME`.
     pub(crate) network_of: Option<String>,
+    /// The service in `pid: service:NAME`.
     pub(crate) pid_of: Option<String>,
+    /// The service in `ipc: service:NAME`.
     pub(crate) ipc_of: Option<String>,
+    /// Links to containers outside of the project, as `CONTAINER[:ALIAS]`.
     pub(crate) external_links: Vec<String>,
-    /// Driver of anonymous volumes; empty for the default.
+    /// Driver of anonymous volumes; empty for the default, as in a mount.
     pub(crate) volume_driver: String,
 }
 
 impl Local {
     /// Whether the container is on the networks of the project.
-    pub(crate) fn has_networks(&self) -> bool {
+    pub(crate) fn uses_project_networks(&self) -> bool {
         let mode = &self.spec.network_mode;
-        // `Listed` is the mode without the key `network_mode`: the key `networks` applies.
         let is_default = matches!(mode, NetworkMode::Named(name) if name == "default");
+        // `Listed` is the mode without the key `network_mode`: the key `networks` applies.
         self.network_of.is_none() && (*mode == NetworkMode::Listed || is_default)
     }
 
-    /// Sets the MAC address on the network that `network_mode` names. Only an endpoint can hold the
-    /// address, so the network moves from the mode to the list of endpoints.
+    /// Sets the MAC address on the network that `network_mode` names; other modes ignore it. Only
+    /// an endpoint can hold the address, so the network becomes one, and the mode becomes `Listed`.
     pub(crate) fn set_mac_address(&mut self, mac_address: String) {
         let mode = &mut self.spec.network_mode;
         if matches!(mode, NetworkMode::Bridge | NetworkMode::Named(_)) {
@@ -52,18 +55,20 @@ impl Local {
     }
 }
 
-pub(crate) fn local(fields: &mut Fields, restart: RestartPolicy) -> Local {
-    let exposed = fields.items("expose");
-    let exposed = exposed.iter().filter_map(|item| item.parse(syntax::port::exposed));
-    let exposed_ports = exposed.flatten().collect();
+/// Reads the local settings. A stack also validates `expose`, which has no effect there.
+pub(crate) fn read(fields: &mut Fields, restart: RestartPolicy) -> Local {
+    let exposed = fields.items_or_text("expose");
+    let exposed_ports =
+        exposed.iter().filter_map(|item| item.parse(syntax::port::exposed)).flatten().collect();
     let (network_mode, network_of) = namespace_mode(fields, "network_mode");
-    if fields.item.context.input.dialect == Dialect::Stack {
+    if !fields.item.context.is_local() {
         return of_stack(network_mode);
     }
     let (pid_mode, pid_of) = namespace_mode::<PidMode>(fields, "pid");
     let (ipc_mode, ipc_of) = namespace_mode(fields, "ipc");
-    let (ports, port_ranges) = ports::of_node(fields);
-    let driver = fields.requested("volume_driver").and_then(|item| item.text());
+    let (ports, port_ranges) = ports::of_local_container(fields);
+    let driver = fields.get_if_enabled("volume_driver").and_then(|item| item.text());
+    let is_unconfined = fields.texts("security_opt").iter().any(|text| text == UNCONFINED_PATHS);
     let spec = LocalSpec {
         task: Arc::default(),
         network_mode,
@@ -74,7 +79,7 @@ pub(crate) fn local(fields: &mut Fields, restart: RestartPolicy) -> Local {
         restart,
         privileged: fields.flag("privileged").unwrap_or_default(),
         pid_mode,
-        // `private` is the default. It is stored as unset, so that adding it replaces no container.
+        // `private` is the default, so it must not change the spec, or `up` recreates containers.
         ipc_mode: match ipc_mode {
             IpcMode::Private => IpcMode::Unset,
             mode => mode,
@@ -85,16 +90,13 @@ pub(crate) fn local(fields: &mut Fields, restart: RestartPolicy) -> Local {
         cgroupns_mode: fields.parse("cgroup", HostMode::of_cgroups).unwrap_or_default(),
         links: fields.texts("links"),
         cgroup_parent: fields.text("cgroup_parent"),
-        storage_bytes: storage_bytes(fields),
+        storage_bytes: storage_bytes(fields).unwrap_or_default(),
         annotations: fields.labels("annotations"),
-        // The default has empty lists, so that no paths are masked or read-only.
-        system_paths: fields
-            .texts("security_opt")
-            .iter()
-            .any(|option| option == UNCONFINED_PATHS)
-            .then(SystemPaths::default),
+        // For `systempaths=unconfined`, empty lists ensure that no paths are masked or read-only.
+        system_paths: is_unconfined.then(SystemPaths::default),
+        // A period that the kernel would reject is replaced by the default one.
         cpu_period_us: fields.number("cpu_period").filter(|period| CPU_PERIODS.contains(period)),
-        // Compose files have no keys for these.
+        // Only the command line and Docker's API can set these.
         shell: vec![],
         console_size: None,
         publish_all: false,
@@ -108,7 +110,7 @@ pub(crate) fn local(fields: &mut Fields, restart: RestartPolicy) -> Local {
         pid_of,
         ipc_of,
         external_links: fields.texts("external_links"),
-        volume_driver: driver.filter(|name| *name != "local").unwrap_or_default().to_owned(),
+        volume_driver: driver.filter(|name| *name != LOCAL_DRIVER).unwrap_or_default().to_owned(),
     }
 }
 
@@ -122,7 +124,7 @@ fn of_stack(network_mode: NetworkMode) -> Local {
     local
 }
 
-/// Reads the mode of a namespace, or the name in `service:NAME`.
+/// Returns the mode of a namespace. For `service:NAME`, returns the default mode and the name.
 fn namespace_mode<T>(fields: &mut Fields, key: &'static str) -> (T, Option<String>)
 where
     T: Default + FromStr<Err: Display>,
@@ -138,18 +140,17 @@ where
 }
 
 fn userns_mode(fields: &mut Fields) -> HostMode {
-    let Some(item) = fields.requested("userns_mode") else { return HostMode::default() };
+    let Some(item) = fields.get_if_enabled("userns_mode") else { return HostMode::default() };
     item.text().unwrap_or_default().parse().unwrap_or_else(|_| {
-        item.unsupported("user namespaces are a setting of the node: remove it");
+        item.reject_unsupported("user namespaces are a setting of the node: remove it");
         HostMode::default()
     })
 }
 
-/// The size limit of the writable layer; 0 for none.
-fn storage_bytes(fields: &mut Fields) -> u64 {
-    let options = fields.requested("storage_opt");
-    let Some(mut options) = options.as_ref().and_then(Item::fields) else { return 0 };
+/// The size limit of the writable layer.
+fn storage_bytes(fields: &mut Fields) -> Option<u64> {
+    let mut options = fields.get_if_enabled("storage_opt")?.fields()?;
     let size = options.bytes("size");
-    options.finish();
-    size.unwrap_or_default()
+    options.report_unknown_keys();
+    size
 }

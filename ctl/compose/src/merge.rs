@@ -13,9 +13,10 @@
 
 use indexmap::map::Entry;
 
-use crate::mounts;
+use crate::fields::split_pair;
 use crate::node::{Map, Node, Tag, Value};
 use crate::source::Dialect;
+use crate::{mounts, ports};
 
 /// Merges the `later` value into the `earlier` one. `path` has the keys that lead to both.
 pub(crate) fn merge(earlier: Node, later: Node, path: &mut Vec<String>, dialect: Dialect) -> Node {
@@ -57,11 +58,10 @@ pub(crate) fn merge(earlier: Node, later: Node, path: &mut Vec<String>, dialect:
 /// Converts the short syntax of `build`, a text, to a map with the key `context`.
 fn with_context(node: Node) -> Node {
     match node.value {
-        Value::Text(_) => Node {
-            position: node.position.clone(),
-            tag: Tag::Merge,
-            value: Value::Map(Map::from([("context".to_owned(), node)])),
-        },
+        Value::Text(_) => {
+            let position = node.position.clone();
+            Node::new(&position, Value::Map(Map::from([("context".to_owned(), node)])))
+        }
         Value::Null | Value::List(_) | Value::Map(_) => node,
     }
 }
@@ -156,19 +156,15 @@ fn merge_maps(mut earlier: Map, later: Map, path: &mut Vec<String>, dialect: Dia
 
 fn merge_lists(earlier: Vec<Node>, later: Vec<Node>, rule: Rule, dialect: Dialect) -> Vec<Node> {
     // A range of ports is split into single ports, so that a later file can replace one of them.
-    let split = |items: Vec<Node>| -> Vec<Node> {
-        match rule {
-            Rule::Ports => {
-                items.into_iter().flat_map(|item| crate::ports::separate(item, dialect)).collect()
-            }
-            _ => items,
-        }
+    let split = |item: Node| match rule {
+        Rule::Ports => ports::split_range(item, dialect),
+        _ => vec![item],
     };
-    // By key, so that long lists are merged in linear time.
+    // Items are indexed by their identity, so that long lists are merged in linear time.
     let mut merged = indexmap::IndexMap::new();
-    for (index, item) in split(earlier).into_iter().chain(split(later)).enumerate() {
+    for (index, item) in earlier.into_iter().chain(later).flat_map(split).enumerate() {
         let key = match rule {
-            Rule::Ports => crate::ports::merge_key(&item, dialect),
+            Rule::Ports => ports::merge_key(&item, dialect),
             Rule::Volumes => mounts::target(&item),
             Rule::Devices => device_path(&item),
             Rule::Contents => content_key(&item, dialect),
@@ -200,6 +196,7 @@ fn content_key(item: &Node, dialect: Dialect) -> Option<String> {
     name.map(str::to_owned)
 }
 
+/// Converts a list of texts to a map; `entry` splits each text. Other values are unchanged.
 fn list_to_map(node: Node, entry: fn(&str) -> (String, Value)) -> Node {
     let Node { position, tag, value } = node;
     let value = match value {
@@ -216,10 +213,8 @@ fn list_to_map(node: Node, entry: fn(&str) -> (String, Value)) -> Node {
 }
 
 fn pair_entry(text: &str) -> (String, Value) {
-    match text.split_once('=') {
-        Some((key, value)) => (key.to_owned(), Value::Text(value.to_owned())),
-        None => (text.to_owned(), Value::Null),
-    }
+    let (key, value) = split_pair(text);
+    (key, value.map_or(Value::Null, Value::Text))
 }
 
 fn name_entry(text: &str) -> (String, Value) {
@@ -235,8 +230,8 @@ fn text_to_list(node: Node) -> Node {
     }
 }
 
-/// Converts a map with one or more addresses for each name to a list. Invalid values stay, so that they
-/// are reported.
+/// Converts a map with one or more addresses for each name to a list of `NAME=IP`. Invalid values
+/// stay, so that they are reported.
 fn host_list(node: Node) -> Node {
     let Node { position, value, .. } = without_tags(node);
     let Value::Map(map) = value else { return Node::new(&position, value) };

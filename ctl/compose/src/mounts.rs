@@ -4,43 +4,39 @@ use types::container_spec::{BindRecursive, Mount, MountKind, Propagation, Relabe
 
 use crate::fields::{Fields, Item};
 use crate::node::Node;
-use crate::source::Dialect;
 
 /// All mounts of a service. The source of a volume is its key in the top-level `volumes`.
 pub(crate) fn mounts(fields: &mut Fields) -> Vec<Mount> {
-    let volumes = fields.get("volumes").map_or_else(Vec::new, |item| item.items());
-    let mut mounts: Vec<Mount> = volumes.iter().filter_map(mount).collect();
-    let tmpfs = fields.items("tmpfs");
-    mounts.extend(tmpfs.iter().filter_map(tmpfs_mount));
+    // Unlike `volumes`, the key `tmpfs` also accepts a single text.
+    let mut mounts: Vec<Mount> = fields.list("volumes").iter().filter_map(read_mount).collect();
+    mounts.extend(fields.items_or_text("tmpfs").iter().filter_map(tmpfs_mount));
     mounts
 }
 
 fn tmpfs_mount(item: &Item) -> Option<Mount> {
     let mount = item.parse(syntax::tmpfs::tmpfs)?;
-    if item.context.input.dialect != Dialect::Stack {
+    if item.context.is_local() {
         return Some(mount);
     }
-    // `docker stack deploy` ignores the key `tmpfs`, so both outcomes below warn the user.
+    // `docker stack deploy` ignores the key `tmpfs`, so a stack warns whether it applies it or not.
     if let Some(option) = mount.tmpfs_options.first() {
-        item.ignored(format_args!("it has no effect: services lack the option {option:?}"));
+        item.warn_ineffective(format!("it has no effect: services lack the option {option:?}"));
         return None;
     }
-    item.warning(crate::unsupported::IS_APPLIED);
+    item.warning(crate::unsupported::APPLIED_NOTE);
     Some(mount)
 }
 
-fn mount(item: &Item) -> Option<Mount> {
-    let mut mount = match item.node.map() {
-        None => short_syntax(item)?,
-        Some(_) => long_syntax(item)?,
-    };
+fn read_mount(item: &Item) -> Option<Mount> {
+    let is_short_syntax = !item.is_map();
+    let mut mount = if is_short_syntax { short_syntax(item)? } else { long_syntax(item)? };
+    // The target is stored as text, and only parsed here to validate it.
     if let Err(error) = mount.target.value() {
         item.error(error);
     }
-    let is_local = item.context.input.dialect == Dialect::Compose;
-    if mount.kind == MountKind::Bind && item.node.map().is_none() {
+    if mount.kind == MountKind::Bind && is_short_syntax {
         // The short syntax creates a missing source locally, but not on the nodes of a swarm.
-        mount.bind.create_mountpoint = is_local;
+        mount.bind.create_mountpoint = item.context.is_local();
     }
     Some(mount)
 }
@@ -49,18 +45,18 @@ fn mount(item: &Item) -> Option<Mount> {
 fn short_syntax(item: &Item) -> Option<Mount> {
     let text = &without_unknown_options(item, item.text()?);
     let Some((source, rest)) = text.split_once(':').filter(|(source, _)| is_path(source)) else {
-        return item.check(text, syntax::volume::volume(text));
+        return item.ok_or_report(text, syntax::volume::volume(text));
     };
     if !rest.starts_with('/') {
         return if source.starts_with('/') {
-            // `/data:ro` has no source.
+            // `/data:ro` is a target with options, so it is parsed as written.
             item.parse(syntax::volume::volume)
         } else {
-            item.check(text, Err("the path in the container must be absolute"))
+            item.ok_or_report(text, Err("the path in the container must be absolute"))
         };
     }
     // The parser only accepts absolute sources, so `/` stands in for the real one.
-    let mount = item.check(text, syntax::volume::volume(&format!("/:{rest}")))?;
+    let mount = item.ok_or_report(text, syntax::volume::volume(&format!("/:{rest}")))?;
     Some(Mount { source: host_path(item, source), ..mount })
 }
 
@@ -75,12 +71,13 @@ fn without_unknown_options(item: &Item, text: &str) -> String {
         texts.iter().any(|text| syntax::volume::volume(text).is_ok())
     };
     let (known, unknown): (Vec<&str>, Vec<&str>) = options.split(',').partition(is_known);
+    // A relative target is an error, which must quote the text as the user wrote it.
     if unknown.is_empty() || !target.starts_with('/') {
         return text.to_owned();
     }
-    let unknown = unknown.join(",");
+    let names = unknown.join(",");
     item.warning(format_args!(
-        "unknown option {unknown:?} has no effect: use ro, rw, nocopy, z, Z or a propagation"
+        "unknown option {names:?} has no effect: use ro, rw, nocopy, z, Z or a propagation"
     ));
     format!("{source}:{target}:{}", known.join(","))
 }
@@ -90,14 +87,12 @@ fn is_path(source: &str) -> bool {
 }
 
 fn host_path(item: &Item, path: &str) -> String {
-    let file = &item.node.position.file;
-    let path = item.context.resolve(file, path);
-    path.to_string_lossy().into_owned()
+    item.resolve_path(path).to_string_lossy().into_owned()
 }
 
 fn long_syntax(item: &Item) -> Option<Mount> {
     let mut fields = item.fields()?;
-    fields.required("type")?;
+    fields.report_if_missing("type");
     let kind = match fields.choice("type", &["volume", "bind", "tmpfs", "image"])? {
         "bind" => MountKind::Bind,
         "tmpfs" => MountKind::Tmpfs,
@@ -105,7 +100,7 @@ fn long_syntax(item: &Item) -> Option<Mount> {
         _ => MountKind::Volume,
     };
     let source = fields.text("source");
-    fields.required("target");
+    fields.report_if_missing("target");
     let mut mount = Mount {
         kind,
         target: fields.text("target").into(),
@@ -123,7 +118,7 @@ fn long_syntax(item: &Item) -> Option<Mount> {
     // This key is accepted and ignored, because it only has an effect on macOS.
     fields.text("consistency");
     read_options(&mut fields, &mut mount);
-    fields.finish();
+    fields.report_unknown_keys();
     Some(mount)
 }
 
@@ -151,18 +146,18 @@ fn read_options(fields: &mut Fields, mount: &mut Mount) {
             MountKind::Tmpfs => {
                 mount.tmpfs_size_bytes = options.bytes("size").unwrap_or_default();
                 mount.tmpfs_mode =
-                    options.get("mode").and_then(|item| mode(&item)).unwrap_or_default();
+                    options.get("mode").as_ref().and_then(file_mode).unwrap_or_default();
             }
             MountKind::Image => mount.image.subpath = options.text("subpath"),
         }
-        options.finish();
+        options.report_unknown_keys();
     }
 }
 
 fn read_bind_options(options: &mut Fields, mount: &mut Mount) {
     let propagations = ["rprivate", "private", "rshared", "shared", "rslave", "slave"];
-    let propagation = options.choice("propagation", &propagations);
-    mount.bind.propagation = match propagation {
+    // The variants with and without `r` have the same effect.
+    mount.bind.propagation = match options.choice("propagation", &propagations) {
         Some("rshared" | "shared") => Propagation::Rshared,
         Some("rslave" | "slave") => Propagation::Rslave,
         _ => Propagation::Rprivate,
@@ -179,17 +174,18 @@ fn read_bind_options(options: &mut Fields, mount: &mut Mount) {
         Some(_) => Relabel::Private,
         None => Relabel::None,
     };
-    let is_local = options.item.context.input.dialect == Dialect::Compose;
+    let is_local = options.item.context.is_local();
     mount.bind.create_mountpoint = options.flag("create_host_path").unwrap_or(is_local);
 }
 
-/// Reads a file mode in octal notation. Without a leading zero, Docker reads a number as decimal.
-pub(crate) fn mode(item: &Item) -> Option<u32> {
+/// Reads a file mode. As in Docker, it is octal with a leading zero, and otherwise decimal.
+pub(crate) fn file_mode(item: &Item) -> Option<u32> {
     let mode = item.parse(parse_mode)?;
     let text = item.text()?;
     if !text.starts_with('0') && text.bytes().all(|byte| matches!(byte, b'0'..=b'7')) {
         item.warning(format_args!(
-            "as in Docker, this decimal number is the mode 0{mode:o}: write 0{text} if you mean that mode"
+            "as in Docker, this decimal number is the mode 0{mode:o}: write 0{text} if you mean \
+             that mode"
         ));
     }
     Some(mode)
@@ -204,7 +200,7 @@ fn parse_mode(text: &str) -> Result<u32, &'static str> {
     mode.map_err(|_| "it must be a file mode such as 0440")
 }
 
-/// The path in the container, by which later files replace a mount.
+/// The path in the container. When files are merged, a later mount replaces one with that path.
 pub(crate) fn target(node: &Node) -> Option<String> {
     let target = match node.text() {
         // The source does not matter, and can have any form.
@@ -224,7 +220,7 @@ mod tests {
     use super::parse_mode;
 
     #[test]
-    fn modes_are_octal() {
+    fn modes_are_octal_only_with_a_leading_zero() {
         for (text, expected) in [("0440", 0o440), ("0o440", 0o440), ("0", 0), ("288", 0o440)] {
             assert_eq!(parse_mode(text), Ok(expected), "{text}");
         }

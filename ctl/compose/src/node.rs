@@ -4,9 +4,10 @@ use indexmap::IndexMap;
 
 use crate::problem::Position;
 
-/// A YAML value. In a map, its position is that of its key.
+/// A YAML value.
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
+    /// Where the value is in the file; for a value in a map, where its key is.
     pub(crate) position: Position,
     pub(crate) tag: Tag,
     pub(crate) value: Value,
@@ -57,13 +58,14 @@ impl Node {
         self.map()?.get(key)
     }
 
-    /// The size of this tree for the limit on input: one for each value, and more for long texts.
-    pub(crate) fn count(&self) -> usize {
+    /// The cost of this tree in the [`crate::yaml::Budget`], which keeps aliases from exhausting
+    /// memory: one for each value, and more for long texts.
+    pub(crate) fn cost(&self) -> usize {
         1 + match &self.value {
             Value::Null => 0,
             Value::Text(text) => text.len() / crate::yaml::TEXT_BYTES_PER_VALUE,
-            Value::List(items) => items.iter().map(Self::count).sum(),
-            Value::Map(map) => map.values().map(Self::count).sum(),
+            Value::List(items) => items.iter().map(Self::cost).sum(),
+            Value::Map(map) => map.values().map(Self::cost).sum(),
         }
     }
 }

@@ -1,21 +1,30 @@
-//! Networks, volumes, secrets and configs of an application.
+//! Networks, volumes, secrets and configs of a project.
+
+use std::io::ErrorKind;
+use std::path::Path;
 
 use types::network::{AddressPool, NetworkDriver};
 use types::secret::{CONFIG_BYTES_MAX, ContentSpec, Driver, SECRET_BYTES_MAX};
 use types::volume::DriverConfig;
 use types::{Labels, NetworkSpec, SecretBytes};
 
-use crate::fields::{Fields, Item};
-use crate::source::Dialect;
+use crate::fields::{Fields, Item, parse_flag, parse_ip};
 
 /// A network, volume, secret or config.
 #[derive(Clone, Debug)]
 pub(crate) struct Object<T> {
     /// Its key in the files.
     pub(crate) key: String,
+    /// The name that the files set, instead of one that is derived from the key.
     pub(crate) name: Option<String>,
-    /// `None` if it is external: it exists already, and the application only uses it.
+    /// `None` if it is external: it exists already, and the project only uses it.
     pub(crate) spec: Option<T>,
+}
+
+impl<T> Object<T> {
+    pub(crate) fn is_external(&self) -> bool {
+        self.spec.is_none()
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -42,48 +51,48 @@ pub(crate) struct Network {
 }
 
 /// Reads the objects of a top-level section whose keys pass `is_needed`.
-pub(crate) fn objects<'a, T>(
+pub(crate) fn read_section<'a, T>(
     root: &mut Fields<'a>,
     section: &'static str,
     is_needed: impl Fn(&str) -> bool,
     read_spec: impl Fn(&mut Fields<'a>) -> T,
 ) -> Vec<Object<T>> {
-    let entries = root.get(section).map_or_else(Vec::new, |item| item.entries());
-    let needed = entries.into_iter().filter(|(key, _)| is_needed(key));
-    let objects = needed.filter_map(|(key, item)| {
-        let mut fields = item.fields()?;
-        let name = fields.text("name");
-        let (is_external, name) = external(&mut fields, name);
+    let mut objects = vec![];
+    for (key, item) in root.entries(section).into_iter().filter(|(key, _)| is_needed(key)) {
+        let Some(mut fields) = item.fields() else { continue };
+        let mut name = fields.optional_text("name");
+        let is_external =
+            fields.get("external").is_some_and(|flag| read_external(&flag, &mut name));
         let spec = if is_external {
             reject_external_settings(&item);
-            let is_local = item.context.input.dialect == Dialect::Compose;
-            if is_local && matches!(section, "secrets" | "configs") {
+            if item.context.is_local() && matches!(section, "secrets" | "configs") {
                 item.error("only services of a swarm can use external ones: use \"file\"");
             }
             None
         } else {
             let spec = read_spec(&mut fields);
-            fields.finish();
+            fields.report_unknown_keys();
             Some(spec)
         };
-        Some(Object { key: key.to_owned(), name: Some(name).filter(|name| !name.is_empty()), spec })
-    });
-    objects.collect()
+        objects.push(Object { key: key.to_owned(), name, spec });
+    }
+    objects
 }
 
-/// Returns whether an object is external, and its name: `name`, or else `external.name`, or empty.
-fn external(fields: &mut Fields, name: String) -> (bool, String) {
-    let Some(item) = fields.get("external") else { return (false, name) };
-    if item.node.map().is_none() {
-        return (item.flag().unwrap_or_default(), name);
+/// Reads the value of `external`: a boolean, or a map that means true and can supply the `name`.
+fn read_external(item: &Item, name: &mut Option<String>) -> bool {
+    if !item.is_map() {
+        return item.parse(parse_flag).unwrap_or_default();
     }
-    let Some(mut inner) = item.fields() else { return (true, name) };
-    let inner_name = inner.text("name");
-    inner.finish();
-    if !name.is_empty() && !inner_name.is_empty() {
+    let Some(mut fields) = item.fields() else { return true };
+    let external_name = fields.optional_text("name");
+    fields.report_unknown_keys();
+    if name.is_none() {
+        *name = external_name;
+    } else if external_name.is_some() {
         item.error("the name is set twice: remove \"external.name\"");
     }
-    (true, if name.is_empty() { inner_name } else { name })
+    true
 }
 
 /// An external object exists already, so any key except its name would have no effect.
@@ -91,21 +100,21 @@ fn reject_external_settings(item: &Item) {
     for (key, value) in item.entries() {
         if !matches!(key, "name" | "external") && !key.starts_with("x-") {
             let message = "it has no effect on an external object: remove it or \"external\"";
-            value.unsupported(message);
+            value.reject_unsupported(message);
         }
     }
 }
 
-pub(crate) fn network(fields: &mut Fields) -> Network {
+pub(crate) fn read_network(fields: &mut Fields) -> Network {
     let mut options = fields.labels("driver_opts");
+    // As in Docker, the option `encrypted` without a value means true.
     let encrypted = options.remove("encrypted");
-    if let Some(other) =
-        encrypted.as_deref().filter(|value| !matches!(*value, "" | "true" | "false"))
+    if let Some(value) = encrypted.as_deref()
+        && !matches!(value, "" | "true" | "false")
     {
-        let message = format!("driver option encrypted: {other:?} must be true or false");
-        fields.item.error(message);
+        fields.item.error(format_args!("driver option encrypted: {value:?} must be true or false"));
     }
-    let driver = fields.parse("driver", network_driver).flatten();
+    let driver = fields.parse("driver", parse_network_driver).flatten();
     let spec = NetworkSpec {
         labels: fields.labels("labels"),
         options,
@@ -114,79 +123,75 @@ pub(crate) fn network(fields: &mut Fields) -> Network {
         ipv6: fields.flag("enable_ipv6").unwrap_or_default(),
         internal: fields.flag("internal").unwrap_or_default(),
         attachable: fields.flag("attachable").unwrap_or_default(),
-        pools: fields.get("ipam").map_or_else(Vec::new, |item| pools(&item)),
+        pools: fields.section("ipam").map_or_else(Vec::new, read_pools),
         ..NetworkSpec::default()
     };
     Network { spec, driver }
 }
 
 /// Parses the name of a driver. `default` is valid, and means the same as no driver.
-fn network_driver(text: &str) -> Result<Option<NetworkDriver>, &'static str> {
-    match NetworkDriver::ALL.into_iter().find(|driver| driver.to_string() == text) {
-        None if text != "default" => Err("use overlay, bridge, macvlan or ipvlan"),
-        driver => Ok(driver),
+fn parse_network_driver(text: &str) -> Result<Option<NetworkDriver>, &'static str> {
+    if text == "default" {
+        return Ok(None);
     }
+    let driver = NetworkDriver::ALL.into_iter().find(|driver| driver.to_string() == text);
+    driver.map(Some).ok_or("use overlay, bridge, macvlan or ipvlan")
 }
 
-fn pools(item: &Item) -> Vec<AddressPool> {
-    let Some(mut fields) = item.fields() else { return vec![] };
-    fields.choice("driver", &["default"]);
-    fields.unsupported("options", &[], "the default driver has none: remove it");
-    let pools = fields
-        .items("config")
-        .into_iter()
-        .filter_map(|item| {
-            let mut fields = item.fields()?;
-            let subnet = |text: &str| {
-                let subnet = text.parse::<ipnet::IpNet>();
-                subnet.map_err(|_| "it must be a subnet such as 10.1.0.0/24")
-            };
-            let address = |text: &str| text.parse().map_err(|_| "it must be an IP address");
-            let auxiliary = fields
-                .get("aux_addresses")
-                .map_or_else(Vec::new, |item| item.entries())
-                .into_iter();
-            let pool = AddressPool {
-                range: fields.parse("ip_range", subnet),
-                gateway: fields.parse("gateway", address),
-                aux: auxiliary
-                    .filter_map(|(name, item)| Some((name.to_owned(), item.parse(address)?)))
-                    .collect(),
-                subnet: fields.required("subnet")?.parse(subnet)?,
-            };
-            fields.finish();
-            Some(pool)
-        })
-        .collect();
-    fields.finish();
+fn read_pools(mut ipam: Fields) -> Vec<AddressPool> {
+    // There is only one driver, so the key is only validated.
+    ipam.choice("driver", &["default"]);
+    ipam.reject_if_set("options", "the default driver has none: remove it");
+    let pools = ipam.items_or_text("config").iter().filter_map(read_pool).collect();
+    ipam.report_unknown_keys();
     pools
 }
 
-pub(crate) fn volume(fields: &mut Fields) -> Volume {
+fn read_pool(item: &Item) -> Option<AddressPool> {
+    let mut fields = item.fields()?;
+    let parse_subnet = |text: &str| {
+        text.parse::<ipnet::IpNet>().map_err(|_| "it must be a subnet such as 10.1.0.0/24")
+    };
+    let aux_entries = fields.entries("aux_addresses").into_iter();
+    let pool = AddressPool {
+        range: fields.parse("ip_range", parse_subnet),
+        gateway: fields.parse("gateway", parse_ip),
+        aux: aux_entries
+            .filter_map(|(name, ip)| Some((name.into(), ip.parse(parse_ip)?)))
+            .collect(),
+        subnet: fields.required("subnet")?.parse(parse_subnet)?,
+    };
+    fields.report_unknown_keys();
+    Some(pool)
+}
+
+pub(crate) fn read_volume(fields: &mut Fields) -> Volume {
     Volume {
         driver: DriverConfig { name: fields.text("driver"), options: fields.labels("driver_opts") },
         labels: fields.labels("labels"),
     }
 }
 
-pub(crate) fn secret(fields: &mut Fields) -> Content {
-    let driver = Driver { name: fields.text("driver"), options: fields.labels("driver_opts") };
-    if fields.item.context.input.dialect == Dialect::Compose
-        && !driver.name.is_empty()
+pub(crate) fn read_secret(fields: &mut Fields) -> Content {
+    let driver_name = fields.optional_text("driver");
+    let options = fields.labels("driver_opts");
+    let driver = driver_name.map(|name| Driver { name, options });
+    if fields.item.context.is_local()
+        && driver.is_some()
         && let Some(item) = fields.get("driver")
     {
-        item.unsupported("only services of a swarm get secrets from drivers: use \"file\"");
+        item.reject_unsupported("only services of a swarm get secrets from drivers: use \"file\"");
     }
-    content(fields, SECRET_BYTES_MAX, Some(driver).filter(|driver| !driver.name.is_empty()))
+    read_content(fields, SECRET_BYTES_MAX, driver)
 }
 
-pub(crate) fn config(fields: &mut Fields) -> Content {
-    content(fields, CONFIG_BYTES_MAX, None)
+pub(crate) fn read_config(fields: &mut Fields) -> Content {
+    read_content(fields, CONFIG_BYTES_MAX, None)
 }
 
 /// The content of a secret or config, from a file, a variable or the value of a key. With a
 /// `driver`, it has none of them.
-fn content(fields: &mut Fields, bytes_max: usize, driver: Option<Driver>) -> Content {
+fn read_content(fields: &mut Fields, bytes_max: usize, driver: Option<Driver>) -> Content {
     let sources = ["file", "environment", "content"].map(|key| fields.get(key));
     let expected_sources = if driver.is_some() { 0 } else { 1 };
     if sources.iter().flatten().count() != expected_sources {
@@ -195,23 +200,9 @@ fn content(fields: &mut Fields, bytes_max: usize, driver: Option<Driver>) -> Con
         fields.item.error(message);
     }
     let context = fields.item.context;
-    let is_local = context.input.dialect == Dialect::Compose;
     let [file, variable, inline] = &sources;
-    let path = file
-        .as_ref()
-        .and_then(|item| Some(context.resolve(&item.node.position.file, item.text()?)));
-    let from_file = || {
-        let item = file.as_ref()?;
-        let path = path.as_ref()?;
-        let read = context.read(path, bytes_max);
-        let report = |error: std::io::Error| {
-            // A local container can bind-mount a directory, so it needs no data.
-            if !is_local || error.kind() != std::io::ErrorKind::IsADirectory {
-                item.error(format_args!("{}: {error}", path.display()));
-            }
-        };
-        read.map_err(report).ok()
-    };
+    let path = file.as_ref().and_then(|item| Some(item.resolve_path(item.text()?)));
+    let from_file = || read_data(file.as_ref()?, path.as_ref()?, bytes_max);
     let from_variable = || {
         let item = variable.as_ref()?;
         let name = item.text()?;
@@ -228,7 +219,7 @@ fn content(fields: &mut Fields, bytes_max: usize, driver: Option<Driver>) -> Con
         from_file().or_else(from_variable).or_else(from_inline)
     };
     // Managers reject empty secrets and configs.
-    if !is_local && data.as_ref().is_some_and(Vec::is_empty) {
+    if !context.is_local() && data.as_ref().is_some_and(Vec::is_empty) {
         fields.item.error("the content is empty");
     }
     let template = fields.choice("template_driver", &["golang"]);
@@ -241,5 +232,18 @@ fn content(fields: &mut Fields, bytes_max: usize, driver: Option<Driver>) -> Con
         },
         data: data.map(SecretBytes::new),
         path: path.map(|path| path.to_string_lossy().into_owned()),
+    }
+}
+
+/// Reads the file of a secret or config, and reports a failure at `item`.
+fn read_data(item: &Item, path: &Path, bytes_max: usize) -> Option<Vec<u8>> {
+    match item.context.read(path, bytes_max) {
+        Ok(data) => Some(data),
+        // A local container can bind-mount a directory, so it needs no data.
+        Err(error) if item.context.is_local() && error.kind() == ErrorKind::IsADirectory => None,
+        Err(error) => {
+            item.error(format_args!("{}: {error}", path.display()));
+            None
+        }
     }
 }

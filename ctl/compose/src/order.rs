@@ -1,4 +1,4 @@
-//! Dependencies between services: their existence, and the order in which services start.
+//! Dependencies between services: their existence, and the order of builds, starts and restarts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,6 @@ use crate::context::Context;
 use crate::origin;
 use crate::project::Project;
 use crate::service::Service;
-use crate::source::Dialect;
 
 impl Project {
     /// The services whose images must be built before that of `service`, in the order of building.
@@ -20,16 +19,17 @@ impl Project {
         // Each service in the trail needs the image of the next one.
         let mut trail = vec![service];
         while let Some(&current) = trail.last() {
-            let mut needed =
-                current.build.iter().flat_map(|build| &build.services).map(|(_, name)| name);
-            let Some(name) = needed.find(|name| order.iter().all(|done| done.name != **name))
-            else {
+            // The bases of a service are the services that its `additional_contexts` name.
+            let contexts = current.build.iter().flat_map(|build| &build.services);
+            let mut bases = contexts.map(|(_context_name, base)| base);
+            let Some(name) = bases.find(|name| order.iter().all(|done| done.name != **name)) else {
+                // All bases of `current` are in the order, so it can follow them.
                 order.extend(trail.pop());
                 continue;
             };
             let error_message = |problem: &str| {
-                let key = &current.name;
-                format!("services.{key}.build.additional_contexts: service {name:?} {problem}")
+                let user = &current.name;
+                format!("services.{user}.build.additional_contexts: service {name:?} {problem}")
             };
             match self.services.iter().find(|other| other.name == *name) {
                 None => return Err(error_message("does not exist, or needs --profile")),
@@ -54,8 +54,7 @@ impl Project {
 
     /// Groups of services that can start together, after all groups before them.
     pub fn start_levels(&self) -> Vec<Vec<&Service>> {
-        let (levels, _) = levels(&self.services);
-        levels
+        sort_for_start(&self.services).levels
     }
 
     /// The named services and all that they depend on, in start order. Without names, all services.
@@ -65,6 +64,7 @@ impl Project {
             return order;
         }
         let mut needed: BTreeSet<&str> = names.iter().map(String::as_str).collect();
+        // In reverse, a service comes before its dependencies, so one pass finds indirect ones too.
         for service in order.iter().rev() {
             if needed.contains(service.name.as_str()) {
                 needed.extend(service.all_dependencies());
@@ -75,9 +75,15 @@ impl Project {
     }
 }
 
-/// Sorts services topologically into groups that can start together. Also returns, by name, the
-/// services that can never start, because they are in a cycle or depend on one.
-fn levels(services: &[Service]) -> (Vec<Vec<&Service>>, BTreeMap<&str, &Service>) {
+struct StartOrder<'s> {
+    /// Groups of services that can start together.
+    levels: Vec<Vec<&'s Service>>,
+    /// By name, the services that can never start, because they are in a cycle or depend on one.
+    blocked: BTreeMap<&'s str, &'s Service>,
+}
+
+/// Sorts services topologically. No service waits for one that is missing or not enabled.
+fn sort_for_start(services: &[Service]) -> StartOrder<'_> {
     let names: BTreeSet<&str> = services.iter().map(|service| service.name.as_str()).collect();
     // For each service, by its index, the names of the services that it still waits for.
     let mut waiting: Vec<BTreeSet<&str>> = vec![];
@@ -109,7 +115,13 @@ fn levels(services: &[Service]) -> (Vec<Vec<&Service>>, BTreeMap<&str, &Service>
         levels.push(level);
     }
     let rest = services.iter().enumerate().filter(|(index, _)| !started.contains(index));
-    (levels, rest.map(|(_, service)| (service.name.as_str(), service)).collect())
+    let blocked = rest.map(|(_, service)| (service.name.as_str(), service)).collect();
+    StartOrder { levels, blocked }
+}
+
+/// The service in `SERVICE[:SUFFIX]`, which is the syntax of `links` and `volumes_from`.
+fn service_name(reference: &str) -> &str {
+    reference.split_once(':').map_or(reference, |(service, _)| service)
 }
 
 impl Service {
@@ -122,26 +134,16 @@ impl Service {
     /// Names of the services whose namespaces, links or volumes it uses. Its containers are
     /// replaced whenever theirs are.
     pub fn references(&self) -> impl Iterator<Item = &str> {
-        let named = self
-            .local
-            .spec
-            .links
-            .iter()
-            .chain(&self.local.spec.volumes_from)
-            .filter_map(|text| text.split(':').next());
-        self.namespace_owners().chain(named)
+        let references = self.local.spec.links.iter().chain(&self.local.spec.volumes_from);
+        self.namespace_owners().chain(references.map(|reference| service_name(reference)))
     }
 
     /// Whether it restarts when another service is restarted or replaced.
     pub fn restarts_with(&self, other: &str) -> bool {
-        let explicit = self
-            .dependencies()
-            .iter()
-            .filter(|dependency| dependency.restart)
-            .map(|dependency| dependency.service.as_str());
-        let linked = self.local.spec.links.iter().filter_map(|link| link.split(':').next());
-        let mut all = explicit.chain(linked).chain(self.namespace_owners());
-        all.any(|name| name == other)
+        let restarting = self.dependencies().iter().filter(|dependency| dependency.restart);
+        let explicit = restarting.map(|dependency| dependency.service.as_str());
+        let linked = self.local.spec.links.iter().map(|link| service_name(link));
+        explicit.chain(linked).chain(self.namespace_owners()).any(|name| name == other)
     }
 
     /// Names of all services that must start before it, also for another reason than `depends_on`.
@@ -151,10 +153,10 @@ impl Service {
     }
 }
 
-/// Reports dependencies that can never be fulfilled. Missing services and cycles are only warnings
-/// in a stack, because `docker stack deploy` ignores `depends_on`; these dependencies are removed.
-pub(crate) fn check(context: &Context, project: &mut Project) {
-    let is_stack = context.input.dialect == Dialect::Stack;
+/// Reports dependencies that can never be fulfilled, and removes those on missing or blocked
+/// services. In a stack, these two only warn, because `docker stack deploy` ignores `depends_on`.
+pub(crate) fn check_and_prune_dependencies(context: &Context, project: &mut Project) {
+    let is_stack = !context.is_local();
     let locate = |service: &Service, name: &str| {
         origin::locate(&project.tree, &["services", &service.name, "depends_on", name], Some(name))
     };
@@ -178,8 +180,9 @@ pub(crate) fn check(context: &Context, project: &mut Project) {
             let name = &dependency.service;
             match services.iter().find(|other| other.name == *name) {
                 Some(other) => {
-                    let check = other.spec.task.container.healthcheck.as_ref();
-                    let is_disabled = check.is_some_and(|check| check.test == ["NONE"]);
+                    // Docker expresses a disabled health check as the test `NONE`.
+                    let healthcheck = other.spec.task.container.healthcheck.as_ref();
+                    let is_disabled = healthcheck.is_some_and(|check| check.test == ["NONE"]);
                     if dependency.condition == DependencyCondition::Healthy && is_disabled {
                         let problem = "has no health check: use service_started";
                         reject(service, name, format!("service {name:?} {problem}"));
@@ -198,33 +201,33 @@ pub(crate) fn check(context: &Context, project: &mut Project) {
             }
         }
     }
-    let (_, circular) = levels(services);
-    if let Some((service, trail)) = cycle(&circular) {
+    let blocked = sort_for_start(services).blocked;
+    if let Some((service, trail)) = find_cycle(&blocked) {
         let mut message = format!("services wait for each other: {}", trail.join(" -> "));
         if is_stack {
-            let names: Vec<&str> = circular.keys().copied().collect();
+            let names: Vec<&str> = blocked.keys().copied().collect();
             message += &format!(", so none waits for {}", names.join(", "));
         }
+        // The trail starts and ends with `service`, so it has at least two names.
         let first_dependency = trail[1];
         reject_unless_stack(service, first_dependency, message);
     }
-    let circular: BTreeSet<String> = circular.into_keys().map(str::to_owned).collect();
+    let blocked_names: BTreeSet<String> = blocked.into_keys().map(str::to_owned).collect();
     for service in &mut project.services {
         service.spec.depends_on.retain(|dependency| {
-            !absent.contains(&dependency.service) && !circular.contains(&dependency.service)
+            !absent.contains(&dependency.service) && !blocked_names.contains(&dependency.service)
         });
     }
 }
 
 /// A service that waits for itself, and the names that lead from it back to it.
-fn cycle<'s>(circular: &BTreeMap<&'s str, &'s Service>) -> Option<(&'s Service, Vec<&'s str>)> {
-    let mut service = *circular.values().next()?;
-    // Each service in `circular` waits for another one in it, so this walk must repeat a service.
+fn find_cycle<'s>(blocked: &BTreeMap<&'s str, &'s Service>) -> Option<(&'s Service, Vec<&'s str>)> {
+    let mut service = *blocked.values().next()?;
+    // Each service in `blocked` waits for another one in it, so this walk must repeat a service.
     let mut trail: Vec<&str> = vec![];
     while !trail.contains(&service.name.as_str()) {
         trail.push(&service.name);
-        let mut waits_for = service.all_dependencies();
-        service = waits_for.find_map(|name| circular.get(name).copied())?;
+        service = service.all_dependencies().find_map(|name| blocked.get(name).copied())?;
     }
     let start = trail.iter().position(|name| *name == service.name)?;
     trail.push(&service.name);

@@ -76,6 +76,7 @@ const FIELDS: &[(&str, &str)] = &[
     ("Networks", "networks"),
     ("LogDriver", "logging"),
     ("Labels", "deploy.labels"),
+    // An error about the mode is usually about its number of replicas.
     ("Mode", "deploy.replicas"),
     ("UpdateConfig", "deploy.update_config"),
     ("RollbackConfig", "deploy.rollback_config"),
@@ -93,26 +94,25 @@ impl Project {
             Object::Secret => ("secrets", self.key_of(&self.secrets, name)),
             Object::Config => ("configs", self.key_of(&self.configs, name)),
             Object::Service => {
-                let mut services = self.services.iter();
-                let service = services.find(|service| self.full_name(&service.name) == name);
-                ("services", service.map(|service| service.name.as_str()))
+                let mut keys = self.services.iter().map(|service| service.name.as_str());
+                ("services", keys.find(|key| self.full_name(key) == name))
             }
         };
-        let key = key?;
-        let mut path = vec![section, key];
+        let mut path = vec![section, key?];
         let field = field.strip_prefix("TaskTemplate.").unwrap_or(field);
-        let known = FIELDS.iter().find(|(prefix, _)| field.starts_with(prefix));
+        let mapping = FIELDS.iter().find(|(prefix, _)| field.starts_with(prefix));
         if kind == Object::Service
-            && let Some((_, keys)) = known
+            && let Some((_, keys)) = mapping
         {
             path.extend(keys.split('.'));
         }
         Some(locate(&self.tree, &path, Some(value).filter(|value| !value.is_empty())))
     }
 
+    /// The key in the compose files of the object that has this name in the cluster.
     fn key_of<'o, T>(&self, objects: &'o [objects::Object<T>], name: &str) -> Option<&'o str> {
         let mut keys = objects.iter().map(|object| object.key.as_str());
-        keys.find(|key| self.name_in(objects, key) == name)
+        keys.find(|key| self.object_name(objects, key) == name)
     }
 }
 
@@ -126,23 +126,25 @@ pub(crate) fn locate(tree: &Node, path: &[&str], value: Option<&str>) -> Origin 
         node = next;
         keys.push((*key).to_owned());
     }
-    if let Some(text) = value {
-        let children: Vec<(String, &Node)> = match &node.value {
-            Value::List(items) => {
-                let items = items.iter().enumerate();
-                items.map(|(index, item)| (index.to_string(), item)).collect()
-            }
-            Value::Map(map) => map.iter().map(|(key, node)| (key.clone(), node)).collect(),
-            Value::Null | Value::Text(_) => vec![],
-        };
-        let mut matching =
-            children.into_iter().filter(|(key, node)| key == text || contains(node, text));
-        if let Some((key, item)) = matching.next() {
-            keys.push(key);
-            node = item;
-        }
+    if let Some(value) = value
+        && let Some((key, child)) =
+            children(node).into_iter().find(|(key, child)| key == value || contains(child, value))
+    {
+        keys.push(key);
+        node = child;
     }
     Origin { position: node.position.clone(), path: keys.join(".") }
+}
+
+/// The entries of a map, or the items of a list with their indexes as keys.
+fn children(node: &Node) -> Vec<(String, &Node)> {
+    match &node.value {
+        Value::List(items) => {
+            items.iter().enumerate().map(|(index, item)| (index.to_string(), item)).collect()
+        }
+        Value::Map(map) => map.iter().map(|(key, child)| (key.clone(), child)).collect(),
+        Value::Null | Value::Text(_) => vec![],
+    }
 }
 
 /// Whether `text` is a value in the tree, or a part of one, such as the `80` in `8080:80/tcp`.

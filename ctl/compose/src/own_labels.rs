@@ -3,21 +3,23 @@
 
 use types::Labels;
 use types::bandwidth::{Bandwidth, RECEIVE_LABEL, SEND_LABEL};
-use types::service::labels;
+use types::service::labels::ALL as SERVICE_LABELS;
 
 use crate::fields::Item;
 
 const CONTAINER_LABELS: [&str; 2] = [RECEIVE_LABEL, SEND_LABEL];
+/// The prefix of the bandwidth labels. Any other label with it is probably misspelled.
+const BANDWIDTH_PREFIX: &str = "swarm.network-";
 
-/// Checks the key `labels` of a service.
-pub(crate) fn check_container(service: &Item, labels: &Labels) {
+/// Checks the key `labels`, and reports problems at the item of its service.
+pub(crate) fn check_container_labels(service: &Item, labels: &Labels) {
     if let Err(problem) = Bandwidth::of(labels) {
         service.error(problem);
     }
     for key in labels.keys().map(String::as_str) {
-        if labels::ALL.contains(&key) {
+        if SERVICE_LABELS.contains(&key) {
             service.warning(format_args!("label {key} has no effect: move it to deploy.labels"));
-        } else if key.starts_with("swarm.network-") && !CONTAINER_LABELS.contains(&key) {
+        } else if key.starts_with(BANDWIDTH_PREFIX) && !CONTAINER_LABELS.contains(&key) {
             service.warning(format_args!(
                 "label {key:?} has no effect: use {RECEIVE_LABEL} or {SEND_LABEL}"
             ));
@@ -26,7 +28,7 @@ pub(crate) fn check_container(service: &Item, labels: &Labels) {
 }
 
 /// Checks the key `deploy.labels`.
-pub(crate) fn check_service(deploy: &Item, labels: &Labels) {
+pub(crate) fn check_deploy_labels(deploy: &Item, labels: &Labels) {
     for key in CONTAINER_LABELS.iter().filter(|key| labels.contains_key(**key)) {
         deploy.warning(format_args!(
             "label {key} has no effect: move it to the labels outside of deploy"

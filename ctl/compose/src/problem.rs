@@ -1,15 +1,18 @@
 //! Errors and warnings, with the file, line and key that they are about.
 
 use std::cell::RefCell;
-use std::fmt;
+use std::fmt::{self, Display};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 /// Maximum number of problems in a report. More would only hide the first ones.
 const PROBLEMS_MAX: usize = 1000;
 
+/// The [`Problem::path`] of a problem that is not about a key.
+pub(crate) const NO_KEY_PATH: &str = "";
+
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct File {
+pub(crate) struct SourceFile {
     /// Name as given by the user.
     pub(crate) name: String,
     /// Directory at which relative paths in the file start.
@@ -18,7 +21,7 @@ pub(crate) struct File {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Position {
-    pub(crate) file: Arc<File>,
+    pub(crate) file: Arc<SourceFile>,
     /// From 1; 0 for the whole file.
     pub(crate) line: u32,
     /// From 1.
@@ -26,6 +29,11 @@ pub struct Position {
 }
 
 impl Position {
+    pub(crate) fn whole_file(name: &str) -> Self {
+        let file = SourceFile { name: name.to_owned(), directory: PathBuf::new() };
+        Self { file: Arc::new(file), line: 0, column: 0 }
+    }
+
     pub fn file(&self) -> &str {
         &self.file.name
     }
@@ -35,7 +43,7 @@ impl Position {
     }
 }
 
-impl fmt::Display for Position {
+impl Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.line {
             0 => f.write_str(&self.file.name),
@@ -53,7 +61,7 @@ pub struct Problem {
     pub message: String,
 }
 
-impl fmt::Display for Problem {
+impl Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: ", self.position)?;
         if !self.path.is_empty() {
@@ -69,7 +77,7 @@ pub struct Errors(pub Vec<Problem>);
 
 impl std::error::Error for Errors {}
 
-impl fmt::Display for Errors {
+impl Display for Errors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, problem) in self.0.iter().enumerate() {
             let separator = if index == 0 { "" } else { "\n" };
@@ -79,6 +87,7 @@ impl fmt::Display for Errors {
     }
 }
 
+/// Collects problems. All readers share it, so its lists are in cells.
 #[derive(Debug, Default)]
 pub(crate) struct Problems {
     errors: RefCell<Vec<Problem>>,
@@ -94,15 +103,15 @@ impl Problems {
         Self { ignored: ignored.to_vec(), ..Self::default() }
     }
 
-    pub(crate) fn error(&self, position: &Position, path: &str, message: impl fmt::Display) {
-        let is_here = |(at, keys): &(Position, String)| at == position && keys == path;
-        if !self.unresolved.borrow().iter().any(is_here) {
+    pub(crate) fn error(&self, position: &Position, path: &str, message: impl Display) {
+        let place = (position.clone(), path.to_owned());
+        if !self.unresolved.borrow().contains(&place) {
             add(&self.errors, position, path, message);
         }
     }
 
     /// Reports a value whose interpolation has failed, and suppresses its later errors.
-    pub(crate) fn unresolved(&self, position: &Position, path: &str, message: impl fmt::Display) {
+    pub(crate) fn report_unresolved(&self, position: &Position, path: &str, message: impl Display) {
         self.error(position, path, message);
         let mut unresolved = self.unresolved.borrow_mut();
         if unresolved.len() < PROBLEMS_MAX {
@@ -110,31 +119,29 @@ impl Problems {
         }
     }
 
-    pub(crate) fn warning(&self, position: &Position, path: &str, message: impl fmt::Display) {
+    pub(crate) fn warning(&self, position: &Position, path: &str, message: impl Display) {
         add(&self.warnings, position, path, message);
     }
 
     /// Whether the user has passed this path, or its last key, to `--ignore`.
     pub(crate) fn is_ignored(&self, path: &str) -> bool {
-        let key = path.rsplit('.').next().unwrap_or(path);
-        self.ignored.iter().any(|name| name == key || name == path)
+        self.ignored.iter().any(|name| name == last_key(path) || name == path)
     }
 
-    /// Reports a key without effect as an error, unless the user has passed it to `--ignore`.
-    pub(crate) fn unsupported(&self, position: &Position, path: &str, message: impl fmt::Display) {
-        let key = path.rsplit('.').next().unwrap_or(path);
+    /// Reports a key without effect as an error, unless the user has passed it to `--ignore`. This
+    /// is about the key, so a failed interpolation of its value does not suppress it.
+    pub(crate) fn reject_key(&self, position: &Position, path: &str, message: impl Display) {
         if !self.is_ignored(path) {
-            let message = format!("{message} (--ignore {key} skips it)");
-            add(&self.errors, position, path, message);
+            let with_hint = format!("{message} (--ignore {} skips it)", last_key(path));
+            add(&self.errors, position, path, with_hint);
         }
     }
 
+    /// Returns `value` and the warnings, unless there are errors.
     pub(crate) fn finish<T>(self, value: T) -> Result<(T, Vec<Problem>), Errors> {
         let mut errors = self.errors.into_inner();
-        errors.sort_by(|a, b| {
-            let key = |problem: &Problem| (problem.position.line, problem.position.column);
-            let files = a.position.file.name.cmp(&b.position.file.name);
-            files.then_with(|| key(a).cmp(&key(b)))
+        errors.sort_by_cached_key(|Problem { position, .. }| {
+            (position.file.name.clone(), position.line, position.column)
         });
         if errors.is_empty() {
             Ok((value, self.warnings.into_inner()))
@@ -144,12 +151,11 @@ impl Problems {
     }
 }
 
-fn add(
-    problems: &RefCell<Vec<Problem>>,
-    position: &Position,
-    path: &str,
-    message: impl fmt::Display,
-) {
+fn last_key(path: &str) -> &str {
+    path.rsplit('.').next().unwrap_or(path)
+}
+
+fn add(problems: &RefCell<Vec<Problem>>, position: &Position, path: &str, message: impl Display) {
     let mut problems = problems.borrow_mut();
     let problem =
         Problem { position: position.clone(), path: path.to_owned(), message: message.to_string() };

@@ -1,4 +1,4 @@
-//! A project, also called an application: all of its compose files, merged and checked.
+//! A project: the compose files of one application, merged and checked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -11,10 +11,10 @@ use crate::context::Context;
 use crate::fields::{Fields, Item};
 use crate::files;
 use crate::node::Node;
-use crate::objects::{self, Content, Network, Object, Volume, objects};
+use crate::objects::{self, Content, Network, Object, Volume, read_section};
 use crate::problem::{Errors, Problem};
 use crate::service::{self, Service};
-use crate::source::{Dialect, Input, Source};
+use crate::source::{Input, Source};
 use crate::{order, origin};
 
 #[derive(Clone, Debug)]
@@ -36,48 +36,46 @@ pub struct Project {
     /// The merged files.
     pub(crate) tree: Node,
     /// Whether `tree` still has its `$VARIABLE` references, because the caller has requested that.
-    pub(crate) has_variables: bool,
+    pub(crate) keeps_variables: bool,
 }
 
 impl Project {
-    /// The secrets of a build, by the ID that its Dockerfile uses.
+    /// The secrets of a build, by the ID that its Dockerfile uses, which is the name of the target
+    /// file. Omits secrets without data, such as external ones.
     pub fn build_secrets(&self, build: &Build) -> BTreeMap<String, SecretBytes> {
-        let secrets = build.secrets.iter().filter_map(|used| {
-            let secret = self.secrets.iter().find(|secret| secret.key == used.source)?;
-            Some((used.file.name.clone(), secret.spec.as_ref()?.data.clone()?))
+        let secrets = build.secrets.iter().filter_map(|usage| {
+            let secret = self.secrets.iter().find(|secret| secret.key == usage.source)?;
+            Some((usage.file.name.clone(), secret.spec.as_ref()?.data.clone()?))
         });
         secrets.collect()
     }
 
     /// Whether only builds use a secret, so that the cluster does not need it.
     pub(crate) fn is_build_secret(&self, key: &str) -> bool {
-        let has = |secrets: &[ContentUse]| secrets.iter().any(|secret| secret.source == key);
+        let uses_key = |secrets: &[ContentUse]| secrets.iter().any(|secret| secret.source == key);
         let mut builds = self.services.iter().filter_map(|service| service.build.as_ref());
-        builds.any(|build| has(&build.secrets))
-            && !self.services.iter().any(|service| has(&service.secrets))
+        builds.any(|build| uses_key(&build.secrets))
+            && !self.services.iter().any(|service| uses_key(&service.secrets))
     }
 
     /// The keys of a section such as `volumes`.
     pub fn keys(&self, section: &str) -> Vec<&str> {
         let map = self.tree.get(section).and_then(Node::map);
-        let keys = map.into_iter().flat_map(|map| map.keys());
-        keys.map(String::as_str).collect()
+        map.into_iter().flat_map(|map| map.keys()).map(String::as_str).collect()
     }
 
     /// Whether the files have a service, also if its profiles are not enabled.
     pub fn has_service(&self, name: &str) -> bool {
-        let services = self.tree.get("services");
-        services.is_some_and(|services| services.get(name).is_some())
+        self.tree.get("services").is_some_and(|services| services.get(name).is_some())
     }
 }
 
-/// Reads, merges and checks the files of an application.
+/// Reads, merges and checks the files of a project.
 pub fn load(input: &Input, source: &dyn Source) -> Result<Project, Errors> {
     let mut context = Context::new(input, source);
-    let project = read(&mut context);
-    let (project, warnings) = context.problems.finish(project)?;
-    let project = project.expect("a missing project has errors");
-    Ok(Project { warnings, ..project })
+    let outcome = read(&mut context);
+    let (project, warnings) = context.problems.finish(outcome)?;
+    Ok(Project { warnings, ..project.expect("a missing project has errors") })
 }
 
 /// Whether the user has selected files or the directory has some, valid or not.
@@ -85,7 +83,7 @@ pub fn has_files(input: &Input, source: &dyn Source) -> bool {
     files::locate(&mut Context::new(input, source)).is_some()
 }
 
-/// The name that [`load`] gives to the application; `None` if its files cannot be read.
+/// The name that [`load`] gives to the project; `None` if its files cannot be read.
 pub fn project_name(input: &Input, source: &dyn Source) -> Option<String> {
     let mut context = Context::new(input, source);
     let paths = files::locate(&mut context)?;
@@ -94,13 +92,9 @@ pub fn project_name(input: &Input, source: &dyn Source) -> Option<String> {
 }
 
 fn choose_name(context: &Context, documents: &files::Documents) -> String {
-    let name = context
-        .input
-        .name
-        .clone()
-        .or_else(|| context.given_project_name())
-        .or_else(|| documents.name(context));
-    name.unwrap_or_else(|| name_from_directory(&documents.directory))
+    let given_name = context.input.name.clone().or_else(|| context.given_project_name());
+    let explicit_name = given_name.or_else(|| documents.name(context));
+    explicit_name.unwrap_or_else(|| name_from_directory(&documents.directory))
 }
 
 fn read(context: &mut Context) -> Option<Project> {
@@ -113,65 +107,68 @@ fn read(context: &mut Context) -> Option<Project> {
         context.file_error(&format!("project name {name:?}"), message);
     }
     context.set_project_name(&name);
+    // A file that includes one of these would form a cycle.
     let mut include_trail = paths.clone();
     let tree = documents.merge(context, &context.variables, &mut include_trail)?;
-    let root = Item { node: &tree, path: String::new(), context };
-    let mut root = root.fields()?;
+    let mut root = Item { node: &tree, path: String::new(), context }.fields()?;
     check_version(&mut root);
     // The name was read above. This marks the key as known.
     root.text("name");
-    let services = services(&mut root);
-    let used = |uses: fn(&Service) -> Vec<&str>| -> BTreeSet<String> {
-        services.iter().flat_map(uses).map(str::to_owned).collect()
-    };
-    let secrets = used(|service| {
-        let all = service.build.iter().flat_map(|build| &build.secrets).chain(&service.secrets);
-        all.map(|secret| secret.source.as_str()).collect()
-    });
-    let configs =
-        used(|service| service.configs.iter().map(|config| config.source.as_str()).collect());
+    let services = read_enabled_services(&mut root);
+    let used_secrets = source_keys(services.iter().flat_map(all_secrets));
+    let used_configs = source_keys(services.iter().flat_map(|service| &service.configs));
     // A stack contains all secrets and configs; local containers only need those that they use.
-    let is_stack = context.input.dialect == Dialect::Stack;
-    let is_needed = |used: BTreeSet<String>| move |key: &str| is_stack || used.contains(key);
+    let is_stack = !context.is_local();
+    let needs_secret = |key: &str| is_stack || used_secrets.contains(key);
+    let needs_config = |key: &str| is_stack || used_configs.contains(key);
+    let needs_all = |_: &str| true;
     let mut project = Project {
         name,
         directory,
         files: paths,
-        networks: objects(&mut root, "networks", |_| true, objects::network),
-        volumes: objects(&mut root, "volumes", |_| true, objects::volume),
-        secrets: objects(&mut root, "secrets", is_needed(secrets), objects::secret),
-        configs: objects(&mut root, "configs", is_needed(configs), objects::config),
+        networks: read_section(&mut root, "networks", needs_all, objects::read_network),
+        volumes: read_section(&mut root, "volumes", needs_all, objects::read_volume),
+        secrets: read_section(&mut root, "secrets", needs_secret, objects::read_secret),
+        configs: read_section(&mut root, "configs", needs_config, objects::read_config),
         services,
         warnings: vec![],
         tree: tree.clone(),
-        has_variables: context.input.keeps_variables,
+        keeps_variables: context.input.keeps_variables,
     };
     report_misplaced_services(&mut root);
-    root.finish();
+    root.report_unknown_keys();
     check_references(context, &project);
-    order::check(context, &mut project);
+    order::check_and_prune_dependencies(context, &mut project);
     Some(project)
 }
 
-fn services(root: &mut Fields) -> Vec<Service> {
-    let entries = root.get("services").map_or_else(Vec::new, |item| item.entries());
+/// The secrets of a service and of its build.
+fn all_secrets(service: &Service) -> impl Iterator<Item = &ContentUse> {
+    service.build.iter().flat_map(|build| &build.secrets).chain(&service.secrets)
+}
+
+fn source_keys<'u>(usages: impl Iterator<Item = &'u ContentUse>) -> BTreeSet<String> {
+    usages.map(|usage| usage.source.clone()).collect()
+}
+
+fn read_enabled_services(root: &mut Fields) -> Vec<Service> {
+    let entries = root.entries("services");
     let context = root.item.context;
     let input = context.input;
     let enabled_profiles = if input.profiles.is_empty() {
-        context.compose_list("COMPOSE_PROFILES", ",")
+        context.list_variable("COMPOSE_PROFILES", ",")
     } else {
         input.profiles.clone()
     };
     let enabled = entries.into_iter().filter(|(name, item)| {
-        let fields = item.fields();
-        let profiles = fields.map_or_else(Vec::new, |mut fields| fields.texts("profiles"));
+        let profiles = item.fields().map_or_else(Vec::new, |mut fields| fields.texts("profiles"));
         let is_enabled =
-            |profile| enabled_profiles.iter().any(|name| name == "*" || name == profile);
+            |profile| enabled_profiles.iter().any(|chosen| chosen == "*" || chosen == profile);
         // A service that the command names is enabled regardless of its profiles.
         let is_named = input.services.iter().any(|named| named == name);
         profiles.is_empty() || is_named || profiles.iter().any(is_enabled)
     });
-    enabled.filter_map(|(name, item)| service::service(name, &item)).collect()
+    enabled.filter_map(|(name, item)| service::read(name, &item)).collect()
 }
 
 /// Rejects versions whose keys have another meaning. Otherwise, the version has no effect.
@@ -198,16 +195,18 @@ fn report_misplaced_services(root: &mut Fields) {
 
 /// The project name is the prefix of all names, so it must be valid in a container name.
 fn is_valid_name(name: &str) -> bool {
-    let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
-    name.starts_with(|first: char| first.is_ascii_alphanumeric()) && name.bytes().all(is_valid)
+    name.starts_with(|first: char| first.is_ascii_alphanumeric()) && name.chars().all(is_name_char)
+}
+
+fn is_name_char(character: char) -> bool {
+    character.is_ascii_alphanumeric() || matches!(character, '-' | '_')
 }
 
 /// The name of a directory without the characters that names cannot have.
 fn name_from_directory(directory: &Path) -> String {
-    let name = directory.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
-    let is_valid = |c: &char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
-    let name: String = name.chars().filter(is_valid).collect();
-    match name.trim_start_matches(['-', '_']) {
+    let lowercase = directory.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
+    let valid: String = lowercase.chars().filter(|character| is_name_char(*character)).collect();
+    match valid.trim_start_matches(['-', '_']) {
         "" => "default".to_owned(),
         name => name.to_owned(),
     }
@@ -235,17 +234,12 @@ fn check_references(context: &Context, project: &Project) {
                 report(service, "volumes", "volume", &mount.source);
             }
         }
-        let build_secrets = service.build.iter().flat_map(|build| &build.secrets);
-        for secret in build_secrets.filter(|secret| !defines(&project.secrets, &secret.source)) {
+        for secret in all_secrets(service).filter(|used| !defines(&project.secrets, &used.source)) {
             report(service, "secrets", "secret", &secret.source);
         }
-        for (contents, defined, kind) in [
-            (&service.secrets, &project.secrets, "secret"),
-            (&service.configs, &project.configs, "config"),
-        ] {
-            for content in contents.iter().filter(|content| !defines(defined, &content.source)) {
-                report(service, &format!("{kind}s"), kind, &content.source);
-            }
+        let configs = service.configs.iter();
+        for config in configs.filter(|used| !defines(&project.configs, &used.source)) {
+            report(service, "configs", "config", &config.source);
         }
     }
 }

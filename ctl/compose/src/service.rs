@@ -1,4 +1,4 @@
-//! A service of an application.
+//! A service of a project, and the reading of its keys.
 
 use std::sync::Arc;
 
@@ -11,8 +11,9 @@ use crate::build::{self, Build};
 use crate::context::PROJECT_NAME;
 use crate::fields::{Fields, Item};
 use crate::local::{self, Local};
-use crate::source::Dialect;
 use crate::{container, deploy, ports, unsupported};
+
+const DNS_LABEL_BYTES_MAX: usize = 63;
 
 #[derive(Clone, Debug)]
 pub struct Service {
@@ -21,7 +22,7 @@ pub struct Service {
     pub pull: Pull,
     /// `None` if the files do not describe how to build its image.
     pub build: Option<Build>,
-    /// Whether the files name its image, so that a registry can have it.
+    /// Whether the files have the key `image`. A generated name does not exist in any registry.
     pub names_image: bool,
     /// Whether `compose up` shows its output.
     pub is_attached: bool,
@@ -29,13 +30,14 @@ pub struct Service {
     pub(crate) spec: ServiceSpec,
     /// The settings that only apply to local containers, which run without a swarm.
     pub(crate) local: Local,
-    /// The key `container_name`; empty if the name is generated.
-    pub(crate) container_name: String,
+    /// The key `container_name`, without which the name is generated.
+    pub(crate) container_name: Option<String>,
     pub(crate) networks: Vec<Attachment>,
     pub(crate) secrets: Vec<ContentUse>,
     pub(crate) configs: Vec<ContentUse>,
 }
 
+/// When the image of a service is downloaded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Pull {
     /// Only if the machine lacks it.
@@ -64,7 +66,7 @@ impl Service {
         }
     }
 
-    /// Replaces the number of containers in the files.
+    /// Overrides the number of containers that the files request.
     pub fn set_scale(&mut self, replicas: u64) -> Result<(), &'static str> {
         self.check_scale(replicas)?;
         self.spec.mode = ServiceMode::Replicated { replicas };
@@ -72,7 +74,7 @@ impl Service {
     }
 
     fn check_scale(&self, replicas: u64) -> Result<(), &'static str> {
-        if replicas > 1 && !self.container_name.is_empty() {
+        if replicas > 1 && self.container_name.is_some() {
             return Err("several containers cannot have the same name: remove \"container_name\"");
         }
         Ok(())
@@ -80,28 +82,28 @@ impl Service {
 }
 
 /// Reads a service, either for a stack in a swarm or for local containers.
-pub(crate) fn service(name: &str, item: &Item) -> Option<Service> {
+pub(crate) fn read(name: &str, item: &Item) -> Option<Service> {
     let mut fields = item.fields()?;
-    let is_stack = item.context.input.dialect == Dialect::Stack;
-    unsupported::report(&mut fields, is_stack);
+    let is_stack = !item.context.is_local();
+    unsupported::report(&mut fields);
     let mut spec = ServiceSpec::default();
-    let mut task = TaskSpec { container: container::container(&mut fields), ..TaskSpec::default() };
+    let mut task = TaskSpec { container: container::read(&mut fields), ..TaskSpec::default() };
     let build = read_build(name, &mut fields, &mut task);
-    task.log_driver = logging(&mut fields);
-    let local_restart = deploy::deploy(&mut fields, &mut spec, &mut task);
+    task.log_driver = read_logging(&mut fields);
+    let local_restart_policy = deploy::read_into(&mut fields, &mut spec, &mut task);
     if is_stack {
-        spec.endpoint.ports = ports::of_cluster(&mut fields);
+        spec.endpoint.ports = ports::of_stack(&mut fields);
     }
-    spec.depends_on = depends_on(&mut fields);
-    let mut local = local::local(&mut fields, local_restart);
-    let mut networks = attachments::networks(&mut fields, local.has_networks());
-    let mac_address = fields.text("mac_address");
+    spec.depends_on = read_dependencies(&mut fields);
+    let mut local = local::read(&mut fields, local_restart_policy);
+    let mut networks = attachments::read_networks(&mut fields, &local);
     // The address applies to the first network, or locally to the one that `network_mode` names.
-    match networks.first_mut() {
-        _ if mac_address.is_empty() => {}
-        Some(network) => network.mac_address = mac_address,
-        None if is_stack => {}
-        None => local.set_mac_address(mac_address),
+    if let Some(mac_address) = fields.optional_text("mac_address") {
+        if let Some(network) = networks.first_mut() {
+            network.mac_address = mac_address;
+        } else if !is_stack {
+            local.set_mac_address(mac_address);
+        }
     }
     if is_stack {
         add_container_name_alias(&mut fields, &mut networks);
@@ -109,14 +111,14 @@ pub(crate) fn service(name: &str, item: &Item) -> Option<Service> {
     spec.task = Arc::new(task);
     let service = Service {
         name: name.to_owned(),
-        pull: pull(&mut fields, build.is_some()),
+        pull: read_pull(&mut fields, build.as_ref()),
         build,
         names_image: fields.get("image").is_some(),
         is_attached: fields.flag("attach").unwrap_or(true),
-        container_name: fields.text("container_name"),
+        container_name: fields.optional_text("container_name"),
         networks,
-        secrets: attachments::contents(&mut fields, "secrets"),
-        configs: attachments::contents(&mut fields, "configs"),
+        secrets: attachments::read_content_uses(&mut fields, "secrets"),
+        configs: attachments::read_content_uses(&mut fields, "configs"),
         spec,
         local,
     };
@@ -125,78 +127,79 @@ pub(crate) fn service(name: &str, item: &Item) -> Option<Service> {
     }
     // The caller has evaluated the profiles. This marks the key as known.
     fields.texts("profiles");
-    fields.finish();
+    fields.report_unknown_keys();
     Some(service)
 }
 
-/// Keeps a service of a stack reachable under `container_name`, unless `--ignore` has that key.
+/// Keeps a service of a stack reachable under its `container_name`, unless the user has passed the
+/// flag `--ignore container_name`.
 fn add_container_name_alias(fields: &mut Fields, networks: &mut [Attachment]) {
-    let item = fields.requested("container_name");
-    let Some(item) = item.filter(|item| !item.context.problems.is_ignored(&item.path)) else {
-        return;
-    };
+    let is_honored = |item: &Item| !item.context.problems.is_ignored(&item.path);
+    let Some(item) = fields.get_if_enabled("container_name").filter(is_honored) else { return };
     let Some(name) = item.text() else { return };
     // Managers only accept aliases that consist of DNS labels.
-    let is_label = |label: &str| {
-        let is_alnum = |c: char| c.is_ascii_alphanumeric();
-        let is_valid = label.chars().all(|c| is_alnum(c) || matches!(c, '-' | '_'));
-        is_valid && label.len() < 64 && label.starts_with(is_alnum) && label.ends_with(is_alnum)
-    };
-    if networks.is_empty() || !name.split('.').all(is_label) {
-        return item.warning("it has no effect: tasks are named after their service");
+    if networks.is_empty() || !name.split('.').all(is_dns_label) {
+        item.warning("it has no effect: tasks are named after their service");
+        return;
     }
     item.warning("tasks are named after their service: the name is an alias on its networks");
     for network in networks {
-        network.container_name = name.to_owned();
+        network.container_name_alias = Some(name.to_owned());
     }
 }
 
-/// Reads the build, and names its image as Docker Compose does if the files do not.
+fn is_dns_label(label: &str) -> bool {
+    let is_alphanumeric = |symbol: char| symbol.is_ascii_alphanumeric();
+    label.len() <= DNS_LABEL_BYTES_MAX
+        && label.chars().all(|symbol| is_alphanumeric(symbol) || matches!(symbol, '-' | '_'))
+        && label.starts_with(is_alphanumeric)
+        && label.ends_with(is_alphanumeric)
+}
+
+/// Reads `build`, without which `image` is required. An image that is built is named
+/// `PROJECT-SERVICE` by default, as in Docker Compose.
 fn read_build(name: &str, fields: &mut Fields, task: &mut TaskSpec) -> Option<Build> {
-    let build = fields.get("build");
-    match (fields.get("image"), &build) {
-        (None, None) => fields.item.error("the key \"image\" is required"),
-        (None, Some(build)) => {
-            let project = build.context.variable(PROJECT_NAME).unwrap_or_default();
-            task.container.image = format!("{project}-{name}").to_lowercase().as_str().into();
-        }
-        (Some(_), _) => {}
+    let Some(item) = fields.get("build") else {
+        fields.report_if_missing("image");
+        return None;
+    };
+    if fields.get("image").is_none() {
+        // This variable is always set before services are read.
+        let project = item.context.variable(PROJECT_NAME).unwrap_or_default();
+        task.container.image = format!("{project}-{name}").to_lowercase().as_str().into();
     }
-    build::build(&build?)
+    build::read(&item)
 }
 
-fn pull(fields: &mut Fields, is_built: bool) -> Pull {
+fn read_pull(fields: &mut Fields, build: Option<&Build>) -> Pull {
     match fields.choice("pull_policy", &["always", "missing", "if_not_present", "never", "build"]) {
-        // `always` does not apply to an image that is built, which a download would replace.
-        Some("always") if !is_built => Pull::Always,
+        // A download would replace an image that is built, so `always` and `build` do not pull it.
+        Some("always") if build.is_none() => Pull::Always,
         Some("never" | "build") => Pull::Never,
         _ => Pull::Missing,
     }
 }
 
-fn logging(fields: &mut Fields) -> Option<types::LogDriver> {
-    let item = fields.get("logging")?;
+fn read_logging(service: &mut Fields) -> Option<types::LogDriver> {
+    let item = service.get("logging")?;
     let mut fields = item.fields()?;
-    let default = types::LogDriver::default();
-    let name = fields.text("driver");
     let driver = types::LogDriver {
-        name: if name.is_empty() { default.name } else { name },
+        name: fields.optional_text("driver").unwrap_or_else(|| types::LogDriver::default().name),
         options: fields.labels("options"),
     };
-    fields.finish();
+    fields.report_unknown_keys();
     if let Err(error) = driver.parse() {
         item.error(error.problem);
     }
     Some(driver)
 }
 
-fn depends_on(fields: &mut Fields) -> Vec<Dependency> {
+/// Reads `depends_on`: a list of names, or a map from names to settings.
+fn read_dependencies(fields: &mut Fields) -> Vec<Dependency> {
     let Some(item) = fields.get("depends_on") else { return vec![] };
-    if item.node.map().is_none() {
-        let items = item.items();
-        let names = items.iter().filter_map(Item::text);
+    if !item.is_map() {
         let started = |name: &str| Dependency { service: name.to_owned(), ..Dependency::default() };
-        return names.map(started).collect();
+        return item.items().iter().filter_map(Item::text).map(started).collect();
     }
     let dependencies = item.entries().into_iter().filter_map(|(name, item)| {
         let mut fields = item.fields()?;
@@ -211,7 +214,7 @@ fn depends_on(fields: &mut Fields) -> Vec<Dependency> {
             restart: fields.flag("restart").unwrap_or_default(),
             required: fields.flag("required").unwrap_or(true),
         };
-        fields.finish();
+        fields.report_unknown_keys();
         Some(dependency)
     });
     dependencies.collect()

@@ -2,26 +2,27 @@
 
 use std::sync::Arc;
 
-use types::container_spec::MountKind;
+use types::container_spec::{Mount, MountKind};
 use types::network::{NetworkAttachmentSpec, NetworkTarget};
 use types::secret::{ConfigReference, ReferenceTarget, SecretReference};
 use types::stack::{STACK_IMAGE_LABEL, STACK_LABEL, StackContent, StackSpec};
 use types::{ConfigId, Labels, NetworkSpec, SecretId, ServiceSpec};
 
-use crate::attachments::{Attachment, DEFAULT_NETWORK};
-use crate::objects::{Content, Object};
+use crate::attachments::{Attachment, ContentUse, DEFAULT_NETWORK};
+use crate::objects::{Content, Network, Object};
 use crate::project::Project;
 use crate::service::Service;
 
 impl Project {
     /// The objects that the managers create for the project. It omits external objects, which exist
-    /// already and have no spec here, and volumes, which the nodes create.
+    /// already, volumes, which the nodes create, and secrets that only builds use.
     pub fn stack(&self) -> StackSpec {
+        let networks = self.used_networks();
         let mut secrets = self.secrets.clone();
         secrets.retain(|secret| !self.is_build_secret(&secret.key));
         StackSpec {
             name: self.name.clone(),
-            networks: self.cluster_networks(),
+            networks: networks.iter().filter_map(|network| self.cluster_network(network)).collect(),
             secrets: self.cluster_contents(&secrets),
             configs: self.cluster_contents(&self.configs),
             services: self.services.iter().map(|service| self.service_spec(service)).collect(),
@@ -35,61 +36,58 @@ impl Project {
 
     /// The name of the object with this key: its `name`, else the key itself if it is external,
     /// else the key with the project as prefix.
-    pub(crate) fn name_in<T>(&self, objects: &[Object<T>], key: &str) -> String {
-        let object = objects.iter().find(|object| object.key == key);
-        match object {
+    pub(crate) fn object_name<T>(&self, objects: &[Object<T>], key: &str) -> String {
+        match objects.iter().find(|object| object.key == key) {
             Some(Object { name: Some(name), .. }) => name.clone(),
-            Some(Object { spec: None, .. }) => key.to_owned(),
+            Some(object) if object.is_external() => key.to_owned(),
             Some(_) | None => self.full_name(key),
         }
     }
 
-    fn with_stack_label(&self, own: &Labels) -> Labels {
-        let mut labels = own.clone();
+    fn with_stack_label(&self, user_labels: &Labels) -> Labels {
+        let mut labels = user_labels.clone();
         labels.insert(STACK_LABEL.to_owned(), self.name.clone());
         labels
     }
 
     /// The networks that services use, including the default network, which needs no definition.
-    fn cluster_networks(&self) -> Vec<NetworkSpec> {
+    pub(crate) fn used_networks(&self) -> Vec<Object<Network>> {
+        let mut networks = self.networks.clone();
+        if networks.iter().all(|network| network.key != DEFAULT_NETWORK) {
+            let spec = Some(Network::default());
+            networks.insert(0, Object { key: DEFAULT_NETWORK.to_owned(), name: None, spec });
+        }
         let attachments = || self.services.iter().flat_map(|service| &service.networks);
-        let is_used = |key: &str| attachments().any(|attachment| attachment.network == key);
-        let is_defined = self.networks.iter().any(|network| network.key == DEFAULT_NETWORK);
-        let default = (is_used(DEFAULT_NETWORK) && !is_defined).then(|| NetworkSpec {
-            name: self.full_name(DEFAULT_NETWORK),
-            labels: self.with_stack_label(&Labels::new()),
-            ..NetworkSpec::default()
-        });
-        let used =
-            self.networks.iter().filter(|network| is_used(&network.key)).filter_map(|network| {
-                let defined = network.spec.as_ref()?;
-                Some(NetworkSpec {
-                    name: self.name_in(&self.networks, &network.key),
-                    labels: self.with_stack_label(&defined.spec.labels),
-                    driver: defined.driver.unwrap_or_default(),
-                    ..defined.spec.clone()
-                })
-            });
-        default.into_iter().chain(used).collect()
+        networks.retain(|network| attachments().any(|used| used.network == network.key));
+        networks
+    }
+
+    fn cluster_network(&self, network: &Object<Network>) -> Option<NetworkSpec> {
+        let definition = network.spec.as_ref()?;
+        Some(NetworkSpec {
+            name: self.object_name(&self.networks, &network.key),
+            labels: self.with_stack_label(&definition.spec.labels),
+            driver: definition.driver.unwrap_or_default(),
+            ..definition.spec.clone()
+        })
     }
 
     fn cluster_contents(&self, contents: &[Object<Content>]) -> Vec<StackContent> {
         let non_external = contents.iter().filter_map(|object| {
             let defined = object.spec.as_ref()?;
             let mut spec = defined.spec.clone();
-            spec.name = self.name_in(contents, &object.key);
+            spec.name = self.object_name(contents, &object.key);
             spec.labels = self.with_stack_label(&spec.labels);
-            let data = defined.data.clone();
-            Some(StackContent { spec, data })
+            Some(StackContent { spec, data: defined.data.clone() })
         });
         non_external.collect()
     }
 
+    /// The lists of the spec are sorted, so that another order in the files is not a change.
     fn service_spec(&self, service: &Service) -> ServiceSpec {
         let mut spec = service.spec.clone();
         spec.name = self.full_name(&service.name);
         spec.labels = self.with_stack_label(&spec.labels);
-        // Sorted, so that another order in the files is not a change.
         spec.endpoint.ports.sort_by_key(|port| port.published_port);
         for dependency in &mut spec.depends_on {
             dependency.service = self.full_name(&dependency.service);
@@ -97,67 +95,60 @@ impl Project {
         let task = Arc::make_mut(&mut spec.task);
         task.networks = self.cluster_attachments(service);
         let container = &mut task.container;
-        let image = container.image.to_string();
-        spec.labels.insert(STACK_IMAGE_LABEL.to_owned(), image);
+        spec.labels.insert(STACK_IMAGE_LABEL.to_owned(), container.image.to_string());
         container.labels = self.with_stack_label(&container.labels);
-        self.resolve_volumes(container, |own| self.with_stack_label(own));
-        let mut secrets = service.secrets.clone();
-        secrets.sort_by_key(|secret| self.name_in(&self.secrets, &secret.source));
+        for mount in &mut container.mounts {
+            self.resolve_volume(mount, |labels| self.with_stack_label(labels));
+        }
         // IDs and versions are placeholders here, because only the managers know them.
-        let secrets = secrets.into_iter().map(|secret| SecretReference {
+        let to_secret = |usage: &ContentUse| SecretReference {
             secret_id: SecretId::MIN,
-            secret_name: self.name_in(&self.secrets, &secret.source),
+            secret_name: self.object_name(&self.secrets, &usage.source),
             version: 0,
-            target: ReferenceTarget::File(secret.file),
-        });
-        container.secrets = secrets.collect();
-        let mut configs = service.configs.clone();
-        configs.sort_by_key(|config| self.name_in(&self.configs, &config.source));
-        let configs = configs.into_iter().map(|config| ConfigReference {
+            target: ReferenceTarget::File(usage.file.clone()),
+        };
+        container.secrets = service.secrets.iter().map(to_secret).collect();
+        container.secrets.sort_by_key(|secret| secret.secret_name.clone());
+        let to_config = |usage: &ContentUse| ConfigReference {
             config_id: ConfigId::MIN,
-            config_name: self.name_in(&self.configs, &config.source),
+            config_name: self.object_name(&self.configs, &usage.source),
             version: 0,
-            target: ReferenceTarget::File(config.file),
-        });
-        container.configs = configs.collect();
+            target: ReferenceTarget::File(usage.file.clone()),
+        };
+        container.configs = service.configs.iter().map(to_config).collect();
+        container.configs.sort_by_key(|config| config.config_name.clone());
         spec
     }
 
-    /// Adds the names, drivers and labels of volumes to the mounts of a container.
-    pub(crate) fn resolve_volumes(
-        &self,
-        container: &mut types::ContainerSpec,
-        with_project_label: impl Fn(&Labels) -> Labels,
-    ) {
-        for mount in &mut container.mounts {
-            if mount.kind != MountKind::Volume || mount.source.is_empty() {
-                continue;
-            }
-            let volume = self.volumes.iter().find(|volume| volume.key == mount.source);
-            mount.source = self.name_in(&self.volumes, &mount.source);
-            if let Some(defined) = volume.and_then(|volume| volume.spec.as_ref()) {
-                mount.volume.labels.extend(defined.labels.clone());
-                mount.volume.labels = with_project_label(&mount.volume.labels);
-                mount.volume.driver_config = defined.driver.clone();
-            }
+    /// Adds the name, driver and labels of its volume to a mount, unless the volume is anonymous
+    /// and so has no source. `with_owner` adds the label of the stack or project to the labels.
+    pub(crate) fn resolve_volume(&self, mount: &mut Mount, with_owner: impl Fn(&Labels) -> Labels) {
+        if mount.kind != MountKind::Volume || mount.source.is_empty() {
+            return;
+        }
+        let volume = self.volumes.iter().find(|volume| volume.key == mount.source);
+        mount.source = self.object_name(&self.volumes, &mount.source);
+        if let Some(defined) = volume.and_then(|volume| volume.spec.as_ref()) {
+            mount.volume.labels.extend(defined.labels.clone());
+            mount.volume.labels = with_owner(&mount.volume.labels);
+            mount.volume.driver_config = defined.driver.clone();
         }
     }
 
     fn cluster_attachments(&self, service: &Service) -> Vec<NetworkAttachmentSpec> {
-        let mode = &service.local.spec.network_mode;
-        // With `network_mode`, the only attachment is the predefined network of that name.
-        if !service.local.has_networks() {
-            return vec![NetworkAttachmentSpec {
-                target: mode.to_string().into(),
-                ..NetworkAttachmentSpec::default()
-            }];
+        // With `network_mode`, which is among the local settings also in a stack, the only
+        // attachment is the predefined network of that name.
+        if !service.local.uses_project_networks() {
+            let target = service.local.spec.network_mode.to_string().into();
+            return vec![NetworkAttachmentSpec { target, ..NetworkAttachmentSpec::default() }];
         }
         let to_spec = |attachment: &Attachment| {
-            let target = NetworkTarget::from(self.name_in(&self.networks, &attachment.network));
+            let target = NetworkTarget::from(self.object_name(&self.networks, &attachment.network));
             let is_predefined =
                 matches!(target, NetworkTarget::Host | NetworkTarget::None | NetworkTarget::Bridge);
             let mut aliases = attachment.aliases.clone();
-            for name in [&service.name, &attachment.container_name] {
+            // Predefined networks have no DNS, so they do not get the names of the service.
+            for name in std::iter::once(&service.name).chain(&attachment.container_name_alias) {
                 if !is_predefined && !name.is_empty() && !aliases.contains(name) {
                     aliases.push(name.clone());
                 }

@@ -1,4 +1,4 @@
-//! Files that users write, and the specs or errors that they must produce.
+//! Helpers for the submodules, which test compose files against the expected specs or errors.
 
 mod builds;
 mod errors;
@@ -17,42 +17,47 @@ use std::path::{Path, PathBuf};
 
 use crate::{Dialect, Errors, Input, Project, Source, load};
 
+const WORKING_DIRECTORY: &str = "/app";
+
+/// The containers of a service are numbered from 1.
+const FIRST_REPLICA: u64 = 1;
+
+/// Selects the default files in [`WORKING_DIRECTORY`].
+fn default_input(dialect: Dialect) -> Input {
+    Input { directory: WORKING_DIRECTORY.into(), dialect, ..Input::default() }
+}
+
 /// Files and variables in memory.
 #[derive(Default)]
-struct Machine {
+struct FakeSource {
     files: BTreeMap<PathBuf, Vec<u8>>,
     variables: BTreeMap<String, String>,
 }
 
-impl Machine {
-    /// A machine with one file, `/app/compose.yaml`.
+impl FakeSource {
+    /// A source with one file, `/app/compose.yaml`.
     fn new(text: &str) -> Self {
-        Self::default().file("compose.yaml", text)
+        Self::default().with_file("compose.yaml", text)
     }
 
-    /// Adds a file, whose name is relative to the working directory `/app`.
-    fn file(mut self, name: &str, text: impl AsRef<[u8]>) -> Self {
-        self.files.insert(Path::new("/app").join(name), text.as_ref().to_vec());
+    /// Adds a file, whose name is relative to [`WORKING_DIRECTORY`].
+    fn with_file(mut self, name: &str, text: impl AsRef<[u8]>) -> Self {
+        self.files.insert(Path::new(WORKING_DIRECTORY).join(name), text.as_ref().to_vec());
         self
     }
 
-    fn variable(mut self, name: &str, value: &str) -> Self {
+    fn with_variable(mut self, name: &str, value: &str) -> Self {
         self.variables.insert(name.to_owned(), value.to_owned());
         self
     }
 
     fn load(&self, dialect: Dialect) -> Result<Project, Errors> {
-        self.load_files(dialect, &[])
+        crate::load(&default_input(dialect), self)
     }
 
     fn load_files(&self, dialect: Dialect, files: &[&str]) -> Result<Project, Errors> {
-        let input = Input {
-            files: files.iter().map(|name| (*name).to_owned()).collect(),
-            directory: "/app".into(),
-            dialect,
-            ..Input::default()
-        };
-        load(&input, self)
+        let files = files.iter().map(|name| (*name).to_owned()).collect();
+        crate::load(&Input { files, ..default_input(dialect) }, self)
     }
 
     /// Loads the files, which must fail, and returns the errors, one in each line.
@@ -61,7 +66,7 @@ impl Machine {
     }
 }
 
-impl Source for Machine {
+impl Source for FakeSource {
     fn read(&self, path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
         let file = self.files.get(path).ok_or(io::ErrorKind::NotFound)?;
         Ok(file[..file.len().min(bytes_max)].to_vec())
@@ -73,8 +78,7 @@ impl Source for Machine {
 }
 
 /// Loads a file as a stack, and returns the spec of its first service.
-fn service(text: &str) -> types::ServiceSpec {
-    let project =
-        Machine::new(text).load(Dialect::Stack).unwrap_or_else(|errors| panic!("{text}\n{errors}"));
-    project.stack().services.remove(0)
+fn first_service(text: &str) -> types::ServiceSpec {
+    let loaded = FakeSource::new(text).load(Dialect::Stack);
+    loaded.unwrap_or_else(|errors| panic!("{text}\n{errors}")).stack().services.remove(0)
 }

@@ -1,9 +1,9 @@
-//! Keys of the Compose Specification that have no effect here, and what to use instead.
+//! Reports keys that have no effect here, with advice, and keys that only have one here.
 
 use crate::fields::{Fields, Item};
 
-/// An unsupported key, the values that are accepted because they mean the default, and the advice
-/// that the user gets for any other value.
+/// An unsupported key as (name, default values, advice). The default values are accepted, because
+/// they mean the same as no value. For any other value, the user gets the advice.
 type Key = (&'static str, &'static [&'static str], &'static str);
 
 const UNSUPPORTED_EVERYWHERE: &[Key] = &[
@@ -68,69 +68,70 @@ const DISCARDED_BY_ENGINE: [&str; 3] = ["cpu_count", "cpu_percent", "oom_kill_di
 /// Keys that `docker stack deploy` ignores too, but that stacks apply here.
 const APPLIED_HERE: [&str; 4] = ["devices", "domainname", "security_opt", "shm_size"];
 
+const STACK_NETWORK_MODES: [&str; 3] = ["host", "bridge", "none"];
+
 /// The warning for a key that only has an effect here.
-pub(crate) const IS_APPLIED: &str = "it is applied, although \"docker stack deploy\" ignores it";
+pub(crate) const APPLIED_NOTE: &str = "it is applied, although \"docker stack deploy\" ignores it";
 
 /// Warns of the keys with which a stack runs differently than in Docker.
 fn warn_of_applied(fields: &mut Fields) {
     let mut items: Vec<Item> =
-        APPLIED_HERE.iter().filter_map(|key| fields.requested(key)).collect();
-    let mode = fields.get("network_mode");
-    items.extend(mode.filter(|item| matches!(item.node.text(), Some("host" | "bridge" | "none"))));
-    let deploy = fields.item.node.get("deploy");
-    if deploy.is_none_or(|deploy| deploy.get("restart_policy").is_none()) {
+        APPLIED_HERE.iter().filter_map(|key| fields.get_if_enabled(key)).collect();
+    let is_applied = |item: &Item| STACK_NETWORK_MODES.map(Some).contains(&item.node.text());
+    items.extend(fields.get("network_mode").filter(is_applied));
+    // A restart policy overrides `restart`, which then makes no difference.
+    let policy = fields.item.node.get("deploy").and_then(|deploy| deploy.get("restart_policy"));
+    if policy.is_none() {
         // Services always restart by default, so these two values change nothing.
         let is_default =
             |item: &Item| matches!(item.node.text(), Some("always" | "unless-stopped"));
         items.extend(fields.get("restart").filter(|item| !is_default(item)));
     }
     for item in items {
-        item.warning(IS_APPLIED);
+        item.warning(APPLIED_NOTE);
     }
 }
 
-/// Reports the keys of a service without effect: `ignored` warns, and `unsupported` is an error.
-pub(crate) fn report(fields: &mut Fields, is_stack: bool) {
+/// Reports the keys of a service that have no effect. Those that Docker ignores too get a warning,
+/// and the others an error.
+pub(crate) fn report(fields: &mut Fields) {
+    let is_stack = !fields.item.context.is_local();
     let stack_keys: &[Key] = if is_stack { UNSUPPORTED_IN_STACKS } else { &[] };
-    // Commands such as `ps` and `down` only warn, so that they work on any Docker Compose project.
+    // Commands that create nothing, such as `ps` and `down`, set `skips_contents`. They only warn,
+    // so that they work on any Docker Compose project.
     let creates_nothing = fields.item.context.input.skips_contents;
-    for (key, usual, instead) in UNSUPPORTED_EVERYWHERE.iter().chain(stack_keys) {
-        let docker_ignores =
-            DISCARDED_BY_ENGINE.contains(key) || is_stack && IGNORED_BY_STACK_DEPLOY.contains(key);
-        if creates_nothing || docker_ignores {
-            fields.ignored(key, usual, instead);
+    for (key, defaults, advice) in UNSUPPORTED_EVERYWHERE.iter().chain(stack_keys) {
+        let stack_deploy_ignores = is_stack && IGNORED_BY_STACK_DEPLOY.contains(key);
+        if creates_nothing || stack_deploy_ignores || DISCARDED_BY_ENGINE.contains(key) {
+            fields.warn_unless(key, defaults, advice);
         } else {
-            fields.unsupported(key, usual, instead);
+            fields.reject_unless(key, defaults, advice);
         }
     }
     if fields.get("develop").is_some() {
-        let message = "\"develop\" has no effect: changed files need a new image";
-        fields.item.warning(message);
+        fields.item.warning("\"develop\" has no effect: changed files need a new image");
     }
     if is_stack {
-        let instead = "tasks use host, bridge or none, or their own network namespace: to reach \
-                       another service, connect both services to a network";
-        fields.ignored("network_mode", &["host", "bridge", "none"], instead);
+        let advice = "tasks use host, bridge or none, or their own network namespace: to reach \
+                      another service, connect both services to a network";
+        fields.warn_unless("network_mode", &STACK_NETWORK_MODES, advice);
         warn_of_applied(fields);
         let policy = fields.get("pull_policy");
         if let Some(item) = policy.filter(|item| item.node.text() == Some("never")) {
-            item.unsupported("nodes download the images that they lack: remove it");
+            item.reject_unsupported("nodes download the images that they lack: remove it");
         }
     }
-    let networks = fields.get("networks").filter(|item| item.node.map().is_some());
-    for (_, network) in networks.iter().flat_map(|item| item.entries()) {
-        // This reports a network that is not a map, also if it is not in a stack.
-        let Some(mut fields) = network.fields() else { continue };
-        if !is_stack {
-            continue;
-        }
+    let networks = fields.get("networks").filter(Item::is_map);
+    for (_, network) in networks.iter().flat_map(Item::entries) {
+        // `fields` reports a network that is not a map, so it is also called outside of stacks.
+        let Some(mut network_fields) = network.fields().filter(|_| is_stack) else { continue };
         for key in ["ipv4_address", "ipv6_address", "mac_address"] {
-            let instead = "tasks get their addresses from the network: use the name of the service";
-            fields.ignored(key, &[], instead);
+            let advice = "tasks get their addresses from the network: use the name of the service";
+            network_fields.warn_if_set(key, advice);
         }
         for key in ["priority", "gw_priority"] {
-            let instead = "the default route of a task leads to its node: remove it";
-            fields.unsupported(key, &["0"], instead);
+            let advice = "the default route of a task leads to its node: remove it";
+            network_fields.reject_unless(key, &["0"], advice);
         }
     }
 }

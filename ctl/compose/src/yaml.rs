@@ -4,10 +4,10 @@ use std::cell::Cell;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use granit_parser::{ErrorKind, Event, Marker, Parser, ScalarStyle, ScanError, Span, options};
+use granit_parser::{ErrorKind, Event, Marker, Parser, ScalarStyle, ScanError, options};
 
 use crate::node::{Map, Node, Tag, Value};
-use crate::problem::{File, Position, Problems};
+use crate::problem::{NO_KEY_PATH, Position, Problems, SourceFile};
 
 /// Maximum depth of nested maps and lists. Applications need about ten.
 const DEPTH_MAX: usize = 64;
@@ -15,8 +15,8 @@ const DEPTH_MAX: usize = 64;
 /// The anchor ID that the parser reports for a value without an anchor.
 const NO_ANCHOR: usize = 0;
 
-/// Each time that a text has this many bytes, it counts as one more value. So the limit on values
-/// also limits the memory of texts that aliases repeat.
+/// A text costs one more value per this many bytes. So the limit on values also limits the memory
+/// of texts that aliases repeat.
 pub(crate) const TEXT_BYTES_PER_VALUE: usize = 64;
 
 /// The number of values that the files of an application can still have.
@@ -29,22 +29,22 @@ impl Budget {
         Self(Cell::new(Self::VALUES_MAX))
     }
 
+    /// Deducts values from the budget. Fails, and empties the budget, if it does not suffice.
     pub(crate) fn spend(&self, values: usize) -> Result<(), String> {
-        let left = self.0.get().checked_sub(values);
-        self.0.set(left.unwrap_or(0));
-        left.map(drop).ok_or_else(|| {
-            format!(
-                "the files have more than {} values, including those that aliases repeat",
-                Self::VALUES_MAX
-            )
-        })
+        let available = self.0.get();
+        self.0.set(available.saturating_sub(values));
+        if values <= available {
+            return Ok(());
+        }
+        let limit = Self::VALUES_MAX;
+        Err(format!("the files have more than {limit} values, including those that aliases repeat"))
     }
 }
 
 /// Parses the documents of a file. `None` if it is not valid YAML or exceeds a limit.
 pub(crate) fn documents(
     text: &str,
-    file: &Arc<File>,
+    file: &Arc<SourceFile>,
     budget: &Budget,
     problems: &Problems,
 ) -> Option<Vec<Node>> {
@@ -60,13 +60,13 @@ pub(crate) fn documents(
     for event in Parser::new_from_str_with_options(text, options) {
         let failure = match event {
             Ok((event, span)) => {
-                let at = builder.position(span.start);
-                builder.event(event, &at, span).err().map(|error| (at, error))
+                let position = builder.position(span.start);
+                builder.handle_event(event, &position).err().map(|error| (position, error))
             }
             Err(error) => Some((builder.position(*error.marker()), explain(text, &error))),
         };
         if let Some((position, message)) = failure {
-            problems.error(&position, "", message);
+            problems.error(&position, NO_KEY_PATH, message);
             return None;
         }
     }
@@ -75,10 +75,12 @@ pub(crate) fn documents(
 
 /// The cause of a syntax error in the words of a user.
 fn explain(text: &str, error: &ScanError) -> String {
-    // The parser may notice a mistake one line late, so look at the previous line too.
+    // The parser may notice a mistake one line late, so this also looks at the previous line.
+    // The parser counts lines from 1.
     let skipped_lines = error.marker().line().saturating_sub(2);
     let mut lines = text.lines().skip(skipped_lines).take(2);
-    if lines.clone().any(|line| line.contains(|c: char| c.is_whitespace() && !c.is_ascii())) {
+    let is_unusual_space = |symbol: char| symbol.is_whitespace() && !symbol.is_ascii();
+    if lines.clone().any(|line| line.contains(is_unusual_space)) {
         return "replace the non-breaking space here or in the line before by a normal one"
             .to_owned();
     }
@@ -109,7 +111,7 @@ fn too_deep() -> String {
 }
 
 struct Builder<'a> {
-    file: &'a Arc<File>,
+    file: &'a Arc<SourceFile>,
     budget: &'a Budget,
     problems: &'a Problems,
     /// Maps and lists that are not complete yet.
@@ -124,7 +126,7 @@ struct Builder<'a> {
 struct Subtree {
     node: Node,
     /// Its cost in the [`Budget`].
-    count: usize,
+    cost: usize,
     /// Levels of maps and lists.
     height: usize,
 }
@@ -135,7 +137,7 @@ struct Frame {
     tag: Tag,
     anchor: usize,
     content: Content,
-    count: usize,
+    cost: usize,
     height: usize,
 }
 
@@ -157,18 +159,17 @@ enum Key {
 
 impl Builder<'_> {
     fn position(&self, marker: Marker) -> Position {
-        let number = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-        Position {
-            file: self.file.clone(),
-            line: number(marker.line()),
-            column: number(marker.col()).saturating_add(1),
-        }
+        let to_u32 = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
+        // The parser counts lines from 1, but columns from 0.
+        let column = to_u32(marker.col()).saturating_add(1);
+        Position { file: self.file.clone(), line: to_u32(marker.line()), column }
     }
 
-    fn event(&mut self, event: Event, position: &Position, span: Span) -> Result<(), String> {
+    fn handle_event(&mut self, event: Event, position: &Position) -> Result<(), String> {
         match event {
             Event::Scalar { value, style, anchor_id, tag, .. } => {
                 let is_plain = matches!(style, ScalarStyle::Plain { .. });
+                // A standard tag keeps the value a text, as in `!!str null`.
                 let is_typed = tag.as_deref().is_some_and(granit_parser::Tag::is_yaml_core_schema);
                 if is_plain && value == "<<" && self.expects_key() {
                     self.set_key(Key::Merge);
@@ -180,12 +181,11 @@ impl Builder<'_> {
                 } else {
                     Value::Text(value.into_owned())
                 };
-                let tag = merge_tag(tag.as_deref())?;
-                let position = position.clone();
-                let node = Node { position, tag, value };
-                let count = node.count();
-                self.budget.spend(count)?;
-                self.attach(Subtree { node, count, height: 0 }, anchor_id)
+                let tag = file_merge_tag(tag.as_deref())?;
+                let node = Node { position: position.clone(), tag, value };
+                let cost = node.cost();
+                self.budget.spend(cost)?;
+                self.attach(Subtree { node, cost, height: 0 }, anchor_id)
             }
             Event::SequenceStart { anchor_id, tag, .. } => {
                 self.open(position, tag.as_deref(), anchor_id, Content::List(vec![]))
@@ -196,13 +196,10 @@ impl Builder<'_> {
             }
             Event::SequenceEnd { .. } | Event::MappingEnd { .. } => self.close(),
             Event::Alias { anchor_id, .. } => {
-                let mut target = self
-                    .anchors
-                    .get(&anchor_id)
-                    .cloned()
-                    .ok_or("the alias is part of its own anchor")?;
-                self.budget.spend(target.count)?;
-                target.node.position = self.position(span.start);
+                let anchored = self.anchors.get(&anchor_id).cloned();
+                let mut target = anchored.ok_or("the alias is part of its own anchor")?;
+                self.budget.spend(target.cost)?;
+                target.node.position.clone_from(position);
                 self.attach(target, NO_ANCHOR)
             }
             // The other events carry no values.
@@ -220,10 +217,10 @@ impl Builder<'_> {
         self.budget.spend(1)?;
         self.frames.push(Frame {
             position: position.clone(),
-            tag: merge_tag(tag)?,
+            tag: file_merge_tag(tag)?,
             anchor,
             content,
-            count: 1,
+            cost: 1,
             height: 1,
         });
         self.check_depth(0)
@@ -246,7 +243,7 @@ impl Builder<'_> {
             }
         };
         let node = Node { position: frame.position, tag: frame.tag, value };
-        let subtree = Subtree { node, count: frame.count, height: frame.height };
+        let subtree = Subtree { node, cost: frame.cost, height: frame.height };
         self.attach(subtree, frame.anchor)
     }
 
@@ -263,7 +260,7 @@ impl Builder<'_> {
             Value::Null | Value::Text(_) => {
                 let message =
                     "<< merges the keys of a map: use an alias, such as \"<<: *defaults\"";
-                self.problems.error(&source.position, "", message);
+                self.problems.error(&source.position, NO_KEY_PATH, message);
                 Ok(())
             }
         }
@@ -273,14 +270,15 @@ impl Builder<'_> {
     fn attach(&mut self, mut value: Subtree, anchor: usize) -> Result<(), String> {
         self.check_depth(value.height)?;
         if anchor != NO_ANCHOR {
-            self.budget.spend(value.count)?;
+            // The copy for later aliases takes memory too.
+            self.budget.spend(value.cost)?;
             self.anchors.insert(anchor, value.clone());
         }
         let Some(frame) = self.frames.last_mut() else {
             self.documents.push(value.node);
             return Ok(());
         };
-        frame.count += value.count;
+        frame.cost += value.cost;
         frame.height = frame.height.max(value.height + 1);
         let (map, key, merged) = match &mut frame.content {
             Content::List(items) => {
@@ -301,9 +299,10 @@ impl Builder<'_> {
                 if let Some(first) = map.get(&name) {
                     let line = first.position.line;
                     let message = format!("key {name:?} is already defined in line {line}");
-                    self.problems.error(&position, "", message);
+                    self.problems.error(&position, NO_KEY_PATH, message);
                     return Ok(());
                 }
+                // Messages point to the key, because its value can start in a later line.
                 value.node.position = position;
                 map.insert(name, value.node);
             }
@@ -323,8 +322,8 @@ impl Builder<'_> {
     }
 }
 
-/// The way of merging that a YAML tag selects. Standard tags, such as `!!str`, keep the default.
-fn merge_tag(tag: Option<&granit_parser::Tag>) -> Result<Tag, String> {
+/// How a YAML tag merges its value with earlier files. Standard tags like `!!str` keep the default.
+fn file_merge_tag(tag: Option<&granit_parser::Tag>) -> Result<Tag, String> {
     match tag.map(granit_parser::Tag::original).as_deref() {
         Some("!reset") => Ok(Tag::Reset),
         Some("!override") => Ok(Tag::Override),

@@ -1,32 +1,30 @@
-//! Join tokens, clients and contexts.
+//! Join tokens, clients and contexts, and how `doctor` explains a failed access.
 
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use crate::daemon::Daemon;
-use crate::{FAILURE, USAGE_ERROR, err, fails, ok, out};
+use crate::daemon::{Daemon, MANAGER_ADDRESS};
+use crate::{FAILURE, USAGE_ERROR, fails, ok, stderr_of, stdout_of, swarmctl_with_timeout};
 
-/// Runs a command line with this home directory.
-pub(crate) fn run_with_home(home: &Path, line: &str) -> Output {
-    Command::new("timeout")
-        .args(["30", env!("CARGO_BIN_EXE_swarmctl")])
-        .env_remove("SWARM_HOST")
-        .env_remove("SWARMCTL_HOST")
-        .env_remove("SWARM_CONTEXT")
-        .env("HOME", home)
-        .current_dir(home)
-        .args(line.split_whitespace())
-        .output()
-        .expect("swarmctl runs")
+/// A command that only finds a daemon through the contexts in this home directory, or its flags.
+pub(crate) fn command_with_home(home: &Path) -> Command {
+    let mut command = swarmctl_with_timeout();
+    command.env_remove("SWARM_HOST").env_remove("SWARMCTL_HOST").env_remove("SWARM_CONTEXT");
+    command.env("HOME", home).current_dir(home);
+    command
 }
 
-/// Like [`run_with_home`], for a command that must succeed. Returns its output.
-pub(crate) fn home_ok(home: &Path, line: &str) -> String {
+pub(crate) fn run_with_home(home: &Path, line: &str) -> Output {
+    command_with_home(home).args(line.split_whitespace()).output().expect("swarmctl runs")
+}
+
+/// Like [`run_with_home`], for a command that must succeed. Returns its standard output.
+pub(crate) fn ok_with_home(home: &Path, line: &str) -> String {
     let output = run_with_home(home, line);
-    assert!(output.status.success(), "{line}: {}", err(&output));
-    out(&output)
+    assert!(output.status.success(), "{line}: {}", stderr_of(&output));
+    stdout_of(&output)
 }
 
 #[test]
@@ -61,7 +59,7 @@ fn client_context_is_imported_on_another_host() {
     let daemon = Daemon::start();
     let dir = tempfile::tempdir().unwrap();
     let home = dir.path();
-    let file = dir.path().join("ci.context");
+    let file = home.join("ci.context");
     let line = format!("client create ci --role operator --output {}", file.display());
     ok(&daemon, &line);
     let mode = std::fs::metadata(&file).unwrap().permissions().mode() & 0o777;
@@ -71,26 +69,25 @@ fn client_context_is_imported_on_another_host() {
     // The same client cannot be created twice.
     fails(&daemon, &line, FAILURE);
 
-    assert_eq!(home_ok(home, "context import prod ci.context"), "prod\n");
-    assert_eq!(home_ok(home, "context use prod"), "prod\n");
+    assert_eq!(ok_with_home(home, "context import prod ci.context"), "prod\n");
+    assert_eq!(ok_with_home(home, "context use prod"), "prod\n");
     let list_contexts = "context ls --format {{.Name}}|{{.Current}}|{{.Role}}|{{.Endpoint}}";
-    assert_eq!(
-        home_ok(home, list_contexts),
-        "default|false||unix:///run/swarm/swarmd.sock\nprod|true|operator|10.0.0.1:2377\n"
-    );
-    let table = home_ok(home, "context ls");
+    let default_row = "default|false||unix:///run/swarm/swarmd.sock";
+    let expected = format!("{default_row}\nprod|true|operator|{MANAGER_ADDRESS}\n");
+    assert_eq!(ok_with_home(home, list_contexts), expected);
+    let table = ok_with_home(home, "context ls");
     assert!(table.contains("\nprod *    operator"), "{table}");
-    let inspected = home_ok(home, "context inspect");
+    let inspected = ok_with_home(home, "context inspect");
     assert!(inspected.contains("\"Role\": \"operator\""), "{inspected}");
     assert!(!inspected.contains("PRIVATE KEY"), "{inspected}");
-    assert_eq!(home_ok(home, "-c default context show"), "default\n");
-    home_ok(home, "context export prod copy.context");
-    assert_eq!(home_ok(home, "context import copy copy.context"), "copy\n");
+    assert_eq!(ok_with_home(home, "-c default context show"), "default\n");
+    ok_with_home(home, "context export prod copy.context");
+    assert_eq!(ok_with_home(home, "context import copy copy.context"), "copy\n");
     let in_use = run_with_home(home, "context rm prod");
     assert_eq!(in_use.status.code(), Some(FAILURE));
-    let removed = home_ok(home, "context rm --force prod copy");
+    let removed = ok_with_home(home, "context rm --force prod copy");
     assert_eq!(removed, "prod\ncopy\n");
-    assert_eq!(home_ok(home, "context show"), "default\n");
+    assert_eq!(ok_with_home(home, "context show"), "default\n");
     assert_eq!(ok(&daemon, "client rm ci"), "ci\n");
     assert_eq!(ok(&daemon, "client ls -q"), "");
 }
@@ -102,36 +99,32 @@ fn context_flag_overrides_environment_and_current_context() {
     let home = dir.path();
     let host = daemon.host();
     // A copy of a context works without its original.
-    home_ok(home, &format!("context create first --host {host}"));
-    home_ok(home, "context create here --from first");
-    home_ok(home, "context rm first");
-    home_ok(home, "context create nowhere --host unix:///nowhere.sock");
+    ok_with_home(home, &format!("context create first --host {host}"));
+    ok_with_home(home, "context create here --from first");
+    ok_with_home(home, "context rm first");
+    ok_with_home(home, "context create nowhere --host unix:///nowhere.sock");
     // The current context does not work, so a command only succeeds if something overrides it.
-    home_ok(home, "context use nowhere");
-    let selected = err(&run_with_home(home, "node ls -q"));
-    assert!(selected.contains("/nowhere.sock"), "{selected}");
-    let lists_nodes = |flags: &str| home_ok(home, &format!("{flags} node ls -q")).contains('\n');
+    ok_with_home(home, "context use nowhere");
+    let error = stderr_of(&run_with_home(home, "node ls -q"));
+    assert!(error.contains("/nowhere.sock"), "{error}");
+    let lists_nodes =
+        |flags: &str| ok_with_home(home, &format!("{flags} node ls -q")).contains('\n');
     assert!(lists_nodes("-c here"));
     assert!(lists_nodes(&format!("-H {host}")));
-    let from_environment = Command::new(env!("CARGO_BIN_EXE_swarmctl"))
-        .env("HOME", home)
-        .env_remove("SWARM_HOST")
-        .env_remove("SWARMCTL_HOST")
-        .env("SWARM_CONTEXT", "here")
-        .args(["node", "ls", "-q"])
-        .output()
-        .unwrap();
-    assert!(from_environment.status.success(), "{}", err(&from_environment));
-    home_ok(home, &format!("context update nowhere --docker host={host}"));
+    let mut command = command_with_home(home);
+    let from_environment =
+        command.env("SWARM_CONTEXT", "here").args(["node", "ls", "-q"]).output().unwrap();
+    assert!(from_environment.status.success(), "{}", stderr_of(&from_environment));
+    ok_with_home(home, &format!("context update nowhere --docker host={host}"));
     assert!(lists_nodes(""), "the updated current context works");
     let both = run_with_home(home, "-c here -H unix:///x node ls");
     assert_eq!(both.status.code(), Some(USAGE_ERROR));
-    let missing = err(&run_with_home(home, "-c gone node ls"));
+    let missing = stderr_of(&run_with_home(home, "-c gone node ls"));
     assert!(missing.contains("\"gone\" does not exist"), "{missing}");
 }
 
 #[test]
-fn doctor_checks_this_machine_only_if_its_daemon_is_missing() {
+fn doctor_reports_an_unreachable_manager_and_a_denied_socket() {
     let daemon = Daemon::start();
     let dir = tempfile::tempdir().unwrap();
     let home = dir.path();
@@ -139,11 +132,11 @@ fn doctor_checks_this_machine_only_if_its_daemon_is_missing() {
     let file = home.join("ci.context");
     ok(&daemon, &format!("client create ci --output {}", file.display()));
     let context = std::fs::read_to_string(&file).unwrap();
-    std::fs::write(&file, context.replace("10.0.0.1:2377", "127.0.0.1:1")).unwrap();
-    home_ok(home, "context import prod ci.context");
+    std::fs::write(&file, context.replace(MANAGER_ADDRESS, "127.0.0.1:1")).unwrap();
+    ok_with_home(home, "context import prod ci.context");
     let remote = run_with_home(home, "-c prod doctor");
-    assert_eq!((remote.status.code(), out(&remote)), (Some(FAILURE), String::new()));
-    assert!(err(&remote).contains("manager of context prod"), "{}", err(&remote));
+    assert_eq!((remote.status.code(), stdout_of(&remote)), (Some(FAILURE), String::new()));
+    assert!(stderr_of(&remote).contains("manager of context prod"), "{}", stderr_of(&remote));
 
     // A user without access to the socket of the daemon. Switching users needs root.
     if !rustix::process::geteuid().is_root() {
@@ -151,15 +144,15 @@ fn doctor_checks_this_machine_only_if_its_daemon_is_missing() {
         return;
     }
     let program = home.join("swarmctl");
-    // The user needs a copy that it may execute. If this process wrote it, children of other tests
-    // would inherit the open file, and executing it would fail with ETXTBSY.
+    // The user needs a copy that it may execute. With `fs::copy` instead of `cp`, children of other
+    // tests would inherit the open file, and executing it would fail with ETXTBSY.
     let copy = Command::new("cp").arg(env!("CARGO_BIN_EXE_swarmctl")).arg(&program).status();
     assert!(copy.unwrap().success());
     std::fs::set_permissions(home, PermissionsExt::from_mode(0o755)).unwrap();
-    let mut unprivileged = Command::new(program);
-    let unprivileged_uid = 65534;
-    let denied =
-        unprivileged.args(["-H", &daemon.host(), "doctor"]).uid(unprivileged_uid).output().unwrap();
-    assert_eq!((denied.status.code(), out(&denied)), (Some(FAILURE), String::new()));
-    assert!(err(&denied).contains("run swarmctl as root"), "{}", err(&denied));
+    let unprivileged_uid = 65534; // The conventional ID of the user without any rights.
+    let mut doctor = Command::new(program);
+    doctor.args(["-H", &daemon.host(), "doctor"]).uid(unprivileged_uid);
+    let denied = doctor.output().unwrap();
+    assert_eq!((denied.status.code(), stdout_of(&denied)), (Some(FAILURE), String::new()));
+    assert!(stderr_of(&denied).contains("run swarmctl as root"), "{}", stderr_of(&denied));
 }

@@ -1,8 +1,10 @@
 //! Commands for containers without a service, against the fake in `daemon/containers.rs`. It has
 //! the running container `web` and the exited `old`, and lacks the container `nope` and the image
-//! `missing`. Starting a container with a number as its name fails with that exit code.
+//! `missing`. Creating a container warns "no swap". Starting one with a number as its name fails
+//! with that exit code.
 
-use super::*;
+use crate::daemon::Daemon;
+use crate::{FAILURE, USAGE_ERROR, fails, ok, run, stderr_of, stdout_of};
 
 /// The exit code of `run` if it fails before the container starts, as in Docker.
 const RUN_FAILED: i32 = 125;
@@ -11,7 +13,8 @@ const RUN_FAILED: i32 = 125;
 fn containers_are_managed_by_name() {
     let daemon = Daemon::start();
     // A recorded request has the operation, its arguments and the container: `stop` has the signal
-    // and the grace period in nanoseconds, `remove` has `force` and `with_volumes`.
+    // and the grace period in nanoseconds, `remove` has `force` and `with_volumes`, `pause` has the
+    // new state, and `update` the memory limit in bytes.
     for (line, printed, request) in [
         ("create --name a busybox:1 sh -c x", "a\n", "create a [\"sh\", \"-c\", \"x\"]"),
         ("start web", "web\n", "start web"),
@@ -34,35 +37,37 @@ fn containers_are_managed_by_name() {
         assert_eq!(daemon.requests().last().unwrap(), request, "{line}");
     }
     let stopped = run(&daemon, "stop nope web");
-    assert_eq!((out(&stopped).as_str(), stopped.status.code()), ("web\n", Some(FAILURE)));
-    assert_eq!(err(&stopped), "error: No such container: nope\n");
+    assert_eq!(stopped.status.code(), Some(FAILURE));
+    assert_eq!(stdout_of(&stopped), "web\n");
+    assert_eq!(stderr_of(&stopped), "error: No such container: nope\n");
 }
 
 #[test]
 fn lists_show_running_containers_by_default() {
     let daemon = Daemon::start();
     for (line, names) in [
-        ("ps", "web\n"),
-        ("ps -a", "old\nweb\n"),
-        ("container ls -l", "old\n"),
-        ("container ps -n 5", "old\nweb\n"),
-        ("ps --filter status=exited", "old\n"),
-        ("ps --filter name=we", "web\n"),
+        ("ps", vec!["web"]),
+        ("ps -a", vec!["old", "web"]),
+        ("container ls -l", vec!["old"]),
+        ("container ps -n 5", vec!["old", "web"]),
+        ("ps --filter status=exited", vec!["old"]),
+        ("ps --filter name=we", vec!["web"]),
     ] {
-        let line = format!("{line} --format {{{{.Names}}}}");
-        let mut found: Vec<_> = ok(&daemon, &line).lines().map(str::to_owned).collect();
-        found.sort();
-        assert_eq!(found.join("\n") + "\n", names, "{line}");
+        let listed = ok(&daemon, &[line, "--format {{.Names}}"].join(" "));
+        let mut found: Vec<&str> = listed.lines().collect();
+        found.sort_unstable();
+        assert_eq!(found, names, "{line}");
     }
 }
 
 #[test]
-fn run_has_the_exit_codes_of_docker() {
+fn run_has_the_exit_codes_and_the_cidfile_of_docker() {
     let daemon = Daemon::start();
     let created = run(&daemon, "run -d --name web busybox:1");
-    assert_eq!((out(&created).as_str(), created.status.code()), ("web\n", Some(0)));
-    assert_eq!(err(&created), "warning: no swap\n");
-    for (line, code, words) in [
+    assert!(created.status.success());
+    assert_eq!(stdout_of(&created), "web\n");
+    assert_eq!(stderr_of(&created), "warning: no swap\n");
+    for (line, code, expected_error) in [
         ("run -d --name nope busybox:1", RUN_FAILED, "No such container"),
         ("run -d --name 126 busybox:1", 126, "cannot be executed"),
         ("run -d --name 127 busybox:1", 127, "cannot be executed"),
@@ -77,7 +82,7 @@ fn run_has_the_exit_codes_of_docker() {
         ("container update web", USAGE_ERROR, "nothing to change"),
     ] {
         let error = fails(&daemon, line, code);
-        assert!(error.contains(words), "{line}: {error}");
+        assert!(error.contains(expected_error), "{line}: {error}");
     }
     // `--cidfile` is only written on success, and never overwritten. The fake uses names as IDs.
     let dir = tempfile::tempdir().unwrap();

@@ -1,5 +1,5 @@
 //! Test daemon: the real control API with its own store, an orchestrator that creates tasks
-//! immediately, and fakes for membership and images that record requests.
+//! immediately, and fakes for membership, logs, images, local containers and RPCs such as `init`.
 
 mod containers;
 mod images;
@@ -38,33 +38,36 @@ use types::{
 /// The name is short, because the length of a socket path is limited.
 const SOCKET_NAME: &str = "s";
 
-/// Settings of the test daemon and the requests that it received.
-struct Shared {
-    /// The state and the error of new tasks. The error is empty if they have none.
-    task_state: Mutex<(TaskState, String)>,
+pub(crate) const MANAGER_ADDRESS: &str = "10.0.0.1:2377";
+const MANAGER_RAFT_ID: u64 = 1;
+
+/// The answers that a test selects for the fakes, and the requests that they received.
+struct FakeState {
+    new_task_status: Mutex<TaskStatus>,
     /// If set, each new update is paused with this message.
     pause_reason: Mutex<Option<String>>,
+    log_line: Mutex<String>,
+    /// The name of a node that the logs report as not available.
+    unavailable_node: Mutex<String>,
     requests: Mutex<Vec<String>>,
     archive: Mutex<Vec<u8>>,
-    /// Container output and the name of a node that does not respond.
-    logs: Mutex<(String, String)>,
 }
 
 /// A daemon with its own socket. Stops when dropped.
 pub(crate) struct Daemon {
     dir: tempfile::TempDir,
-    shared: Arc<Shared>,
-    // Declared last, because the daemon uses the other fields until the runtime stops.
+    fake: Arc<FakeState>,
+    /// Owns the tasks of the server and the orchestrator, which end when it is dropped.
     _runtime: tokio::runtime::Runtime,
 }
 
 impl Daemon {
     pub(crate) fn start() -> Self {
-        Self::with_hostnames("")
+        Self::with_hostname_suffix("")
     }
 
     /// Starts a daemon with the manager n1 and the worker n2, and adds a suffix to both hostnames.
-    pub(crate) fn with_hostnames(suffix: &str) -> Self {
+    pub(crate) fn with_hostname_suffix(suffix: &str) -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()
@@ -72,76 +75,80 @@ impl Daemon {
             .expect("the runtime starts");
         let dir = tempfile::tempdir().expect("a directory can be made");
         let store = Store::new();
-        let shared = Arc::new(Shared {
-            task_state: Mutex::new((TaskState::Running, String::new())),
+        let fake = Arc::new(FakeState {
+            new_task_status: Mutex::new(task_status(TaskState::Running, None)),
             pause_reason: Mutex::new(None),
             requests: Mutex::new(vec![]),
             archive: Mutex::new(vec![]),
-            logs: Mutex::new(("hello".to_owned(), "n2".to_owned())),
+            log_line: Mutex::new("hello".to_owned()),
+            unavailable_node: Mutex::new("n2".to_owned()),
         });
         let proposer = Arc::new(LocalProposer::new(store.clone()));
         runtime.block_on(create_cluster_and_nodes(&proposer, suffix));
-        let logs = Arc::new(FakeLogs { store: store.clone(), shared: shared.clone() });
-        let api = ControlApi::new(store.clone(), proposer.clone(), Arc::new(SingleManager), logs);
+        let leader = Arc::new(FakeLeader { store: store.clone(), fake: fake.clone() });
+        let api = ControlApi::new(store.clone(), proposer.clone(), Arc::new(SingleManager), leader);
         let path = dir.path().join(SOCKET_NAME);
-        let recorder = Recorder(shared.clone());
-        {
-            let _runtime_context = runtime.enter();
-            let listener = transport::unix::bind(&path, None).expect("the socket is free");
-            // Every RPC is open to callers on the socket. No caller has a certificate to check.
-            let local_rpcs = proto::rpc_paths().map(|path| (path, &[Caller::Local][..]));
-            let tls = Tls::new(None).expect("TLS without an identity is valid");
-            let layer = Authorize::new(local_rpcs, tls, Arc::new(|_| CertificateStatus::Removed));
-            let router = Server::builder()
-                .layer(layer.expect("each RPC is listed once"))
-                .add_routes(ControlService::routes(api))
-                .add_service(DaemonServer::new(recorder.clone()))
-                .add_service(LocalContainersServer::new(recorder.clone()))
-                .add_service(ImagesServer::new(recorder));
-            let access = transport::unix::Access::of_this_process(None);
-            let incoming = transport::unix::incoming(listener, access, CancellationToken::new());
-            let serve = router.serve_with_incoming(incoming);
-            drop(runtime.handle().spawn(serve));
-        }
-        let orchestrator = orchestrate(store.clone(), store.watch(), proposer, shared.clone());
+        let recorder = Recorder { fake: fake.clone() };
+        // The server can only be set up in the context of its runtime.
+        let runtime_context = runtime.enter();
+        let allowed_gid = None;
+        let listener = transport::unix::bind(&path, allowed_gid).expect("the socket is free");
+        // Every RPC is open to callers on the socket. No caller has a certificate to check.
+        let local_rpcs = proto::rpc_paths().map(|path| (path, &[Caller::Local][..]));
+        let tls = Tls::new(None).expect("TLS without an identity is valid");
+        let authorize = Authorize::new(local_rpcs, tls, Arc::new(|_| CertificateStatus::Removed));
+        let router = Server::builder()
+            .layer(authorize.expect("each RPC is listed once"))
+            .add_routes(ControlService::routes(api))
+            .add_service(DaemonServer::new(recorder.clone()))
+            .add_service(LocalContainersServer::new(recorder.clone()))
+            .add_service(ImagesServer::new(recorder));
+        let access = transport::unix::Access::of_this_process(allowed_gid);
+        let incoming = transport::unix::incoming(listener, access, CancellationToken::new());
+        drop(runtime.handle().spawn(router.serve_with_incoming(incoming)));
+        drop(runtime_context);
+        let orchestrator = orchestrate(store.clone(), store.watch(), proposer, fake.clone());
         drop(runtime.handle().spawn(orchestrator));
-        Self { dir, shared, _runtime: runtime }
+        Self { dir, fake, _runtime: runtime }
     }
 
     pub(crate) fn host(&self) -> String {
         format!("unix://{}", self.dir.path().join(SOCKET_NAME).display())
     }
 
-    /// Sets the state and error of all new tasks.
-    pub(crate) fn set_tasks(&self, state: TaskState, err: &str) {
-        *self.shared.task_state.lock() = (state, err.to_owned());
+    pub(crate) fn set_new_task_status(&self, state: TaskState, error: Option<&str>) {
+        *self.fake.new_task_status.lock() = task_status(state, error);
     }
 
     /// Pauses all new updates with this reason.
     pub(crate) fn pause_updates(&self, reason: &str) {
-        *self.shared.pause_reason.lock() = Some(reason.to_owned());
+        *self.fake.pause_reason.lock() = Some(reason.to_owned());
     }
 
-    /// Sets the container output and the name of a node that does not respond.
-    pub(crate) fn set_logs(&self, line: &str, unavailable_node: &str) {
-        *self.shared.logs.lock() = (line.to_owned(), unavailable_node.to_owned());
+    pub(crate) fn set_log_line(&self, line: &str) {
+        *self.fake.log_line.lock() = line.to_owned();
+    }
+
+    pub(crate) fn set_unavailable_node(&self, name: &str) {
+        *self.fake.unavailable_node.lock() = name.to_owned();
     }
 
     /// Requests to the fakes, in order.
     pub(crate) fn requests(&self) -> Vec<String> {
-        self.shared.requests.lock().clone()
+        self.fake.requests.lock().clone()
     }
 
     /// The last archive that was received completely.
     pub(crate) fn archive(&self) -> Vec<u8> {
-        self.shared.archive.lock().clone()
+        self.fake.archive.lock().clone()
     }
 }
 
 async fn create_cluster_and_nodes(proposer: &LocalProposer, suffix: &str) {
     let mut objects = vec![Object::from(cluster_with_root_ca())];
     for (number, role) in [(1, NodeRole::Manager), (2, NodeRole::Worker)] {
-        let is_manager = role == NodeRole::Manager;
+        let manager_status =
+            ManagerStatus { raft_id: MANAGER_RAFT_ID, addr: MANAGER_ADDRESS.to_owned() };
         objects.push(Object::from(Node {
             spec: NodeSpec { role, ..NodeSpec::default() },
             role,
@@ -150,8 +157,7 @@ async fn create_cluster_and_nodes(proposer: &LocalProposer, suffix: &str) {
                 ..NodeDescription::default()
             }),
             status: NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },
-            manager_status: is_manager
-                .then(|| ManagerStatus { raft_id: 1, addr: "10.0.0.1:2377".to_owned() }),
+            manager_status: (role == NodeRole::Manager).then_some(manager_status),
             ..Node::new(NodeId::from_number(number))
         }));
     }
@@ -182,13 +188,13 @@ async fn orchestrate(
     store: Store,
     mut watch: Watch,
     proposer: Arc<LocalProposer>,
-    shared: Arc<Shared>,
+    fake: Arc<FakeState>,
 ) {
     loop {
         watch.next().await;
         let state = store.state();
         for service in state.services() {
-            let actions = reconcile(&state, service, &shared);
+            let actions = reconcile(&state, service, &fake);
             if !actions.is_empty() {
                 // This fails if the service has changed meanwhile, which wakes the loop again.
                 drop(proposer.propose(actions).await);
@@ -197,25 +203,22 @@ async fn orchestrate(
     }
 }
 
-fn reconcile(state: &State, service: &Service, shared: &Shared) -> Vec<Action> {
+/// Pauses a new update if the test requests that. Otherwise completes a rollback, stops surplus and
+/// outdated tasks, and fills empty slots.
+fn reconcile(state: &State, service: &Service, fake: &FakeState) -> Vec<Action> {
     let ServiceMode::Replicated { replicas } = service.spec.mode else { return vec![] };
     let starts_update = service.previous_spec.is_some() && service.update_status.is_none();
-    if starts_update && let Some(reason) = shared.pause_reason.lock().clone() {
-        let status =
-            UpdateStatus { state: UpdateState::Paused, message: reason, ..UpdateStatus::default() };
-        let service = Service { update_status: Some(status), ..service.clone() };
-        return vec![Action::Update(service.into())];
+    let set_update_status = |state: UpdateState, message: String| {
+        let status = UpdateStatus { state, message, ..UpdateStatus::default() };
+        Action::Update(Service { update_status: Some(status), ..service.clone() }.into())
+    };
+    if starts_update && let Some(reason) = fake.pause_reason.lock().clone() {
+        return vec![set_update_status(UpdateState::Paused, reason)];
     }
     let mut actions = vec![];
-    let rolls_back = service
-        .update_status
-        .as_ref()
-        .is_some_and(|status| status.state == UpdateState::RollbackStarted);
-    if rolls_back {
-        let status =
-            UpdateStatus { state: UpdateState::RollbackCompleted, ..UpdateStatus::default() };
-        let service = Service { update_status: Some(status), ..service.clone() };
-        actions.push(Action::Update(service.into()));
+    let update = service.update_status.as_ref();
+    if update.is_some_and(|status| status.state == UpdateState::RollbackStarted) {
+        actions.push(set_update_status(UpdateState::RollbackCompleted, String::new()));
     }
     for task in state.tasks_of_service(service.id).filter(|task| task.is_runnable()) {
         if task.slot > replicas {
@@ -225,30 +228,35 @@ fn reconcile(state: &State, service: &Service, shared: &Shared) -> Vec<Action> {
         }
     }
     for slot in 1..=replicas {
-        let filled = state
+        // An ended task keeps its slot, because no test needs restarts.
+        let is_filled = state
             .tasks_in_slot(service.id, slot)
             .filter(|task| task.spec == service.spec.task)
             .any(|task| task.is_runnable() || task.status.state.is_terminal());
-        if !filled {
-            actions.push(Action::Create(Object::from(task(service, slot, shared))));
+        if !is_filled {
+            actions.push(Action::Create(Object::from(new_task(service, slot, fake))));
         }
     }
     actions
 }
 
-fn task(service: &Service, slot: u64, shared: &Shared) -> Task {
-    let (state, err) = shared.task_state.lock().clone();
-    // Ended tasks are not restarted, because no test needs it.
+fn task_status(state: TaskState, error: Option<&str>) -> TaskStatus {
+    TaskStatus { state, err: error.unwrap_or_default().to_owned(), ..TaskStatus::default() }
+}
+
+fn new_task(service: &Service, slot: u64, fake: &FakeState) -> Task {
+    let status = fake.new_task_status.lock().clone();
+    let state = status.state;
     let desired_state = if state.is_terminal() { TaskState::Shutdown } else { TaskState::Running };
     Task {
         node_id: (state >= TaskState::Assigned).then(|| NodeId::from_number(1)),
-        status: TaskStatus { state, err, ..TaskStatus::default() },
+        status,
         desired_state,
         ..Task::new(TaskId::generate(&mut OsRandom), service, slot)
     }
 }
 
-/// A Raft group whose only member and leader is n1, with the Raft ID 1.
+/// A Raft group whose only member and leader is n1.
 struct SingleManager;
 
 #[boxed::future]
@@ -257,27 +265,27 @@ impl MembershipStatus for SingleManager {
         NodeId::from_number(1)
     }
     fn leader(&self) -> Option<u64> {
-        Some(1)
+        Some(MANAGER_RAFT_ID)
     }
     fn reachable(&self, _: u64) -> bool {
         true
     }
     fn managers(&self) -> Vec<RaftMember> {
-        vec![RaftMember { raft_id: 1, addr: "10.0.0.1:2377".to_owned() }]
+        vec![RaftMember { raft_id: MANAGER_RAFT_ID, addr: MANAGER_ADDRESS.to_owned() }]
     }
     async fn remove_member(&self, _: u64) -> Result<(), String> {
         Err("member is the last one".to_owned())
     }
 }
 
-/// Logs with one line per output stream, and a node that does not respond.
-struct FakeLogs {
+/// A leader that only serves logs: one line per output stream, and a node that does not respond.
+struct FakeLeader {
     store: Store,
-    shared: Arc<Shared>,
+    fake: Arc<FakeState>,
 }
 
 #[boxed::future]
-impl LeaderRequests for FakeLogs {
+impl LeaderRequests for FakeLeader {
     async fn permit_container(&self, _: NodeId, _: ContainerRequest) -> Result<String, Error> {
         Err(Error::Container("no nodes are connected here".to_owned()))
     }
@@ -289,13 +297,14 @@ impl LeaderRequests for FakeLogs {
     async fn logs(&self, _: LogSelector, _: LogOptions) -> Result<LogStream, Error> {
         let state = self.store.state();
         let task = state.tasks().next().ok_or_else(|| Error::Logs("no task".to_owned()))?;
-        let (stdout, unavailable_node) = self.shared.logs.lock().clone();
+        let stdout = self.fake.log_line.lock().clone();
+        let unavailable_node = self.fake.unavailable_node.lock().clone();
         let line = |stream, text: String| TaskLogLine {
             service_id: task.service_id,
             task_id: task.id,
             node_id: NodeId::from_number(1),
             line: LogLine {
-                timestamp: Timestamp(1_700_000_000_500_000_000),
+                timestamp: Timestamp(1_700_000_000_500_000_000), // 2023-11-14T22:13:20.5Z
                 stream,
                 text: text.into_bytes(),
                 is_partial: false,
@@ -306,24 +315,22 @@ impl LeaderRequests for FakeLogs {
             line(LogStreamName::Stdout, stdout),
             line(LogStreamName::Stderr, "oops".to_owned()),
         ];
-        let batches = [
-            LogBatch { lines, incomplete: vec![] },
-            LogBatch {
-                lines: vec![],
-                incomplete: vec![format!("node {unavailable_node} is not available")],
-            },
-        ];
+        let incomplete = vec![format!("node {unavailable_node} is not available")];
+        let batches =
+            [LogBatch { lines, incomplete: vec![] }, LogBatch { lines: vec![], incomplete }];
         Ok(futures::stream::iter(batches.map(Ok)).boxed())
     }
 }
 
 /// Fakes of the gRPC services for the daemon, local containers and images. They record requests.
 #[derive(Clone)]
-struct Recorder(Arc<Shared>);
+struct Recorder {
+    fake: Arc<FakeState>,
+}
 
 impl Recorder {
     fn record(&self, request: String) {
-        self.0.requests.lock().push(request);
+        self.fake.requests.lock().push(request);
     }
 }
 
@@ -338,7 +345,7 @@ impl wire::daemon_server::Daemon for Recorder {
         Ok(Response::new(wire::GetStatusResponse {
             state: wire::get_status_response::State::Active.into(),
             role: proto::objects::NodeRole::Manager.into(),
-            advertise_addr: "10.0.0.1:2377".to_owned(),
+            advertise_addr: MANAGER_ADDRESS.to_owned(),
             ..wire::GetStatusResponse::default()
         }))
     }
@@ -354,7 +361,7 @@ impl wire::daemon_server::Daemon for Recorder {
         Ok(Response::new(wire::InitResponse {
             warnings: vec![],
             node_id: "n".to_owned(),
-            advertise_addr: "10.0.0.1:2377".to_owned(),
+            advertise_addr: MANAGER_ADDRESS.to_owned(),
             worker_token: "SWMTKN-1-w".to_owned(),
             unlock_key: String::new(),
         }))
@@ -427,8 +434,8 @@ impl wire::daemon_server::Daemon for Recorder {
             ..wire::BackupHeader::default()
         };
         let parts = [Part::Header(header), Part::Data(state)];
-        let responses = parts.map(|part| Ok(wire::BackupResponse { part: Some(part) }));
-        let responses: Responses<_> = Box::pin(futures::stream::iter(responses));
+        let messages = parts.map(|part| Ok(wire::BackupResponse { part: Some(part) }));
+        let responses: Responses<_> = Box::pin(futures::stream::iter(messages));
         Ok(Response::new(responses))
     }
 
@@ -445,9 +452,8 @@ impl wire::daemon_server::Daemon for Recorder {
 /// The state of a cluster, as in a backup.
 fn backup_state() -> Vec<u8> {
     use prost::Message as _;
-    use proto::store::{Object, Snapshot, object};
-    let cluster = object::Object::Cluster(Box::default());
-    let object = Object { object: Some(cluster) };
-    let snapshot = Snapshot { objects: vec![object.encode_to_vec()], ..Snapshot::default() };
-    snapshot.encode_to_vec()
+    use proto::store as store_wire;
+    let cluster = store_wire::object::Object::Cluster(Box::default());
+    let objects = vec![store_wire::Object { object: Some(cluster) }.encode_to_vec()];
+    store_wire::Snapshot { objects, ..store_wire::Snapshot::default() }.encode_to_vec()
 }

@@ -3,18 +3,19 @@
 use super::*;
 
 #[test]
-fn partial_archives_are_never_accepted() {
+fn archives_are_uploaded_completely_or_not_at_all() {
     let daemon = Daemon::start();
     let dir = tempfile::tempdir().unwrap();
-    let file = dir.path().join("image.tar");
-    // The content spans several chunks, and varies, so that a lost or reordered chunk is noticed.
-    let content: Vec<u8> = (0..3_500_000_u32).map(|n| n.to_le_bytes()[n as usize % 3]).collect();
-    std::fs::write(&file, &content).unwrap();
-    let file = file.display();
+    let path = dir.path().join("image.tar");
+    // The content spans several chunks of 1 MiB, and does not repeat, so that a lost or reordered
+    // chunk is noticed.
+    let content: Vec<u8> = (0..875_000_u32).flat_map(u32::to_le_bytes).collect();
+    std::fs::write(&path, &content).unwrap();
+    let file = path.display();
     // The test daemon answers with fixed names, IDs and warnings, and keeps the archive.
     let loaded = run(&daemon, &format!("image load {file}"));
-    assert_eq!(out(&loaded), "Loaded image: web:1\n");
-    assert_eq!(err(&loaded), "warning: skipped db:1\n");
+    assert_eq!(stdout_of(&loaded), "Loaded image: web:1\n");
+    assert_eq!(stderr_of(&loaded), "warning: skipped db:1\n");
     assert_eq!(daemon.archive(), content);
     assert_eq!(ok(&daemon, &format!("image load -q -i {file}")), "sha256:00\n");
     let line = format!("image import -c WORKDIR=/srv {file} base:1");
@@ -29,21 +30,19 @@ fn partial_archives_are_never_accepted() {
 }
 
 #[test]
-fn logs_have_prefixes_and_report_missing_nodes() {
+fn logs_have_prefixes_and_report_missing_nodes_and_invalid_arguments() {
     let daemon = Daemon::start();
     ok(&daemon, "service create --name web --update-monitor 0s web:1");
-    // The fake logs have a fixed time, "hello" on stdout, "oops" on stderr, and lack node n2.
+    // The test daemon logs "hello" and "oops" at a fixed time, and reports n2 as unavailable.
     let logs = run(&daemon, "service logs --no-task-ids -t web");
-    assert!(logs.status.success(), "{}", err(&logs));
-    assert_eq!(out(&logs), "2023-11-14T22:13:20.500000000Z web.1@n1 | hello\n");
-    assert!(
-        err(&logs).ends_with("warning: incomplete log stream:\n  node n2 is not available\n"),
-        "{}",
-        err(&logs)
-    );
-    assert!(err(&logs).contains("web.1@n1 | oops\n"), "{}", err(&logs));
+    let errors = stderr_of(&logs);
+    assert!(logs.status.success(), "{errors}");
+    assert_eq!(stdout_of(&logs), "2023-11-14T22:13:20.500000000Z web.1@n1 | hello\n");
+    let warning = "warning: incomplete log stream:\n  node n2 is not available\n";
+    assert!(errors.ends_with(warning), "{errors}");
+    assert!(errors.contains("web.1@n1 | oops\n"), "{errors}");
     let raw = run(&daemon, "service logs --raw --tail 1 web.1");
-    assert_eq!(out(&raw), "hello\n");
+    assert_eq!(stdout_of(&raw), "hello\n");
     let error = fails(&daemon, "service logs nope", FAILURE);
     assert!(error.contains("service or task nope not found"), "{error}");
     let error = fails(&daemon, "service logs --since nope web", USAGE_ERROR);
@@ -54,13 +53,9 @@ fn logs_have_prefixes_and_report_missing_nodes() {
 fn closed_pipe_is_not_an_error() {
     let daemon = Daemon::start();
     ok(&daemon, "service create -d --name web web:1");
-    let mut child = command(&daemon, "service inspect web")
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut child = spawn_piped(&daemon, "service inspect web");
     drop(child.stdout.take());
     let output = child.wait_with_output().unwrap();
     assert!(output.status.success());
-    assert_eq!(err(&output), "");
+    assert_eq!(stderr_of(&output), "");
 }

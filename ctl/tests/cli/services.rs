@@ -1,29 +1,29 @@
-//! Commands that wait for services.
+//! Commands for services: how they wait, what they print, and which credentials they need.
 
 use super::*;
 
 #[test]
-fn create_waits_and_prints_only_id() {
+fn create_waits_and_prints_the_id_that_other_commands_accept() {
     let daemon = Daemon::start();
     let line = "service create --name web --replicas 3 --update-monitor 0s web:1 serve --loud";
     let created = run(&daemon, line);
-    assert!(created.status.success(), "{}", err(&created));
+    let progress = stderr_of(&created);
+    assert!(created.status.success(), "{progress}");
+    let id = stdout_of(&created).trim().to_owned();
     let id_len = 25;
-    assert_eq!(out(&created).trim().len(), id_len, "{}", out(&created));
-    assert!(err(&created).contains("overall progress: 3 out of 3 tasks"), "{}", err(&created));
-    assert!(err(&created).ends_with("verify: Service web converged\n"), "{}", err(&created));
-    let id = out(&created).trim().to_owned();
-    assert_eq!(
-        ok(&daemon, "service ls --format {{.Name}},{{.Replicas}},{{.Mode}},{{.Image}}"),
-        "web,3/3,replicated,web:1\n"
-    );
+    assert_eq!(id.len(), id_len, "{id}");
+    assert!(progress.contains("overall progress: 3 out of 3 tasks"), "{progress}");
+    assert!(progress.ends_with("verify: Service web converged\n"), "{progress}");
+    let listed = ok(&daemon, "service ls --format {{.Name}},{{.Replicas}},{{.Mode}},{{.Image}}");
+    assert_eq!(listed, "web,3/3,replicated,web:1\n");
     assert_eq!(ok(&daemon, "service ls -q"), format!("{id}\n"));
     let names = ok(&daemon, "service ps web --format {{.Name}}@{{.Node}}");
     assert_eq!(names, "web.1@n1\nweb.2@n1\nweb.3@n1\n");
-    let args = "{{json .Spec.TaskTemplate.ContainerSpec.Args}}";
+    let template = "{{json .Spec.TaskTemplate.ContainerSpec.Args}}";
     let id_prefix = &id[..8];
-    let inspected = command(&daemon, "service inspect --format").arg(args).arg(id_prefix).output();
-    assert_eq!(out(&inspected.unwrap()), "[\"serve\",\"--loud\"]\n");
+    let inspected =
+        command(&daemon, "service inspect --format").args([template, id_prefix]).output();
+    assert_eq!(stdout_of(&inspected.unwrap()), "[\"serve\",\"--loud\"]\n");
     assert_eq!(ok(&daemon, "service rm web"), "web\n");
     assert_eq!(fails(&daemon, "service inspect web", FAILURE), "error: service web not found\n");
 }
@@ -32,14 +32,14 @@ fn create_waits_and_prints_only_id() {
 fn scale_update_and_rollback_wait_for_convergence() {
     let daemon = Daemon::start();
     ok(&daemon, "service create -d --name web --update-monitor 0s --rollback-monitor 0s web:1");
-    // As in Docker, the last value of a repeated flag applies.
+    // As in Docker, the last value of a repeated flag applies. Fake tasks start at once.
     ok(&daemon, "service update -d --replicas 2 --replicas 3 web");
     assert_eq!(ok(&daemon, "service ls --format {{.Replicas}}"), "3/3\n");
     assert_eq!(ok(&daemon, "service scale web=4"), "web scaled to 4\n");
     assert_eq!(ok(&daemon, "service ls --format {{.Replicas}}"), "4/4\n");
     let updated = run(&daemon, "service update --image web:2 --env-add A=1 web");
-    assert!(updated.status.success(), "{}", err(&updated));
-    assert!(err(&updated).contains("converged"), "{}", err(&updated));
+    assert!(updated.status.success(), "{}", stderr_of(&updated));
+    assert!(stderr_of(&updated).contains("converged"), "{}", stderr_of(&updated));
     assert_eq!(
         ok(&daemon, "service ps web --filter desired-state=running --format {{.Image}}"),
         "web:2\n".repeat(4)
@@ -56,15 +56,12 @@ fn scale_update_and_rollback_wait_for_convergence() {
 #[test]
 fn waiting_shows_reasons_and_can_be_interrupted() {
     let daemon = Daemon::start();
-    daemon.set_tasks(TaskState::Pending, "no suitable node (scheduling constraints not satisfied)");
-    let mut child = command(&daemon, "service create --name web web:1")
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let reason = "no suitable node (scheduling constraints not satisfied)";
+    daemon.set_new_task_status(TaskState::Pending, Some(reason));
+    let mut child = spawn_piped(&daemon, "service create --name web web:1");
     let mut stderr = BufReader::new(child.stderr.take().unwrap());
     let mut shown = String::new();
-    while !shown.contains("no suitable node (scheduling constraints not satisfied)") {
+    while !shown.contains(reason) {
         assert!(stderr.read_line(&mut shown).unwrap() > 0, "the reason is shown: {shown}");
     }
     assert!(shown.contains("0 out of 1 tasks"), "{shown}");
@@ -73,24 +70,23 @@ fn waiting_shows_reasons_and_can_be_interrupted() {
     stderr.read_to_string(&mut shown).unwrap();
     assert!(shown.contains("Operation continuing in background."), "{shown}");
     assert_eq!(child.wait().unwrap().code(), Some(130), "the exit code of SIGINT");
-    assert_eq!(
-        ok(&daemon, "service ls --format {{.Replicas}}"),
-        "0/1\n",
-        "the service still exists"
-    );
+    let replicas = ok(&daemon, "service ls --format {{.Replicas}}");
+    assert_eq!(replicas, "0/1\n", "the service still exists");
 }
 
 #[test]
 fn waiting_ends_at_its_timeout() {
     let daemon = Daemon::start();
-    daemon.set_tasks(TaskState::Pending, "no suitable node");
+    daemon.set_new_task_status(TaskState::Pending, Some("no suitable node"));
     let error = fails(&daemon, "service create --name web --wait-timeout 50ms web:1", FAILURE);
     assert!(error.contains("timed out after 50ms"), "{error}");
+    // The service remains. `--stale` also covers a read from the manager's own copy of the state.
     assert_eq!(ok(&daemon, "service ls --format {{.Name}} --stale"), "web\n");
 }
 
 #[test]
 fn missing_credential_helper_only_matters_if_credentials_are_sent() {
+    const HELPER_MISSING: &str = "docker-credential-gone: the program is not installed";
     let daemon = Daemon::start();
     let docker_config = tempfile::tempdir().expect("a directory");
     let config = r#"{"auths":{},"credsStore":"gone"}"#;
@@ -101,11 +97,10 @@ fn missing_credential_helper_only_matters_if_credentials_are_sent() {
             .output()
             .expect("swarmctl runs")
     };
-    const HELPER_MISSING: &str = "docker-credential-gone: the program is not installed";
     let created = create("--name public");
-    assert!(created.status.success(), "{}", err(&created));
-    assert!(err(&created).contains(HELPER_MISSING), "{}", err(&created));
+    assert!(created.status.success(), "{}", stderr_of(&created));
+    assert!(stderr_of(&created).contains(HELPER_MISSING), "{}", stderr_of(&created));
     let refused = create("--name private --with-registry-auth");
     assert!(!refused.status.success());
-    assert!(err(&refused).contains(HELPER_MISSING), "{}", err(&refused));
+    assert!(stderr_of(&refused).contains(HELPER_MISSING), "{}", stderr_of(&refused));
 }

@@ -3,16 +3,20 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Output};
 
+use crate::access::command_with_home;
 use crate::daemon::Daemon;
-use crate::{FAILURE, err, ok, out};
+use crate::{FAILURE, ok, stderr_of, stdout_of};
 
 const SERVER: &str = "/usr/sbin/sshd";
 
 /// A directory with keys and configurations, with which `ssh` reaches this machine under any name.
-struct Ssh(tempfile::TempDir);
+struct Ssh {
+    dir: tempfile::TempDir,
+}
 
 impl Ssh {
     /// Returns `None`, and prints why the test is skipped, without root or without an SSH server.
@@ -35,13 +39,14 @@ impl Ssh {
             generate.args(["-q", "-t", "ed25519", "-N", "", "-f"]);
             assert!(generate.arg(dir.path().join(key)).status().unwrap().success());
         }
-        let programs = Path::new(env!("CARGO_BIN_EXE_swarmctl")).parent().unwrap();
+        // The client runs swarmctl on the server, so the server needs it in `PATH`.
+        let programs_dir = Path::new(env!("CARGO_BIN_EXE_swarmctl")).parent().unwrap();
         write(
             "sshd_config",
             format!(
                 "HostKey {dir_path}/host\nAuthorizedKeysFile {dir_path}/user.pub\nStrictModes no\n\
                  PermitRootLogin yes\nSetEnv PATH={}:/usr/bin:/bin\n",
-                programs.display()
+                programs_dir.display()
             ),
         );
         write(
@@ -53,24 +58,14 @@ impl Ssh {
         );
         // This wrapper comes first in `PATH`, so that `ssh` ignores the configuration of the user.
         write("ssh", format!("#!/bin/sh\nexec /usr/bin/ssh -F {dir_path}/config \"$@\"\n"));
-        let program = dir.path().join("ssh");
-        let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
-        std::fs::set_permissions(program, mode).unwrap();
-        Some(Self(dir))
+        std::fs::set_permissions(dir.path().join("ssh"), PermissionsExt::from_mode(0o755)).unwrap();
+        Some(Self { dir })
     }
 
     /// Runs swarmctl, which uses the `ssh` wrapper of this directory.
     fn run(&self, arguments: &[&str]) -> Output {
-        let path = format!("{}:/usr/bin:/bin", self.0.path().display());
-        let mut command = Command::new("timeout");
-        command
-            .args(["30", env!("CARGO_BIN_EXE_swarmctl")])
-            .args(arguments)
-            .env("PATH", path)
-            .env("HOME", self.0.path())
-            .env_remove("SWARM_HOST")
-            .env_remove("SWARMCTL_HOST");
-        command.output().unwrap()
+        let path = format!("{}:/usr/bin:/bin", self.dir.path().display());
+        command_with_home(self.dir.path()).args(arguments).env("PATH", path).output().unwrap()
     }
 }
 
@@ -78,18 +73,19 @@ impl Ssh {
 fn cluster_is_managed_over_ssh() {
     let Some(ssh) = Ssh::new() else { return };
     let daemon = Daemon::start();
+    // `unix:///tmp/x/s` becomes `ssh://root@manager/tmp/x/s`, whose path is the remote socket.
     let host = daemon.host().replace("unix://", "ssh://root@manager");
     let format = "{{.Hostname}} {{.Status}}";
     let remote = ssh.run(&["-H", &host, "node", "ls", "--format", format]);
-    assert!(remote.status.success(), "{}", err(&remote));
+    assert!(remote.status.success(), "{}", stderr_of(&remote));
     let local = ok(&daemon, "node ls --format {{.Hostname}}");
-    assert_eq!(out(&remote).lines().count(), local.lines().count());
+    assert_eq!(stdout_of(&remote).lines().count(), local.lines().count());
 
-    let created = ssh.run(&["context", "create", "lab", "--host", &host]);
-    assert!(created.status.success(), "{}", err(&created));
-    let service = ["--context", "lab", "service", "create", "-d", "--name", "web", "web:1"];
-    let created = ssh.run(&service);
-    assert!(created.status.success(), "{}", err(&created));
+    let context = ssh.run(&["context", "create", "lab", "--host", &host]);
+    assert!(context.status.success(), "{}", stderr_of(&context));
+    let service =
+        ssh.run(&["--context", "lab", "service", "create", "-d", "--name", "web", "web:1"]);
+    assert!(service.status.success(), "{}", stderr_of(&service));
     assert_eq!(ok(&daemon, "service ls --format {{.Name}}"), "web\n");
 }
 
@@ -98,22 +94,12 @@ fn unreachable_daemons_are_explained() {
     let Some(ssh) = Ssh::new() else { return };
     let missing = ssh.run(&["-H", "ssh://root@manager/run/no.sock", "node", "ls"]);
     assert_eq!(missing.status.code(), Some(FAILURE));
-    let text = err(&missing);
+    let text = stderr_of(&missing);
     assert!(text.contains("socket /run/no.sock does not exist"), "{text}");
     assert!(text.contains("cannot connect to the daemon on manager"), "{text}");
 
     // Without the private key of the user, the login fails.
-    std::fs::remove_file(ssh.0.path().join("user")).unwrap();
+    std::fs::remove_file(ssh.dir.path().join("user")).unwrap();
     let refused = ssh.run(&["-H", "ssh://root@manager", "node", "ls"]);
-    assert!(err(&refused).contains("try `ssh manager`"), "{}", err(&refused));
-}
-
-#[test]
-fn version_shows_client_and_daemon() {
-    let daemon = Daemon::start();
-    let version = ok(&daemon, "version");
-    assert!(version.contains("Client:\n Version: "), "{version}");
-    assert!(version.contains("Server:\n Version: "), "{version}");
-    let client_version = ok(&daemon, "version --format {{.Client.Version}}");
-    assert_eq!(client_version.trim().split('+').next(), Some(env!("CARGO_PKG_VERSION")));
+    assert!(stderr_of(&refused).contains("try `ssh manager`"), "{}", stderr_of(&refused));
 }

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use types::TaskState;
 
 use crate::daemon::Daemon;
-use crate::{err, ok, out, run};
+use crate::{TIMEOUT_SECONDS, ok, run, stderr_of, stdout_of};
 
 /// Clears the screen, sets the clipboard, reverses the reading direction, moves to the start of the
 /// line, forges a table row, and clears the screen by a C1 control character.
@@ -13,8 +13,8 @@ const HOSTILE: &str = "\x1b[2J\x1b]52;c;eA==\x07\u{202e}x\r\nforged\tReady\u{9b}
 
 #[track_caller]
 fn assert_escaped(command: &str, text: &str) {
-    for c in ['\x1b', '\x07', '\u{202e}', '\r', '\u{9b}'] {
-        assert!(!text.contains(c), "{command} printed {c:?}: {text:?}");
+    for control in ['\x1b', '\x07', '\u{202e}', '\r', '\u{9b}'] {
+        assert!(!text.contains(control), "{command} printed {control:?}: {text:?}");
     }
     let is_forged = text.lines().any(|line| line.starts_with("forged"));
     assert!(!is_forged, "{command}: {text}");
@@ -22,11 +22,10 @@ fn assert_escaped(command: &str, text: &str) {
 
 #[test]
 fn untrusted_text_is_escaped_in_every_command() {
-    let daemon = Daemon::with_hostnames(HOSTILE);
-    let unavailable_node = HOSTILE;
-    daemon.set_logs("hello", unavailable_node);
+    let daemon = Daemon::with_hostname_suffix(HOSTILE);
+    daemon.set_unavailable_node(HOSTILE);
     ok(&daemon, "service create -d --name web web:1");
-    daemon.set_tasks(TaskState::Failed, HOSTILE);
+    daemon.set_new_task_status(TaskState::Failed, Some(HOSTILE));
     for line in [
         "service create --name broken --update-monitor 0s web:1",
         "service ps --no-trunc broken",
@@ -36,7 +35,7 @@ fn untrusted_text_is_escaped_in_every_command() {
         "node ls",
         "node ls --format json",
         "node ls --format {{.Hostname}}",
-        // Both nodes have this ID prefix, so the error about the ambiguity is checked.
+        // The next two keys are prefixes of both node IDs, which causes an error about ambiguity.
         "node inspect --pretty 000",
         "node inspect 000000000000000000000000",
         "node inspect self",
@@ -48,7 +47,7 @@ fn untrusted_text_is_escaped_in_every_command() {
         "info",
     ] {
         let output = run(&daemon, line);
-        assert_escaped(line, &(out(&output) + &err(&output)));
+        assert_escaped(line, &(stdout_of(&output) + &stderr_of(&output)));
     }
     // A single field may have several lines, for scripts, but still no escape sequences.
     let hostname = ok(&daemon, "node inspect --format {{.Description.Hostname}} self");
@@ -57,14 +56,13 @@ fn untrusted_text_is_escaped_in_every_command() {
     // The escaped text is there, so the commands above did receive it.
     assert!(ok(&daemon, "node ls").contains(r"n1\u001b[2J\u001b]52;c;eA==\u0007\u202ex\r\nforged"));
     assert!(ok(&daemon, "service ps --no-trunc broken").contains(r"\u001b[2J"));
-    let json = ok(&daemon, "node inspect self");
-    let json: serde_json::Value = serde_json::from_str(&json).unwrap();
+    let json: serde_json::Value = serde_json::from_str(&ok(&daemon, "node inspect self")).unwrap();
     assert_eq!(json[0]["Description"]["Hostname"], format!("n1{HOSTILE}"));
 
     daemon.pause_updates(HOSTILE);
     let update = run(&daemon, "service update --image web:2 web");
-    assert!(err(&update).contains(r"paused: \u001b[2J"), "{}", err(&update));
-    assert_escaped("service update", &err(&update));
+    assert!(stderr_of(&update).contains(r"paused: \u001b[2J"), "{}", stderr_of(&update));
+    assert_escaped("service update", &stderr_of(&update));
     assert_escaped("service inspect", &ok(&daemon, "service inspect --pretty web"));
 }
 
@@ -74,12 +72,11 @@ fn logs_on_a_terminal_have_colors_but_no_other_control_sequences() {
     ok(&daemon, "service create -d --name web web:1");
     // A color, a query of the cursor position, and a sequence that clears the screen.
     let line = "\x1b[31mred\x1b[6n\x1b[2Jend";
-    let unavailable_node = "n2";
-    daemon.set_logs(line, unavailable_node);
+    daemon.set_log_line(line);
     // `script` runs the command on a pseudo-terminal, which turns "\n" into "\r\n".
     let on_terminal = |flags: &str| {
         let program = env!("CARGO_BIN_EXE_swarmctl");
-        let command = format!("timeout 30 {program} service logs {flags} web");
+        let command = format!("timeout {TIMEOUT_SECONDS} {program} service logs {flags} web");
         Command::new("script")
             .args(["-qec", &command, "/dev/null"])
             .env("SWARMCTL_HOST", daemon.host())
@@ -87,12 +84,12 @@ fn logs_on_a_terminal_have_colors_but_no_other_control_sequences() {
             .output()
     };
     let shown = match on_terminal("") {
-        Ok(output) => out(&output),
+        Ok(output) => stdout_of(&output),
         Err(error) => return println!("missing: needs the script program: {error}"),
     };
     let expected = "| \x1b[31mred\\u001b[6n\\u001b[2Jend\x1b[0m\r\n";
     assert!(shown.contains(expected), "{shown:?}");
-    let raw = out(&on_terminal("--raw").unwrap());
+    let raw = stdout_of(&on_terminal("--raw").unwrap());
     assert!(raw.contains(&format!("{line}\r\n")), "{raw:?}");
     assert_eq!(ok(&daemon, "service logs --raw web"), format!("{line}\n"));
 }

@@ -1,6 +1,6 @@
 //! Builds that need the images of other services.
 
-use super::Machine;
+use super::FakeSource;
 use crate::Dialect;
 
 /// Concatenates the names of the services that are built before `a`. Each of `needs` is a service
@@ -10,8 +10,7 @@ fn bases(needs: &[(&str, &str)]) -> Result<String, String> {
     for (name, contexts) in needs {
         text += &format!("  {name}: {{build: {{additional_contexts: [{contexts}]}}}}\n");
     }
-    let project =
-        Machine::new(&text).load(Dialect::Stack).unwrap_or_else(|errors| panic!("{errors}"));
+    let project = FakeSource::new(&text).load(Dialect::Stack).unwrap();
     let service_a = project.services.iter().find(|service| service.name == "a");
     let bases = project.build_bases(service_a.unwrap())?;
     Ok(bases.iter().map(|base| base.name.as_str()).collect())
@@ -24,7 +23,7 @@ fn each_base_is_built_once_and_before_its_users() {
 }
 
 #[test]
-fn bases_that_cannot_be_built_are_named() {
+fn error_names_the_base_that_cannot_be_built() {
     for (contexts, problem) in [
         ("'x=service:none'", "\"none\" does not exist"),
         ("'x=service:plain'", "\"plain\" has no section build"),

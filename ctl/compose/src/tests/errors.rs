@@ -1,14 +1,14 @@
-//! Errors name the file, the line, the keys and what to write instead.
+//! Errors name the file, the line, the keys and what to write instead; similar valid files load.
 
 use super::*;
 
-/// A file with one service, whose keys are in the fourth line.
+/// A file with one service that ends with `keys`, in line 4. After a `\n`, top-level keys follow.
 fn file_with(keys: &str) -> String {
     format!("services:\n  a:\n    image: x\n    {keys}\n")
 }
 
 #[test]
-fn refusals_of_docker_name_their_cause() {
+fn files_that_docker_also_refuses_get_an_error_with_the_cause() {
     for (text, expected) in [
         ("services: {a: {image: x, nope: 1}}", "services.a.nope: unknown key"),
         (
@@ -53,51 +53,50 @@ fn refusals_of_docker_name_their_cause() {
         ("", "compose.yaml: the file is empty"),
         ("- a", "it must be a map with keys such as \"services\""),
     ] {
-        let errors = Machine::new(text).errors(Dialect::Stack);
+        let errors = FakeSource::new(text).errors(Dialect::Stack);
         assert!(errors.contains(expected), "{text}\n{errors}");
     }
 }
 
 #[test]
-fn files_that_docker_refuses_are_accepted() {
+fn numbers_are_accepted_where_docker_requires_quotes() {
     for text in [
         "version: 2.4\nservices: {a: {image: x, mem_limit: 1g, cpus: 0.5}}",
         "version: 3\nservices: {a: {image: x, deploy: {resources: {limits: {memory: 1g, cpus: 0.5}}}}}",
     ] {
-        let limits = service(text).task.resources.limits;
+        let limits = first_service(text).task.resources.limits;
         assert_eq!((limits.memory_bytes, limits.nano_cpus), (1 << 30, 500_000_000), "{text}");
     }
 }
 
 #[test]
-fn keys_without_effect_say_what_to_use_instead() {
-    const NO_ERROR: &str = "ok";
+fn unsupported_keys_get_advice_unless_they_are_harmless_or_ignored() {
     for (keys, expected) in [
-        ("uts: host", "4:5: services.a.uts: use \"hostname\""),
-        ("models: [m]", "run the model as a service"),
+        ("uts: host", Some("4:5: services.a.uts: use \"hostname\"")),
+        ("models: [m]", Some("run the model as a service")),
         (
             "enviroment: {A: 1}",
-            "unknown key: did you mean \"environment\"? (--ignore enviroment skips it)",
+            Some("unknown key: did you mean \"environment\"? (--ignore enviroment skips it)"),
         ),
-        ("build: ./web", NO_ERROR),
-        ("privileged: false", NO_ERROR),
-        ("x-note: anything", NO_ERROR),
+        ("build: ./web", None),
+        ("privileged: false", None),
+        ("x-note: anything", None),
     ] {
-        let machine = Machine::new(&file_with(keys));
-        match machine.load(Dialect::Stack) {
-            Ok(_) => assert_eq!(expected, NO_ERROR, "{keys}"),
-            Err(errors) => assert!(errors.to_string().contains(expected), "{keys}: {errors}"),
+        let source = FakeSource::new(&file_with(keys));
+        match expected {
+            None => assert!(source.load(Dialect::Stack).is_ok(), "{keys}"),
+            Some(advice) => assert!(source.errors(Dialect::Stack).contains(advice), "{keys}"),
         }
         let key = keys.split(':').next().unwrap();
-        let input =
-            Input { directory: "/app".into(), ignored: vec![key.to_owned()], ..Input::default() };
-        assert!(load(&input, &machine).is_ok(), "--ignore {key}");
+        let input = Input { ignored: vec![key.to_owned()], ..default_input(Dialect::Stack) };
+        assert!(load(&input, &source).is_ok(), "--ignore {key}");
     }
 }
 
 #[test]
 fn no_value_is_dropped_silently() {
     use Dialect::{Compose, Stack};
+    // An expected text that ends with ": " only checks the path of the error.
     for (dialect, keys, expected) in [
         (Stack, "ulimits: {nofile: {soft: 5}}", "\"hard\" is required"),
         (Stack, "gpus: [{options: {a: b}}]", "gpus.0.options: "),
@@ -122,48 +121,56 @@ fn no_value_is_dropped_silently() {
             "secrets.s.driver: only services of a swarm",
         ),
     ] {
-        let errors = Machine::new(&file_with(keys)).errors(dialect);
+        let errors = FakeSource::new(&file_with(keys)).errors(dialect);
         assert!(errors.contains(expected), "{keys}: {errors}");
     }
     // A platform is not dropped either: a stack turns it into constraints.
-    let placement = &service(&file_with("platform: linux/arm64/v8")).task.placement;
+    let placement = &first_service(&file_with("platform: linux/arm64/v8")).task.placement;
     assert_eq!(placement.constraints, ["node.platform.os==linux", "node.platform.arch==arm64"]);
     // An empty list of profiles does not disable the service.
     for keys in ["profiles: []", "profiles:"] {
-        assert_eq!(service(&file_with(keys)), service(&file_with("")), "{keys}");
+        assert_eq!(first_service(&file_with(keys)), first_service(&file_with("")), "{keys}");
     }
 }
 
 #[test]
 fn only_local_containers_use_the_file_of_a_parent_directory() {
     let input = |dialect| Input { directory: "/app/src".into(), dialect, ..Input::default() };
-    let machine = Machine::new(&file_with(""));
-    assert!(load(&input(Dialect::Compose), &machine).is_ok());
-    let errors = load(&input(Dialect::Stack), &machine).unwrap_err();
+    let source = FakeSource::new(&file_with(""));
+    assert!(load(&input(Dialect::Compose), &source).is_ok());
+    let errors = load(&input(Dialect::Stack), &source).unwrap_err();
     assert_eq!(errors.to_string(), "/app/src: it has no compose.yaml: use -c FILE");
 }
 
 #[test]
-fn builds_have_the_flags_of_the_command() {
+fn build_keys_become_flags_and_misspelled_ones_an_error() {
     let text =
         "services: {A: {build: {context: web, dockerfile: D, args: [V=1, UNSET], pull: true}}}";
-    let project = Machine::new(text).load(Dialect::Stack).unwrap();
-    let service = &project.services[0];
-    let build = service.build.as_ref().unwrap();
-    assert_eq!(service.image(), format!("{}-a", project.name));
+    let project = FakeSource::new(text).load(Dialect::Stack).unwrap();
+    let build = project.services[0].build.as_ref().unwrap();
+    assert_eq!(project.services[0].image(), format!("{}-a", project.name));
     assert_eq!(build.context, "/app/web");
     assert_eq!(build.flags, ["--build-arg=V=1", "--pull", "--file=/app/web/D"]);
-    let errors = Machine::new(&file_with("build: {taget: a}")).errors(Dialect::Compose);
+    let errors = FakeSource::new(&file_with("build: {taget: a}")).errors(Dialect::Compose);
     assert!(errors.contains("did you mean \"target\"?"), "{errors}");
 }
 
 #[test]
 fn all_errors_are_reported_at_once() {
-    let text = "services:\n  a:\n    image: X Y\n    ports: ['99999:80', '80:80/icmp']\n    user: [1]\n  b:\n    \
-        depends_on: [c]\n    image: x\n    stop_grace_period: 10\n    shm_size: ${SIZE:?}\n";
-    let errors = Machine::new(text).load(Dialect::Compose).unwrap_err();
+    let text = "services:
+  a:
+    image: X Y
+    ports: ['99999:80', '80:80/icmp']
+    user: [1]
+  b:
+    depends_on: [c]
+    image: x
+    stop_grace_period: 10
+    shm_size: ${SIZE:?}
+";
+    let Errors(errors) = FakeSource::new(text).load(Dialect::Compose).unwrap_err();
     let positions: Vec<(u32, &str)> =
-        errors.0.iter().map(|problem| (problem.position.line(), problem.path.as_str())).collect();
+        errors.iter().map(|problem| (problem.position.line(), problem.path.as_str())).collect();
     let expected = [
         (3, "services.a.image"),
         (4, "services.a.ports.0"),
@@ -173,7 +180,7 @@ fn all_errors_are_reported_at_once() {
         (9, "services.b.stop_grace_period"),
         (10, "services.b.shm_size"),
     ];
-    assert_eq!(positions, expected, "{errors}");
+    assert_eq!(positions, expected, "{errors:?}");
 }
 
 #[test]
@@ -182,46 +189,46 @@ fn dependencies_that_cannot_be_fulfilled_are_rejected() {
         ("a: {image: x, depends_on: [b]}, b: {image: x, depends_on: [a]}", "a -> b -> a"),
         ("a: {image: x, depends_on: [b]}, b: {image: x, profiles: [p]}", "use --profile"),
         (
-            "a: {image: x, depends_on: {b: {condition: service_healthy}}}, b: {image: x, healthcheck: {disable: true}}",
+            "a: {image: x, depends_on: {b: {condition: service_healthy}}}, \
+             b: {image: x, healthcheck: {disable: true}}",
             "service \"b\" has no health check",
         ),
     ] {
-        let errors = Machine::new(&format!("services: {{{services}}}")).errors(Dialect::Compose);
+        let errors = FakeSource::new(&format!("services: {{{services}}}")).errors(Dialect::Compose);
         assert!(errors.contains(expected), "{errors}");
     }
     // A missing service is accepted if the dependency is optional.
     let text =
         "services: {a: {image: x, depends_on: {b: {condition: service_started, required: false}}}}";
-    assert!(Machine::new(text).load(Dialect::Stack).is_ok());
+    assert!(FakeSource::new(text).load(Dialect::Stack).is_ok());
 }
 
 #[test]
-fn objects_of_a_stack_lead_back_to_the_files() {
+fn errors_of_managers_are_located_in_the_files() {
     use crate::Object::{Secret, Service};
-    let text = "name: shop\nservices:\n  web:\n    image: x\n    ports:\n      - 80:80\n      - 8081:81\n    \
-        secrets: [key]\nsecrets:\n  key: {external: true}\n";
-    let project = Machine::new(text).load(Dialect::Stack).unwrap();
+    let text = "name: shop
+services:
+  web:
+    image: x
+    ports:
+      - 80:80
+      - 8081:81
+    secrets: [key]
+secrets:
+  key: {external: true}
+";
+    let project = FakeSource::new(text).load(Dialect::Stack).unwrap();
     // `field` and `value` come from an error of the managers, and are empty if it names none.
-    for (kind, name, field, value, expected) in [
-        (
-            Service,
-            "shop_web",
-            "EndpointSpec.Ports",
-            "8081",
-            "compose.yaml:7:9: services.web.ports.1",
-        ),
-        (
-            Service,
-            "shop_web",
-            "TaskTemplate.ContainerSpec.Secrets[0]",
-            "key",
-            "compose.yaml:8:15: services.web.secrets.0",
-        ),
-        (Service, "shop_web", "Placement", "", "compose.yaml:3:3: services.web"),
-        (Secret, "key", "", "", "compose.yaml:10:3: secrets.key"),
+    let secret_field = "TaskTemplate.ContainerSpec.Secrets[0]";
+    for (field, value, expected) in [
+        ("EndpointSpec.Ports", "8081", "compose.yaml:7:9: services.web.ports.1"),
+        (secret_field, "key", "compose.yaml:8:15: services.web.secrets.0"),
+        ("Placement", "", "compose.yaml:3:3: services.web"),
     ] {
-        let origin = project.origin(kind, name, field, value).unwrap();
+        let origin = project.origin(Service, "shop_web", field, value).unwrap();
         assert_eq!(origin.to_string(), expected);
     }
+    let secret_origin = project.origin(Secret, "key", "", "").unwrap();
+    assert_eq!(secret_origin.to_string(), "compose.yaml:10:3: secrets.key");
     assert_eq!(project.origin(Service, "other", "", ""), None);
 }

@@ -1,4 +1,6 @@
-//! Properties of random applications.
+//! A random project either loads deterministically, or has errors with a position and a message.
+
+use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
@@ -7,7 +9,6 @@ use super::*;
 
 /// Lines of a service, valid and invalid. A random service is a set of indexes into this list.
 const LINES: &[&str] = &[
-    "image: x",
     "command: run $A ${B:-c}",
     "environment: [A=1, B]",
     "environment: {A: 1, B: }",
@@ -33,43 +34,52 @@ const LINES: &[&str] = &[
     "mem_limit: 64m",
 ];
 
+/// Defines the anchor `base`, the network `n` and the volume `v`, to which [`LINES`] refer.
+const HEAD: &str = "x-base: &base {image: y, user: '1'}\nnetworks: {n: }\nvolumes: {v: }\n";
+
+fn compose_text(services: &[BTreeSet<usize>]) -> String {
+    let mut text = format!("{HEAD}services:\n");
+    for (number, line_indexes) in services.iter().enumerate() {
+        text += &format!("  s{number}:\n    image: z\n");
+        let mut used_keys = BTreeSet::new();
+        for line in line_indexes.iter().map(|index| LINES[*index]) {
+            // A repeated key would be a YAML error, and hide all other results.
+            if used_keys.insert(line.split(':').next()) {
+                text += &format!("    {line}\n");
+            }
+        }
+    }
+    text
+}
+
 proptest! {
-    #![proptest_config(Config { cases: 300, rng_seed: RngSeed::Fixed(27), failure_persistence: None, ..Config::default() })]
+    // The seed is arbitrary, but fixed, so that each run tests the same cases.
+    #![proptest_config(Config {
+        cases: 300, rng_seed: RngSeed::Fixed(27), failure_persistence: None, ..Config::default()
+    })]
 
     #[test]
     fn applications_are_loaded_or_explained(
         services in prop::collection::vec(prop::collection::btree_set(0..LINES.len(), 0..6), 1..4),
         is_stack: bool,
     ) {
-        let mut text = "x-base: &base {image: y, user: '1'}\nnetworks: {n: }\nvolumes: {v: }\nservices:\n".to_owned();
-        for (index, lines) in services.iter().enumerate() {
-            text += &format!("  s{index}:\n    image: z\n");
-            let mut used_keys = vec!["image"];
-            for line in lines.iter().map(|line| LINES[*line]) {
-                let key = line.split(':').next().unwrap();
-                // A repeated key would be a YAML error, and hide all other results.
-                if !used_keys.contains(&key) {
-                    used_keys.push(key);
-                    text += &format!("    {line}\n");
-                }
-            }
-        }
-        let machine = Machine::new(&text);
+        let source = FakeSource::new(&compose_text(&services));
         let dialect = if is_stack { Dialect::Stack } else { Dialect::Compose };
-        match machine.load(dialect) {
+        match source.load(dialect) {
             Ok(project) => {
                 let stack = project.stack();
                 // The result is deterministic, and the start order omits no service.
-                prop_assert_eq!(&stack, &machine.load(dialect).unwrap().stack());
+                prop_assert_eq!(&stack, &source.load(dialect).unwrap().stack());
                 prop_assert_eq!(project.start_order().len(), services.len());
                 // A file merged with itself changes nothing.
-                let twice = machine.load_files(dialect, &["compose.yaml", "compose.yaml"]).unwrap();
+                let twice = source.load_files(dialect, &["compose.yaml", "compose.yaml"]).unwrap();
                 prop_assert_eq!(stack, twice.stack());
             }
-            Err(errors) => {
-                prop_assert!(!errors.0.is_empty());
-                for error in errors.0 {
-                    prop_assert!(error.position.line() > 0 && !error.message.is_empty(), "{}", error);
+            Err(Errors(errors)) => {
+                prop_assert!(!errors.is_empty());
+                for error in errors {
+                    prop_assert!(error.position.line() > 0, "{}", error);
+                    prop_assert!(!error.message.is_empty(), "{}", error);
                 }
             }
         }

@@ -15,11 +15,10 @@ fn files_beyond_the_limits_are_refused() {
         writeln!(billion_laughs, "a{number}: &a{number} [{items}]").unwrap();
         writeln!(alias_chain, "a{number}: &a{number} [*a{previous}]").unwrap();
     }
-    let many_services_extending = |base: &str| {
-        let services = (0..5000).map(|number| format!("  s{number}: {{extends: base}}\n"));
-        format!("services:\n  base: {{{base}}}\n{}", services.collect::<String>())
-    };
-    let environment = (0..500).map(|number| format!("V{number}: 1, ")).collect::<String>();
+    let environment: String = (0..500).map(|number| format!("V{number}: 1, ")).collect();
+    let mut many_extends =
+        format!("services:\n  base: {{image: x, environment: {{{environment}}}}}\n");
+    many_extends.extend((0..5000).map(|number| format!("  s{number}: {{extends: base}}\n")));
     for (name, text, expected) in [
         ("aliases", billion_laughs, "more than 100000 values"),
         ("depth by aliases", alias_chain, "nested deeper than 64 levels"),
@@ -27,25 +26,23 @@ fn files_beyond_the_limits_are_refused() {
         ("lists", "[".repeat(10_000), "nested deeper than 64 levels"),
         (
             "maps",
+            // The indentation stops growing, so that the file stays below the limit on size.
             (0..10_000).map(|level| " ".repeat(level.min(200)) + "a:\n").collect(),
             // Any error will do, and each error names the file.
             "compose.yaml",
         ),
         ("values", format!("[{}a]", "a, ".repeat(400_000)), "more than 100000 values"),
         ("own anchor", "a: &a [*a]".to_owned(), "part of its own anchor"),
-        (
-            "extends",
-            many_services_extending(&format!("image: x, environment: {{{environment}}}")),
-            "more than 100000 values",
-        ),
+        ("extends", many_extends, "more than 100000 values"),
         (
             "variables",
             format!("services: {{a: {{image: '{}'}}}}", "$LONG".repeat(1000)),
             "more than 1048576 bytes",
         ),
     ] {
-        let machine = Machine::new(&text).variable("LONG", &"x".repeat(100_000));
-        let errors = machine.errors(Dialect::Stack);
-        assert!(errors.contains(expected), "{name}: {}", &errors[..errors.len().min(500)]);
+        // Only the case "variables" uses `LONG`.
+        let source = FakeSource::new(&text).with_variable("LONG", &"x".repeat(100_000));
+        let errors = source.errors(Dialect::Stack);
+        assert!(errors.contains(expected), "{name}: {errors:.500}");
     }
 }

@@ -1,23 +1,22 @@
-//! Several files: overrides, extended services and included applications.
+//! Overrides, extended services, includes and anchors. The main file is `/app/compose.yaml`.
 
 use super::*;
 
-/// The containers of a service are numbered from 1.
-const FIRST_REPLICA: u64 = 1;
-
 #[test]
 fn later_files_change_earlier_ones() {
-    let base = "services:\n  a:\n    image: x\n    command: [one, two]\n    environment: [A=1, B=1]\n    ports: [\"80:80\", \"81-82:81-82\"]\n    \
-        dns: 10.0.0.1\n    tty: true\n    volumes: [/a:/x, /b:/y]\n    cap_add: [SYS_TIME]\n    labels: {a: b}\n";
-    let later = "services:\n  a:\n    command: three\n    environment: {B: 2}\n    ports: [\"80:8080\", \"82:9\"]\n    dns: [10.0.0.2]\n    \
-        tty: false\n    volumes: [/c:/x:ro]\n    cap_add: !override [CHOWN]\n    labels: !reset\n";
-    let machine = Machine::new(base).file("later.yaml", later);
-    let project = machine.load_files(Dialect::Stack, &["compose.yaml", "later.yaml"]).unwrap();
+    let base = "services: {a: {image: x, command: [one, two], environment: [A=1, B=1], \
+        ports: ['80:80', '81-82:81-82'], dns: 10.0.0.1, tty: true, volumes: [/a:/x, /b:/y], \
+        cap_add: [SYS_TIME], labels: {a: b}}}";
+    let later = "services: {a: {command: three, environment: {B: 2}, ports: ['80:8080', '82:9'], \
+        dns: [10.0.0.2], tty: false, volumes: [/c:/x:ro], cap_add: !override [CHOWN], \
+        labels: !reset null}}";
+    let source = FakeSource::new(base).with_file("later.yaml", later);
+    let project = source.load_files(Dialect::Stack, &["compose.yaml", "later.yaml"]).unwrap();
     let spec = project.stack().services.remove(0);
     let container = &spec.task.container;
     assert_eq!(container.args, ["three"]);
     assert_eq!(container.env, ["A=1", "B=2"]);
-    assert_eq!(container.dns.nameservers.len(), 2);
+    assert_eq!(container.dns.nameservers.len(), 2, "the servers of both files remain");
     assert!(!container.tty);
     let mounts = container.mounts.iter().map(|mount| mount.source.as_str());
     assert_eq!(mounts.collect::<Vec<_>>(), ["/c", "/b"]);
@@ -26,68 +25,75 @@ fn later_files_change_earlier_ones() {
     assert_eq!(container.labels.len(), 1);
     let ports = spec.endpoint.ports.iter().map(|port| (port.published_port, port.target_port));
     assert_eq!(ports.collect::<Vec<_>>(), [(80, 8080), (81, 81), (82, 9)]);
-    // `docker compose` only merges ports that are equal in all parts, so all 3 + 2 ports remain.
-    let project = machine.load_files(Dialect::Compose, &["compose.yaml", "later.yaml"]).unwrap();
+    // `docker compose` only merges equal ports, so the 3 of `base` and the 2 of `later` remain.
+    let project = source.load_files(Dialect::Compose, &["compose.yaml", "later.yaml"]).unwrap();
     let container = project.container(&project.services[0], FIRST_REPLICA);
     assert_eq!(container.spec.ports.len(), 5);
 }
 
 #[test]
-fn overrides_of_a_directory_are_for_developers() {
-    let machine = Machine::new("services: {a: {image: x}}")
-        .file("compose.override.yml", "services: {a: {image: y}}");
+fn override_file_applies_to_compose_but_not_to_stacks() {
+    let source = FakeSource::new("services: {a: {image: x}}")
+        .with_file("compose.override.yml", "services: {a: {image: y}}");
     for (dialect, image) in [(Dialect::Compose, "y"), (Dialect::Stack, "x")] {
-        let project = machine.load(dialect).unwrap();
+        let project = source.load(dialect).unwrap();
         assert_eq!(project.stack().services[0].task.container.image, image);
     }
 }
 
 #[test]
-fn services_extend_others_of_the_same_and_of_other_files() {
-    let text = "services:\n  a: {extends: b, command: run}\n  b: {extends: {file: lib/base.yaml, service: c}, environment: {A: 1}}\n";
-    let other = "services: {c: {extends: d, volumes: [./data:/data]}, d: {image: x, environment: {A: 0, B: 0}}}";
-    let project = Machine::new(text).file("lib/base.yaml", other).load(Dialect::Stack).unwrap();
+fn services_extend_others_of_any_file_but_not_in_a_cycle() {
+    let text = "services: {a: {extends: b, command: run}, \
+        b: {extends: {file: lib/base.yaml, service: c}, environment: {A: 1}}}";
+    let other = "services: {c: {extends: d, volumes: [./data:/data]}, \
+        d: {image: x, environment: {A: 0, B: 0}}}";
+    let project =
+        FakeSource::new(text).with_file("lib/base.yaml", other).load(Dialect::Stack).unwrap();
     let container = &project.stack().services[0].task.container;
-    assert_eq!((&container.image[..], &container.args[..]), ("x", &["run".to_owned()][..]));
+    assert_eq!(container.image, "x");
+    assert_eq!(container.args, ["run"]);
     assert_eq!(container.env, ["A=1", "B=0"]);
     assert_eq!(container.mounts[0].source, "/app/lib/data");
     let errors =
-        Machine::new("services: {a: {extends: b}, b: {extends: a}}").errors(Dialect::Stack);
+        FakeSource::new("services: {a: {extends: b}, b: {extends: a}}").errors(Dialect::Stack);
     assert!(errors.contains("services extend each other"), "{errors}");
 }
 
 #[test]
-fn included_applications_keep_their_paths_and_variables() {
-    let text = "include: [db/compose.yaml, {path: db/compose.yaml}]\nservices: {a: {image: x, depends_on: [db]}}\n";
+fn included_projects_keep_their_paths_and_variables_and_form_no_cycle() {
+    // The file is included in both syntaxes, and must still count only once.
+    let text = "include: [db/compose.yaml, {path: db/compose.yaml}]\n\
+        services: {a: {image: x, depends_on: [db]}}";
     let db = "name: other\nservices: {db: {image: \"db:$TAG\", volumes: [./data:/data]}}";
-    let machine = Machine::new(text).file("db/compose.yaml", db).file("db/.env", "TAG=17");
-    let project = machine.load(Dialect::Stack).unwrap();
+    let source =
+        FakeSource::new(text).with_file("db/compose.yaml", db).with_file("db/.env", "TAG=17");
+    let project = source.load(Dialect::Stack).unwrap();
     // The name comes from the directory `/app`, not from the included file.
     assert_eq!(project.name, "app");
-    let container = &project.stack().services[1].task.container;
+    let spec = project.stack().services.into_iter().find(|spec| spec.name == "app_db").unwrap();
+    let container = &spec.task.container;
     assert_eq!(container.image, "db:17");
     assert_eq!(container.mounts[0].source, "/app/db/data");
     let errors =
-        machine.file("db/compose.yaml", "include: [../compose.yaml]").errors(Dialect::Stack);
+        source.with_file("db/compose.yaml", "include: [../compose.yaml]").errors(Dialect::Stack);
     assert!(errors.contains("includes itself"), "{errors}");
 }
 
 #[test]
-fn anchors_and_profiles() {
-    let text = "x-base: &base\n  image: x\n  environment: &env {A: 1, B: 1}\nservices:\n  a:\n    <<: *base\n    environment: {<<: *env, B: 2}\n  \
-        b: {<<: *base, profiles: [debug]}\n";
-    let machine = Machine::new(text);
-    let project = machine.load(Dialect::Stack).unwrap();
+fn anchors_supply_defaults_also_for_services_that_need_a_profile() {
+    let text = "x-base: &base {image: x, environment: &env {A: 1, B: 1}}
+services: {a: {<<: *base, environment: {<<: *env, B: 2}}, b: {<<: *base, profiles: [debug]}}";
+    let source = FakeSource::new(text);
+    let project = source.load(Dialect::Stack).unwrap();
     let services = project.stack().services;
     assert_eq!(services.len(), 1, "the profile of b is not enabled");
     assert_eq!(services[0].task.container.env, ["A=1", "B=2"]);
-    let input =
-        Input { directory: "/app".into(), profiles: vec!["debug".to_owned()], ..Input::default() };
-    assert_eq!(load(&input, &machine).unwrap().services.len(), 2);
+    let input = Input { profiles: vec!["debug".to_owned()], ..default_input(Dialect::Stack) };
+    assert_eq!(load(&input, &source).unwrap().services.len(), 2);
 }
 
 #[test]
-fn hosts_are_combined_in_both_forms() {
+fn extra_hosts_are_combined_as_lists_and_as_maps() {
     let file = |hosts: &str| format!("services: {{a: {{image: x, extra_hosts: {hosts}}}}}");
     for (base, later, expected) in [
         ("['x:1.1.1.1']", "{y: 2.2.2.2}", "1.1.1.1 x, 2.2.2.2 y"),
@@ -96,8 +102,8 @@ fn hosts_are_combined_in_both_forms() {
         ("{x: 1.1.1.1}", "{x: !override 2.2.2.2}", "2.2.2.2 x"),
         ("[x=1.1.1.1]", "!override {y: 2.2.2.2}", "2.2.2.2 y"),
     ] {
-        let machine = Machine::new(&file(base)).file("later.yaml", file(later));
-        let project = machine.load_files(Dialect::Compose, &["compose.yaml", "later.yaml"]);
+        let source = FakeSource::new(&file(base)).with_file("later.yaml", file(later));
+        let project = source.load_files(Dialect::Compose, &["compose.yaml", "later.yaml"]);
         let spec = project.unwrap().stack().services.remove(0);
         let hosts = spec.task.container.hosts.iter().map(ToString::to_string);
         assert_eq!(hosts.collect::<Vec<_>>().join(", "), expected, "{base} {later}");
@@ -106,15 +112,15 @@ fn hosts_are_combined_in_both_forms() {
 
 #[test]
 fn later_files_replace_health_checks_devices_and_subnets() {
-    let base = "services: {a: {image: x, healthcheck: {test: 'true'}, devices: ['/dev/null:/dev/a', /dev/zero]}}\n\
-        networks: {default: {ipam: {config: [{subnet: 10.1.0.0/24}]}}}";
-    let later = "services: {a: {healthcheck: {disable: true}, devices: [{source: /dev/full, target: /dev/a}]}}\n\
-        networks: {default: {ipam: {config: [{subnet: 10.2.0.0/24}]}}}";
-    let machine = Machine::new(base).file("compose.override.yaml", later);
-    let project = machine.load(Dialect::Compose).unwrap();
+    let base = "networks: {default: {ipam: {config: [{subnet: 10.1.0.0/24}]}}}
+services: {a: {image: x, healthcheck: {test: 'true'}, devices: ['/dev/null:/dev/a', /dev/zero]}}";
+    let later = "networks: {default: {ipam: {config: [{subnet: 10.2.0.0/24}]}}}
+services: {a: {healthcheck: {disable: true}, devices: [{source: /dev/full, target: /dev/a}]}}";
+    let source = FakeSource::new(base).with_file("compose.override.yaml", later);
+    let project = source.load(Dialect::Compose).unwrap();
     let spec = project.container(&project.services[0], FIRST_REPLICA).spec;
     let container = &spec.task.container;
-    assert_eq!(container.healthcheck.as_ref().unwrap().test, ["NONE"]);
+    assert_eq!(container.healthcheck.as_ref().unwrap().test, ["NONE"], "the check is disabled");
     let devices: Vec<&str> =
         container.devices.iter().map(|device| device.path_on_host.as_str()).collect();
     assert_eq!(devices, ["/dev/full", "/dev/zero"]);
@@ -125,11 +131,14 @@ fn later_files_replace_health_checks_devices_and_subnets() {
 
 #[test]
 fn including_file_changes_included_services() {
-    let text = "include: [{path: db.yaml, env_file: [1.env, 2.env]}]\nservices: {db: {environment: {A: own}}}";
+    let text = "include: [{path: db.yaml, env_file: [1.env, 2.env]}]\n\
+        services: {db: {environment: {A: own}}}";
     let db = "services: {db: {image: 'db:$TAG', environment: [A=1, B=1]}}";
-    let machine =
-        Machine::new(text).file("db.yaml", db).file("1.env", "TAG=1").file("2.env", "TAG=${TAG}2");
-    let project = machine.load(Dialect::Compose).unwrap();
+    let source = FakeSource::new(text)
+        .with_file("db.yaml", db)
+        .with_file("1.env", "TAG=1")
+        .with_file("2.env", "TAG=${TAG}2");
+    let project = source.load(Dialect::Compose).unwrap();
     let container = &project.stack().services[0].task.container;
     // `2.env` appends "2" to the value from `1.env`.
     assert_eq!(container.image, "db:12");

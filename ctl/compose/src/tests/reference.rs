@@ -16,10 +16,10 @@ const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/co
 
 const INTRODUCTION: &str = include_str!("reference/introduction.txt");
 
-/// A sample for each key. The file describes its format.
+/// A [`Sample`] for each key of compose files, one per line.
 const SAMPLES: &str = include_str!("reference/samples.txt");
 
-/// The keys in the samples that stand for a name that users choose.
+/// The keys in the samples that stand for a free name; `other` is a service, and `nofile` a ulimit.
 const PLACEHOLDER_NAMES: [&str; 3] = ["NAME", "other", "nofile"];
 
 thread_local! {
@@ -38,7 +38,7 @@ pub(crate) fn record(path: &str, key: &str) {
 
 #[test]
 fn reference_page_contains_all_keys() {
-    let page = page(&all_rows());
+    let page = render_page(&all_rows());
     if std::env::var_os("SWARM_WRITE_DOCS").is_some() {
         std::fs::write(PAGE, &page).unwrap();
     }
@@ -50,16 +50,16 @@ fn reference_page_contains_all_keys() {
 }
 
 #[test]
-fn every_key_of_the_reader_has_a_sample() {
+fn every_key_that_is_looked_up_has_a_sample() {
     LOOKED_UP.set(Some(BTreeSet::new()));
     let rows = all_rows();
-    let mut missing = LOOKED_UP.take().unwrap();
-    assert!(missing.contains("services.NAME.deploy.replicas"), "the recording works");
-    // Only the service and network `NAME` have samples. The others would repeat their keys.
-    missing.retain(|path| !path.starts_with("services.") || path.starts_with("services.NAME."));
-    missing.retain(|path| !path.contains(".networks.default."));
-    missing.retain(|path| rows.iter().all(|row| row.path != *path));
-    assert!(missing.is_empty(), "add to ctl/compose/src/tests/reference/samples.txt: {missing:#?}");
+    let mut paths = LOOKED_UP.take().unwrap();
+    assert!(paths.contains("services.NAME.deploy.replicas"), "the recording works");
+    // Only the service and network `NAME` have samples. Others, such as `default`, repeat the keys.
+    paths.retain(|path| !path.starts_with("services.") || path.starts_with("services.NAME."));
+    paths.retain(|path| !path.contains(".networks.default."));
+    paths.retain(|path| rows.iter().all(|row| row.path != *path));
+    assert!(paths.is_empty(), "add to ctl/compose/src/tests/reference/samples.txt: {paths:#?}");
 }
 
 /// A line of the samples: `KEY VALUE [with CONTEXT] [# NOTE]`, indented below its parent key.
@@ -76,23 +76,16 @@ struct Sample {
 
 impl Sample {
     fn parse(line: &'static str) -> Self {
-        let json = |text: &str| {
+        let parse_json = |text: &str| {
             let text = text.replace("ARCH", &types::Platform::current().architecture);
             serde_json::from_str(&text).unwrap_or_else(|error| panic!("{line}: {error}"))
         };
-        let (rest, note) = match line.split_once(" # ") {
-            Some((rest, note)) => (rest, Some(note)),
-            None => (line, None),
-        };
-        let (rest, context) = rest.split_once(" with ").unwrap_or((rest, "{}"));
-        let (key, value) = rest.trim_start().split_once(' ').expect("a key has a value");
-        Self {
-            indent: line.len() - line.trim_start().len(),
-            key,
-            value: json(value),
-            context: json(context),
-            note,
-        }
+        let note = line.split_once(" # ").map(|(_, note)| note);
+        let without_note = line.split_once(" # ").map_or(line, |(before, _)| before);
+        let (entry, context) = without_note.split_once(" with ").unwrap_or((without_note, "{}"));
+        let (key, value) = entry.trim_start().split_once(' ').expect("a key has a value");
+        let indent = line.len() - line.trim_start().len();
+        Self { indent, key, value: parse_json(value), context: parse_json(context), note }
     }
 }
 
@@ -106,11 +99,8 @@ struct Row {
 }
 
 fn all_rows() -> Vec<Row> {
-    let mut samples = SAMPLES
-        .lines()
-        .filter(|line| !line.is_empty() && !line.starts_with('#'))
-        .map(Sample::parse)
-        .peekable();
+    let lines = SAMPLES.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let mut samples = lines.map(Sample::parse).peekable();
     let file = json!({
         "services": {"NAME": {"image": "web"}, "other": {"image": "db"}},
         "networks": {"NAME": {}},
@@ -119,12 +109,12 @@ fn all_rows() -> Vec<Row> {
         "configs": {"NAME": {"file": "a.env"}},
     });
     let root_pointer = "";
-    rows(&mut samples, 0, &file, root_pointer)
+    consume_rows(&mut samples, 0, &file, root_pointer)
 }
 
-/// Consumes the samples with this indentation and their children, and returns their rows. Their
-/// keys are inserted into `file` at the JSON pointer `pointer`.
-fn rows(
+/// Consumes the samples with this indentation, and their children, which have two spaces more.
+/// Returns their rows. Their keys are inserted into `file` at the JSON pointer `pointer`.
+fn consume_rows(
     samples: &mut Peekable<impl Iterator<Item = Sample>>,
     indent: usize,
     file: &Value,
@@ -137,11 +127,11 @@ fn rows(
         let mut file_with_key = file_without_key.clone();
         file_with_key.pointer_mut(pointer).unwrap()[sample.key] = sample.value.clone();
         let key_pointer = format!("{pointer}/{}", sample.key);
-        let path = key_pointer[1..].replace('/', ".");
+        let path = key_pointer.trim_start_matches('/').replace('/', ".");
         let mut outcomes = [Dialect::Compose, Dialect::Stack]
             .map(|dialect| Outcome::of(&path, &file_with_key, &file_without_key, dialect));
         let child_pointer = format!("{key_pointer}{}", first_entry(&sample.value));
-        let mut children = rows(samples, indent + 2, &file_with_key, &child_pointer);
+        let mut children = consume_rows(samples, indent + 2, &file_with_key, &child_pointer);
         for child in &mut children {
             child.note = child.note.or(sample.note);
             // A section counts as supported if one of its keys is.
@@ -157,7 +147,7 @@ fn rows(
     all
 }
 
-/// The pointer from a list to its first item, or from a map of names to its first entry.
+/// The pointer to the first item of a list or to the entry of a map of names; otherwise empty.
 fn first_entry(value: &Value) -> String {
     if value.is_array() {
         return "/0".to_owned();
@@ -166,10 +156,11 @@ fn first_entry(value: &Value) -> String {
     name.map_or_else(String::new, |name| format!("/{name}"))
 }
 
-/// Merges maps. `null` removes a key.
+/// Merges maps, in which `null` removes a key. Any other value replaces the target.
 fn patch(target: &mut Value, changes: &Value) {
     let (Some(map), Some(changes)) = (target.as_object_mut(), changes.as_object()) else {
-        return target.clone_from(changes);
+        target.clone_from(changes);
+        return;
     };
     for (key, change) in changes {
         if change.is_null() {
@@ -180,7 +171,7 @@ fn patch(target: &mut Value, changes: &Value) {
     }
 }
 
-fn page(rows: &[Row]) -> String {
+fn render_page(rows: &[Row]) -> String {
     let mut page = INTRODUCTION.to_owned();
     for section in ["", "services", "networks", "volumes", "secrets", "configs"] {
         let heading = match section {
@@ -193,7 +184,7 @@ fn page(rows: &[Row]) -> String {
             let (row_section, key) = row.path.split_once(".NAME.").unwrap_or(("", &row.path));
             if row_section == section {
                 let is_repeated = rows.iter().filter(|other| other.path == row.path).count() > 1;
-                page += &line(row, key, is_repeated);
+                page += &table_line(row, key, is_repeated);
             }
         }
     }
@@ -201,10 +192,12 @@ fn page(rows: &[Row]) -> String {
 }
 
 /// A line of a table. If a key has several samples, their values distinguish the lines.
-fn line(row: &Row, key: &str, is_repeated: bool) -> String {
-    let mut key = PLACEHOLDER_NAMES
-        .iter()
-        .fold(key.replace(".0.", "[]."), |key, name| key.replace(&format!(".{name}."), ".NAME."));
+fn table_line(row: &Row, path: &str, is_repeated: bool) -> String {
+    // `ports.0.target` becomes `ports[].target`, and `ulimits.nofile.soft` `ulimits.NAME.soft`.
+    let mut key = path.replace(".0.", "[].");
+    for name in PLACEHOLDER_NAMES {
+        key = key.replace(&format!(".{name}."), ".NAME.");
+    }
     if is_repeated {
         key += &format!(": {}", row.value.as_str().expect("repeated keys have texts"));
     }
@@ -221,6 +214,6 @@ fn line(row: &Row, key: &str, is_repeated: bool) -> String {
         .collect();
     reasons.dedup();
     let reasons = reasons.join("; ").replace('"', "`");
-    let [local, stack] = row.outcomes.each_ref().map(Outcome::name);
+    let [local, stack] = row.outcomes.each_ref().map(Outcome::cell_text);
     format!("| `{key}` | {local} | {stack} | {reasons} |\n")
 }

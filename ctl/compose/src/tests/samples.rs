@@ -1,4 +1,4 @@
-//! The samples in `tests/samples`, and the requests that `docker stack deploy` sends for them.
+//! The samples in `tests/samples`: Docker's requests for them, their order, and their printed form.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -21,12 +21,8 @@ impl Source for Samples {
     }
 
     fn variable(&self, name: &str) -> Option<String> {
-        let value = match name {
-            "TAG" => "7",
-            "MODE" => "production",
-            _ => return None,
-        };
-        Some(value.to_owned())
+        let variables = BTreeMap::from([("TAG", "7"), ("MODE", "production")]);
+        variables.get(name).map(ToString::to_string)
     }
 }
 
@@ -43,19 +39,19 @@ fn sample_input(sample: &str) -> Input {
 #[test]
 fn samples_produce_the_objects_of_docker() {
     for name in ["shop", "edge", "monitor", "batch", "base+production", "wide"] {
-        let project = load(&sample_input(name), &Samples);
-        let mut found = project.unwrap_or_else(|errors| panic!("{errors}")).stack();
+        let mut stack =
+            load(&sample_input(name), &Samples).unwrap_or_else(|errors| panic!("{errors}")).stack();
         let path = format!("{SAMPLES}/expected/{name}.json");
         let text = std::fs::read_to_string(path).unwrap();
         // The recorded requests have `DIR/` in place of the directory of the samples.
-        let expected: Value =
+        let requests: Value =
             serde_json::from_str(&text.replace("DIR/", &format!("{SAMPLES}/"))).unwrap();
-        let list = |key: &str| expected[key].as_array().unwrap().iter();
+        let list = |key: &str| requests[key].as_array().unwrap().iter();
 
-        found.networks.sort_by(|a, b| a.name.cmp(&b.name));
-        assert_eq!(found.networks, list("networks").map(to_network).collect::<Vec<_>>(), "{name}");
-        for (key, contents) in [("secrets", &mut found.secrets), ("configs", &mut found.configs)] {
-            contents.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+        stack.networks.sort_by_key(|network| network.name.clone());
+        assert_eq!(stack.networks, list("networks").map(to_network).collect::<Vec<_>>(), "{name}");
+        for (key, contents) in [("secrets", &mut stack.secrets), ("configs", &mut stack.configs)] {
+            contents.sort_by_key(|content| content.spec.name.clone());
             let found = contents.iter().map(|content| {
                 let mut json = json!({
                     "Name": content.spec.name,
@@ -69,12 +65,11 @@ fn samples_produce_the_objects_of_docker() {
             });
             assert_eq!(found.collect::<Vec<_>>(), list(key).cloned().collect::<Vec<_>>(), "{name}");
         }
-        found.services.sort_by(|a, b| a.name.cmp(&b.name));
-        let expected: Vec<ServiceSpec> = list("services").map(to_service).collect();
-        assert_eq!(found.services.len(), expected.len(), "{name}");
-        for (found, expected) in found.services.iter().zip(&expected) {
-            let [found, expected] =
-                [found, expected].map(|spec| serde_json::to_value(spec).unwrap());
+        stack.services.sort_by_key(|service| service.name.clone());
+        assert_eq!(stack.services.len(), list("services").len(), "{name}");
+        for (service, request) in stack.services.iter().zip(list("services")) {
+            let found = serde_json::to_value(service).unwrap();
+            let expected = serde_json::to_value(to_service(request)).unwrap();
             // Containment in both directions is equality, but a failure names the differing path.
             check_contains(&found, &expected, name);
             check_contains(&expected, &found, name);
@@ -104,9 +99,10 @@ fn to_network(json: &Value) -> NetworkSpec {
     }
 }
 
-/// Converts the service in a request of Docker, whose fields mostly match those of our specs.
+/// Converts the service in a request of Docker. Our specs have mostly the same fields, but some
+/// have other names or less nesting, and they spell out defaults and omit repeated aliases.
 fn to_service(json: &Value) -> ServiceSpec {
-    let is_wide_sample = json["Name"] == "demo_all";
+    let is_wide_sample = json["Name"] == "demo_all"; // The service `all` of `wide.yml`.
     let mut json = json.clone();
     if json["Mode"]["Replicated"] == json!({}) {
         json["Mode"]["Replicated"]["Replicas"] = json!(1);
@@ -133,6 +129,7 @@ fn to_service(json: &Value) -> ServiceSpec {
     }
     for (list, id) in [("Secrets", "SecretID"), ("Configs", "ConfigID")] {
         for reference in container[list].as_array_mut().into_iter().flatten() {
+            // These are the placeholders that `Project::stack` uses for IDs and versions.
             reference[id] = json!(types::SecretId::MIN);
             reference["Version"] = json!(0);
             reference["Target"] = json!({ "File": reference["File"].take() });
@@ -178,6 +175,7 @@ fn check_contains(found: &Value, expected: &Value, path: &str) {
             }
         }
         Value::Number(number) => {
+            // Ratios are `f32` in a spec, so they differ slightly from the recorded decimals.
             let difference = found.as_f64().unwrap() - number.as_f64().unwrap();
             assert!(difference.abs() < 1e-6, "{path}");
         }
@@ -186,21 +184,15 @@ fn check_contains(found: &Value, expected: &Value, path: &str) {
 }
 
 #[test]
-fn dependencies_have_the_names_of_services() {
+fn ordered_sample_has_its_dependencies_start_order_and_tmpfs() {
     use types::dependency::DependencyCondition::{Completed, Healthy, Started};
-    let input = Input {
-        files: vec!["ordered.yml".to_owned()],
-        directory: SAMPLES.into(),
-        ..Input::default()
-    };
+    let input = Input { name: None, ..sample_input("ordered") };
     let project = load(&input, &Samples).unwrap();
     assert_eq!(project.name, "ordered");
     let stack = project.stack();
     let dependencies = stack.services.iter().map(|service| {
-        let dependencies = service.depends_on.iter();
-        dependencies
-            .map(|dependency| (dependency.service.as_str(), dependency.condition))
-            .collect::<Vec<_>>()
+        let entries = service.depends_on.iter();
+        entries.map(|entry| (entry.service.as_str(), entry.condition)).collect::<Vec<_>>()
     });
     // The services are db, migrate, app and idle.
     let expected = [
@@ -234,11 +226,8 @@ struct Printed(Vec<u8>);
 
 impl Source for Printed {
     fn read(&self, path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
-        if path.ends_with("printed.yml") {
-            Ok(self.0.clone())
-        } else {
-            Samples.read(path, bytes_max)
-        }
+        let is_printed = path.ends_with("printed.yml");
+        if is_printed { Ok(self.0.clone()) } else { Samples.read(path, bytes_max) }
     }
 
     fn variable(&self, _: &str) -> Option<String> {

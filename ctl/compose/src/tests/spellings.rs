@@ -1,20 +1,30 @@
-//! Other spellings of a file have the same result, or an error that names the cause.
+//! Other spellings of a file have the same result, or an error that names the cause. Also covers
+//! the precedence of variables, and the containers that a file yields.
 
 use types::network::PublishMode;
 
 use super::*;
 
-/// The containers of a service are numbered from 1.
-const FIRST_REPLICA: u64 = 1;
-
 /// A file in the usual spelling, from which the variants are derived.
-const CLEAN: &str = "services:\n  web:\n    image: nginx:1\n    ports:\n      - \"22:22\"\n    environment:\n      \
-    A: \"1\"\n    tty: true\n    shm_size: 1g\n    stop_grace_period: 1m30s\n    secrets:\n      - {source: s, mode: 0440}\n\
-    secrets:\n  s: {content: x}\n";
+const CLEAN: &str = r#"services:
+  web:
+    image: nginx:1
+    ports:
+      - "22:22"
+    environment:
+      A: "1"
+    tty: true
+    shm_size: 1g
+    stop_grace_period: 1m30s
+    secrets:
+      - {source: s, mode: 0440}
+secrets:
+  s: {content: x}
+"#;
 
 #[test]
 fn files_as_people_save_them_have_the_same_result() {
-    let expected = service(CLEAN);
+    let expected = first_service(CLEAN);
     let byte_order_mark = std::iter::once(0xfeff);
     let utf16: Vec<u8> =
         byte_order_mark.chain(CLEAN.encode_utf16()).flat_map(u16::to_le_bytes).collect();
@@ -22,7 +32,7 @@ fn files_as_people_save_them_have_the_same_result() {
         ("byte order mark", format!("\u{feff}{CLEAN}").into()),
         ("CRLF", CLEAN.replace('\n', "\r\n").into()),
         ("UTF-16", utf16),
-        ("tab after the indentation", CLEAN.replace("image: ", "image:\t").into()),
+        ("tab after the colon", CLEAN.replace("image: ", "image:\t").into()),
         ("port that YAML 1.1 reads as a number", CLEAN.replace("\"22:22\"", "22:22").into()),
         ("unquoted number", CLEAN.replace("\"1\"", "1").into()),
         ("quoted boolean", CLEAN.replace("true", "\"yes\"").into()),
@@ -37,10 +47,8 @@ fn files_as_people_save_them_have_the_same_result() {
         ("empty document", format!("---\n{CLEAN}---\n").into()),
     ];
     for (name, text) in variants {
-        let project = Machine::default()
-            .file("compose.yaml", text)
-            .load(Dialect::Stack)
-            .unwrap_or_else(|errors| panic!("{name}: {errors}"));
+        let loaded = FakeSource::default().with_file("compose.yaml", text).load(Dialect::Stack);
+        let project = loaded.unwrap_or_else(|errors| panic!("{name}: {errors}"));
         assert_eq!(project.stack().services[0], expected, "{name}");
     }
     for (from, to, cause) in [
@@ -50,16 +58,16 @@ fn files_as_people_save_them_have_the_same_result() {
         ("services", "name: Größe\nservices", "project name \"Größe\": use letters"),
         ("nginx:1", "Nginx:1", "services.web.image"),
     ] {
-        let errors = Machine::new(&CLEAN.replace(from, to)).errors(Dialect::Stack);
+        let errors = FakeSource::new(&CLEAN.replace(from, to)).errors(Dialect::Stack);
         assert!(errors.contains(cause), "{errors}");
     }
 }
 
 #[test]
 fn env_files_as_people_save_them_have_the_same_result() {
-    let machine = |name: &str, bytes: &[u8]| {
+    let source = |name: &str, bytes: &[u8]| {
         let keys = if name == ".env" { "environment: [A, B]" } else { "env_file: a.env" };
-        Machine::new(&format!("services: {{a: {{image: x, {keys}}}}}")).file(name, bytes)
+        FakeSource::new(&format!("services: {{a: {{image: x, {keys}}}}}")).with_file(name, bytes)
     };
     // A byte order mark; CRLF; CR; a byte order mark and a comment in Latin-1.
     let variants: [&[u8]; 4] = [
@@ -71,11 +79,11 @@ fn env_files_as_people_save_them_have_the_same_result() {
     for name in [".env", "a.env"] {
         for dialect in [Dialect::Stack, Dialect::Compose] {
             for bytes in variants {
-                let project = machine(name, bytes).load(dialect).unwrap();
+                let project = source(name, bytes).load(dialect).unwrap();
                 let spec = project.stack().services.remove(0);
                 assert_eq!(spec.task.container.env, ["A=1", "B=2"], "{name} {bytes:?}");
             }
-            let errors = machine(name, b"A=1\nB=caf\xe9\n").errors(dialect);
+            let errors = source(name, b"A=1\nB=caf\xe9\n").errors(dialect);
             assert!(errors.contains("line 2 is not valid UTF-8"), "{errors}");
         }
     }
@@ -85,7 +93,7 @@ fn env_files_as_people_save_them_have_the_same_result() {
 fn values_that_docker_compose_takes_are_read() {
     let spec = |keys: &str| {
         let text = format!("services: {{a: {{image: x, {keys}}}}}");
-        let project = Machine::new(&text).load(Dialect::Compose).unwrap();
+        let project = FakeSource::new(&text).load(Dialect::Compose).unwrap();
         let mut spec = project.container(&project.services[0], FIRST_REPLICA).spec;
         // Local containers ignore the restart policy of the task, so it may differ.
         std::sync::Arc::make_mut(&mut spec.task).restart_policy = Default::default();
@@ -114,18 +122,18 @@ fn values_that_docker_compose_takes_are_read() {
 #[test]
 fn local_containers_mount_empty_files() {
     let text = "services: {a: {image: x, secrets: [s]}}\nsecrets: {s: {file: empty}}";
-    let machine = Machine::new(text).file("empty", "");
-    let project = machine.load(Dialect::Compose).unwrap();
+    let source = FakeSource::new(text).with_file("empty", "");
+    let project = source.load(Dialect::Compose).unwrap();
     let container = project.container(&project.services[0], FIRST_REPLICA);
     assert_eq!(container.spec.task.container.mounts[0].source, "/app/empty");
-    assert!(machine.errors(Dialect::Stack).contains("the content is empty"));
+    assert!(source.errors(Dialect::Stack).contains("the content is empty"));
 }
 
 #[test]
 fn objects_have_the_labels_of_docker_compose() {
-    let text = "services:\n  db: {image: x}\n  web: {image: x, depends_on: [db], volumes: ['data:/d']}\n\
-        volumes: {data: }";
-    let project = Machine::new(text).load(Dialect::Compose).unwrap();
+    let text = "volumes: {data: }\n\
+        services: {db: {image: x}, web: {image: x, depends_on: [db], volumes: ['data:/d']}}";
+    let project = FakeSource::new(text).load(Dialect::Compose).unwrap();
     let web = &project.services[1];
     let mut container = project.container(web, FIRST_REPLICA);
     project.add_origin(web, &mut container);
@@ -144,8 +152,8 @@ fn objects_have_the_labels_of_docker_compose() {
 
 #[test]
 fn keys_without_a_value_have_defaults() {
-    let spec = service(
-        "services:\n  Web:\n    image: x\n    environment:\n    ports:\n    deploy:\n    labels:\nvolumes:\n",
+    let spec = first_service(
+        "services: {Web: {image: x, environment: , ports: , deploy: , labels: }}\nvolumes:\n",
     );
     assert_eq!(spec.name, "app_Web");
     assert!(spec.task.container.env.is_empty());
@@ -153,15 +161,16 @@ fn keys_without_a_value_have_defaults() {
 
 #[test]
 fn variables_of_the_user_take_precedence_over_env_files() {
-    let text = "services:\n  a:\n    image: x:$TAG\n    environment: [OWN, NONE, B=$COMPOSE_PROJECT_NAME]\n    env_file: a.env\n";
-    let machine = Machine::new(text)
-        .file(".env", "TAG=file\nOWN=\"from file\"\n")
-        .file("a.env", "C='quoted' # comment\nB=replaced\n")
-        .variable("TAG", "user");
+    let text = "services: {a: {image: 'x:$TAG', env_file: a.env, \
+        environment: [OWN, NONE, B=$COMPOSE_PROJECT_NAME]}}";
+    let source = FakeSource::new(text)
+        .with_file(".env", "TAG=file\nOWN=\"from file\"\n")
+        .with_file("a.env", "C='quoted' # comment\nB=replaced\n")
+        .with_variable("TAG", "user");
     for (dialect, quoted) in
         [(Dialect::Compose, "C=quoted"), (Dialect::Stack, "C='quoted' # comment")]
     {
-        let project = machine.load(dialect).unwrap();
+        let project = source.load(dialect).unwrap();
         let container = &project.stack().services[0].task.container;
         assert_eq!(container.image, "x:user");
         assert_eq!(container.env, ["B=app", quoted, "NONE", "OWN=from file"]);
@@ -169,11 +178,13 @@ fn variables_of_the_user_take_precedence_over_env_files() {
 }
 
 #[test]
-fn local_containers_publish_ports_on_their_host() {
-    let text = "services:\n  db: {image: x, container_name: main}\n  web:\n    image: x\n    ports: [127.0.0.1:80:80]\n    \
-        links: [db:database]\n    network_mode: service:db\n    volumes: [./src:/src:ro, data:/data]\n    secrets: [a, b]\n\
-        volumes: {data: }\nsecrets:\n  a: {file: a.txt}\n  b: {content: hidden}\n";
-    let project = Machine::new(text).file("a.txt", "x").load(Dialect::Compose).unwrap();
+fn local_containers_have_resolved_names_links_ports_mounts_and_secrets() {
+    let text = "services: {db: {image: x, container_name: main}, \
+        web: {image: x, ports: [127.0.0.1:80:80], links: [db:database], secrets: [a, b], \
+        network_mode: 'service:db', volumes: [./src:/src:ro, data:/data]}}\n\
+        volumes: {data: }\n\
+        secrets: {a: {file: a.txt}, b: {content: hidden}}";
+    let project = FakeSource::new(text).with_file("a.txt", "x").load(Dialect::Compose).unwrap();
     let web = &project.services[1];
     let container = project.container(web, FIRST_REPLICA + 1);
     assert_eq!(container.name, "app-web-2");
@@ -186,5 +197,5 @@ fn local_containers_publish_ports_on_their_host() {
     assert_eq!(sources.collect::<Vec<_>>(), expected);
     assert_eq!(container.files[0].path, "/run/secrets/b");
     let db = project.container(&project.services[0], FIRST_REPLICA);
-    assert!(db.spec.networks[0].network == "app_default");
+    assert_eq!(db.spec.networks[0].network, "app_default");
 }

@@ -1,16 +1,13 @@
-//! Files that Docker runs are accepted, with a warning where they do not mean what they say.
+//! Stacks that Docker runs are accepted. Keys with a surprising effect, or none, get a warning.
 
 use super::*;
 
-/// Loads a stack with the services `a`, which has these keys, and `b`. `ignored` is `--ignore`.
-fn stack(keys: &str, ignored: &[&str]) -> Project {
+/// Loads a stack with the services `a`, which has `keys`, and `b`, with `--ignore` for `ignored`.
+fn load_with(keys: &str, ignored: &[&str]) -> Project {
     let text = format!("services: {{a: {{image: x, {keys}}}, b: {{image: x}}}}");
-    let input = Input {
-        directory: "/app".into(),
-        ignored: ignored.iter().map(|key| (*key).to_owned()).collect(),
-        ..Input::default()
-    };
-    load(&input, &Machine::new(&text)).unwrap_or_else(|errors| panic!("{keys}: {errors}"))
+    let ignored = ignored.iter().map(|key| (*key).to_owned()).collect();
+    let input = Input { ignored, ..default_input(Dialect::Stack) };
+    load(&input, &FakeSource::new(&text)).unwrap_or_else(|errors| panic!("{keys}: {errors}"))
 }
 
 fn warnings(project: &Project) -> String {
@@ -18,7 +15,7 @@ fn warnings(project: &Project) -> String {
 }
 
 #[test]
-fn keys_that_docker_ignores_have_no_effect() {
+fn keys_that_docker_ignores_have_no_effect_and_warn_unless_ignored() {
     for (keys, expected) in [
         ("privileged: true", "use \"cap_add\""),
         ("links: [b]", "reach each other by name"),
@@ -30,18 +27,18 @@ fn keys_that_docker_ignores_have_no_effect() {
         ("build: {sbom: true}", "no attestations"),
         ("container_name: web_", "named after their service"),
     ] {
-        let project = stack(keys, &[]);
+        let project = load_with(keys, &[]);
         let text = warnings(&project);
         assert!(text.contains("no effect") && text.contains(expected), "{keys}: {text}");
-        assert_eq!(project.stack(), stack("", &[]).stack(), "{keys}");
+        assert_eq!(project.stack(), load_with("", &[]).stack(), "{keys}");
     }
-    assert_eq!(warnings(&stack("privileged: true", &["privileged"])), "");
+    assert_eq!(warnings(&load_with("privileged: true", &["privileged"])), "");
 }
 
 #[test]
 fn container_name_is_an_alias_unless_it_is_ignored() {
     let aliases = |ignored: &[&str]| {
-        let project = stack("container_name: web, scale: 2", ignored);
+        let project = load_with("container_name: web, scale: 2", ignored);
         let spec = project.stack().services.remove(0);
         spec.task.networks[0].aliases.join(" ")
     };
@@ -50,19 +47,19 @@ fn container_name_is_an_alias_unless_it_is_ignored() {
 }
 
 #[test]
-fn keys_that_only_docker_ignores_are_named() {
+fn keys_that_only_docker_ignores_cause_a_warning() {
     for keys in ["network_mode: host", "restart: 'no'", "tmpfs: /a"] {
-        assert!(warnings(&stack(keys, &[])).contains("is applied"), "{keys}");
+        assert!(warnings(&load_with(keys, &[])).contains("is applied"), "{keys}");
     }
     // No warning is needed if Docker would restart the tasks in the same way.
     for keys in ["restart: always", "restart: 'no', deploy: {restart_policy: {condition: any}}"] {
-        assert_eq!(warnings(&stack(keys, &[])), "", "{keys}");
+        assert_eq!(warnings(&load_with(keys, &[])), "", "{keys}");
     }
 }
 
 #[test]
 fn mode_without_a_leading_zero_is_decimal() {
-    let project = stack("volumes: [{type: tmpfs, target: /a, tmpfs: {mode: 400}}]", &[]);
+    let project = load_with("volumes: [{type: tmpfs, target: /a, tmpfs: {mode: 400}}]", &[]);
     assert!(warnings(&project).contains("write 0400"));
     let spec = project.stack().services.remove(0);
     // Decimal 400 is octal 620.
@@ -70,16 +67,16 @@ fn mode_without_a_leading_zero_is_decimal() {
 }
 
 #[test]
-fn misplaced_labels_of_swarm_are_reported() {
+fn misplaced_or_misspelled_swarm_labels_are_reported() {
     for (keys, expected) in [
         ("labels: [swarm.route=a.example]", "move it to deploy.labels"),
         // The label is misspelled: "sent" instead of "send".
         ("labels: [swarm.network-sent-bps=1m]", "use swarm.network-"),
         ("deploy: {labels: [swarm.network-send-bps=1m]}", "outside of deploy"),
     ] {
-        let text = warnings(&stack(keys, &[]));
+        let text = warnings(&load_with(keys, &[]));
         assert!(text.contains(expected), "{keys}: {text}");
     }
     let keys = "labels: [swarm.network-send-bps=1m], deploy: {labels: [swarm.route=a.example]}";
-    assert_eq!(warnings(&stack(keys, &[])), "");
+    assert_eq!(warnings(&load_with(keys, &[])), "");
 }

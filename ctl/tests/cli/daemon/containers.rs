@@ -1,5 +1,5 @@
-//! The fake service for local containers. It records requests, and lists the containers `web` and
-//! `old`. The container `nope` and the image `missing` do not exist.
+//! The fake gRPC server for local containers. It records requests, and lists the containers `web`
+//! and `old`. The container `nope` and the image `missing` do not exist.
 
 use proto::local as wire;
 use proto::rpc::Responses;
@@ -8,9 +8,11 @@ use types::Timestamp;
 
 use super::{GrpcResult, Recorder};
 
+const ID_LENGTH: usize = 64;
+
 impl Recorder {
     /// Records a request for a container and returns `response`. Fails for the container `nope`.
-    fn respond<T>(&self, operation: &str, key: &str, response: T) -> GrpcResult<T> {
+    fn record_and_respond<T>(&self, operation: &str, key: &str, response: T) -> GrpcResult<T> {
         if key == "nope" {
             return Err(Status::not_found("No such container: nope"));
         }
@@ -22,8 +24,7 @@ impl Recorder {
 fn container(name: &str, state: wire::State) -> wire::Container {
     let now = Timestamp::now().0;
     wire::Container {
-        // An ID has 64 characters.
-        id: name.repeat(64)[..64].to_owned(),
+        id: name.chars().cycle().take(ID_LENGTH).collect(),
         name: name.to_owned(),
         image: "busybox:1".to_owned(),
         created: now,
@@ -41,8 +42,7 @@ impl wire::local_containers_server::LocalContainers for Recorder {
         request: Request<wire::CreateRequest>,
     ) -> GrpcResult<wire::CreateResponse> {
         let request = request.into_inner();
-        let task = request.spec.and_then(|spec| spec.task);
-        let container = task.and_then(|task| task.container).unwrap_or_default();
+        let container = request.spec.and_then(|spec| spec.task?.container).unwrap_or_default();
         if container.image == "missing" {
             return Err(Status::not_found("No such image: missing"));
         }
@@ -57,38 +57,37 @@ impl wire::local_containers_server::LocalContainers for Recorder {
     async fn start(&self, request: Request<wire::StartRequest>) -> GrpcResult<wire::StartResponse> {
         let key = request.into_inner().key;
         // A container with a number as its name fails to start with that exit code, such as 127.
-        let Ok(code) = key.parse::<i32>() else {
-            return self.respond("start", &key, wire::StartResponse {});
-        };
-        let mut status = Status::aborted("exec x: it cannot be executed");
-        let metadata = status.metadata_mut();
-        metadata.insert(proto::EXIT_CODE_KEY, code.into());
-        Err(status)
+        if let Ok(exit_code) = key.parse::<i32>() {
+            let mut status = Status::aborted("exec x: it cannot be executed");
+            status.metadata_mut().insert(proto::EXIT_CODE_KEY, exit_code.into());
+            return Err(status);
+        }
+        self.record_and_respond("start", &key, wire::StartResponse {})
     }
 
     async fn stop(&self, request: Request<wire::StopRequest>) -> GrpcResult<wire::StopResponse> {
         let request = request.into_inner();
         let operation = format!("stop {:?} {:?}", request.signal, request.grace_period);
-        self.respond(&operation, &request.key, wire::StopResponse {})
+        self.record_and_respond(&operation, &request.key, wire::StopResponse {})
     }
 
     async fn restart(
         &self,
         request: Request<wire::RestartRequest>,
     ) -> GrpcResult<wire::RestartResponse> {
-        self.respond("restart", &request.into_inner().key, wire::RestartResponse {})
+        self.record_and_respond("restart", &request.into_inner().key, wire::RestartResponse {})
     }
 
     async fn kill(&self, request: Request<wire::KillRequest>) -> GrpcResult<wire::KillResponse> {
         let request = request.into_inner();
         let operation = format!("kill {}", request.signal);
-        self.respond(&operation, &request.key, wire::KillResponse {})
+        self.record_and_respond(&operation, &request.key, wire::KillResponse {})
     }
 
     async fn pause(&self, request: Request<wire::PauseRequest>) -> GrpcResult<wire::PauseResponse> {
         let request = request.into_inner();
         let operation = format!("pause {}", request.is_paused);
-        self.respond(&operation, &request.key, wire::PauseResponse {})
+        self.record_and_respond(&operation, &request.key, wire::PauseResponse {})
     }
 
     async fn remove(
@@ -97,7 +96,7 @@ impl wire::local_containers_server::LocalContainers for Recorder {
     ) -> GrpcResult<wire::RemoveResponse> {
         let request = request.into_inner();
         let operation = format!("remove {} {}", request.force, request.with_volumes);
-        self.respond(&operation, &request.key, wire::RemoveResponse {})
+        self.record_and_respond(&operation, &request.key, wire::RemoveResponse {})
     }
 
     async fn rename(
@@ -106,7 +105,7 @@ impl wire::local_containers_server::LocalContainers for Recorder {
     ) -> GrpcResult<wire::RenameResponse> {
         let request = request.into_inner();
         let operation = format!("rename {}", request.name);
-        self.respond(&operation, &request.key, wire::RenameResponse {})
+        self.record_and_respond(&operation, &request.key, wire::RenameResponse {})
     }
 
     async fn update(
@@ -115,7 +114,7 @@ impl wire::local_containers_server::LocalContainers for Recorder {
     ) -> GrpcResult<wire::UpdateResponse> {
         let request = request.into_inner();
         let operation = format!("update {:?}", request.memory_bytes);
-        self.respond(&operation, &request.key, wire::UpdateResponse {})
+        self.record_and_respond(&operation, &request.key, wire::UpdateResponse {})
     }
 
     async fn list(&self, request: Request<wire::ListRequest>) -> GrpcResult<wire::ListResponse> {

@@ -1,25 +1,15 @@
-//! The fake image service. It keeps the last archive of `load` or `import`, and has no images.
+//! The fake gRPC server for images. It has none, but keeps the last archive of `load` or `import`,
+//! and answers these with fixed names and IDs.
 
-use std::pin::Pin;
-
-use futures::{Stream, StreamExt as _};
+use futures::TryStreamExt as _;
 use proto::daemon as wire;
 use proto::rpc::{Responses, Streaming};
 use tonic::{Request, Response, Status};
 
 use super::{GrpcResult, Recorder};
 
-type Chunks = Pin<Box<dyn Stream<Item = Result<Vec<u8>, Status>> + Send>>;
-
-impl Recorder {
-    async fn store_archive(&self, mut chunks: Chunks) -> Result<(), Status> {
-        let mut archive = vec![];
-        while let Some(chunk) = chunks.next().await {
-            archive.extend(chunk?);
-        }
-        *self.0.archive.lock() = archive;
-        Ok(())
-    }
+fn no_such_image() -> Status {
+    Status::not_found("no such image")
 }
 
 #[boxed::future]
@@ -28,8 +18,8 @@ impl wire::images_server::Images for Recorder {
         &self,
         request: Request<Streaming<wire::LoadRequest>>,
     ) -> GrpcResult<wire::LoadResponse> {
-        let chunks = request.into_inner().map(|message| message.map(|message| message.chunk));
-        self.store_archive(chunks.boxed()).await?;
+        let archive = request.into_inner().map_ok(|message| message.chunk).try_concat().await?;
+        *self.fake.archive.lock() = archive;
         self.record("load".to_owned());
         let image = wire::load_response::Loaded {
             id: "sha256:00".to_owned(),
@@ -46,9 +36,10 @@ impl wire::images_server::Images for Recorder {
         request: Request<Streaming<wire::ImportRequest>>,
     ) -> GrpcResult<wire::ImportResponse> {
         let mut messages = request.into_inner();
+        // The first message is a header without data.
         let header = messages.message().await?.unwrap_or_default();
-        let chunks = messages.map(|message| message.map(|message| message.chunk));
-        self.store_archive(chunks.boxed()).await?;
+        let archive = messages.map_ok(|message| message.chunk).try_concat().await?;
+        *self.fake.archive.lock() = archive;
         self.record(format!("import {} {:?}", header.name, header.changes));
         Ok(Response::new(wire::ImportResponse { id: "sha256:11".to_owned() }))
     }
@@ -64,46 +55,46 @@ impl wire::images_server::Images for Recorder {
         &self,
         _: Request<wire::InspectImageRequest>,
     ) -> GrpcResult<wire::InspectImageResponse> {
-        Err(Status::not_found("no such image"))
+        Err(no_such_image())
     }
 
     async fn remove(
         &self,
         _: Request<wire::RemoveImageRequest>,
     ) -> GrpcResult<wire::RemoveImageResponse> {
-        Err(Status::not_found("no such image"))
+        Err(no_such_image())
     }
 
     async fn pull(
         &self,
         _: Request<wire::PullRequest>,
     ) -> GrpcResult<Responses<wire::PullResponse>> {
-        Err(Status::not_found("no such image"))
+        Err(no_such_image())
     }
 
     async fn push(
         &self,
         _: Request<wire::PushRequest>,
     ) -> GrpcResult<Responses<wire::PushResponse>> {
-        Err(Status::not_found("no such image"))
+        Err(no_such_image())
     }
 
     async fn tag(&self, _: Request<wire::TagImageRequest>) -> GrpcResult<wire::TagImageResponse> {
-        Err(Status::not_found("no such image"))
+        Err(no_such_image())
     }
 
     async fn save(
         &self,
         _: Request<wire::SaveRequest>,
     ) -> GrpcResult<Responses<wire::SaveResponse>> {
-        Err(Status::not_found("no such image"))
+        Err(no_such_image())
     }
 
     async fn get_history(
         &self,
         _: Request<wire::GetHistoryRequest>,
     ) -> GrpcResult<wire::GetHistoryResponse> {
-        Err(Status::not_found("no such image"))
+        Err(no_such_image())
     }
 
     async fn prune(
@@ -114,6 +105,7 @@ impl wire::images_server::Images for Recorder {
     }
 
     async fn login(&self, request: Request<wire::LoginRequest>) -> GrpcResult<wire::LoginResponse> {
+        // Any credentials are accepted, and returned unchanged.
         let credentials = request.into_inner().credentials;
         Ok(Response::new(wire::LoginResponse { credentials }))
     }

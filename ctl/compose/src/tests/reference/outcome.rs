@@ -1,11 +1,12 @@
-//! The effect of a key on the result of `compose up` or of `stack deploy`.
+//! The effect of a key of a compose file on `compose up` or `stack deploy`, for the generated page
+//! `docs/reference/compose.md`. The samples are the values of the keys in `samples.txt`.
 
 use std::sync::Arc;
 
 use serde_json::Value;
 use types::network::PublishMode;
 
-use crate::tests::Machine;
+use crate::tests::{FIRST_REPLICA, FakeSource};
 use crate::{Container, Dialect, Errors, Problem, Project};
 
 /// A key counts as supported if it changes the objects that the command creates.
@@ -20,15 +21,16 @@ pub(super) enum Outcome {
 }
 
 impl Outcome {
-    /// Compares a file that has the key at `path` with one that lacks it or has another value.
+    /// Compares a file that has the key at `path`, such as `services.NAME.image`, with a baseline
+    /// that lacks it or has another value. If only the baseline is invalid, the key has an effect.
     pub(super) fn of(path: &str, file: &Value, baseline: &Value, dialect: Dialect) -> Self {
         let project = match load(file, dialect) {
             Ok(project) => project,
             Err(Errors(errors)) => return Self::Refused(reason(path, &errors)),
         };
-        let baseline_project = load(baseline, dialect);
-        let is_same = baseline_project
-            .is_ok_and(|other| fingerprint(&other, dialect) == fingerprint(&project, dialect));
+        let result = fingerprint(&project, dialect);
+        let is_same =
+            load(baseline, dialect).is_ok_and(|base| fingerprint(&base, dialect) == result);
         match (is_same, &project.warnings[..]) {
             (true, []) => Self::NoEffect,
             (false, []) => Self::Supported,
@@ -37,7 +39,7 @@ impl Outcome {
         }
     }
 
-    pub(super) fn name(&self) -> &'static str {
+    pub(super) fn cell_text(&self) -> &'static str {
         match self {
             Self::Supported => "yes",
             Self::NoEffect => "no effect",
@@ -48,15 +50,15 @@ impl Outcome {
     }
 }
 
-/// Loads a file on a machine that has the other files and variables to which the samples refer.
+/// Loads a file from a source that has the other files and variables to which the samples refer.
 fn load(file: &Value, dialect: Dialect) -> Result<Project, Errors> {
     let included = "services: {third: {image: 'cache:${A:-0}', volumes: [./data:/data]}}";
-    Machine::new(&file.to_string())
-        .file("a.env", "A='1'\n")
-        .file("b.env", "A=2\n")
-        .file("included.yaml", included)
-        .file("base.yaml", "services: {other: {user: base}}")
-        .variable("VARIABLE", "value")
+    FakeSource::new(&file.to_string())
+        .with_file("a.env", "A='1'\n")
+        .with_file("b.env", "A=2\n")
+        .with_file("included.yaml", included)
+        .with_file("base.yaml", "services: {other: {user: base}}")
+        .with_variable("VARIABLE", "value")
         .load(dialect)
 }
 
@@ -64,6 +66,7 @@ fn load(file: &Value, dialect: Dialect) -> Result<Project, Errors> {
 fn reason(path: &str, problems: &[Problem]) -> String {
     let about_key = problems.iter().find(|problem| problem.path == path);
     let message = &about_key.unwrap_or(&problems[0]).message;
+    // These messages are about a wrong value, and not about the key.
     assert!(
         !message.contains("it must be") && !message.contains("is required"),
         "the sample of {path} is not valid: {message}"
@@ -71,7 +74,8 @@ fn reason(path: &str, problems: &[Problem]) -> String {
     if message.starts_with("unknown key") {
         return "not implemented".to_owned();
     }
-    let text = message.split(" (--ignore ").next().unwrap_or(message);
+    // The page omits the hint at the end, such as "(--ignore uts skips it)".
+    let text = message.split_once(" (--ignore ").map_or(message.as_str(), |(before, _)| before);
     text.trim_start_matches("it has no effect: ").to_owned()
 }
 
@@ -84,14 +88,12 @@ fn fingerprint(project: &Project, dialect: Dialect) -> String {
     for service in &project.services {
         if let Some(build) = &service.build {
             let secrets = project.build_secrets(build);
-            let parts = (&build.context, &build.flags, &build.dockerfile, secrets);
-            text += &format!("{parts:?}");
+            text += &format!("{:?}", (&build.context, &build.flags, &build.dockerfile, secrets));
         }
         if dialect == Dialect::Compose {
-            let first_replica = 1;
-            let container = without_cluster_settings(project.container(service, first_replica));
-            let start = (service.pull, service.is_attached, service.dependencies());
-            text += &format!("{:?}", (container, service.scale(), start));
+            let container = without_cluster_settings(project.container(service, FIRST_REPLICA));
+            let start_settings = (service.pull, service.is_attached, service.dependencies());
+            text += &format!("{:?}", (container, service.scale(), start_settings));
         }
     }
     text
